@@ -35,7 +35,7 @@ export interface StepError {
   item?: string
 }
 
-export interface Summary {
+export interface ExecutionSummary {
   id: string
   workflow_id: string
   status: Status
@@ -90,12 +90,12 @@ export interface Write {
 }
 
 /** 80 of 100 come between the two. */
-export interface Expected {
+export interface EtaRange {
   earliest: string
   latest: string
 }
 
-export interface Execution extends Omit<Summary, "error_message"> {
+export interface Execution extends Omit<ExecutionSummary, "error_message"> {
   workflow_version: number | null
   /** By which it got its version. */
   workflow_label?: string
@@ -107,7 +107,7 @@ export interface Execution extends Omit<Summary, "error_message"> {
   usage?: Usage | null
   parent?: string
   origin?: string
-  expected_end?: Expected
+  expected_end?: EtaRange
   waited_for_regions_s?: number
   /** The schedule that has started it, and the time that it covers. */
   started_by?: { kind: "schedule"; name: string; time: string; since: string }
@@ -190,7 +190,7 @@ export const ENDED: ReadonlySet<string> = new Set(["completed", "failed", "cance
 /** It has run nothing: it holds a trigger's message that its workflow does not take. */
 export const holdsMessage = ({ error }: Execution) => error?.code === "message_refused" && !error.node
 
-export interface Place {
+export interface ProblemLocation {
   path: string
   message: string
   line?: number | null // in a text of YAML
@@ -206,7 +206,7 @@ export class Problem extends Error {
     readonly code: string,
     detail: string,
     readonly advice = "",
-    readonly places: Place[] = [],
+    readonly places: ProblemLocation[] = [],
     /** All of the document: some codes have fields of their own. */
     readonly fields: Record<string, unknown> = {},
   ) {
@@ -226,13 +226,13 @@ export class Problem extends Error {
 }
 
 /** Several rules may ask for the same: `1 of finance` is said once. */
-export const both = (asked: string[]) => [...new Set(asked)].join(" and ")
+export const joinApprovers = (approvers: string[]) => [...new Set(approvers)].join(" and ")
 
 /** A change that others have to agree to first: the node keeps it as a request, and has done nothing yet. */
-export class Waiting extends Problem {
+export class ApprovalRequired extends Problem {
   constructor(
     readonly request: string,
-    asked: string[],
+    approvers: string[],
     /** The cluster does not carry it out: its body or its answer holds a secret. */
     readonly sendAgain = false,
   ) {
@@ -240,16 +240,16 @@ export class Waiting extends Problem {
     super(
       202,
       "waits",
-      `This is not done yet: it waits for the agreement of ${both(asked)}.${sendAgain ? again : ""}`,
+      `This is not done yet: it waits for the agreement of ${joinApprovers(approvers)}.${sendAgain ? again : ""}`,
     )
   }
 }
 
 /** An answer that says so; other answers of this status tell of executions and nodes. */
-export function waitingIn(answer: unknown): Waiting | undefined {
-  const { request, waits_for: asked, send_again } = (answer ?? {}) as Record<string, unknown>
-  return typeof request === "string" && Array.isArray(asked)
-    ? new Waiting(request, asked, send_again === true)
+export function parseApprovalRequired(responseBody: unknown): ApprovalRequired | undefined {
+  const { request, waits_for: approvers, send_again } = (responseBody ?? {}) as Record<string, unknown>
+  return typeof request === "string" && Array.isArray(approvers)
+    ? new ApprovalRequired(request, approvers, send_again === true)
     : undefined
 }
 
@@ -259,9 +259,9 @@ const TENANT = "thaiyyal.tenant"
 const TENANT_HEADER = "X-Thaiyyal-Tenant"
 
 /** The token that the node does not take any more: it is not sent again and again. */
-let refused: string | null | undefined
+let rejectedToken: string | null | undefined
 
-function keep(name: string, value: string | null) {
+function setSessionItem(name: string, value: string | null) {
   if (value) sessionStorage.setItem(name, value)
   else sessionStorage.removeItem(name)
 }
@@ -272,17 +272,17 @@ export const session = {
     return sessionStorage.getItem(TOKEN)
   },
   set token(value: string | null) {
-    refused = undefined
-    earlier = []
-    keep(TOKEN, value)
-    keep(LOGIN, null)
+    rejectedToken = undefined
+    previousTokens = []
+    setSessionItem(TOKEN, value)
+    setSessionItem(LOGIN, null)
   },
   /** Which tenant to look at, for those who may choose. */
   get tenant() {
     return sessionStorage.getItem(TENANT)
   },
   set tenant(value: string | null) {
-    keep(TENANT, value)
+    setSessionItem(TENANT, value)
   },
   /** Called when the node wants a login, or another one. */
   onRefused: () => {},
@@ -292,7 +292,7 @@ export const session = {
 
 /** In what somebody has pasted: the token, or the link that the command prints. Letters that no header can carry come
  * from chats and mails: quotes, line ends, spaces without width. */
-export const tokenIn = (text: string) =>
+export const extractToken = (text: string) =>
   (/[?&]token=([\w.-]+)/.exec(text)?.[1] ?? text).replace(/[^\x21-\x7e]/g, "")
 
 /** What the node answers to who has logged in at the issuer. */
@@ -302,24 +302,24 @@ export interface Login {
   refresh_token: string | null
 }
 
-interface KeptLogin {
+interface StoredLogin {
   refresh_token: string | null
   ends_at: number
 }
 
-const keptLogin = () => JSON.parse(sessionStorage.getItem(LOGIN) ?? "null") as KeptLogin | null
+const readStoredLogin = () => JSON.parse(sessionStorage.getItem(LOGIN) ?? "null") as StoredLogin | null
 
-const EARLIER_MAX = 20
+const PREVIOUS_TOKENS_MAX = 20
 /** Tokens that this login has had: a tab that was at the issuer meanwhile knows it by one of them. */
-let earlier: string[] = []
-const logins = new EventTarget()
+let previousTokens: string[] = []
+const loginEvents = new EventTarget()
 
-function take({ token, refresh_token, expires_in_s }: Login) {
-  const had = [session.token ?? "", ...earlier].slice(0, EARLIER_MAX)
+function applyLogin({ token, refresh_token, expires_in_s }: Login) {
+  const had = [session.token ?? "", ...previousTokens].slice(0, PREVIOUS_TOKENS_MAX)
   session.token = token
-  earlier = had
-  keep(LOGIN, JSON.stringify({ refresh_token, ends_at: Date.now() + expires_in_s * 1000 }))
-  logins.dispatchEvent(new Event("taken"))
+  previousTokens = had
+  setSessionItem(LOGIN, JSON.stringify({ refresh_token, ends_at: Date.now() + expires_in_s * 1000 }))
+  loginEvents.dispatchEvent(new Event("taken"))
 }
 
 /** Other tabs that have the same login: an issuer may take a refresh token only once. */
@@ -327,24 +327,24 @@ const tabs = typeof document === "undefined" ? null : new BroadcastChannel(LOGIN
 tabs?.addEventListener(
   "message",
   ({ data }: MessageEvent<{ before: string; login: Login; isFresh: boolean }>) => {
-    if (data.before !== session.token && !earlier.includes(data.before)) return
-    take(data.login)
+    if (data.before !== session.token && !previousTokens.includes(data.before)) return
+    applyLogin(data.login)
     session.onRenewed()
-    if (data.isFresh) logins.dispatchEvent(new Event("fresh"))
+    if (data.isFresh) loginEvents.dispatchEvent(new Event("fresh"))
   },
 )
 
 /** Until what it returns is called: somebody has proved in another tab who they are. */
 export function onFreshLogin(listener: () => void) {
-  logins.addEventListener("fresh", listener)
-  return () => logins.removeEventListener("fresh", listener)
+  loginEvents.addEventListener("fresh", listener)
+  return () => loginEvents.removeEventListener("fresh", listener)
 }
 
 /** Replaces the token in all tabs that had the same one. A new login, unlike a renewal, also revokes that token. The old
  * refresh token is only discarded, because some issuers would end the new login together with it. */
-export function keepLogin(login: Login, { isFresh = false, isNew = false } = {}) {
+export function saveLogin(login: Login, { isFresh = false, isNew = false } = {}) {
   const before = session.token
-  take(login)
+  applyLogin(login)
   if (before) tabs?.postMessage({ before, login, isFresh })
   if (isNew && before !== login.token) revokeToken(before)
 }
@@ -353,30 +353,30 @@ const RENEW_MS = 10_000 // before the end of a token: a request takes its time
 let renewing: Promise<unknown> | null = null
 
 /** Whether there is another token now. */
-async function renew({ refresh_token, ends_at }: KeptLogin): Promise<boolean> {
+async function renew({ refresh_token, ends_at }: StoredLogin): Promise<boolean> {
   try {
-    keepLogin(await askOpen<Login>("/v1/login:renew", { refresh_token }))
+    saveLogin(await fetchUnauthenticated<Login>("/v1/login:renew", { refresh_token }))
     return true
   } catch (error) {
-    if (keptLogin()?.ends_at !== ends_at) return false // another tab has brought one meanwhile
-    if (!(error as Problem).isPassing) keep(LOGIN, null)
+    if (readStoredLogin()?.ends_at !== ends_at) return false // another tab has brought one meanwhile
+    if (!(error as Problem).isPassing) setSessionItem(LOGIN, null)
     else if (ends_at < Date.now()) throw error
     return false
   }
 }
 
-const HEARD_MS = 3000 // by then all tabs have what one has told them
+const BROADCAST_DELAY_MS = 3000 // by then all tabs have what one has told them
 
 /** One tab asks, and the others get its answer: an issuer that is shown a refresh token twice ends the whole login, and
  * a node prevents that only among those who ask the same node. Pages that came by plain HTTP have no locks. */
-function renewInOneTab(login: KeptLogin): Promise<unknown> {
+function renewInOneTab(login: StoredLogin): Promise<unknown> {
   if (!navigator.locks) return renew(login)
   const over = new AbortController()
   return new Promise((resolve, reject) => {
     const { signal } = over
-    logins.addEventListener("taken", resolve, { signal })
+    loginEvents.addEventListener("taken", resolve, { signal })
     const inTurn = async () => {
-      if (await renew(login)) await new Promise((heard) => setTimeout(heard, HEARD_MS))
+      if (await renew(login)) await new Promise((heard) => setTimeout(heard, BROADCAST_DELAY_MS))
     }
     const name = `${LOGIN} ${login.refresh_token?.slice(-8)}`
     navigator.locks.request(name, { signal }, inTurn).then(resolve, reject)
@@ -385,13 +385,13 @@ function renewInOneTab(login: KeptLogin): Promise<unknown> {
 
 /** Called before each request. All wait for the one that asks for another token. */
 async function stayLoggedIn() {
-  const login = keptLogin()
+  const login = readStoredLogin()
   if (!login?.refresh_token || login.ends_at - Date.now() > RENEW_MS) return
   renewing ??= renewInOneTab(login).finally(() => (renewing = null))
   await renewing
 }
 
-export const sent = (body: unknown): RequestInit => ({
+export const jsonPostInit = (body: unknown): RequestInit => ({
   method: "POST",
   headers: { "Content-Type": "application/json" },
   body: JSON.stringify(body),
@@ -406,31 +406,32 @@ export function revokeToken(token: string | null) {
 
 /** Revokes this tab's token in the cluster, and its refresh token at the issuer. */
 export function endLogin() {
-  const refresh_token = keptLogin()?.refresh_token
-  if (refresh_token) fetch("/v1/login:end", { ...sent({ refresh_token }), keepalive: true }).catch(() => {})
+  const refresh_token = readStoredLogin()?.refresh_token
+  if (refresh_token)
+    fetch("/v1/login:end", { ...jsonPostInit({ refresh_token }), keepalive: true }).catch(() => {})
   revokeToken(session.token)
 }
 
 /** Of what is there to log in, and so needs no login. A POST if there is a body. */
-export async function askOpen<T>(path: string, body?: unknown): Promise<T> {
-  const response = await fetch(path, body === undefined ? {} : sent(body)).catch(() => {
+export async function fetchUnauthenticated<T>(path: string, body?: unknown): Promise<T> {
+  const response = await fetch(path, body === undefined ? {} : jsonPostInit(body)).catch(() => {
     throw new Problem(0, "unreachable", "The node does not answer.", "Try it again in a moment.")
   })
   if (response.ok) return response.json()
   throw await problemOf(response)
 }
 
-export interface Asking extends RequestInit {
+export interface RequestOptions extends RequestInit {
   /** Why marked values are to be opened, which the node records; it may be empty. Without it they come as masks. */
   reason?: string
 }
 
 /** The answer as it comes. Throws a Problem for what the node refuses, and while it is away; Waiting for what others
  * have to agree to, so that nobody takes it for done. */
-export async function ask(path: string, { reason, ...init }: Asking = {}): Promise<Response> {
+export async function apiFetch(path: string, { reason, ...init }: RequestOptions = {}): Promise<Response> {
   await stayLoggedIn()
   const { token } = session
-  if (refused !== undefined && refused === token)
+  if (rejectedToken !== undefined && rejectedToken === token)
     throw new Problem(401, "unauthenticated", "You are not logged in any more.")
   const headers = new Headers(init.headers)
   if (token) headers.set("Authorization", `Bearer ${token}`)
@@ -453,7 +454,7 @@ export async function ask(path: string, { reason, ...init }: Asking = {}): Promi
     )
   }
   if (response.status === 202) {
-    const waiting = waitingIn(
+    const waiting = parseApprovalRequired(
       await response
         .clone()
         .json()
@@ -466,7 +467,7 @@ export async function ask(path: string, { reason, ...init }: Asking = {}): Promi
   if (problem.status === 401 && !problem.wantsFreshLogin) {
     // A request that was sent before a new login has the revoked token of the previous one.
     if (token === session.token) {
-      refused = token
+      rejectedToken = token
       session.onRefused()
     }
   }
@@ -486,7 +487,7 @@ async function problemOf(response: Response): Promise<Problem> {
 }
 
 export async function get<T>(path: string, signal?: AbortSignal): Promise<T> {
-  return fromJson(await (await ask(path, { signal })).text()) as T
+  return fromJson(await (await apiFetch(path, { signal })).text()) as T
 }
 
 /** Returns the user whom a token would log in, without logging in. Throws a Problem. */
@@ -499,16 +500,17 @@ export async function ownerOfToken<T>(token: string): Promise<T> {
 }
 
 /** Throws unless the caller may look at this tenant; what is on the screen stays of the present one. */
-export const tryTenant = (name: string) => ask("/v1/whoami", { headers: { [TENANT_HEADER]: name } })
+export const checkTenantAccess = (name: string) =>
+  apiFetch("/v1/whoami", { headers: { [TENANT_HEADER]: name } })
 
 export async function send<T>(
   method: "POST" | "PUT" | "DELETE",
   path: string,
   body?: unknown,
-  asking?: Asking,
+  options?: RequestOptions,
 ): Promise<T> {
-  const response = await ask(path, {
-    ...asking,
+  const response = await apiFetch(path, {
+    ...options,
     method,
     headers: body === undefined ? {} : { "Content-Type": "application/json" },
     body: body === undefined ? undefined : JSON.stringify(body),
@@ -516,14 +518,18 @@ export async function send<T>(
   return (response.status === 204 ? null : fromJson(await response.text())) as T
 }
 
-export const post = <T = unknown>(path: string, body: unknown = {}, asking?: Asking) =>
-  send<T>("POST", path, body, asking)
+export const post = <T = unknown>(path: string, body: unknown = {}, options?: RequestOptions) =>
+  send<T>("POST", path, body, options)
 
 /** What the node finds in a workflow that is written in YAML, and that workflow. */
 export async function readYaml(text: string) {
   const init = { method: "POST", headers: { "Content-Type": "application/yaml" }, body: text }
-  const answer = await (await ask("/v1/workflows:validate", init)).text()
-  return fromJson(answer) as unknown as { workflow: Definition | null; problems: Place[]; warnings: Place[] }
+  const responseBody = await (await apiFetch("/v1/workflows:validate", init)).text()
+  return fromJson(responseBody) as unknown as {
+    workflow: Definition | null
+    problems: ProblemLocation[]
+    warnings: ProblemLocation[]
+  }
 }
 
 /** A big value goes to the node's store; what comes back stands for it in inputs, signals and results. Of the type that
@@ -531,18 +537,18 @@ export async function readYaml(text: string) {
 export async function upload(value: Blob, query: { format?: "bytes"; name?: string } = {}) {
   const isForm = value.type.startsWith("multipart/") // saved mails and pages: the node would look for fields in them
   const init = { method: "PUT", body: isForm ? new Blob([value]) : value }
-  const { payload } = await (await ask(`/v1/payloads?${new URLSearchParams(query)}`, init)).json()
+  const { payload } = await (await apiFetch(`/v1/payloads?${new URLSearchParams(query)}`, init)).json()
   return { $payload: payload as string }
 }
 
 /** Of one thing that is to happen once, however often it is sent. */
-export const newKey = () =>
+export const newIdempotencyKey = () =>
   Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, "0")).join(
     "",
   )
 
 /** A path from parts that may hold any character. */
-export const at = (...parts: string[]) => "/v1/" + parts.map(encodeURIComponent).join("/")
+export const apiPath = (...parts: string[]) => "/v1/" + parts.map(encodeURIComponent).join("/")
 
 interface ServerEvent {
   id: string
@@ -552,7 +558,7 @@ interface ServerEvent {
 
 /** Server-sent events by fetch, which can carry the token. Returns when the stream has ended; 204 gives nothing. */
 export async function* events(path: string, signal: AbortSignal): AsyncGenerator<ServerEvent> {
-  yield* eventsOf(await ask(path, { signal }))
+  yield* eventsOf(await apiFetch(path, { signal }))
 }
 
 /** `silence_ms`: a stream that brings not even a comment for so long counts as ended. */

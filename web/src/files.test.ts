@@ -1,9 +1,9 @@
 import { expect, test } from "vitest"
 import type { Json } from "./api"
-import { checkSize, heldOf, partsIn } from "./files"
+import { checkSize, fileInfoOf, findNested } from "./files"
 import { brief } from "./format"
 import { isFile } from "./json"
-import { Shortened } from "./parts/shortened"
+import { FileAbbreviator } from "./components/fields/fileAbbreviator"
 
 const PNG = "iVBORw0KGgoAAAANSUhEUg=="
 
@@ -22,22 +22,22 @@ test("a file is what the node takes for one, and an object that only looks simil
 })
 
 test("a file is shown by its name, or one that fits its type, and as a picture by how it begins", () => {
-  const told = (type: string, $bytes = "YWJjZA==", name?: string) => {
-    const held = heldOf({ $bytes, type, ...(name && { name }) })
-    return [held.name, held.size, held.picture]
+  const summarize = (type: string, $bytes = "YWJjZA==", name?: string) => {
+    const info = fileInfoOf({ $bytes, type, ...(name && { name }) })
+    return [info.name, info.size, info.picture]
   }
-  expect(told("text/html", PNG)).toEqual(["file.html", 16, "image/png"])
-  expect(told("image/png")).toEqual(["file.png", 4, undefined])
-  expect(told("image/svg+xml")).toEqual(["file.svg", 4, "image/svg+xml"])
-  expect(told("text/plain; charset=latin-1")).toEqual(["file.txt", 4, undefined])
-  expect(told("application/vnd.ms-excel", "YQ==", "März.xls")).toEqual(["März.xls", 1, undefined])
+  expect(summarize("text/html", PNG)).toEqual(["file.html", 16, "image/png"])
+  expect(summarize("image/png")).toEqual(["file.png", 4, undefined])
+  expect(summarize("image/svg+xml")).toEqual(["file.svg", 4, "image/svg+xml"])
+  expect(summarize("text/plain; charset=latin-1")).toEqual(["file.txt", 4, undefined])
+  expect(summarize("application/vnd.ms-excel", "YQ==", "März.xls")).toEqual(["März.xls", 1, undefined])
 })
 
 test("files are found wherever they stand, and told by name and size in a line", () => {
   const file = { $bytes: PNG, name: "logo.png" }
   const value = { a: [1, file], b: { c: file }, d: null }
-  expect(partsIn(value, isFile)).toEqual([file, file])
-  expect(partsIn(value, isFile, 1)).toEqual([file])
+  expect(findNested(value, isFile)).toEqual([file, file])
+  expect(findNested(value, isFile, 1)).toEqual([file])
   expect(brief(value, 30)).toBe('{"a":[1,"logo.png (16 B)"],"b…')
   expect(brief(file)).toBe("logo.png (16 B)")
 })
@@ -51,10 +51,10 @@ test("a file that is too big is refused with both sizes, also where they are nea
 test("long files are shown by their beginning, and are whole again when the text is read", () => {
   const long = (letter: string) => ({ $bytes: "AAAA".repeat(50) + letter.repeat(400), type: "image/png" })
   const value: Json = { a: long("B"), b: [long("C"), long("B")], c: { $bytes: PNG } }
-  const files = new Shortened()
+  const files = new FileAbbreviator()
   const text = JSON.stringify(files.shorten(value))
   expect(text.length).toBeLessThan(300)
   expect(files.restore(JSON.parse(text))).toEqual(value)
   expect(files.faultIn(text)).toBe("")
-  expect(new Shortened().faultIn(text)).toContain("only the beginning")
+  expect(new FileAbbreviator().faultIn(text)).toContain("only the beginning")
 })

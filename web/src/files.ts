@@ -1,9 +1,9 @@
 /** Files in values: `{"$bytes": …}` in JSON, with their type and name where these are known. */
 
-import { ask, at, type Json, upload } from "./api"
+import { apiFetch, apiPath, type Json, upload } from "./api"
 import { bytes, count } from "./format"
 import { type FileValue, fromJson, isFile, isLongNumber, isStored, sizeOf } from "./json"
-import type { Reader } from "./masks/reader"
+import type { MaskedDataReader } from "./masks/reader"
 
 /** Bigger ones go to the node's store before the request, which may have 10 MiB, and has a third more in base64. */
 const INLINE_MAX = 2 ** 20
@@ -11,7 +11,7 @@ const INLINE_MAX = 2 ** 20
 export const VALUE_MAX = 64 * 2 ** 20 - 1024
 
 /** What is shown of a file, and how its content is had. */
-export interface Held {
+export interface FileInfo {
   name: string
   type: string
   size: number
@@ -29,8 +29,8 @@ const PICTURES: [type: string, begin: RegExp][] = [
 export const SVG = "image/svg+xml"
 
 /** By how it begins: what a file says of itself may be wrong. */
-function pictureType(begin: string, type: string): string | undefined {
-  const found = PICTURES.find(([, pattern]) => pattern.test(begin))?.[0]
+function pictureType(firstBytes: string, type: string): string | undefined {
+  const found = PICTURES.find(([, pattern]) => pattern.test(firstBytes))?.[0]
   return found ?? (type.startsWith(SVG) ? SVG : undefined)
 }
 
@@ -41,42 +41,42 @@ function nameFor(type: string): string {
   return `file.${ending}`
 }
 
-export function heldOf(file: FileValue): Held {
+export function fileInfoOf(file: FileValue): FileInfo {
   const type = typeof file.type === "string" ? file.type : ""
   return {
     name: typeof file.name === "string" && file.name ? file.name : nameFor(type),
     type,
     size: sizeOf(file),
     picture: pictureType(atob(file.$bytes.slice(0, 16)), type),
-    content: () => decoded(file.$bytes),
+    content: () => decodeBase64(file.$bytes),
   }
 }
 
-function decoded(base64: string): Uint8Array<ArrayBuffer> {
-  const letters = atob(base64)
-  const content = new Uint8Array(letters.length)
-  for (let place = 0; place < letters.length; place++) content[place] = letters.charCodeAt(place)
+function decodeBase64(base64: string): Uint8Array<ArrayBuffer> {
+  const binary = atob(base64)
+  const content = new Uint8Array(binary.length)
+  for (let index = 0; index < binary.length; index++) content[index] = binary.charCodeAt(index)
   return content
 }
 
 /** The parts of a value that are such ones, `most` of them. */
-export function partsIn<T extends Json>(
+export function findNested<T extends Json>(
   value: Json | undefined,
-  isOne: (part: Json) => part is T,
-  most = Infinity,
+  matches: (part: Json) => part is T,
+  limit = Infinity,
 ): T[] {
   const found: T[] = []
-  const look = (part: Json) => {
-    if (found.length >= most || typeof part !== "object" || part === null || isLongNumber(part)) return
-    if (isOne(part)) found.push(part)
-    else Object.values(part).forEach(look)
+  const visit = (part: Json) => {
+    if (found.length >= limit || typeof part !== "object" || part === null || isLongNumber(part)) return
+    if (matches(part)) found.push(part)
+    else Object.values(part).forEach(visit)
   }
-  if (value !== undefined) look(value)
+  if (value !== undefined) visit(value)
   return found
 }
 
 /** Saved as it is, under its name. The type stays away: nothing of it is ever opened as a page of this node. */
-export function save({ name, content }: Pick<Held, "name" | "content">) {
+export function save({ name, content }: Pick<FileInfo, "name" | "content">) {
   const link = document.createElement("a")
   link.href = URL.createObjectURL(new Blob([content()]))
   link.download = name
@@ -85,10 +85,10 @@ export function save({ name, content }: Pick<Held, "name" | "content">) {
 }
 
 /** Throws for what is too big, with both sizes. */
-export function checkSize(size: number, most = VALUE_MAX, holder = "a value") {
-  if (size <= most) return
-  const shown = bytes(size) === bytes(most) ? (exact: number) => `${count(exact)} B` : bytes
-  throw new Error(`it has ${shown(size)}, and ${holder} may have ${shown(most)}.`)
+export function checkSize(size: number, limit = VALUE_MAX, holder = "a value") {
+  if (size <= limit) return
+  const shown = bytes(size) === bytes(limit) ? (exact: number) => `${count(exact)} B` : bytes
+  throw new Error(`it has ${shown(size)}, and ${holder} may have ${shown(limit)}.`)
 }
 
 const base64Of = (content: Blob) =>
@@ -100,7 +100,7 @@ const base64Of = (content: Blob) =>
   })
 
 /** A chosen file as a value: small ones are in it, big ones in the node's store. A definition has to hold them. */
-export async function valueOf(file: File, isDefinition = false): Promise<Json> {
+export async function fileToValue(file: File, isDefinition = false): Promise<Json> {
   if (isDefinition) checkSize(file.size, INLINE_MAX, "a file in a definition")
   checkSize(file.size)
   if (file.size > INLINE_MAX) return { ...(await upload(file, { format: "bytes", name: file.name })) }
@@ -109,58 +109,60 @@ export async function valueOf(file: File, isDefinition = false): Promise<Json> {
 
 /** A value as a request can carry it: where its files are big together, or others lie in the node's store already, they
  * go there first. One that names others has room for 32 KiB besides. */
-export async function sentAhead(value: Json): Promise<Json> {
-  const size = partsIn(value, isFile).reduce((sum, file) => sum + sizeOf(file), 0)
-  return size > (partsIn(value, isStored, 1).length ? LEFT_IN : INLINE_MAX) ? withStored(value) : value
+export async function uploadFilesIfLarge(value: Json): Promise<Json> {
+  const size = findNested(value, isFile).reduce((sum, file) => sum + sizeOf(file), 0)
+  return size > (findNested(value, isStored, 1).length ? SMALL_FILE_MAX : INLINE_MAX)
+    ? uploadFiles(value)
+    : value
 }
 
-const LEFT_IN = 1024
+const SMALL_FILE_MAX = 1024
 
 /** One after the other: the node takes some uploads at once, and has other guests. */
-async function withStored(value: Json): Promise<Json> {
+async function uploadFiles(value: Json): Promise<Json> {
   if (typeof value !== "object" || value === null || isLongNumber(value)) return value
   if (isFile(value)) {
-    if (sizeOf(value) <= LEFT_IN) return value
-    const { type, content } = heldOf(value)
+    if (sizeOf(value) <= SMALL_FILE_MAX) return value
+    const { type, content } = fileInfoOf(value)
     const name: Record<string, string> = typeof value.name === "string" ? { name: value.name } : {}
     return { ...(await upload(new Blob([content()], { type }), { format: "bytes", ...name })) }
   }
   const changed: [string, Json][] = []
-  for (const [key, item] of Object.entries(value)) changed.push([key, await withStored(item)])
+  for (const [key, item] of Object.entries(value)) changed.push([key, await uploadFiles(item)])
   return Array.isArray(value) ? changed.map(([, item]) => item) : Object.fromEntries(changed)
 }
 
-const labelsOf = (answer: Response): { name: string; type: string } | undefined => {
+const fileMetadataOf = (response: Response): { name: string; type: string } | undefined => {
   const [, given = ""] =
-    /^attachment(?:; filename\*=UTF-8''(\S+))?/.exec(answer.headers.get("Content-Disposition") ?? "") ?? []
-  const type = answer.headers.get("Content-Type") ?? ""
-  return answer.headers.has("Content-Disposition")
+    /^attachment(?:; filename\*=UTF-8''(\S+))?/.exec(response.headers.get("Content-Disposition") ?? "") ?? []
+  const type = response.headers.get("Content-Type") ?? ""
+  return response.headers.has("Content-Disposition")
     ? { name: decodeURIComponent(given) || nameFor(type), type }
     : undefined
 }
 
 /** Where a big value is fetched, by its name. */
-export const storedAt = (name: string) => `${at("payloads", name)}?format=plain`
+export const payloadUrl = (name: string) => `${apiPath("payloads", name)}?format=plain`
 
 /** What a big value in the node's store is called; undefined: it is no file. */
-export const storedLabels = async (address: string, signal: AbortSignal, reason?: string) =>
-  labelsOf(await ask(address, { method: "HEAD", signal, reason }))
+export const fetchPayloadMetadata = async (url: string, signal: AbortSignal, reason?: string) =>
+  fileMetadataOf(await apiFetch(url, { method: "HEAD", signal, reason }))
 
 /** A big value out of the node's store. */
-export async function storedValue(
-  address: string,
-  reader: Reader,
-): Promise<{ value: Json } | { file: Held }> {
-  const answer = await ask(address, { reason: reader.reason })
-  const labels = labelsOf(answer)
+export async function fetchPayload(
+  url: string,
+  reader: MaskedDataReader,
+): Promise<{ value: Json } | { file: FileInfo }> {
+  const response = await apiFetch(url, { reason: reader.reason })
+  const labels = fileMetadataOf(response)
   if (!labels) {
-    const text = await answer.text()
+    const text = await response.text()
     await reader.note(text)
-    return { value: answer.headers.get("Content-Type")?.startsWith("text/") ? text : fromJson(text) }
+    return { value: response.headers.get("Content-Type")?.startsWith("text/") ? text : fromJson(text) }
   }
-  const file = await answer.blob()
-  const begin = String.fromCharCode(...new Uint8Array(await file.slice(0, 12).arrayBuffer()))
+  const file = await response.blob()
+  const firstBytes = String.fromCharCode(...new Uint8Array(await file.slice(0, 12).arrayBuffer()))
   return {
-    file: { ...labels, size: file.size, picture: pictureType(begin, labels.type), content: () => file },
+    file: { ...labels, size: file.size, picture: pictureType(firstBytes, labels.type), content: () => file },
   }
 }

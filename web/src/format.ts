@@ -1,6 +1,6 @@
 /** Times, sizes and values as people read them. */
 
-import type { Expected, Json } from "./api"
+import type { EtaRange, Json } from "./api"
 import { isFile, isStored, sizeOf } from "./json"
 
 export const ms = (time: string | null | undefined) => (time ? Date.parse(time) : 0)
@@ -53,7 +53,7 @@ const clock = new Intl.DateTimeFormat(undefined, {
 const day = new Intl.DateTimeFormat(undefined, { day: "numeric", month: "short" })
 
 /** 14:03:22 today, 12 Nov 14:03:22 before */
-export function moment(time: string | number | null | undefined): string {
+export function formatTime(time: string | number | null | undefined): string {
   if (!time) return "–"
   const date = new Date(time)
   const isToday = date.toDateString() === new Date().toDateString()
@@ -63,23 +63,23 @@ export function moment(time: string | number | null | undefined): string {
 const minutes = new Intl.DateTimeFormat(undefined, { hour: "2-digit", minute: "2-digit", hourCycle: "h23" })
 
 /** 14:05 to 14:20, rounded outwards; with seconds where it is near or narrow, and with its days unless that is today. */
-export function between({ earliest, latest }: Expected, now = Date.now()): string {
+export function formatEtaRange({ earliest, latest }: EtaRange, now = Date.now()): string {
   const isFine = ms(latest) - Math.max(now, ms(earliest)) < 120_000
   const unit = isFine ? 1000 : 60_000
   const ends = [Math.floor(ms(earliest) / unit) * unit, Math.ceil(ms(latest) / unit) * unit]
   const days = [now, ...ends].map((time) => new Date(time).toDateString())
-  const dayOf = (place: number) => (days[place] === days[place + 1] ? "" : `${day.format(ends[place])} `)
-  return ends.map((time, place) => dayOf(place) + (isFine ? clock : minutes).format(time)).join(" to ")
+  const dayOf = (index: number) => (days[index] === days[index + 1] ? "" : `${day.format(ends[index])} `)
+  return ends.map((time, index) => dayOf(index) + (isFine ? clock : minutes).format(time)).join(" to ")
 }
 
-export const fullMoment = (time: string | number) =>
+export const formatUtcTime = (time: string | number) =>
   new Date(time).toISOString().replace("T", " ").replace("Z", " UTC")
 
 /** The end of an execution's id: enough to tell it from others, and the commands take it too. */
 export const shortId = (id: string) => id.slice(-10)
 
-const counted = new Intl.NumberFormat("en")
-export const count = (value: number) => counted.format(value)
+const numberFormat = new Intl.NumberFormat("en")
+export const count = (value: number) => numberFormat.format(value)
 
 export function bytes(size: number): string {
   if (size < 1024) return `${size} B`
@@ -88,10 +88,10 @@ export function bytes(size: number): string {
 }
 
 /** 1 step, 2 steps */
-export const several = (value: number, what: string) => `${count(value)} ${what}${value === 1 ? "" : "s"}`
+export const pluralize = (value: number, what: string) => `${count(value)} ${what}${value === 1 ? "" : "s"}`
 
 /** Of a file its name and size say most, of a big value in the node's store its size. */
-function told(value: Json): Json {
+function summarizePayload(value: Json): Json {
   if (isFile(value)) return `${value.name || value.type || "file"} (${bytes(sizeOf(value))})`
   return isStored(value) && value.bytes ? `(${bytes(value.bytes)})` : value
 }
@@ -99,8 +99,9 @@ function told(value: Json): Json {
 /** A value in a few characters, for a line. */
 export function brief(value: Json | undefined, width = 60): string {
   if (value === undefined) return ""
-  const whole = told(value)
-  const text = typeof whole === "string" ? whole : JSON.stringify(whole, (_key, part) => told(part))
+  const whole = summarizePayload(value)
+  const text =
+    typeof whole === "string" ? whole : JSON.stringify(whole, (_key, part) => summarizePayload(part))
   return text.length > width ? `${text.slice(0, width - 1)}…` : text
 }
 
@@ -110,9 +111,9 @@ export const sentence = (text: string) =>
   text.replace(/^./, (first) => first.toUpperCase()).replace(/\.?$/, ".")
 
 /** A call of the API as people say it: `startExecution` is start execution. */
-export const toldCall = (operation: string) =>
+export const describeOperation = (operation: string) =>
   operation.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`)
 
 /** One word of a command, whatever it holds, for a POSIX shell. */
-export const forShell = (word: string) =>
+export const shellQuote = (word: string) =>
   /^[\w@:/.-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`

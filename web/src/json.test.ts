@@ -1,17 +1,17 @@
 import { expect, test } from "vitest"
-import { changedNumber, fromJson, isStored, sendable, textOf } from "./json"
+import { findRoundedInteger, fromJson, isStored, sendable, textOf } from "./json"
 
 test("a whole number that steps would get as another one is found, in texts it is left alone", () => {
   const text = '{"id": 9007199254740993}'
-  expect(changedNumber(text, 1)).toEqual(["9007199254740993", "9007199254740992"])
-  expect(changedNumber(text, 2)).toBe(undefined)
-  expect(changedNumber("[-9223372036854775808, 9223372036854775809]", 1)).toEqual([
+  expect(findRoundedInteger(text, 1)).toEqual(["9007199254740993", "9007199254740992"])
+  expect(findRoundedInteger(text, 2)).toBe(undefined)
+  expect(findRoundedInteger("[-9223372036854775808, 9223372036854775809]", 1)).toEqual([
     "9223372036854775809",
     "9223372036854775808",
   ])
-  expect(changedNumber("9".repeat(400), 1)).toBe(undefined)
+  expect(findRoundedInteger("9".repeat(400), 1)).toBe(undefined)
   const whole = '{"id": "9007199254740993", "n": 9007199254740992, "x": 0.12345678901234567}'
-  expect(changedNumber(whole, 1)).toBe(undefined)
+  expect(findRoundedInteger(whole, 1)).toBe(undefined)
 })
 
 test.runIf(JSON.rawJSON)("numbers that a double has no place for are written as they came", () => {

@@ -11,25 +11,25 @@ declare global {
 }
 
 /** Only a text with such a number is looked at more closely. */
-const LONG = /\d{16}|\de\+?\d{3}/i
+const LONG_NUMBER = /\d{16}|\de\+?\d{3}/i
 
 /** The digits that count: 1.50e3 and 1500 have the same. */
-const digits = (text: string) =>
+const significantDigits = (text: string) =>
   text
     .replace(/e.*/i, "")
     .replace(/\D/g, "")
     .replace(/^0+|0+$/g, "")
 
 /** Whole numbers are written without an exponent: 1000000000000000000000 is no 1e+21. */
-const isKept = (value: number, source: string) =>
-  /[.e]/i.test(source) ? digits(`${value}`) === digits(source) : `${value}` === source
+const roundTrips = (value: number, source: string) =>
+  /[.e]/i.test(source) ? significantDigits(`${value}`) === significantDigits(source) : `${value}` === source
 
 /** As JSON.parse. A number that a double would change stays as it was written, also when it is sent again. */
 export function fromJson(text: string): Json {
   const { rawJSON } = JSON
-  if (!rawJSON || !LONG.test(text)) return JSON.parse(text)
+  if (!rawJSON || !LONG_NUMBER.test(text)) return JSON.parse(text)
   return JSON.parse(text, (_key, value, context?: { source: string }) =>
-    typeof value === "number" && !isKept(value, context!.source) ? rawJSON(context!.source) : value,
+    typeof value === "number" && !roundTrips(value, context!.source) ? rawJSON(context!.source) : value,
   )
 }
 
@@ -43,8 +43,11 @@ export const textOf = (value: Json | undefined): string =>
 
 /** The first whole number that steps would get as another one, and that one. Level 2 keeps them all, and what has no
  * place in level 1 is refused by the node. */
-export function changedNumber(text: string, level: number): [written: string, got: string] | undefined {
-  if (level === 2 || !LONG.test(text)) return undefined
+export function findRoundedInteger(
+  text: string,
+  languageVersion: number,
+): [written: string, got: string] | undefined {
+  if (languageVersion === 2 || !LONG_NUMBER.test(text)) return undefined
   for (const [found] of text.matchAll(/"(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*/g)) {
     if (!/^-?\d{16,}$/.test(found)) continue
     if (!Number.isFinite(Number(found))) continue

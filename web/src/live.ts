@@ -4,38 +4,38 @@ import { useCallback, useEffect, useRef, useState } from "react"
 import { events, get, Problem } from "./api"
 
 /** So long until those ask again whom the node does not tell of changes. */
-const UNTOLD_MS = 10_000
+const POLL_INTERVAL_MS = 10_000
 
 type Listener = () => void
 const listeners = new Set<Listener>()
 let following: AbortController | null = null
 
 /** One stream of "something changed" for the whole page; none while nobody looks, as browsers allow few to a host. */
-async function follow(signal: AbortSignal) {
+async function followChanges(signal: AbortSignal) {
   while (!signal.aborted) {
     let pause_ms = 1000
     try {
-      for await (const _ of events("/v1/changes", signal)) askAgain()
+      for await (const _ of events("/v1/changes", signal)) refetchAll()
     } catch (error) {
       if (signal.aborted) return
-      askAgain()
+      refetchAll()
       const { status, wantsFreshLogin } = error as Problem
-      if (status === 403 || wantsFreshLogin) pause_ms = UNTOLD_MS
+      if (status === 403 || wantsFreshLogin) pause_ms = POLL_INTERVAL_MS
     }
     await new Promise((resolve) => setTimeout(resolve, pause_ms))
   }
 }
 
 /** Everything on the screen is asked for once more. */
-export const askAgain = () => {
+export const refetchAll = () => {
   for (const listener of [...listeners]) listener()
 }
 
-function refresh() {
+function updateSubscription() {
   const wanted = listeners.size > 0 && document.visibilityState === "visible"
   if (wanted && !following) {
     following = new AbortController()
-    void follow(following.signal)
+    void followChanges(following.signal)
   } else if (!wanted && following) {
     following.abort()
     following = null
@@ -43,16 +43,16 @@ function refresh() {
 }
 
 globalThis.document?.addEventListener("visibilitychange", () => {
-  refresh()
-  if (document.visibilityState === "visible") askAgain()
+  updateSubscription()
+  if (document.visibilityState === "visible") refetchAll()
 })
 
 export function onChange(listener: Listener): () => void {
   listeners.add(listener)
-  refresh()
+  updateSubscription()
   return () => {
     listeners.delete(listener)
-    setTimeout(refresh, 100) // the next page subscribes in the same moment
+    setTimeout(updateSubscription, 100) // the next page subscribes in the same moment
   }
 }
 
@@ -64,14 +64,14 @@ export interface Query<T> {
 
 /** What `path` answers, kept fresh; null asks nothing. At most one question at a time, `gap_ms` apart. `by` asks it. */
 export function useQuery<T>(path: string | null, { live = true, gap_ms = 500, by = get } = {}): Query<T> {
-  const [answer, setAnswer] = useState<{ path: string | null; data?: T; error?: Problem }>({ path })
+  const [result, setResult] = useState<{ path: string | null; data?: T; error?: Problem }>({ path })
   const load = useRef<Listener>(() => {})
   useEffect(() => {
     if (path === null) return
     const stop = new AbortController()
     let busy = false
     let again = false
-    const ask = async () => {
+    const fetchData = async () => {
       if (busy) {
         again = true
         return
@@ -79,11 +79,11 @@ export function useQuery<T>(path: string | null, { live = true, gap_ms = 500, by
       busy = true
       try {
         const data = await by<T>(path, stop.signal)
-        setAnswer({ path, data })
+        setResult({ path, data })
       } catch (error) {
         if (stop.signal.aborted) return
         const problem = error instanceof Problem ? error : new Problem(0, "page", String(error))
-        setAnswer((before) => ({
+        setResult((before) => ({
           path,
           data: before.path === path ? before.data : undefined,
           error: problem,
@@ -94,39 +94,39 @@ export function useQuery<T>(path: string | null, { live = true, gap_ms = 500, by
         busy = false
         if (again && !stop.signal.aborted) {
           again = false
-          void ask()
+          void fetchData()
         }
       }, gap_ms)
     }
-    load.current = ask
-    void ask()
-    const leave = live ? onChange(ask) : () => {}
+    load.current = fetchData
+    void fetchData()
+    const unsubscribe = live ? onChange(fetchData) : () => {}
     return () => {
       stop.abort()
-      leave()
+      unsubscribe()
     }
   }, [path, live, gap_ms, by])
   const reload = useCallback(() => load.current(), [])
-  const current = answer.path === path ? answer : { data: undefined, error: undefined }
+  const current = result.path === path ? result : { data: undefined, error: undefined }
   return { data: current.data, error: current.error, reload }
 }
 
 /** For what changes with time alone: it is asked for again while somebody looks. */
-export function useEvery(reload: () => void, every_ms: number, isWanted = true) {
+export function usePolling(reload: () => void, every_ms: number, isEnabled = true) {
   useEffect(() => {
-    if (!isWanted) return
+    if (!isEnabled) return
     const timer = setInterval(() => document.hidden || reload(), every_ms)
     return () => clearInterval(timer)
-  }, [reload, every_ms, isWanted])
+  }, [reload, every_ms, isEnabled])
 }
 
 /** Whether somebody can see the page. Streams are closed meanwhile: browsers allow few connections to one host. */
 export function useVisible(): boolean {
   const [isVisible, setVisible] = useState(document.visibilityState === "visible")
   useEffect(() => {
-    const look = () => setVisible(document.visibilityState === "visible")
-    document.addEventListener("visibilitychange", look)
-    return () => document.removeEventListener("visibilitychange", look)
+    const update = () => setVisible(document.visibilityState === "visible")
+    document.addEventListener("visibilitychange", update)
+    return () => document.removeEventListener("visibilitychange", update)
   }, [])
   return isVisible
 }

@@ -1,12 +1,12 @@
 /** To the company's issuer (OpenID Connect) and back. The node talks to it, and checks what comes back; the secret that
  * this takes stays in the tab meanwhile. */
 
-import { askOpen, keepLogin, type Login, Problem } from "./api"
+import { fetchUnauthenticated, saveLogin, type Login, Problem } from "./api"
 import { markActive } from "./sessions"
 
-const BEGUN = "thaiyyal.begun"
+const PENDING_LOGIN_KEY = "thaiyyal.begun"
 
-interface Begun {
+interface PendingLogin {
   verifier: string
   page: string
   isFresh: boolean
@@ -15,14 +15,14 @@ interface Begun {
 
 /** The tab leaves, and comes back to the page that is shown now. `isAside`: another tab does, as this one holds what must
  * not be lost; that takes a click. `isFresh`: the issuer asks even whom it knows still. Throws a Problem. */
-export async function goToIssuer({ isAside, isFresh }: Pick<Begun, "isAside" | "isFresh">) {
+export async function goToIssuer({ isAside, isFresh }: Pick<PendingLogin, "isAside" | "isFresh">) {
   const tab = isAside ? window.open("") : window
   if (!tab) throw new Problem(0, "page", "The browser has opened no tab for that.", "Let this page open one.")
   try {
     const path = `/v1/login/browser${isFresh ? "?fresh=1" : ""}`
-    const { address, verifier } = await askOpen<{ address: string; verifier: string }>(path, {})
-    const begun: Begun = { verifier, page: location.hash, isFresh, isAside }
-    tab.sessionStorage.setItem(BEGUN, JSON.stringify(begun))
+    const { address, verifier } = await fetchUnauthenticated<{ address: string; verifier: string }>(path, {})
+    const pending: PendingLogin = { verifier, page: location.hash, isFresh, isAside }
+    tab.sessionStorage.setItem(PENDING_LOGIN_KEY, JSON.stringify(pending))
     tab.location.assign(address)
   } catch (problem) {
     if (isAside) tab.close()
@@ -31,7 +31,13 @@ export async function goToIssuer({ isAside, isFresh }: Pick<Begun, "isAside" | "
 }
 
 /** What an issuer has added to the address: behind the #, where no server sees it, or in the query. */
-export function addedTo({ hash, search }: { hash: string; search: string }): Record<string, string> | null {
+export function parseRedirectParams({
+  hash,
+  search,
+}: {
+  hash: string
+  search: string
+}): Record<string, string> | null {
   const texts = [hash.startsWith("#/") ? "" : hash.slice(1), search]
   const added = texts.map((text) => new URLSearchParams(text)).find((each) => each.has("state"))
   return added ? Object.fromEntries(added) : null
@@ -50,18 +56,18 @@ export function describeRefusal({ error, error_description }: Record<string, str
 }
 
 /** Why nobody is logged in; "" when all is well, or nobody came back. */
-async function finish(): Promise<string> {
-  const added = addedTo(location)
+async function finishLogin(): Promise<string> {
+  const added = parseRedirectParams(location)
   if (!added) return ""
-  const begun = JSON.parse(sessionStorage.getItem(BEGUN) ?? "null") as Begun | null
-  sessionStorage.removeItem(BEGUN)
-  history.replaceState(null, "", `/${begun?.page || "#/executions"}`)
-  if (!begun) return "This login was not begun in this tab. Log in again."
+  const pending = JSON.parse(sessionStorage.getItem(PENDING_LOGIN_KEY) ?? "null") as PendingLogin | null
+  sessionStorage.removeItem(PENDING_LOGIN_KEY)
+  history.replaceState(null, "", `/${pending?.page || "#/executions"}`)
+  if (!pending) return "This login was not begun in this tab. Log in again."
   const { code, state } = added
   if (!code) return describeRefusal(added)
   try {
-    const { verifier, isFresh, isAside } = begun
-    keepLogin(await askOpen<Login>("/v1/login/browser:finish", { code, state, verifier }), {
+    const { verifier, isFresh, isAside } = pending
+    saveLogin(await fetchUnauthenticated<Login>("/v1/login/browser:finish", { code, state, verifier }), {
       isFresh,
       isNew: true,
     })
@@ -69,12 +75,12 @@ async function finish(): Promise<string> {
     if (isFresh && isAside) window.close() // the form is in the other tab; where a browser refuses, this one has the page
     return ""
   } catch (problem) {
-    return inWords(problem as Problem)
+    return describeProblem(problem as Problem)
   }
 }
 
 /** In two sentences. */
-export const inWords = ({ message, advice }: Problem) => `${message.replace(/\.$/, "")}. ${advice}`
+export const describeProblem = ({ message, advice }: Problem) => `${message.replace(/\.$/, "")}. ${advice}`
 
 /** As soon as the page is loaded, before anything reads its address. */
-export const cameBack = typeof location === "undefined" ? Promise.resolve("") : finish()
+export const redirectLoginResult = typeof location === "undefined" ? Promise.resolve("") : finishLogin()

@@ -9,13 +9,13 @@ import "./style/execution.css"
 import "./style/pages.css"
 import "./style/narrow.css"
 import { PAGES } from "./pages"
-import { Empty } from "./parts/basics"
+import { Empty } from "./components/basics"
 import { href, useRoute } from "./route"
 import { SessionGate } from "./session"
 import { Shell } from "./shell"
 
 /** A fault of ours on one page leaves the others usable. */
-class Guard extends Component<{ children: ReactNode }, { error?: Error }> {
+class ErrorBoundary extends Component<{ children: ReactNode }, { error?: Error }> {
   state: { error?: Error } = {}
   static getDerivedStateFromError = (error: Error) => ({ error })
 
@@ -35,7 +35,7 @@ function Page() {
   const { parts } = useRoute()
   const page = PAGES.find(({ name }) => name === parts[0])
   return (
-    <Guard key={href(parts)}>
+    <ErrorBoundary key={href(parts)}>
       {page ? (
         <page.Content id={parts[1]} />
       ) : (
@@ -43,7 +43,7 @@ function Page() {
           <a href={href(["executions"])}>Executions</a>
         </Empty>
       )}
-    </Guard>
+    </ErrorBoundary>
   )
 }
 

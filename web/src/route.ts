@@ -7,11 +7,11 @@ interface Route {
   query: URLSearchParams
 }
 
-let seen: string | undefined
+let cachedHash: string | undefined
 let route: Route
 
 /** An address that was cut off in the middle of a letter is wrong, and no reason to show nothing at all. */
-function decoded(part: string): string {
+function decodeSegment(part: string): string {
   try {
     return decodeURIComponent(part)
   } catch {
@@ -21,11 +21,11 @@ function decoded(part: string): string {
 
 /** The same object as long as the address is the same. */
 function read(): Route {
-  if (location.hash !== seen) {
-    seen = location.hash
-    const [path, query] = (seen || "#/executions").slice(1).split("?")
+  if (location.hash !== cachedHash) {
+    cachedHash = location.hash
+    const [path, query] = (cachedHash || "#/executions").slice(1).split("?")
     route = {
-      parts: path.split("/").filter(Boolean).map(decoded),
+      parts: path.split("/").filter(Boolean).map(decodeSegment),
       query: new URLSearchParams(query),
     }
   }
@@ -58,7 +58,7 @@ export function go(parts: string[], query: Query = {}, { replace = false } = {})
 
 /** The same page with other values in its query: those of the address now, not of the picture that was clicked, as a
  * filter is taken when its field is left for a button. */
-export function refine(changes: Record<string, string | undefined>) {
+export function updateQueryParams(changes: Record<string, string | undefined>) {
   const { parts, query } = read()
   const next = new URLSearchParams(query)
   for (const [name, value] of Object.entries(changes)) value ? next.set(name, value) : next.delete(name)

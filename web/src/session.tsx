@@ -10,11 +10,11 @@ import {
   useRef,
   useState,
 } from "react"
-import { askOpen, get, ownerOfToken, Problem, session, tokenIn } from "./api"
-import { countUnsentDrafts } from "./drafts/shelf"
+import { fetchUnauthenticated, get, ownerOfToken, Problem, session, extractToken } from "./api"
+import { countUnsentDrafts } from "./drafts/localDraftStore"
 import icon from "./icon.svg"
-import { askAgain, useQuery } from "./live"
-import { cameBack, goToIssuer, inWords } from "./login"
+import { refetchAll, useQuery } from "./live"
+import { redirectLoginResult, goToIssuer, describeProblem } from "./login"
 import { logIn, logOut, watchActivity } from "./sessions"
 
 export type Permission =
@@ -34,7 +34,7 @@ export type Permission =
   | "cluster:operate"
   | "cluster:admin"
 
-interface Who {
+interface CurrentUser {
   subject: string
   /** The same after a new login. */
   person: string
@@ -46,13 +46,13 @@ interface Who {
 }
 
 interface Session {
-  who: Who
+  who: CurrentUser
   leave: () => void
 }
 
-const Current = createContext<Session | null>(null)
+const SessionContext = createContext<Session | null>(null)
 
-export const useSession = () => useContext(Current)!
+export const useSession = () => useContext(SessionContext)!
 
 /** `token:2975d1 (laptop)` is the laptop, `local:ann` is ann. */
 export function nameOf(subject: string): string {
@@ -60,14 +60,14 @@ export function nameOf(subject: string): string {
   return /\((.+)\)$/.exec(subject)?.[1] ?? subject.replace(/^\w+:/, "")
 }
 
-export const useMay = (permission: Permission) => useSession().who.permissions.includes(permission)
+export const usePermission = (permission: Permission) => useSession().who.permissions.includes(permission)
 
 /** Shows its content to those who may. */
-export function If({ may, children }: { may: Permission; children: ReactNode }) {
-  return useMay(may) ? children : null
+export function IfPermitted({ may, children }: { may: Permission; children: ReactNode }) {
+  return usePermission(may) ? children : null
 }
 
-const AGAIN_MS = 2000
+const RETRY_MS = 2000
 
 /** Returns the token of a `#/login?token=…` link, as `thaiyyal-node console` prints it, and removes it from the URL. */
 function takeTokenOfLink(): string | undefined {
@@ -79,30 +79,30 @@ function takeTokenOfLink(): string | undefined {
 const firstLink = takeTokenOfLink()
 
 export function SessionGate({ children }: { children: ReactNode }) {
-  const [who, setWho] = useState<Who>()
+  const [who, setWho] = useState<CurrentUser>()
   const [problem, setProblem] = useState<Problem>()
   const [failed, setFailed] = useState("")
   const [link, setLink] = useState(firstLink)
-  const last = useRef<Who>(undefined)
-  const ask = useCallback(async () => {
+  const last = useRef<CurrentUser>(undefined)
+  const loadUser = useCallback(async () => {
     try {
-      const next = await get<Who>("/v1/whoami")
+      const next = await get<CurrentUser>("/v1/whoami")
       const before = last.current
       if (before && before.tenant !== next.tenant) location.reload() // nothing of one is shown to another
       last.current = next
       setWho(next)
       setProblem(undefined)
-      if (before) askAgain()
+      if (before) refetchAll()
     } catch (error) {
       setProblem(error as Problem)
     }
   }, [])
   useEffect(() => {
     session.onRefused = () => setProblem(new Problem(401, "unauthenticated", ""))
-    session.onRenewed = () => void ask()
-    void cameBack.then((failure) => {
+    session.onRenewed = () => void loadUser()
+    void redirectLoginResult.then((failure) => {
       setFailed(failure)
-      if (!firstLink) return ask() // A login link is confirmed or cancelled first.
+      if (!firstLink) return loadUser() // A login link is confirmed or cancelled first.
     })
     // The link pasted into a tab that shows the console loads no page: only what stands behind the # changes.
     const onLink = () => {
@@ -111,31 +111,32 @@ export function SessionGate({ children }: { children: ReactNode }) {
     }
     window.addEventListener("hashchange", onLink)
     return () => window.removeEventListener("hashchange", onLink)
-  }, [ask])
+  }, [loadUser])
   useEffect(watchActivity, [])
   const isRefused = problem?.status === 401 || problem?.status === 403
   useEffect(() => {
     if (!problem || isRefused) return
-    const timer = setTimeout(() => void ask(), AGAIN_MS)
+    const timer = setTimeout(() => void loadUser(), RETRY_MS)
     return () => clearTimeout(timer)
-  }, [ask, isRefused, problem])
+  }, [loadUser, isRefused, problem])
 
   const login = async (text: string) => {
     if (problem?.status === 403) session.tenant = null // it may be the tenant that this login does not have
-    await logIn(tokenIn(text))
-    await ask()
+    await logIn(extractToken(text))
+    await loadUser()
   }
   const closeLink = async (isConfirmed: boolean) => {
-    await (isConfirmed && link ? login(link) : ask())
+    await (isConfirmed && link ? login(link) : loadUser())
     setLink(undefined)
   }
   const isTooOld = !!problem?.wantsFreshLogin
-  const told = problem?.status === 403 || isTooOld ? problem?.message : session.token && WRONG
+  const errorMessage =
+    problem?.status === 403 || isTooOld ? problem?.message : session.token && INVALID_TOKEN_MESSAGE
   const form = link ? (
     <LinkConfirmation key={link} token={link} onClose={closeLink} />
   ) : (
     isRefused && (
-      <Login onLogin={login} wrong={told || ""} failed={failed} isAbove={!!who} isFresh={isTooOld} />
+      <Login onLogin={login} wrong={errorMessage || ""} failed={failed} isAbove={!!who} isFresh={isTooOld} />
     )
   )
   if (!who)
@@ -155,26 +156,26 @@ export function SessionGate({ children }: { children: ReactNode }) {
     if (!unsent || window.confirm(question)) logOut({ discardsDrafts: true })
   }
   return (
-    <Rights who={who} leave={leave}>
+    <SessionProvider who={who} leave={leave}>
       {children}
-      {form && <Above>{form}</Above>}
-    </Rights>
+      {form && <LoginOverlay>{form}</LoginOverlay>}
+    </SessionProvider>
   )
 }
 
-const RIGHTS_MS = 5000
+const PERMISSIONS_REFRESH_MS = 5000
 
 /** Roles for a time begin and end, and rules change: what somebody may do is asked again like all that is shown. */
-function Rights({ who, leave, children }: Session & { children: ReactNode }) {
-  const { data } = useQuery<Who>("/v1/whoami", { gap_ms: RIGHTS_MS })
+function SessionProvider({ who, leave, children }: Session & { children: ReactNode }) {
+  const { data } = useQuery<CurrentUser>("/v1/whoami", { gap_ms: PERMISSIONS_REFRESH_MS })
   const now = data?.subject === who.subject ? data : who
   // Most answers are the same, and nothing is drawn anew for them.
   const value = useMemo(() => ({ who: now, leave }), [JSON.stringify(now), leave])
-  return <Current value={value}>{children}</Current>
+  return <SessionContext value={value}>{children}</SessionContext>
 }
 
 /** A token that ends takes nothing away: what somebody was writing stays below, until they are back. */
-function Above({ children }: { children: ReactNode }) {
+function LoginOverlay({ children }: { children: ReactNode }) {
   const dialog = useRef<HTMLDialogElement>(null)
   const open = () => dialog.current?.showModal()
   useEffect(open, [])
@@ -185,7 +186,7 @@ function Above({ children }: { children: ReactNode }) {
   )
 }
 
-const WRONG = "This token is not valid: it may have expired, or been revoked or suspended."
+const INVALID_TOKEN_MESSAGE = "This token is not valid: it may have expired, or been revoked or suspended."
 
 interface LinkProps {
   token: string
@@ -194,10 +195,10 @@ interface LinkProps {
 
 /** Asks before a login link takes effect, because anyone can send a link that logs in to their own account. */
 function LinkConfirmation({ token, onClose }: LinkProps) {
-  const [owner, setOwner] = useState<Who>()
+  const [owner, setOwner] = useState<CurrentUser>()
   const [problem, setProblem] = useState<Problem>()
   const [isBusy, setBusy] = useState(false)
-  useEffect(() => void ownerOfToken<Who>(token).then(setOwner, setProblem), [token])
+  useEffect(() => void ownerOfToken<CurrentUser>(token).then(setOwner, setProblem), [token])
   const close = (isConfirmed: boolean) => {
     setBusy(true)
     void onClose(isConfirmed)
@@ -219,7 +220,10 @@ function LinkConfirmation({ token, onClose }: LinkProps) {
               {owner.everywhere ? "all tenants" : `the tenant ${owner.tenant}`}.
             </>
           )}
-          {problem && (problem.status === 401 && !problem.wantsFreshLogin ? WRONG : inWords(problem))}
+          {problem &&
+            (problem.status === 401 && !problem.wantsFreshLogin
+              ? INVALID_TOKEN_MESSAGE
+              : describeProblem(problem))}
           {!owner && !problem && "Loading…"}
         </p>
         <button className="primary" disabled={isBusy || !(owner || problem)}>
@@ -251,14 +255,16 @@ function Login({ onLogin, wrong, failed, isAbove, isFresh }: LoginProps) {
   const [issuer, setIssuer] = useState<string | null>(null)
   const [refusal, setRefusal] = useState("")
   useEffect(() => {
-    askOpen<{ issuer: string | null }>("/v1/login").then(
+    fetchUnauthenticated<{ issuer: string | null }>("/v1/login").then(
       (found) => setIssuer(found.issuer),
       () => {}, // a token can be tried all the same
     )
   }, [])
   const leave = () => {
     setRefusal("")
-    goToIssuer({ isAside: isAbove, isFresh }).catch((problem: Problem) => setRefusal(inWords(problem)))
+    goToIssuer({ isAside: isAbove, isFresh }).catch((problem: Problem) =>
+      setRefusal(describeProblem(problem)),
+    )
   }
   return (
     <main className="login">

@@ -1,5 +1,5 @@
 import { beforeEach, expect, test, vi } from "vitest"
-import { keepLogin, session } from "./api"
+import { saveLogin, session } from "./api"
 import { checkActivity, IDLE_MS, logIn, logOut, markActive, RENEW_GAP_MS } from "./sessions"
 
 /** Returns a storage whose keys are its enumerable properties, as in a browser. */
@@ -42,7 +42,7 @@ test("a login stores a session token instead of the API token, and ends the prev
 
 test("a new SSO login revokes the previous JWT", () => {
   session.token = "old.jwt.x"
-  keepLogin({ token: "new.jwt.x", expires_in_s: 60, refresh_token: null }, { isNew: true })
+  saveLogin({ token: "new.jwt.x", expires_in_s: 60, refresh_token: null }, { isNew: true })
   expect(requests).toEqual(["DELETE /v1/sessions/current Bearer old.jwt.x"])
 })
 

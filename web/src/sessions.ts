@@ -1,7 +1,7 @@
 /** The lifetime of a login in this tab: the exchange of a credential for a session, the idle timeout, and logout. */
 
 import { endLogin, revokeToken, session } from "./api"
-import { removeDrafts } from "./drafts/shelf"
+import { removeDrafts } from "./drafts/localDraftStore"
 
 export const IDLE_MS = 3_600_000
 export const RENEW_GAP_MS = 300_000

@@ -2,19 +2,19 @@
 
 import { LogOut, Moon, Search, Sun } from "lucide-react"
 import { type ReactNode, useEffect, useState, useSyncExternalStore } from "react"
-import { session, tryTenant } from "./api"
-import { cameBack } from "./login"
-import { Dialog, Messages, say } from "./parts/basics"
-import { Form } from "./parts/Form"
-import { Palette } from "./parts/Palette"
-import { isTyping } from "./parts/typing"
+import { session, checkTenantAccess } from "./api"
+import { redirectLoginResult } from "./login"
+import { Dialog, Toasts, showToast } from "./components/basics"
+import { Form } from "./components/Form"
+import { Palette } from "./components/Palette"
+import { isTyping } from "./components/keyboard"
 import { useQuery } from "./live"
 import { PAGES } from "./pages"
 import { go, href, useRoute } from "./route"
 import icon from "./icon.svg"
-import { If, nameOf, useSession } from "./session"
+import { IfPermitted, nameOf, useSession } from "./session"
 
-export interface ClusterFacts {
+export interface ClusterSummary {
   leader_id: string | null
   voters: number
   voters_live: number
@@ -45,16 +45,16 @@ function useTheme(): [Theme, () => void] {
   useEffect(() => {
     document.documentElement.dataset.theme = theme
   }, [theme])
-  const turn = () => {
+  const toggle = () => {
     const next = theme === "dark" ? "light" : "dark"
     localStorage.setItem("thaiyyal.theme", next)
     setTheme(next)
   }
-  return [theme, turn]
+  return [theme, toggle]
 }
 
 /** g then a letter goes to a page, / to the filter, Ctrl-K opens the palette. */
-function useKeys(openPalette: () => void) {
+function useKeyboardShortcuts(openPalette: () => void) {
   useEffect(() => {
     let wentAt = 0
     const onKey = (event: KeyboardEvent) => {
@@ -108,32 +108,35 @@ function useNewTabs() {
 }
 
 /** A file that misses its field would be opened in place of the page, and all that was typed be gone. */
-function useNoStrayFiles() {
+function useFileDropGuard() {
   useEffect(() => {
-    const keep = (event: DragEvent) => {
+    const blockDrop = (event: DragEvent) => {
       if (event.defaultPrevented || !event.dataTransfer?.types.includes("Files")) return
       event.preventDefault()
       event.dataTransfer.dropEffect = "none"
     }
-    addEventListener("dragover", keep)
-    addEventListener("drop", keep)
+    addEventListener("dragover", blockDrop)
+    addEventListener("drop", blockDrop)
     return () => {
-      removeEventListener("dragover", keep)
-      removeEventListener("drop", keep)
+      removeEventListener("dragover", blockDrop)
+      removeEventListener("drop", blockDrop)
     }
   }, [])
 }
 
 export function Shell({ children }: { children: ReactNode }) {
   const [here = "executions"] = useRoute().parts
-  const [theme, turnTheme] = useTheme()
+  const [theme, toggleTheme] = useTheme()
   const [isPaletteOpen, setPalette] = useState(false)
   const [openPalette] = useState(() => () => setPalette(true))
-  useKeys(openPalette)
-  useNoStrayFiles()
+  useKeyboardShortcuts(openPalette)
+  useFileDropGuard()
   useNewTabs()
   // A fresh login that has failed leaves the old one, so no form for a login tells of it.
-  useEffect(() => void cameBack.then((failure) => failure && say(failure, { bad: true })), [])
+  useEffect(
+    () => void redirectLoginResult.then((failure) => failure && showToast(failure, { bad: true })),
+    [],
+  )
   return (
     <div className="shell">
       <a
@@ -160,41 +163,43 @@ export function Shell({ children }: { children: ReactNode }) {
           {PAGES.map(
             ({ name, title, icon: Icon, may, Count }) =>
               Icon && (
-                <If key={name} may={may}>
+                <IfPermitted key={name} may={may}>
                   <a href={href([name])} aria-current={name === here ? "page" : undefined}>
                     <Icon size={16} aria-hidden="true" />
                     <span>{title}</span>
                     {Count && <Count />}
                   </a>
-                </If>
+                </IfPermitted>
               ),
           )}
         </div>
         <div className="foot">
-          <If may="cluster:read">
+          <IfPermitted may="cluster:read">
             <ClusterPill />
-          </If>
-          <Who />
+          </IfPermitted>
+          <UserMenu />
         </div>
         <button
           className="icon quiet theme"
-          onClick={turnTheme}
+          onClick={toggleTheme}
           aria-label={`Use ${theme === "dark" ? "light" : "dark"} colours`}
         >
           {theme === "dark" ? <Sun size={15} /> : <Moon size={15} />}
         </button>
       </nav>
-      {PAGES.map(({ name, may, Alarm }) => Alarm && <If key={name} may={may} children={<Alarm />} />)}
+      {PAGES.map(
+        ({ name, may, Alarm }) => Alarm && <IfPermitted key={name} may={may} children={<Alarm />} />,
+      )}
       <main id="main" tabIndex={-1}>
         {children}
       </main>
       {isPaletteOpen && <Palette onClose={() => setPalette(false)} />}
-      <Messages />
+      <Toasts />
     </div>
   )
 }
 
-function Who() {
+function UserMenu() {
   const { who, leave } = useSession()
   const [isChoosing, setChoosing] = useState(false)
   return (
@@ -222,14 +227,14 @@ function Who() {
 /** Everything on the screen is of one tenant: another one begins with a fresh page. */
 function TenantDialog({ tenant, onClose }: { tenant: string; onClose: () => void }) {
   const [name, setName] = useState(tenant)
-  const look = async () => {
-    await tryTenant(name)
+  const switchTenant = async () => {
+    await checkTenantAccess(name)
     session.tenant = name === "default" ? null : name
     return `Tenant ${name}`
   }
   return (
     <Dialog title="Look at another tenant" onClose={onClose}>
-      <Form work={look} onDone={() => location.reload()}>
+      <Form work={switchTenant} onDone={() => location.reload()}>
         <div className="field">
           <label htmlFor="tenant">Tenant</label>
           <input
@@ -252,7 +257,7 @@ function TenantDialog({ tenant, onClose }: { tenant: string; onClose: () => void
 }
 
 function ClusterPill() {
-  const { data, error } = useQuery<ClusterFacts>("/v1/cluster", { gap_ms: 2000 })
+  const { data, error } = useQuery<ClusterSummary>("/v1/cluster", { gap_ms: 2000 })
   const missing = data ? data.members - data.members_up : 0
   const [kind, text] = error
     ? ["failed", "no answer"]

@@ -1,4 +1,4 @@
-"""Diffs two definitions by step and field, in the same way as web/src/parts/difference.ts.
+"""Diffs two definitions by step and field, in the same way as web/src/components/diff/definitionDiff.ts.
 
 The trees come from `layout.parse_tree`, and need not be valid workflows.
 """

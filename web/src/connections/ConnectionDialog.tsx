@@ -1,32 +1,32 @@
 /** Make a connection or change it, and test it before it is saved. What is typed ends with the dialog. */
 
 import { useEffect, useRef, useState } from "react"
-import { at, type Json, type Problem, send } from "../api"
-import { askAgain, useQuery } from "../live"
-import { withField } from "../packages/described"
+import { apiPath, type Json, type Problem, send } from "../api"
+import { refetchAll, useQuery } from "../live"
+import { withField } from "../packages/api"
 import { Settings } from "../packages/Settings"
-import { coded, Dialog, ProblemNote } from "../parts/basics"
-import { Form } from "../parts/Form"
-import { SelectField, TextField } from "../parts/SimpleFields"
-import { If } from "../session"
+import { renderInlineCode, Dialog, ProblemNote } from "../components/basics"
+import { Form } from "../components/Form"
+import { SelectField, TextField } from "../components/fields/SimpleFields"
+import { IfPermitted } from "../session"
 import {
-  allow,
+  updateAllowlist,
   changesOf,
   type Connection,
   type ConnectionType,
-  faultsOfRefusal,
-  faultsOfTest,
-  test,
-  type Tried,
-} from "./shapes"
-import { Tested, type Testing } from "./Tested"
+  fieldErrorsOfProblem,
+  fieldErrorsOfTest,
+  testConnection,
+  type ConnectionTestResult,
+} from "./api"
+import { ConnectionTestResults, type ConnectionTestState } from "./ConnectionTestResults"
 
 const ALLOW = "allow "
 
 interface ConnectionDialogProps {
   /** The one to change, and what its test has said. */
   connection?: Connection
-  tried?: Tried[]
+  tried?: ConnectionTestResult[]
   /** Of a new one. Without a type it is chosen here. */
   type?: string
   name?: string
@@ -42,19 +42,20 @@ export function ConnectionDialog(props: ConnectionDialogProps) {
   const [name, setName] = useState(base?.name ?? props.name ?? "")
   const [type, setType] = useState(base?.type ?? props.type ?? "")
   const [values, setValues] = useState(base?.fields ?? {})
-  const [faults, setFaults] = useState(() => faultsOfTest(base && props.tried))
-  const [testing, setTesting] = useState<Testing>({})
-  const [answers, setAnswers] = useState(0)
+  const [faults, setFaults] = useState(() => fieldErrorsOfTest(base && props.tried))
+  const [testing, setTesting] = useState<ConnectionTestState>({})
+  const [responseCount, setResponseCount] = useState(0)
   const edits = useRef(0)
   const footer = useRef<HTMLElement>(null)
-  const described = data?.items.find((one) => one.name === type)
+  const connectionType = data?.items.find((one) => one.name === type)
   useEffect(() => {
     const form = footer.current?.closest("form")
-    if (answers) footer.current?.scrollIntoView({ block: "nearest" })
-    const first = base && !answers ? form?.querySelector<HTMLElement>("input:not([hidden]), textarea") : null
-    const wanted = form?.querySelector<HTMLElement>('[aria-invalid="true"]') ?? first
-    wanted?.focus()
-  }, [answers, data])
+    if (responseCount) footer.current?.scrollIntoView({ block: "nearest" })
+    const first =
+      base && !responseCount ? form?.querySelector<HTMLElement>("input:not([hidden]), textarea") : null
+    const focusTarget = form?.querySelector<HTMLElement>('[aria-invalid="true"]') ?? first
+    focusTarget?.focus()
+  }, [responseCount, data])
 
   const touch = (path: string) => {
     edits.current++
@@ -66,7 +67,7 @@ export function ConnectionDialog(props: ConnectionDialogProps) {
     touch(`fields.${field}`)
   }
   const hasField = (path: string) =>
-    path === "name" ? !base : !!described?.schema.properties?.[path.slice("fields.".length)]
+    path === "name" ? !base : !!connectionType?.schema.properties?.[path.slice("fields.".length)]
   const work = async (button: string) => {
     const body = { type, fields: changesOf(base?.fields ?? {}, values) }
     const edit = edits.current
@@ -74,23 +75,26 @@ export function ConnectionDialog(props: ConnectionDialogProps) {
     setTesting({ isBusy: !!button })
     try {
       if (button !== "test") {
-        saved.current = await send<Connection>("PUT", at("connections", name), { ...body, only_new: !base })
+        saved.current = await send<Connection>("PUT", apiPath("connections", name), {
+          ...body,
+          only_new: !base,
+        })
         setBase(saved.current)
         props.onSaved?.(saved.current)
-        askAgain()
+        refetchAll()
         if (!button) return "Saved"
-        await allow(name, { add: [button.slice(ALLOW.length)] })
+        await updateAllowlist(name, { add: [button.slice(ALLOW.length)] })
       }
-      const nodes = await test(name, button === "test" ? body : undefined)
+      const nodes = await testConnection(name, button === "test" ? body : undefined)
       setTesting(edit === edits.current ? { nodes } : {}) // else it is of what does not stand there any more
-      if (edit === edits.current) setFaults(faultsOfTest(nodes))
+      if (edit === edits.current) setFaults(fieldErrorsOfTest(nodes))
     } catch (refusal) {
-      const found = faultsOfRefusal(refusal as Problem)
+      const found = fieldErrorsOfProblem(refusal as Problem)
       setTesting({})
       setFaults(found)
       if (!found.size || ![...found.keys()].every(hasField)) throw refusal
     }
-    setAnswers(answers + 1)
+    setResponseCount(responseCount + 1)
     return ""
   }
   const close = () => props.onClose(saved.current)
@@ -126,41 +130,43 @@ export function ConnectionDialog(props: ConnectionDialogProps) {
                   ["", "choose…"],
                   ...(data?.items ?? []).map((one): [string, string] => [one.name, one.name]),
                 ]}
-                hint={described ? coded(described.does) : "More types come with packages."}
+                hint={
+                  connectionType ? renderInlineCode(connectionType.does) : "More types come with packages."
+                }
                 required
               />
             )}
           </div>
         )}
         <ProblemNote problem={error} />
-        {data && type && !described && (
+        {data && type && !connectionType && (
           <p className="note wait">No package of the cluster has the type {type}.</p>
         )}
-        {described && (
+        {connectionType && (
           <Settings
             key={type}
-            schema={described.schema}
+            schema={connectionType.schema}
             values={values}
             secrets={base?.secrets}
             onChange={set}
             problemAt={(field) => faults.get(`fields.${field}`)}
           />
         )}
-        <Tested
+        <ConnectionTestResults
           {...testing}
           remedy={({ allow }) =>
             allow && (
-              <If may="cluster:admin">
+              <IfPermitted may="cluster:admin">
                 <button value={ALLOW + allow}>Save it, and allow {allow}</button>
-              </If>
+              </IfPermitted>
             )
           }
         />
         <footer ref={footer}>
-          <button value="test" disabled={!described}>
+          <button value="test" disabled={!connectionType}>
             Test
           </button>
-          <button className="primary" disabled={!described}>
+          <button className="primary" disabled={!connectionType}>
             Save
           </button>
         </footer>

@@ -2,12 +2,12 @@
 
 import { Plus } from "lucide-react"
 import { type ReactNode, useEffect, useId, useState } from "react"
-import { coded } from "../parts/coded"
-import { useRows } from "../parts/rows"
-import { useMay } from "../session"
+import { renderInlineCode } from "../components/inlineCode"
+import { useRows } from "../components/pagination"
+import { usePermission } from "../session"
 import { ConnectionDialog } from "./ConnectionDialog"
-import { type Connection, CONNECTIONS } from "./shapes"
-import { TestedAsSaved, useTest } from "./Tested"
+import { type Connection, CONNECTIONS } from "./api"
+import { SavedConnectionTestResults, useConnectionTest } from "./ConnectionTestResults"
 
 interface ConnectionFieldProps {
   label: string
@@ -32,19 +32,19 @@ export function ConnectionField({
   tools,
 }: ConnectionFieldProps) {
   const id = useId()
-  const mayWrite = useMay("workflows:write")
+  const mayWrite = usePermission("workflows:write")
   const path = `/v1/connections?${new URLSearchParams({ type })}`
   const { rows, isLoading, hasMore, error, onView } = useRows(path, CONNECTIONS)
   useEffect(() => onView(0, Infinity), [onView])
   const [dialog, setDialog] = useState<"new" | "edit">()
   const [saved, setSaved] = useState<Connection>() // until the list has it
   useEffect(() => setSaved(undefined), [rows])
-  const test = useTest(value)
+  const test = useConnectionTest(value)
   const chosen = saved?.name === value ? saved : rows.find(({ name }) => name === value)
-  const isWhole = !isLoading && !hasMore && !error
+  const isFullyLoaded = !isLoading && !hasMore && !error
   const edit = mayWrite && chosen?.source === "cluster" ? () => setDialog("edit") : undefined
-  const isEmpty = isWhole && !rows.length
-  const wrong = error?.message ?? problem
+  const isEmpty = isFullyLoaded && !rows.length
+  const errorMessage = error?.message ?? problem
   return (
     <div className="field connection-field">
       <div className="head">
@@ -67,7 +67,7 @@ export function ConnectionField({
         >
           <option value="">{!required ? "none" : isEmpty ? `none to ${type} yet` : "choose…"}</option>
           {value && !rows.some(({ name }) => name === value) && (
-            <option value={value}>{isWhole && !chosen ? `${value} (not there)` : value}</option>
+            <option value={value}>{isFullyLoaded && !chosen ? `${value} (not there)` : value}</option>
           )}
           {rows.map(({ name }) => (
             <option key={name}>{name}</option>
@@ -84,10 +84,10 @@ export function ConnectionField({
           </button>
         )}
       </div>
-      <small id={`${id}-hint`} className={wrong ? "bad" : ""}>
-        {wrong ? coded(wrong) : hint}
+      <small id={`${id}-hint`} className={errorMessage ? "bad" : ""}>
+        {errorMessage ? renderInlineCode(errorMessage) : hint}
       </small>
-      <TestedAsSaved of={test} onCorrect={edit} />
+      <SavedConnectionTestResults of={test} onCorrect={edit} />
       {dialog && (
         <ConnectionDialog
           connection={dialog === "edit" ? chosen : undefined}

@@ -2,48 +2,51 @@
 
 import { Trash2 } from "lucide-react"
 import { useState } from "react"
-import { ago, several } from "../format"
+import { ago, pluralize } from "../format"
 import { useNow } from "../live"
-import { Dialog } from "../parts/basics"
-import { type Desk, hrefOf, titleOf } from "./desk"
-import type { Head } from "./shelf"
+import { Dialog } from "../components/basics"
+import { type DraftServices, draftHref, draftTitle } from "./userDrafts"
+import type { DraftSummary } from "./localDraftStore"
 import "./list.css"
 
-export function DraftList({ desk, drafts }: { desk: Desk; drafts: Head[] }) {
-  const [asked, setAsked] = useState<Head>()
+export function DraftList({ desk, drafts }: { desk: DraftServices; drafts: DraftSummary[] }) {
+  const [draftToDiscard, setDraftToDiscard] = useState<DraftSummary>()
   const now = useNow(10_000)
-  const isHereAlone = (id: string) => !!desk.shelf.head(id) && !desk.shelf.isSent(id)
+  const isLocalOnly = (id: string) => !!desk.shelf.head(id) && !desk.shelf.isSent(id)
   return (
     <>
       <ul className="drafts" aria-label="Your drafts">
         {drafts.map((draft) => (
           <li key={draft.id}>
-            <a className="strong" href={hrefOf(draft)}>
-              {titleOf(draft)}
+            <a className="strong" href={draftHref(draft)}>
+              {draftTitle(draft)}
             </a>
             <small>
               {draft.version && `from version ${draft.version}, `}
-              {several(draft.steps_total, "step")}, changed {ago(draft.changed_at, now)}
-              {isHereAlone(draft.id) && ", in this browser"}
+              {pluralize(draft.steps_total, "step")}, changed {ago(draft.changed_at, now)}
+              {isLocalOnly(draft.id) && ", in this browser"}
             </small>
             <button
               className="icon quiet"
-              aria-label={`Discard the draft of ${titleOf(draft)}`}
+              aria-label={`Discard the draft of ${draftTitle(draft)}`}
               title="Discard"
-              onClick={() => setAsked(draft)}
+              onClick={() => setDraftToDiscard(draft)}
             >
               <Trash2 size={13} />
             </button>
           </li>
         ))}
       </ul>
-      {asked && (
+      {draftToDiscard && (
         <DiscardDialog
-          title={titleOf(asked)}
+          title={draftTitle(draftToDiscard)}
           onDiscard={() =>
-            void desk.courier.end(asked.id, desk.shelf.head(asked.id) ? undefined : asked.revision)
+            void desk.courier.end(
+              draftToDiscard.id,
+              desk.shelf.head(draftToDiscard.id) ? undefined : draftToDiscard.revision,
+            )
           }
-          onClose={() => setAsked(undefined)}
+          onClose={() => setDraftToDiscard(undefined)}
         />
       )}
     </>

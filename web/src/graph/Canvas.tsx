@@ -4,12 +4,20 @@ import { Background, Controls, type Edge, MiniMap, ReactFlow } from "@xyflow/rea
 import { useMemo, useRef } from "react"
 import type { Definition, WorkflowEdge } from "../api"
 import { EDGE_TYPES } from "./FlowEdge"
-import { ALL_DRAWN_MAX, FIT, useFitting } from "./fitting"
-import { bySource, drawnPortOf, ERROR, levelOf, portOf, portsInOrder, positionsOf } from "./layout"
-import { passingOf } from "./passing"
-import { isSame, NODE_TYPES, shapeOf, type StepData, type StepNodeType } from "./StepNode"
+import { UNCULLED_STEPS_MAX, FIT_VIEW_OPTIONS, useAutoFit } from "./useAutoFit"
+import {
+  groupBySource,
+  drawnPortOf,
+  ERROR_PORT,
+  languageVersionOf,
+  portOf,
+  portsInOrder,
+  positionsOf,
+} from "./layout"
+import { findDetourY } from "./edgeDetour"
+import { isShallowEqual, NODE_TYPES, stepGeometry, type StepData, type StepNodeType } from "./StepNode"
 
-const SMALL = 60 // with more steps than this a small map helps
+const MINIMAP_THRESHOLD = 60 // with more steps than this a small map helps
 
 interface CanvasProps {
   definition: Definition
@@ -26,75 +34,77 @@ interface CanvasProps {
 export function Canvas({ definition, look, edgeClass, edgeLabel, isInText, chosen, onChoose }: CanvasProps) {
   const positions = useMemo(() => positionsOf(definition), [definition])
   const steps = useMemo(() => definition.nodes ?? [], [definition])
-  const fitting = useFitting()
+  const autoFit = useAutoFit()
   const base = useMemo(() => {
-    const leaving = bySource(definition.edges ?? [])
+    const outgoing = groupBySource(definition.edges ?? [])
     return steps.map((node): StepNodeType => {
-      const edges = leaving.get(node.id) ?? []
-      const ports = portsInOrder(node, edges, levelOf(definition), (id) => positions.get(id))
-      const hasErrorPort = !ports.includes(ERROR) && edges.some((edge) => portOf(edge) === ERROR)
+      const edges = outgoing.get(node.id) ?? []
+      const ports = portsInOrder(node, edges, languageVersionOf(definition), (id) => positions.get(id))
+      const hasErrorPort = !ports.includes(ERROR_PORT) && edges.some((edge) => portOf(edge) === ERROR_PORT)
       const label = typeof node.data?.label === "string" ? node.data.label : node.id
       const data = { type: node.type ?? "", label, ports, hasErrorPort, isErrorJoined: hasErrorPort }
-      const { measured: _, ...shape } = shapeOf(data) // it is fitted into view once it is measured
+      const { measured: _, ...shape } = stepGeometry(data) // it is fitted into view once it is measured
       return { id: node.id, type: "step", position: positions.get(node.id)!, ...shape, data }
     })
   }, [definition, positions, steps])
   // A step that looks as before is the same object as before: then React Flow draws only those that have changed.
-  const drawn = useRef(new Map<string, { look: Partial<StepData>; base: StepNodeType; node: StepNodeType }>())
+  const nodeCache = useRef(
+    new Map<string, { look: Partial<StepData>; base: StepNodeType; node: StepNodeType }>(),
+  )
   const nodes = base.map((node) => {
     const next = look(node.id)
-    const before = drawn.current.get(node.id)
+    const before = nodeCache.current.get(node.id)
     const selected = node.id === chosen
-    if (before?.base === node && before.node.selected === selected && isSame(before.look, next))
+    if (before?.base === node && before.node.selected === selected && isShallowEqual(before.look, next))
       return before.node
     const made = { ...node, selected, data: { ...node.data, ...next } }
-    drawn.current.set(node.id, { look: next, base: node, node: made })
+    nodeCache.current.set(node.id, { look: next, base: node, node: made })
     return made
   })
-  const isCounted = !!edgeLabel
-  const isReached = !isCounted && !isInText
+  const hasEdgeLabels = !!edgeLabel
+  const isFocusable = !hasEdgeLabels && !isInText
   const plainEdges = useMemo(() => {
     const byId = new Map(steps.map((node) => [node.id, node]))
     const boxes = new Map(
-      isCounted
+      hasEdgeLabels
         ? base.map(({ id, position, width, height }) => [id, { ...position, width: width!, height: height! }])
         : [],
     )
     const all = [...boxes.values()]
-    return (definition.edges ?? []).map((edge, place): Edge => {
+    return (definition.edges ?? []).map((edge, index): Edge => {
       const { source, target } = edge
-      const port = drawnPortOf(edge, byId.get(source) ?? { id: source }, levelOf(definition))
+      const port = drawnPortOf(edge, byId.get(source) ?? { id: source }, languageVersionOf(definition))
       const [from, to] = [boxes.get(source), boxes.get(target)]
-      const data = from && to && { passing: passingOf(from, to, all) }
-      return { id: `${place}`, source, target, sourceHandle: port || null, className: "", data }
+      const data = from && to && { passing: findDetourY(from, to, all) }
+      return { id: `${index}`, source, target, sourceHandle: port || null, className: "", data }
     })
-  }, [definition, steps, base, isCounted])
+  }, [definition, steps, base, hasEdgeLabels])
   const drawnEdges = useRef<Edge[]>([])
-  const edges = plainEdges.map((edge, place) => {
-    const className = edgeClass?.(definition.edges![place]) ?? ""
-    const before = drawnEdges.current[place]
-    const next = { ...edge, className, label: edgeLabel?.(definition.edges![place]) }
-    return before && isSame(before, next) ? before : next
+  const edges = plainEdges.map((edge, index) => {
+    const className = edgeClass?.(definition.edges![index]) ?? ""
+    const before = drawnEdges.current[index]
+    const next = { ...edge, className, label: edgeLabel?.(definition.edges![index]) }
+    return before && isShallowEqual(before, next) ? before : next
   })
   drawnEdges.current = edges
   return (
     <ReactFlow
-      {...fitting}
+      {...autoFit}
       nodes={nodes}
       edges={edges}
       nodeTypes={NODE_TYPES}
       edgeTypes={EDGE_TYPES}
       fitView
-      fitViewOptions={FIT}
+      fitViewOptions={FIT_VIEW_OPTIONS}
       minZoom={0.05}
       zoomOnScroll={!isInText}
       preventScrolling={!isInText}
       nodesDraggable={false}
       nodesConnectable={false}
-      elementsSelectable={isReached}
-      nodesFocusable={isReached}
-      edgesFocusable={isReached}
-      onlyRenderVisibleElements={steps.length > ALL_DRAWN_MAX}
+      elementsSelectable={isFocusable}
+      nodesFocusable={isFocusable}
+      edgesFocusable={isFocusable}
+      onlyRenderVisibleElements={steps.length > UNCULLED_STEPS_MAX}
       onNodeClick={(_, node) => onChoose?.(node.id)}
       onKeyDown={(event) => {
         const step = event.key === "Enter" && (event.target as HTMLElement).dataset.id
@@ -105,7 +115,7 @@ export function Canvas({ definition, look, edgeClass, edgeLabel, isInText, chose
     >
       <Background gap={20} size={1} />
       <Controls showInteractive={false} />
-      {steps.length > SMALL && (
+      {steps.length > MINIMAP_THRESHOLD && (
         <MiniMap pannable zoomable nodeClassName={(node) => `is-${node.data.status ?? "pending"}`} />
       )}
     </ReactFlow>

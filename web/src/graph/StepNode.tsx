@@ -29,10 +29,10 @@ import { memo, type ReactNode } from "react"
 import type { StepStatus } from "../api"
 import { duration } from "../format"
 import { Masked } from "../masks/Masked"
-import { ERROR, heightOf, placeOfPort, portName, WIDTH } from "./layout"
+import { ERROR_PORT, heightOf, portPosition, portName, WIDTH } from "./layout"
 
 /** What a run has made of a step. */
-export interface Look {
+export interface StepRunDisplay {
   status?: StepStatus
   note?: string // what it waits for
   took?: number | null
@@ -45,7 +45,7 @@ export interface Look {
   runs?: string // 3/5 of a loop
 }
 
-export interface StepData extends Look, Record<string, unknown> {
+export interface StepData extends StepRunDisplay, Record<string, unknown> {
   type: string
   label: string
   ports: string[]
@@ -91,14 +91,14 @@ export const iconOf = (type: string): LucideIcon =>
   ICONS.find(([pattern]) => pattern.test(type))?.[1] ?? Layers
 
 /** Its size and where its ports are. Told so, React Flow measures nothing, and follows when ports come and go. */
-export function shapeOf({ ports, hasErrorPort }: Pick<StepData, "ports" | "hasErrorPort">) {
+export function stepGeometry({ ports, hasErrorPort }: Pick<StepData, "ports" | "hasErrorPort">) {
   const size = { width: WIDTH, height: heightOf(ports) }
   const source = (port: string, position: Position) =>
-    ({ type: "source", id: port || null, position, ...placeOfPort(port, ports) }) as const
+    ({ type: "source", id: port || null, position, ...portPosition(port, ports) }) as const
   const handles = [
     { type: "target", id: null, position: Position.Left, x: 0, y: size.height / 2 } as const,
     ...ports.map((port) => source(port, Position.Right)),
-    ...(hasErrorPort ? [source(ERROR, Position.Bottom)] : []),
+    ...(hasErrorPort ? [source(ERROR_PORT, Position.Bottom)] : []),
   ]
   return { ...size, measured: size, handles }
 }
@@ -120,8 +120,8 @@ export function StepView({ id, data, selected, children }: StepViewProps) {
   if (data.isStale) classes.push("stale")
   if (data.problem) classes.push("faulty")
   else if (data.warning) classes.push("doubtful")
-  const about = data.isStale ? "changed since" : data.note || (data.took ? duration(data.took) : "")
-  const given = data.error || data.value
+  const caption = data.isStale ? "changed since" : data.note || (data.took ? duration(data.took) : "")
+  const resultText = data.error || data.value
   return (
     <div
       className={classes.filter(Boolean).join(" ")}
@@ -135,10 +135,10 @@ export function StepView({ id, data, selected, children }: StepViewProps) {
       </span>
       <span className="names">
         <b>{data.label || id || "(no id)"}</b>
-        {given ? (
+        {resultText ? (
           <small className={data.error ? "given bad" : "given"}>
             {data.runs && <>{data.runs} · </>}
-            <Masked text={given} />
+            <Masked text={resultText} />
           </small>
         ) : (
           <small>
@@ -161,8 +161,10 @@ export function StepView({ id, data, selected, children }: StepViewProps) {
           <Pin size={10} aria-hidden="true" /> pinned
         </span>
       ) : (
-        about && (
-          <span className={data.hasErrorPort && about === data.note ? "about at-top" : "about"}>{about}</span>
+        caption && (
+          <span className={data.hasErrorPort && caption === data.note ? "about at-top" : "about"}>
+            {caption}
+          </span>
         )
       )}
       {ports.map((port) => (
@@ -172,20 +174,20 @@ export function StepView({ id, data, selected, children }: StepViewProps) {
           type="source"
           position={Position.Right}
           isConnectable={isEditable}
-          style={{ top: placeOfPort(port, ports).y - 1 }} // less its border
+          style={{ top: portPosition(port, ports).y - 1 }} // less its border
         >
           {portName(port, ports) && <span className="port">{portName(port, ports)}</span>}
         </Handle>
       ))}
       {data.hasErrorPort && (
         <Handle
-          id={ERROR}
+          id={ERROR_PORT}
           type="source"
           position={Position.Bottom}
           isConnectable={isEditable}
           className={data.isErrorJoined ? "of-error" : "of-error idle"}
         >
-          <span className="port">{ERROR}</span>
+          <span className="port">{ERROR_PORT}</span>
         </Handle>
       )}
       {children}
@@ -205,6 +207,6 @@ export const NODE_TYPES = {
 }
 
 /** Whether two looks say the same. */
-export const isSame = (a: object, b: object) =>
+export const isShallowEqual = (a: object, b: object) =>
   Object.entries(a).every(([name, value]) => (b as Record<string, unknown>)[name] === value) &&
   Object.keys(a).length === Object.keys(b).length

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest"
-import { allPortsOf, layered, nextPortOf, portsInOrder, portsOf, positionsOf } from "./layout"
+import { allPortsOf, autoLayout, nextPortOf, portsInOrder, portsOf, positionsOf } from "./layout"
 
 const chain = (length: number) => ({
   nodes: Array.from({ length }, (_, place) => ({ id: `${place}` })),
@@ -10,7 +10,7 @@ test("no two steps stand in one place, few or many", () => {
   for (const length of [1, 40, 1000]) {
     const { nodes, edges } = chain(length)
     const places = new Set(
-      [...layered(nodes, edges).values()].map(({ x, y }) => `${Math.round(x)} ${Math.round(y)}`),
+      [...autoLayout(nodes, edges).values()].map(({ x, y }) => `${Math.round(x)} ${Math.round(y)}`),
     )
     expect(places.size).toBe(length)
   }
@@ -18,7 +18,7 @@ test("no two steps stand in one place, few or many", () => {
 
 test("a long chain becomes lines, so that its steps can be read", () => {
   const { nodes, edges } = chain(60)
-  const all = [...layered(nodes, edges).values()]
+  const all = [...autoLayout(nodes, edges).values()]
   const [width, height] = [Math.max(...all.map(({ x }) => x)), Math.max(...all.map(({ y }) => y))]
   expect(width / height).toBeLessThan(5)
 })
@@ -29,7 +29,7 @@ test("steps of a cycle are drawn too", () => {
     { source: "a", target: "b" },
     { source: "b", target: "a" },
   ]
-  expect(layered(nodes, edges).size).toBe(402)
+  expect(autoLayout(nodes, edges).size).toBe(402)
 })
 
 test("positions of the original editor hold, unless steps lie on each other", () => {
@@ -68,8 +68,8 @@ test("ports stand in the order of the steps that they lead to", () => {
 test("steps may be called as JavaScript calls its own things", () => {
   const nodes = [{ id: "constructor" }, { id: "__proto__" }]
   const edges = [{ source: "constructor", target: "__proto__" }]
-  expect(layered(nodes, edges).get("__proto__")!.x).toBeGreaterThan(
-    layered(nodes, edges).get("constructor")!.x,
+  expect(autoLayout(nodes, edges).get("__proto__")!.x).toBeGreaterThan(
+    autoLayout(nodes, edges).get("constructor")!.x,
   )
 })
 
@@ -127,5 +127,5 @@ test("the step behind the first edge stands above that behind the second", () =>
     return { source, target }
   })
   for (const some of [edges.slice(0, 2), edges])
-    expect(layered(nodes, some).get("yes")!.y).toBeLessThan(layered(nodes, some).get("no")!.y)
+    expect(autoLayout(nodes, some).get("yes")!.y).toBeLessThan(autoLayout(nodes, some).get("no")!.y)
 })

@@ -1,10 +1,10 @@
 /** A text with its masks as grey words. */
 
 import { Fragment, type ReactNode } from "react"
-import { isClass, mayOpen, useClasses } from "./classes"
+import { isClass, mayReveal, useDataClasses } from "./dataClasses"
 import { isMask, type Mask, masksIn, mayHaveMasks } from "./masks"
 
-const WHYS: Record<string, string> = {
+const MASK_EXPLANATIONS: Record<string, string> = {
   erased: "Erased for good",
   held: "Kept only because of a hold: seeing it takes data:held",
   reason: "Its class is shown only for a reason",
@@ -12,8 +12,8 @@ const WHYS: Record<string, string> = {
 }
 
 const titleOf = (mask: Mask) =>
-  WHYS[mask.why.split(" ")[0]] ??
-  (mayOpen(mask)
+  MASK_EXPLANATIONS[mask.why.split(" ")[0]] ??
+  (mayReveal(mask)
     ? "Masked: Show opens it, here or on the page of its execution"
     : "Masked: you may not see this class")
 
@@ -24,22 +24,26 @@ interface MaskedProps {
 }
 
 export function Masked({ text, quote = "" }: MaskedProps): ReactNode {
-  return text && mayHaveMasks(text) ? <Parts text={text} quote={quote} /> : quote + (text ?? "") + quote
+  return text && mayHaveMasks(text) ? (
+    <MaskedSegments text={text} quote={quote} />
+  ) : (
+    quote + (text ?? "") + quote
+  )
 }
 
-function Parts({ text, quote }: { text: string; quote: string }) {
-  useClasses()
+function MaskedSegments({ text, quote }: { text: string; quote: string }) {
+  useDataClasses()
   const shown = isMask(text, isClass) ? text : quote + text + quote
   const masks = masksIn(shown, isClass)
   return (
     <span>
       {shown.slice(0, masks[0]?.at)}
-      {masks.map((mask, place) => (
-        <Fragment key={place}>
+      {masks.map((mask, index) => (
+        <Fragment key={index}>
           <span className="mask" title={titleOf(mask)}>
             {mask.text}
           </span>
-          {shown.slice(mask.at + mask.text.length, masks[place + 1]?.at)}
+          {shown.slice(mask.at + mask.text.length, masks[index + 1]?.at)}
         </Fragment>
       ))}
     </span>

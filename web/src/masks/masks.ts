@@ -16,8 +16,11 @@ export interface Mask {
 export type IsClass = (name: string) => boolean
 
 const NAME = "[a-z][a-z0-9_-]{0,31}"
-const WHY = "erased \\d{4}-\\d\\d-\\d\\d|held|reason needed|no key"
-const MASK = new RegExp(`\\[(?!(?:true|false|null)\\])(${NAME}(?:, ${NAME}){0,40}?)(?:, (${WHY}))?\\]`, "g")
+const RESTRICTION = "erased \\d{4}-\\d\\d-\\d\\d|held|reason needed|no key"
+const MASK = new RegExp(
+  `\\[(?!(?:true|false|null)\\])(${NAME}(?:, ${NAME}){0,40}?)(?:, (${RESTRICTION}))?\\]`,
+  "g",
+)
 
 export const mayHaveMasks = (text: string) => text.search(MASK) >= 0
 
@@ -47,7 +50,7 @@ export function maskedParts(value: Json | undefined, isClass: IsClass, name = ""
 }
 
 /** Lines of a log move up, and a step fails anew: what is in such an object is the same while these fields are. */
-const STAMPS = [
+const IDENTITY_FIELDS = [
   "id",
   "seq",
   "path",
@@ -60,13 +63,13 @@ const STAMPS = [
   "fingerprint",
 ]
 
-const stampOf = (value: Json) =>
-  isBranch(value) && STAMPS.some((name) => name in value)
-    ? JSON.stringify(STAMPS.map((name) => value[name]))
+const identityOf = (value: Json) =>
+  isBranch(value) && IDENTITY_FIELDS.some((name) => name in value)
+    ? JSON.stringify(IDENTITY_FIELDS.map((name) => value[name]))
     : ""
 
 /** Below these fields of an answer all names are users' own, and say nothing of that kind. */
-const VALUES = new Set([
+const USER_DATA_FIELDS = new Set([
   "node_results",
   "final_output",
   "inputs",
@@ -80,25 +83,28 @@ const VALUES = new Set([
 
 /** A copy of an answer. `by` gets each part with a name for its place that is the same in later answers, masked or not,
  * and gives what is to stand there; undefined to go into it. */
-export function mapped(answer: Json, by: (part: Json, place: string) => Json | undefined): Json {
-  const walk = (part: Json, place: string, isValue: boolean): Json => {
-    const other = by(part, place)
+export function mapResponse(
+  response: Json,
+  replace: (part: Json, stablePath: string) => Json | undefined,
+): Json {
+  const walk = (part: Json, stablePath: string, isValue: boolean): Json => {
+    const other = replace(part, stablePath)
     if (other !== undefined) return other
     if (!isBranch(part)) return part
     if (Array.isArray(part)) {
       const counts = new Map<string, number>()
       return part.map((item: Json) => {
-        const stamp = isValue ? "" : stampOf(item)
-        counts.set(stamp, (counts.get(stamp) ?? 0) + 1)
-        return walk(item, `${place}\0${stamp}${counts.get(stamp)}`, isValue)
+        const identity = isValue ? "" : identityOf(item)
+        counts.set(identity, (counts.get(identity) ?? 0) + 1)
+        return walk(item, `${stablePath}\0${identity}${counts.get(identity)}`, isValue)
       })
     }
     return Object.fromEntries(
       Object.entries(part).map(([key, item]) => [
         key,
-        walk(item, `${place}\0${key}`, isValue || VALUES.has(key)),
+        walk(item, `${stablePath}\0${key}`, isValue || USER_DATA_FIELDS.has(key)),
       ]),
     )
   }
-  return walk(answer, stampOf(answer), false)
+  return walk(response, identityOf(response), false)
 }

@@ -1,8 +1,8 @@
 import { beforeEach, expect, test, vi } from "vitest"
 import type { Json } from "../api"
-import { checkUnmasked, isClass, learnClasses } from "./classes"
+import { checkUnmasked, isClass, loadDataClasses } from "./dataClasses"
 import { masksIn } from "./masks"
-import { Reader } from "./reader"
+import { MaskedDataReader } from "./reader"
 
 let node: { masked: Json; opened: Json }
 let records: (string | null)[]
@@ -20,7 +20,7 @@ beforeEach(async () => {
     records.push(headers.get("X-Thaiyyal-Reason"))
     return Response.json(node.opened)
   })
-  await learnClasses({ isDue: true })
+  await loadDataClasses({ isDue: true })
 })
 
 test("only classes of the tenant make a mask", () => {
@@ -33,7 +33,7 @@ test("only classes of the tenant make a mask", () => {
 })
 
 test("a poll is recorded only when it brings a new mask", async () => {
-  const reader = new Reader("Tür 7")
+  const reader = new MaskedDataReader("Tür 7")
   const at = (done: number, id: Json) => ({ done, node_results: { id } })
   for (const done of [1, 2, 3]) {
     node = { masked: at(done, "[personal]"), opened: at(done, { name: "Ann" }) }
@@ -45,7 +45,7 @@ test("a poll is recorded only when it brings a new mask", async () => {
 })
 
 test("a line that takes the place of another does not get its text", async () => {
-  const reader = new Reader("")
+  const reader = new MaskedDataReader("")
   for (const id of ["1", "2"]) {
     node = { masked: { lines: [{ id, text: "[personal]" }] }, opened: { lines: [{ id, text: `Ann ${id}` }] } }
     expect(await reader.get("/x")).toEqual(node.opened)
@@ -53,7 +53,7 @@ test("a line that takes the place of another does not get its text", async () =>
 })
 
 test("rows that change places keep their own texts, and what only ticks is no new read", async () => {
-  const reader = new Reader("")
+  const reader = new MaskedDataReader("")
   const groups = (order: string[], text: (name: string) => string, second: number) =>
     order.map((fingerprint) => ({ fingerprint, message: `${text(fingerprint)}, in ${second}s` }))
   for (const [second, order] of [
@@ -72,9 +72,9 @@ test("rows that change places keep their own texts, and what only ticks is no ne
 
 test("nothing is opened before Show, nor what one may not see", async () => {
   node = { masked: "[personal]", opened: "Ann" }
-  await new Reader().get("/x")
+  await new MaskedDataReader().get("/x")
   node.masked = "[hr, personal]"
-  await new Reader("").get("/x")
+  await new MaskedDataReader("").get("/x")
   expect(records).toEqual([])
 })
 

@@ -2,9 +2,9 @@
 
 import { FileUp, X } from "lucide-react"
 import { type ReactNode, useId, useRef, useState } from "react"
-import { bytes, several } from "../format"
-import { coded } from "../parts/coded"
-import { onDropped } from "../parts/dropping"
+import { bytes, pluralize } from "../format"
+import { renderInlineCode } from "../components/inlineCode"
+import { fileDropHandlers } from "../components/fields/fileDrop"
 
 const BYTES_MAX = 64 * 1024
 
@@ -27,27 +27,27 @@ export function SecretField({ label, onChange, isSet, required, hint, problem }:
   const [refusal, setRefusal] = useState("")
   const latest = useRef(onChange) // others are typed in while a file is read
   latest.current = onChange
-  const hold = (told: string, value: string | null | undefined) => {
-    setTitle(told)
+  const setSecret = (summary: string, value: string | null | undefined) => {
+    setTitle(summary)
     setRefusal("")
     latest.current(value)
   }
-  const take = async (file: File) => {
+  const readFile = async (file: File) => {
     if (file.size > BYTES_MAX) return setRefusal(`${file.name} has more than ${bytes(BYTES_MAX)}.`)
     const text = await file.text().catch(() => "")
     if (!text) return setRefusal(`${file.name} is empty, or cannot be read.`)
-    hold(file.name, text.replace(/^(.*)\r?\n$/, "$1"))
+    setSecret(file.name, text.replace(/^(.*)\r?\n$/, "$1"))
   }
-  const wrong = refusal || problem
+  const errorMessage = refusal || problem
   const tool = { type: "button", className: "link", "aria-describedby": `${id}-label` } as const
   return (
-    <div className="field takes-files secret" {...onDropped((file) => void take(file))}>
+    <div className="field takes-files secret" {...fileDropHandlers((file) => void readFile(file))}>
       <div className="head">
         <label htmlFor={id} id={`${id}-label`}>
           {label}
         </label>
         {isSet && !required && (
-          <button {...tool} onClick={() => hold("none, once it is saved", null)}>
+          <button {...tool} onClick={() => setSecret("none, once it is saved", null)}>
             Clear
           </button>
         )}
@@ -60,7 +60,7 @@ export function SecretField({ label, onChange, isSet, required, hint, problem }:
         type="file"
         hidden
         onChange={({ target }) => {
-          if (target.files?.[0]) void take(target.files[0])
+          if (target.files?.[0]) void readFile(target.files[0])
           target.value = ""
         }}
       />
@@ -72,7 +72,7 @@ export function SecretField({ label, onChange, isSet, required, hint, problem }:
             className="icon quiet"
             aria-label="Take it back"
             autoFocus
-            onClick={() => hold("", undefined)}
+            onClick={() => setSecret("", undefined)}
           >
             <X size={13} />
           </button>
@@ -84,8 +84,8 @@ export function SecretField({ label, onChange, isSet, required, hint, problem }:
           autoComplete="new-password" // else browsers fill in the login of the console
           autoFocus={title === ""}
           required={required && !isSet}
-          placeholder={isSet && !wrong ? "stays as it is" : ""}
-          aria-invalid={!!wrong}
+          placeholder={isSet && !errorMessage ? "stays as it is" : ""}
+          aria-invalid={!!errorMessage}
           aria-describedby={`${id}-hint`}
           onChange={({ target }) => {
             setRefusal("")
@@ -96,12 +96,12 @@ export function SecretField({ label, onChange, isSet, required, hint, problem }:
             const lines = text.trim().split("\n").length
             if (lines === 1) return
             event.preventDefault()
-            hold(`${several(lines, "line")}, pasted`, text)
+            setSecret(`${pluralize(lines, "line")}, pasted`, text)
           }}
         />
       )}
-      <small id={`${id}-hint`} className={wrong ? "bad" : ""}>
-        {wrong ? coded(wrong) : hint}
+      <small id={`${id}-hint`} className={errorMessage ? "bad" : ""}>
+        {errorMessage ? renderInlineCode(errorMessage) : hint}
       </small>
     </div>
   )

@@ -4,20 +4,20 @@ import { useId, useState } from "react"
 import type { Json } from "../api"
 import { words } from "../format"
 import { textOf } from "../json"
-import { coded } from "../parts/coded"
-import { OneOf } from "../parts/ChoiceFields"
-import { JsonField, LinesField, NumberInput } from "../parts/Fields"
-import { FoldedFields } from "../parts/FoldedFields"
-import { TextField } from "../parts/SimpleFields"
-import { TextArea } from "../parts/TextArea"
-import { type Schema, typesOf, type Values } from "./described"
+import { renderInlineCode } from "../components/inlineCode"
+import { SingleChoiceField } from "../components/fields/ChoiceFields"
+import { JsonField, LinesField, NumberInput } from "../components/fields/Fields"
+import { CollapsibleFields } from "../components/fields/CollapsibleFields"
+import { TextField } from "../components/fields/SimpleFields"
+import { TextArea } from "../components/fields/TextArea"
+import { type Schema, typesOf, type Values } from "./api"
 import { SecretField } from "./SecretField"
 import "./packages.css"
 
 /** Fewer than so many are not worth a fold. */
 const FOLDED_MIN = 3
 /** Texts that lie in files. */
-const OF_FILES = /^ca$|certificate|host_key|known_hosts/
+const FILE_CONTENT_FIELDS = /^ca$|certificate|host_key|known_hosts/
 
 interface SettingsProps {
   schema: Schema
@@ -70,7 +70,7 @@ export function Settings({ schema, values, onChange, problemAt, secrets }: Setti
           </p>
         ))}
       {folded.length > 0 && (
-        <FoldedFields
+        <CollapsibleFields
           title={
             <>
               More <small className="folded">{folded.map(labelOf).join(", ")}</small>
@@ -79,7 +79,7 @@ export function Settings({ schema, values, onChange, problemAt, secrets }: Setti
           isWrong={folded.some(problemAt)}
         >
           <div className="settings">{folded.map(field)}</div>
-        </FoldedFields>
+        </CollapsibleFields>
       )}
     </>
   )
@@ -115,7 +115,7 @@ export function Setting({
   const label = `${title ?? labelOf(name)}${required ? " *" : ""}`
   const placeholder = textOf(preset)
   const field = { required, value, onChange, hint: description.replaceAll("`", "") }
-  const text = { label, required, hint: coded(description) }
+  const text = { label, required, hint: renderInlineCode(description) }
   const onText = (next: string) => onChange(next || undefined)
   if (
     schema["x-secret"] ||
@@ -129,7 +129,7 @@ export function Setting({
         return typed // the node says what it has to be
       }
     }
-    const hint = type.includes("string") ? text.hint : coded(`${description} In JSON.`)
+    const hint = type.includes("string") ? text.hint : renderInlineCode(`${description} In JSON.`)
     return (
       <SecretField
         {...text}
@@ -139,7 +139,7 @@ export function Setting({
     )
   }
   const choices = type === "boolean" ? [true, false] : schema.enum?.filter((one) => one !== null)
-  if (choices) return <OneOf {...field} {...{ label, choices, preset, problem }} />
+  if (choices) return <SingleChoiceField {...field} {...{ label, choices, preset, problem }} />
   if (type === "integer" || type === "number")
     return (
       <div className="field">
@@ -147,7 +147,10 @@ export function Setting({
         <NumberInput {...field} {...{ id, problem, placeholder }} />
       </div>
     )
-  if (type === "string" && (schema["x-code"] || OF_FILES.test(name) || textOf(value).includes("\n")))
+  if (
+    type === "string" &&
+    (schema["x-code"] || FILE_CONTENT_FIELDS.test(name) || textOf(value).includes("\n"))
+  )
     return (
       <TextArea
         {...text}

@@ -8,6 +8,7 @@ import type { Permission } from "../session"
 export interface Page {
   place: number // the lowest stands first
   title: string
+  route?: string // The first segment of the page's URL. The default is the name of its folder.
   key?: string // goes there, after g
   icon?: LucideIcon // without one it is in the palette only, not in the navigation
   may: Permission // who may not is not shown the way
@@ -15,9 +16,9 @@ export interface Page {
   Alarm?: FC // above every page, while something there must not be overlooked
 }
 
-const pages = import.meta.glob<Page>("./*/Page.tsx", { eager: true, import: "page" })
-const contents = import.meta.glob<FC<{ id?: string }>>("./*/Page.tsx", { eager: true, import: "default" })
+const pages = import.meta.glob<Page>("./**/Page.tsx", { eager: true, import: "page" })
+const contents = import.meta.glob<FC<{ id?: string }>>("./**/Page.tsx", { eager: true, import: "default" })
 
 export const PAGES = Object.entries(pages)
-  .map(([path, page]) => ({ ...page, name: path.split("/")[1], Content: contents[path] }))
+  .map(([path, page]) => ({ ...page, name: page.route ?? path.split("/").at(-2)!, Content: contents[path] }))
   .sort((one, other) => one.place - other.place)

@@ -1,11 +1,11 @@
 /** What another version asks of those who start the workflow, and whom that breaks. */
 
 import { useCallback } from "react"
-import { at, type Definition, post } from "../api"
-import { several } from "../format"
+import { apiPath, type Definition, post } from "../api"
+import { pluralize } from "../format"
 import { useQuery } from "../live"
-import { coded, More } from "../parts/basics"
-import { CheckField } from "../parts/SimpleFields"
+import { renderInlineCode, More } from "../components/basics"
+import { CheckField } from "../components/fields/SimpleFields"
 
 const SHOWN_MAX = 20
 
@@ -28,16 +28,16 @@ export function useCompatibility(id: string, next: number | Definition | undefin
     [next, label],
   )
   const { data, reload } = useQuery<{ next: typeof next; label: string; found: Compatibility }>(
-    next ? at("workflows", id, "compatibility") : null,
+    next ? apiPath("workflows", id, "compatibility") : null,
     { live: false, by },
   )
   return { found: data?.label === label && data.next === next ? data.found : undefined, reload }
 }
 
-export const brokenBy = (found: Compatibility | undefined) =>
+export const countBrokenCallers = (found: Compatibility | undefined) =>
   found ? found.callers.filter(({ certain }) => certain).length + found.hidden_callers : 0
 
-export const Force = (field: { value: boolean; onChange: (isForced: boolean) => void }) => (
+export const ForceCheckbox = (field: { value: boolean; onChange: (isForced: boolean) => void }) => (
   <CheckField label="Do it all the same" required {...field} />
 )
 
@@ -49,7 +49,7 @@ interface CallersProps {
 }
 
 export function Callers({ found, isForced, onForced }: CallersProps) {
-  const broken = brokenBy(found)
+  const broken = countBrokenCallers(found)
   if (!found || !(broken + found.required.length + found.gone.length)) return null
   const { required, gone, callers } = found
   return (
@@ -59,18 +59,18 @@ export function Callers({ found, isForced, onForced }: CallersProps) {
         {gone.length > 0 && `Inputs that are gone: ${gone.join(", ")}. `}
         {broken ? (
           <strong>
-            {onForced ? "This breaks" : "Its release would break"} {several(broken, "caller")}:
+            {onForced ? "This breaks" : "Its release would break"} {pluralize(broken, "caller")}:
           </strong>
         ) : callers.length ? (
-          `Nothing is sure to break. Look at ${several(callers.length, "caller")}:`
+          `Nothing is sure to break. Look at ${pluralize(callers.length, "caller")}:`
         ) : (
           "No workflow or schedule breaks; programs that start it may."
         )}
         <ul>
-          {callers.slice(0, SHOWN_MAX).map(({ caller, step, why, certain }, place) => (
-            <li key={place}>
+          {callers.slice(0, SHOWN_MAX).map(({ caller, step, why, certain }, index) => (
+            <li key={index}>
               <b>{caller}</b>
-              {step && `, step ${step}`}: {coded(why)}
+              {step && `, step ${step}`}: {renderInlineCode(why)}
               {broken > 0 && !certain && <em> (may still start)</em>}
             </li>
           ))}
@@ -78,7 +78,7 @@ export function Callers({ found, isForced, onForced }: CallersProps) {
         </ul>
         <More left={callers.length - SHOWN_MAX} of="caller" />
       </div>
-      {broken > 0 && onForced && <Force value={isForced} onChange={onForced} />}
+      {broken > 0 && onForced && <ForceCheckbox value={isForced} onChange={onForced} />}
     </>
   )
 }

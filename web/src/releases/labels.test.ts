@@ -1,6 +1,14 @@
 import { expect, test } from "vitest"
 import type { Workflow } from "../api"
-import { type Labels, percent, pinOf, secondsOf, seenAt, standingOf, stepsOf } from "./labels"
+import {
+  type Labels,
+  percent,
+  pinOf,
+  parseIntervalSeconds,
+  expectedVersion,
+  versionStatusOf,
+  parseReleaseSteps,
+} from "./labels"
 
 const known = {
   labels: [
@@ -15,14 +23,14 @@ const known = {
 } as Labels
 
 test("a version is held only if it is newer than live, and never was that", () => {
-  const standings = [2, 3, 4, 6, 8, 9].map((version) =>
-    standingOf(known, { version, turned_back: version === 6 } as Workflow),
+  const statuses = [2, 3, 4, 6, 8, 9].map((version) =>
+    versionStatusOf(known, { version, turned_back: version === 6 } as Workflow),
   )
-  expect(standings).toEqual([undefined, "live", undefined, "turned back", "being released", "held"])
+  expect(statuses).toEqual([undefined, "live", undefined, "turned back", "being released", "held"])
 })
 
 test("a label is seen at the new version of its release", () => {
-  expect(["live", "staging", "other"].map((label) => seenAt(known, label))).toEqual([8, 9, 0])
+  expect(["live", "staging", "other"].map((label) => expectedVersion(known, label))).toEqual([8, 9, 0])
 })
 
 test("live is not sent as a version, and a number is sent as one", () => {
@@ -30,14 +38,16 @@ test("live is not sent as a version, and a number is sent as one", () => {
 })
 
 test("steps grow, and end at all starts", () => {
-  expect(stepsOf("0.5%, 25 %")).toEqual([0.5, 25, 100])
-  expect(stepsOf("100")).toEqual([100])
-  for (const text of ["25, 5", "5 5", "0", "101", "half"]) expect(() => stepsOf(text)).toThrow("shares")
+  expect(parseReleaseSteps("0.5%, 25 %")).toEqual([0.5, 25, 100])
+  expect(parseReleaseSteps("100")).toEqual([100])
+  for (const text of ["25, 5", "5 5", "0", "101", "half"])
+    expect(() => parseReleaseSteps(text)).toThrow("shares")
 })
 
 test("an interval has its unit", () => {
-  expect(["90s", "15 min", "1h 30m"].map(secondsOf)).toEqual([90, 900, 5400])
-  for (const text of ["15", "0s", "5ms", "-5m", "1,5h"]) expect(() => secondsOf(text)).toThrow("unit")
+  expect(["90s", "15 min", "1h 30m"].map(parseIntervalSeconds)).toEqual([90, 900, 5400])
+  for (const text of ["15", "0s", "5ms", "-5m", "1,5h"])
+    expect(() => parseIntervalSeconds(text)).toThrow("unit")
 })
 
 test("few are not rounded to none", () => {

@@ -1,6 +1,6 @@
 /** Labels of a workflow, its release, and the words for them. Pure. */
 
-import { at, type Workflow } from "../api"
+import { apiPath, type Workflow } from "../api"
 
 export const LIVE = "live"
 
@@ -12,7 +12,7 @@ export interface Label {
   before: number | null
 }
 
-export interface Side {
+export interface CanaryMetrics {
   version: number
   judged: number
   bad: number
@@ -46,11 +46,11 @@ export interface Release {
   slow_after_s: number | null
   waits_for: string
   outcome: string
-  old: Side
-  new: Side
+  old: CanaryMetrics
+  new: CanaryMetrics
 }
 
-export interface Move {
+export interface LabelMove {
   number: number
   label: string
   action: string
@@ -70,12 +70,12 @@ export interface Labels {
   /** The running one, or the last. */
   release: Release | null
   /** Newest first. */
-  moves: Move[]
+  moves: LabelMove[]
 }
 
 /** `pin`: a number or a label; without one, what is live. */
-export const versionAt = (id: string, pin?: string | number | null) =>
-  at("workflows", id) + (pin ? `?version=${encodeURIComponent(pin)}` : "")
+export const versionUrl = (id: string, pin?: string | number | null) =>
+  apiPath("workflows", id) + (pin ? `?version=${encodeURIComponent(pin)}` : "")
 
 /** What a field or an address has, as the node takes it. */
 export const pinOf = (text: string) =>
@@ -84,12 +84,12 @@ export const pinOf = (text: string) =>
 export const labelOf = ({ labels }: Labels, name = LIVE) => labels.find((one) => one.name === name)
 
 /** The release that has not ended; with a `label`, only if it moves that. */
-export const underWay = ({ release }: Labels, label?: string) =>
+export const runningRelease = ({ release }: Labels, label?: string) =>
   release && !release.ended_at && (!label || release.label === label) ? release : undefined
 
 /** The `if_version` of a move: it is made only while the label is where it was shown. */
-export const seenAt = (known: Labels, label: string) =>
-  underWay(known, label)?.new.version ?? labelOf(known, label)?.version ?? 0
+export const expectedVersion = (known: Labels, label: string) =>
+  runningRelease(known, label)?.new.version ?? labelOf(known, label)?.version ?? 0
 
 /** The versions that are or were live, as far back as moves are kept. */
 export const everLive = (known: Labels) =>
@@ -99,12 +99,15 @@ export const everLive = (known: Labels) =>
     .concat(labelOf(known)?.version ?? null)
     .filter((version) => version !== null)
 
-export type Standing = "live" | "being released" | "held" | "turned back"
+export type VersionStatus = "live" | "being released" | "held" | "turned back"
 
 /** Nothing for a version that others have followed. */
-export function standingOf(known: Labels, { version, turned_back }: Workflow): Standing | undefined {
+export function versionStatusOf(
+  known: Labels,
+  { version, turned_back }: Workflow,
+): VersionStatus | undefined {
   const live = labelOf(known)?.version ?? 0
-  if (version === underWay(known, LIVE)?.new.version) return "being released"
+  if (version === runningRelease(known, LIVE)?.new.version) return "being released"
   if (version === live) return "live"
   if (turned_back) return "turned back"
   return version > live && !everLive(known).includes(version) ? "held" : undefined
@@ -117,40 +120,40 @@ export function percent(value: number): string {
 }
 
 /** `version 7`, `version 7, and 8 for 5 %` */
-export function toldLabel(known: Labels, { name, version }: Label): string {
-  const release = underWay(known, name)
+export function describeLabelTarget(known: Labels, { name, version }: Label): string {
+  const release = runningRelease(known, name)
   if (!release) return `version ${version}`
   if (release.share === 100) return `version ${release.new.version}, watched`
   return `version ${version}, and ${release.new.version} for ${percent(release.share)}`
 }
 
-export function toldMove({ action, from_version: from, to_version: to, share }: Move): string {
-  const way = from ? `from ${from} to ${to}` : `to ${to}`
-  const told: Record<string, string> = {
-    register: `${way}, as it was saved`,
-    apply: `${way}, by its file`,
-    label: way,
+export function describeLabelMove({ action, from_version: from, to_version: to, share }: LabelMove): string {
+  const transition = from ? `from ${from} to ${to}` : `to ${to}`
+  const descriptions: Record<string, string> = {
+    register: `${transition}, as it was saved`,
+    apply: `${transition}, by its file`,
+    label: transition,
     unlabel: `removed from ${from}`,
-    release: from ? `release of ${to} begun at ${percent(share)}` : way,
+    release: from ? `release of ${to} begun at ${percent(share)}` : transition,
     grow: `release of ${to} at ${percent(share)}`,
     hold: `release of ${to} held at ${percent(share)}`,
     resume: `release of ${to} goes on at ${percent(share)}`,
     complete: `release of ${to} completed`,
-    rollback: `rolled back ${way}`,
-    turn_back: `turned back ${way}`,
-    expire: `${way}: the release has expired`,
-    give_way: `${way}: the release has given way`,
+    rollback: `rolled back ${transition}`,
+    turn_back: `turned back ${transition}`,
+    expire: `${transition}: the release has expired`,
+    give_way: `${transition}: the release has given way`,
   }
-  return told[action] ?? `${action} ${way}`
+  return descriptions[action] ?? `${action} ${transition}`
 }
 
 /** Of `5%, 25%`: 5, 25, 100. Throws for what are no growing shares. */
-export function stepsOf(text: string): number[] {
+export function parseReleaseSteps(text: string): number[] {
   const steps = text
     .split(/[\s,;%]+/)
     .filter(Boolean)
     .map(Number)
-  if (steps.some((share, place) => !(share > (steps[place - 1] ?? 0) && share <= 100)))
+  if (steps.some((share, index) => !(share > (steps[index - 1] ?? 0) && share <= 100)))
     throw new Error("Steps are shares in percent, each above the one before and up to 100: 5, 25, 100")
   return steps.at(-1) === 100 ? steps : [...steps, 100]
 }
@@ -158,7 +161,7 @@ export function stepsOf(text: string): number[] {
 const SECONDS: Record<string, number> = { s: 1, m: 60, h: 3600, d: 86_400 }
 
 /** Of `15m`, `1h 30m`. Throws for what is no time. */
-export function secondsOf(text: string): number {
+export function parseIntervalSeconds(text: string): number {
   const part = /(\d+(?:\.\d+)?) *(s|min|m|h|d)/g
   const seconds = [...text.matchAll(part)].reduce((sum, [, size, unit]) => sum + +size * SECONDS[unit[0]], 0)
   if (!seconds || text.replace(part, "").trim())

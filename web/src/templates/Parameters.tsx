@@ -4,14 +4,14 @@ import type { Json } from "../api"
 import { ConnectionField } from "../connections/ConnectionField"
 import { brief } from "../format"
 import { textOf } from "../json"
-import { type Schema, withField } from "../packages/described"
+import { type Schema, withField } from "../packages/api"
 import { Setting } from "../packages/Settings"
-import type { Answers, Parameter } from "./shapes"
+import type { ParameterValues, Parameter } from "./types"
 
 interface ParametersProps {
   parameters: Parameter[]
-  answers: Answers
-  onChange: (answers: Answers, name: string) => void
+  answers: ParameterValues
+  onChange: (answers: ParameterValues, name: string) => void
   faults: ReadonlyMap<string, string>
 }
 
@@ -35,14 +35,19 @@ export function Parameters({ parameters, answers, onChange, faults }: Parameters
         required
       />
     ) : (
-      <Setting key={name} {...common} {...{ name, title, value, required }} schema={formOf(parameter)} />
+      <Setting
+        key={name}
+        {...common}
+        {...{ name, title, value, required }}
+        schema={formSchemaOf(parameter)}
+      />
     )
   }
   return <div className="settings">{parameters.map(field)}</div>
 }
 
 /** What a form needs of a schema; the node checks all of it. No answer is a secret: they are stored readable. */
-function formOf({ schema, description, example, ...parameter }: Parameter): Schema {
+function formSchemaOf({ schema, description, example, ...parameter }: Parameter): Schema {
   return {
     type: schema.type,
     enum: Array.isArray(schema.enum) ? schema.enum : undefined,

@@ -1,22 +1,22 @@
 /** Roles that somebody has for a time, with why: given by those who manage access, asked for by everybody. */
 
 import { useState } from "react"
-import { at, post, send } from "../../api"
-import { ago, duration, fullMoment, ms } from "../../format"
+import { apiPath, post, send } from "../../api"
+import { ago, duration, formatUtcTime, ms } from "../../format"
 import { useNow, useQuery } from "../../live"
-import { attempt, Dialog, Empty, ProblemNote } from "../../parts/basics"
-import { Form } from "../../parts/Form"
-import { SelectField, TextField } from "../../parts/SimpleFields"
-import { Count, Table } from "../../parts/Table"
-import { TextArea } from "../../parts/TextArea"
-import { refine } from "../../route"
-import { nameOf, useMay } from "../../session"
-import { type Grant, ROLE_OPTIONS } from "./rights"
+import { runWithToast, Dialog, Empty, ProblemNote } from "../../components/basics"
+import { Form } from "../../components/Form"
+import { SelectField, TextField } from "../../components/fields/SimpleFields"
+import { Count, Table } from "../../components/Table"
+import { TextArea } from "../../components/fields/TextArea"
+import { updateQueryParams } from "../../route"
+import { nameOf, usePermission } from "../../session"
+import { type Grant, ROLE_OPTIONS } from "./permissions"
 import { Suspended } from "./Suspended"
 
 const NONE: Grant[] = []
 /** After an urgent call it gives no role, and lets calls go before the agreement that some rules ask for. */
-const whatFor = ({ rules, workflows }: Grant) =>
+const describeScope = ({ rules, workflows }: Grant) =>
   (rules?.length ? rules.map((rule) => `rule ${rule}`) : workflows).join(", ") || "everything"
 
 const idOf = ({ id }: Grant) => id
@@ -42,7 +42,7 @@ export function Grants() {
         className="grants"
         rows={grants}
         id={idOf}
-        onOpen={({ who }) => refine({ tab: "question", who })}
+        onOpen={({ who }) => updateQueryParams({ tab: "question", who })}
         head={
           <>
             <span role="columnheader">Who</span>
@@ -61,17 +61,17 @@ export function Grants() {
               {grant.who}
             </span>
             <span role="gridcell">{grant.rules?.length ? "(urgent)" : grant.role}</span>
-            <span role="gridcell" title={whatFor(grant)}>
-              {whatFor(grant)}
+            <span role="gridcell" title={describeScope(grant)}>
+              {describeScope(grant)}
             </span>
             <span role="gridcell" title={grant.reason}>
               {grant.reason}
             </span>
-            <span role="gridcell" title={`${grant.made_by}, ${fullMoment(grant.made_at)}`}>
+            <span role="gridcell" title={`${grant.made_by}, ${formatUtcTime(grant.made_at)}`}>
               {nameOf(grant.made_by)} <small>{ago(grant.made_at, now)}</small>
             </span>
             <span role="gridcell">{grant.used_at ? ago(grant.used_at, now) : "never"}</span>
-            <span role="gridcell" title={fullMoment(grant.until)}>
+            <span role="gridcell" title={formatUtcTime(grant.until)}>
               {grant.suspended ? (
                 <Suspended kind="grants" id={grant.id} name={grant.who} onConfirmed={reload} />
               ) : (
@@ -83,9 +83,9 @@ export function Grants() {
                 className="link"
                 aria-label={`End the role of ${grant.who}`}
                 onClick={() =>
-                  void attempt("It has ended", () => send("DELETE", at("access", "grants", grant.id))).then(
-                    reload,
-                  )
+                  void runWithToast("It has ended", () =>
+                    send("DELETE", apiPath("access", "grants", grant.id)),
+                  ).then(reload)
                 }
               >
                 End it
@@ -100,7 +100,7 @@ export function Grants() {
 }
 
 const HOUR_S = 3600
-const LENGTHS: [string, string][] = [
+const DURATION_OPTIONS: [string, string][] = [
   [`${HOUR_S}`, "1 hour"],
   [`${2 * HOUR_S}`, "2 hours"],
   [`${8 * HOUR_S}`, "8 hours"],
@@ -110,25 +110,25 @@ const LENGTHS: [string, string][] = [
 ]
 
 export function GrantDialog({ onClose }: { onClose: () => void }) {
-  const isManager = useMay("access:manage")
+  const isManager = usePermission("access:manage")
   const [who, setWho] = useState("")
   const [role, setRole] = useState("operator")
-  const [length, setLength] = useState(LENGTHS[1][0])
+  const [length, setLength] = useState(DURATION_OPTIONS[1][0])
   const [workflows, setWorkflows] = useState("")
   const [reason, setReason] = useState("")
-  const give = async () => {
-    const made = await post<Grant>("/v1/access/grants", {
+  const createGrant = async () => {
+    const created = await post<Grant>("/v1/access/grants", {
       role,
       reason,
       for_s: Number(length),
       workflows: workflows.split(/[\s,]+/).filter(Boolean),
       ...(who.trim() ? { who: who.trim() } : {}),
     })
-    return `${made.who} is ${made.role} for ${LENGTHS.find(([value]) => value === length)![1]}`
+    return `${created.who} is ${created.role} for ${DURATION_OPTIONS.find(([value]) => value === length)![1]}`
   }
   return (
     <Dialog title={isManager ? "Give a role for a time" : "Ask for a role"} onClose={onClose}>
-      <Form work={give} onDone={onClose}>
+      <Form work={createGrant} onDone={onClose}>
         {!isManager && <p>An admin has to agree. Then you have it, and it ends by itself.</p>}
         {isManager && (
           <TextField
@@ -140,7 +140,7 @@ export function GrantDialog({ onClose }: { onClose: () => void }) {
           />
         )}
         <SelectField label="Role" value={role} onText={setRole} options={ROLE_OPTIONS.slice(1)} />
-        <SelectField label="For" value={length} onText={setLength} options={LENGTHS} />
+        <SelectField label="For" value={length} onText={setLength} options={DURATION_OPTIONS} />
         <TextField
           label="Only for these workflows"
           value={workflows}

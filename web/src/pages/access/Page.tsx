@@ -3,12 +3,12 @@
 import { KeyRound, Plus } from "lucide-react"
 import { useState } from "react"
 import type { Page } from ".."
-import { Tabs } from "../../parts/basics"
-import { refine, useRoute } from "../../route"
-import { nameOf, useMay, useSession } from "../../session"
+import { Tabs } from "../../components/basics"
+import { updateQueryParams, useRoute } from "../../route"
+import { nameOf, usePermission, useSession } from "../../session"
 import { GrantDialog, Grants } from "./Grants"
-import { Question } from "./Question"
-import { Rules } from "./Rules"
+import { PermissionCheck } from "./PermissionCheck"
+import { Policies } from "./Policies"
 import { TokenDialog, Tokens } from "./Tokens"
 import "./page.css"
 
@@ -25,13 +25,13 @@ type Tab = (typeof TABS)[number][0]
 export default function AccessPage() {
   const { query } = useRoute()
   const { who } = useSession()
-  const isManager = useMay("access:manage")
+  const isManager = usePermission("access:manage")
   const [dialog, setDialog] = useState<"token" | "role" | undefined>(query.has("again") ? "token" : undefined)
-  const wanted = query.get("tab") as Tab
-  const tab = !isManager ? "question" : TABS.some(([name]) => name === wanted) ? wanted : "tokens"
+  const requestedTab = query.get("tab") as Tab
+  const tab = !isManager ? "question" : TABS.some(([name]) => name === requestedTab) ? requestedTab : "tokens"
   const close = () => {
     setDialog(undefined)
-    refine({ again: undefined })
+    updateQueryParams({ again: undefined })
   }
   return (
     <div className={`page ${["tokens", "roles"].includes(tab) ? "fixed" : ""}`}>
@@ -65,14 +65,14 @@ export default function AccessPage() {
         <Tabs
           tabs={TABS}
           chosen={tab}
-          onChoose={(next) => refine({ tab: next })}
+          onChoose={(next) => updateQueryParams({ tab: next })}
           label="What access is made of"
         />
       )}
       {tab === "tokens" && <Tokens />}
       {tab === "roles" && <Grants />}
-      {tab === "rules" && <Rules />}
-      {tab === "question" && <Question />}
+      {tab === "rules" && <Policies />}
+      {tab === "question" && <PermissionCheck />}
       {dialog === "token" && <TokenDialog onClose={close} />}
       {dialog === "role" && <GrantDialog onClose={close} />}
     </div>

@@ -1,7 +1,7 @@
 /** Marks a token or grant that a restore or recovery suspended, and lets an admin confirm it. */
 
-import { at, send } from "../../api"
-import { attempt } from "../../parts/basics"
+import { apiPath, send } from "../../api"
+import { runWithToast } from "../../components/basics"
 
 export function Suspended({
   kind,
@@ -14,7 +14,7 @@ export function Suspended({
   name: string
   onConfirmed: () => void
 }) {
-  const confirm = () => attempt("Confirmed", () => send("POST", at("access", kind, id, "confirm")))
+  const confirm = () => runWithToast("Confirmed", () => send("POST", apiPath("access", kind, id, "confirm")))
   return (
     <span className="suspended">
       <small className="bad" title="The cluster was restored. Confirm it only if it was not revoked later.">

@@ -1,17 +1,17 @@
 /** API tokens: a program or a person with each. Their text is seen once. */
 
 import { useState } from "react"
-import { at, send } from "../../api"
-import { ago, fullMoment, moment, ms } from "../../format"
+import { apiPath, send } from "../../api"
+import { ago, formatUtcTime, formatTime, ms } from "../../format"
 import { useNow, useQuery } from "../../live"
-import { makeToken, useAgain } from "../../parts/again"
-import { CopyButton, Dialog, Empty, ProblemNote } from "../../parts/basics"
-import { Form } from "../../parts/Form"
-import { CheckField, SelectField, TextField } from "../../parts/SimpleFields"
-import { Count, Table } from "../../parts/Table"
-import { refine } from "../../route"
+import { makeToken, useResubmittedBody } from "../../components/tokenRequests"
+import { CopyButton, Dialog, Empty, ProblemNote } from "../../components/basics"
+import { Form } from "../../components/Form"
+import { CheckField, SelectField, TextField } from "../../components/fields/SimpleFields"
+import { Count, Table } from "../../components/Table"
+import { updateQueryParams } from "../../route"
 import { nameOf, useSession } from "../../session"
-import { type Role, ROLE_OPTIONS } from "./rights"
+import { type Role, ROLE_OPTIONS } from "./permissions"
 import { Suspended } from "./Suspended"
 
 interface Token {
@@ -35,7 +35,7 @@ const idOf = ({ id }: Token) => id
 
 export function Tokens() {
   const { data, error, reload } = useQuery<{ tokens: Token[] }>("/v1/access/tokens")
-  const [leaving, setLeaving] = useState<Token>()
+  const [revoking, setRevoking] = useState<Token>()
   const now = useNow(10_000)
   const tokens = data?.tokens ?? NONE
   if (data && !tokens.length)
@@ -56,7 +56,7 @@ export function Tokens() {
         className="tokens"
         rows={tokens}
         id={idOf}
-        onOpen={({ id }) => refine({ tab: "question", who: `token:${id}` })}
+        onOpen={({ id }) => updateQueryParams({ tab: "question", who: `token:${id}` })}
         head={
           <>
             <span role="columnheader">Name</span>
@@ -81,19 +81,19 @@ export function Tokens() {
               {token.role} {token.documents_only && <small title={DOCUMENTS_ONLY}>documents only</small>}
             </span>
             <span role="gridcell">{token.tenant === "*" ? "all" : token.tenant}</span>
-            <span role="gridcell" title={`${token.created_by}, ${fullMoment(token.created_at)}`}>
+            <span role="gridcell" title={`${token.created_by}, ${formatUtcTime(token.created_at)}`}>
               {nameOf(token.created_by)} <small>{ago(token.created_at, now)}</small>
             </span>
             <span role="gridcell" className={ms(token.expires_at) < now ? "bad" : ""}>
               {token.suspended ? (
                 <Suspended kind="tokens" id={token.id} name={token.name} onConfirmed={reload} />
               ) : (
-                moment(token.expires_at)
+                formatTime(token.expires_at)
               )}
             </span>
             <span role="gridcell">{token.used_at ? ago(token.used_at, now) : "never"}</span>
             <span role="gridcell">
-              <button className="link" aria-label={`Revoke ${token.name}`} onClick={() => setLeaving(token)}>
+              <button className="link" aria-label={`Revoke ${token.name}`} onClick={() => setRevoking(token)}>
                 Revoke…
               </button>
             </span>
@@ -101,15 +101,15 @@ export function Tokens() {
         )}
       />
       <Count of="token" rows={tokens.length} hasMore={false} first="first" />
-      {leaving && (
-        <Dialog title={`Revoke ${leaving.name}`} onClose={() => setLeaving(undefined)}>
+      {revoking && (
+        <Dialog title={`Revoke ${revoking.name}`} onClose={() => setRevoking(undefined)}>
           <Form
             onDone={() => {
-              setLeaving(undefined)
+              setRevoking(undefined)
               reload()
             }}
             work={async () => {
-              await send("DELETE", at("access", "tokens", leaving.id))
+              await send("DELETE", apiPath("access", "tokens", revoking.id))
               return "Revoked"
             }}
           >
@@ -135,21 +135,27 @@ const TTLS: [string, string][] = [
 /** Gives the token its text, which no other answer has. */
 export function TokenDialog({ onClose }: { onClose: () => void }) {
   const { who } = useSession()
-  const asked = useAgain<{
+  const previousRequest = useResubmittedBody<{
     name: string
     role: string
     tenant: string
     ttl_s: number
     documents_only?: true
   }>()
-  const [name, setName] = useState(asked?.name ?? "")
-  const [role, setRole] = useState(asked?.role ?? "viewer")
-  const [tenant, setTenant] = useState(asked?.tenant ?? who.tenant)
-  const [ttl, setTtl] = useState(`${asked?.ttl_s ?? TTLS[2][0]}`)
-  const [isBound, setBound] = useState(!!asked?.documents_only)
+  const [name, setName] = useState(previousRequest?.name ?? "")
+  const [role, setRole] = useState(previousRequest?.role ?? "viewer")
+  const [tenant, setTenant] = useState(previousRequest?.tenant ?? who.tenant)
+  const [ttl, setTtl] = useState(`${previousRequest?.ttl_s ?? TTLS[2][0]}`)
+  const [isDocumentsOnly, setDocumentsOnly] = useState(!!previousRequest?.documents_only)
   const [text, setText] = useState<string>()
-  const make = async () => {
-    const body = { name: name.trim(), role, tenant, ttl_s: Number(ttl), documents_only: isBound || undefined } // older nodes refuse the field
+  const create = async () => {
+    const body = {
+      name: name.trim(),
+      role,
+      tenant,
+      ttl_s: Number(ttl),
+      documents_only: isDocumentsOnly || undefined,
+    } // older nodes refuse the field
     setText(await makeToken("/v1/access/tokens", body))
     return "Token made"
   }
@@ -164,7 +170,7 @@ export function TokenDialog({ onClose }: { onClose: () => void }) {
           </footer>
         </>
       ) : (
-        <Form onDone={() => {}} work={make}>
+        <Form onDone={() => {}} work={create}>
           <TextField
             label="Name"
             value={name}
@@ -188,7 +194,12 @@ export function TokenDialog({ onClose }: { onClose: () => void }) {
             />
           )}
           <SelectField label="It ends after" value={ttl} onText={setTtl} options={TTLS} />
-          <CheckField label="Documents only" value={isBound} onChange={setBound} hint={DOCUMENTS_ONLY} />
+          <CheckField
+            label="Documents only"
+            value={isDocumentsOnly}
+            onChange={setDocumentsOnly}
+            hint={DOCUMENTS_ONLY}
+          />
           <footer>
             <button className="primary">Make it</button>
           </footer>

@@ -2,23 +2,23 @@
 
 import { Download, RefreshCw } from "lucide-react"
 import { lazy, Suspense, useEffect, useState } from "react"
-import { Empty, ProblemNote, Tabs } from "../../parts/basics"
-import { go, href, refine, useRoute } from "../../route"
+import { Empty, ProblemNote, Tabs } from "../../components/basics"
+import { go, href, updateQueryParams, useRoute } from "../../route"
 import { Anomalies } from "./Anomalies"
-import { pathOf, Round, useAnswer } from "./asking"
-import { Choice } from "./Choice"
+import { analyticsPath, RefreshContext, useAnalyticsQuery } from "./queries"
+import { AnalyticsFilters } from "./AnalyticsFilters"
 import { Comparison } from "./Comparison"
-import { Dashboards } from "./Dashboards"
-import { ExportDialog } from "./Export"
-import { Goals } from "./Goals"
-import { Asking, Freshness, Gaps } from "./parts"
-import { Paths } from "./Paths"
-import { scopeOf, withinAMonth } from "./scope"
-import type { Fresh, Known } from "./shapes"
-import { Time } from "./Time"
+import { Dashboards } from "./dashboards/Dashboards"
+import { ExportDialog } from "./ExportDialog"
+import { Slos } from "./Slos"
+import { LoadingNote, Freshness, DataGapWarning } from "./components"
+import { Paths } from "./paths/Paths"
+import { scopeOf, limitToMonth } from "./scope"
+import type { DataCompleteness, WorkflowActivity } from "./types"
+import { TimeBreakdown } from "./TimeBreakdown"
 import "./page.css"
 
-const Sql = lazy(() => import("./Sql"))
+const Sql = lazy(() => import("./sql/Sql"))
 
 const TABS = [
   ["time", "Time"],
@@ -30,12 +30,12 @@ const TABS = [
   ["sql", "SQL"],
 ] as const
 
-const INSIGHTS = { time: Time, paths: Paths, comparison: Comparison, anomalies: Anomalies }
+const INSIGHTS = { time: TimeBreakdown, paths: Paths, comparison: Comparison, anomalies: Anomalies }
 export type Insight = keyof typeof INSIGHTS
 
 export default function Analytics() {
   const { query } = useRoute()
-  const [round, setRound] = useState(0)
+  const [refreshCount, setRefreshCount] = useState(0)
   const [isExporting, setExporting] = useState(false)
   const [tab, title] = TABS.find(([name]) => name === query.get("tab")) ?? TABS[0]
   const scope = scopeOf(query)
@@ -50,7 +50,7 @@ export default function Analytics() {
               <Download size={14} aria-hidden="true" /> Export…
             </button>
           )}
-          <button onClick={() => setRound(round + 1)}>
+          <button onClick={() => setRefreshCount(refreshCount + 1)}>
             <RefreshCw size={13} aria-hidden="true" /> Refresh
           </button>
         </div>
@@ -61,16 +61,16 @@ export default function Analytics() {
         onChoose={(next) =>
           go(
             ["analytics"],
-            { tab: next, ...(next === "anomalies" ? withinAMonth(scope) : scope) },
+            { tab: next, ...(next === "anomalies" ? limitToMonth(scope) : scope) },
             { replace: true },
           )
         }
         label="What is asked"
       />
-      <Round value={round}>
+      <RefreshContext value={refreshCount}>
         <div className="of-tab" role="tabpanel" aria-label={title}>
-          {isInsight && <OfWorkflow tab={tab as Insight} />}
-          {tab === "goals" && <Goals />}
+          {isInsight && <WorkflowTab tab={tab as Insight} />}
+          {tab === "goals" && <Slos />}
           {tab === "dashboards" && <Dashboards />}
           {tab === "sql" && (
             <Suspense>
@@ -78,27 +78,29 @@ export default function Analytics() {
             </Suspense>
           )}
         </div>
-      </Round>
+      </RefreshContext>
       {isExporting && <ExportDialog scope={scope} onClose={() => setExporting(false)} />}
     </div>
   )
 }
 
 /** Without a workflow in the address it is the one with the most executions; anomalies are then of all. */
-function OfWorkflow({ tab }: { tab: Insight }) {
+function WorkflowTab({ tab }: { tab: Insight }) {
   const scope = scopeOf(useRoute().query)
-  const { data, error } = useAnswer<Fresh & { workflows: Known[] }>(pathOf("workflows"))
+  const { data, error } = useAnalyticsQuery<DataCompleteness & { workflows: WorkflowActivity[] }>(
+    analyticsPath("workflows"),
+  )
   const all = data?.workflows.filter(({ workflow }) => workflow) ?? []
-  const lacksOne = !scope.workflow && tab !== "anomalies"
+  const needsWorkflow = !scope.workflow && tab !== "anomalies"
   const busiest = all.toSorted((one, other) => other.executions - one.executions)[0]?.workflow
   useEffect(() => {
-    if (lacksOne && busiest) refine({ workflow: busiest })
-  }, [lacksOne, busiest])
-  if (!data) return error ? <ProblemNote problem={error} /> : <Asking />
+    if (needsWorkflow && busiest) updateQueryParams({ workflow: busiest })
+  }, [needsWorkflow, busiest])
+  if (!data) return error ? <ProblemNote problem={error} /> : <LoadingNote />
   if (!all.length && !scope.workflow)
     return (
       <>
-        <Gaps of={data} />
+        <DataGapWarning of={data} />
         <Empty title="No execution of a named workflow has ended yet">
           <p>
             Start a <a href={href(["workflows"])}>workflow</a>, or read the log of another system:{" "}
@@ -111,8 +113,10 @@ function OfWorkflow({ tab }: { tab: Insight }) {
   const Tab = INSIGHTS[tab]
   return (
     <>
-      <Choice tab={tab} scope={scope} all={all} />
-      {!lacksOne && <Tab scope={scope} known={all.find(({ workflow }) => workflow === scope.workflow)} />}
+      <AnalyticsFilters tab={tab} scope={scope} all={all} />
+      {!needsWorkflow && (
+        <Tab scope={scope} known={all.find(({ workflow }) => workflow === scope.workflow)} />
+      )}
     </>
   )
 }

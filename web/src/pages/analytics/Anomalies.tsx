@@ -1,19 +1,19 @@
 /** Hours in which a step was slower, or failed more often, than in the same hours of the weeks before. */
 
-import { count, several } from "../../format"
-import { Empty } from "../../parts/basics"
+import { count, pluralize } from "../../format"
+import { Empty } from "../../components/basics"
 import { href } from "../../route"
-import { pathOf, useAnswer } from "./asking"
-import { Strip } from "./Chart"
-import { minuteText, periodText, secondsText, shareText } from "./figures"
-import { Answer, Figures, type TabProps } from "./parts"
-import { hasPeriod, isLog } from "./scope"
-import type { AnomaliesAnswer, Anomaly } from "./shapes"
-import { Execution } from "./Time"
+import { analyticsPath, useAnalyticsQuery } from "./queries"
+import { ProportionBar } from "./Chart"
+import { minuteText, periodText, secondsText, shareText } from "./format"
+import { AnalyticsResult, StatsTable, type TabProps } from "./components"
+import { hasPeriod, isImportedLog } from "./scope"
+import type { AnomaliesResponse, Anomaly } from "./types"
+import { ExecutionLink } from "./TimeBreakdown"
 
 export function Anomalies({ scope, known }: TabProps) {
-  const lacksPeriod = isLog(scope.workflow) && !hasPeriod(scope)
-  const asked = useAnswer<AnomaliesAnswer>(lacksPeriod ? null : pathOf("anomalies", scope))
+  const lacksPeriod = isImportedLog(scope.workflow) && !hasPeriod(scope)
+  const request = useAnalyticsQuery<AnomaliesResponse>(lacksPeriod ? null : analyticsPath("anomalies", scope))
   if (lacksPeriod)
     return (
       <Empty title="Choose a period of up to 31 days">
@@ -21,19 +21,25 @@ export function Anomalies({ scope, known }: TabProps) {
       </Empty>
     )
   return (
-    <Answer to={asked}>
-      {({ anomalies, found, hours_judged: judged, hours_without_past: young, ...period }) => (
+    <AnalyticsResult to={request}>
+      {({
+        anomalies,
+        found,
+        hours_judged: hoursEvaluated,
+        hours_without_past: hoursWithoutHistory,
+        ...period
+      }) => (
         <>
-          {!judged && (
-            <Empty title={young ? "Too little past to judge" : "Too few attempts to judge"}>
+          {!hoursEvaluated && (
+            <Empty title={hoursWithoutHistory ? "Too little past to judge" : "Too few attempts to judge"}>
               A step needs 50 attempts in an hour, and as many in the same hour of three of the six weeks
               before. A <a href={href(["analytics"], { tab: "comparison", ...scope })}>comparison</a> needs
               less.
             </Empty>
           )}
-          {judged > 0 && !found && (
+          {hoursEvaluated > 0 && !found && (
             <Empty title="No anomalies">
-              In {several(judged, "hour")} of steps, {periodText(period)}.
+              In {pluralize(hoursEvaluated, "hour")} of steps, {periodText(period)}.
             </Empty>
           )}
           {anomalies.map((anomaly, place) => (
@@ -44,12 +50,14 @@ export function Anomalies({ scope, known }: TabProps) {
               These are the newest {anomalies.length} of {count(found)}: narrow the period for the others.
             </p>
           )}
-          {judged > 0 && young > 0 && (
-            <p className="hint">Too little past to judge {several(young, "more hour")} of steps.</p>
+          {hoursEvaluated > 0 && hoursWithoutHistory > 0 && (
+            <p className="hint">
+              Too little past to judge {pluralize(hoursWithoutHistory, "more hour")} of steps.
+            </p>
           )}
         </>
       )}
-    </Answer>
+    </AnalyticsResult>
   )
 }
 
@@ -66,7 +74,7 @@ function AnomalyCard({ anomaly }: { anomaly: Anomaly }) {
       </h2>
       <p>{anomaly.text.replace(/^./, (first) => first.toUpperCase())}.</p>
       <div className="two-cards">
-        <Figures
+        <StatsTable
           label={`${workflow}: ${step}, the worst hour ${minuteText(anomaly.hour)} and the weeks before`}
           head={["<Hour (UTC)", "Attempts", isTime ? "Median" : "Failed", "<In proportion"]}
         >
@@ -76,24 +84,24 @@ function AnomalyCard({ anomaly }: { anomaly: Anomaly }) {
               <td>{count(attempts)}</td>
               <td>{(isTime ? secondsText : shareText)(value)}</td>
               <td className="drawn">
-                <Strip parts={[[place ? "of-all" : "of-failed", value / most]]} />
+                <ProportionBar parts={[[place ? "of-all" : "of-failed", value / most]]} />
               </td>
             </tr>
           ))}
-        </Figures>
-        <Figures
+        </StatsTable>
+        <StatsTable
           label={`${workflow}: ${step}, the slowest of ${minuteText(anomaly.hour)}`}
           head={["<Slowest", "The step took"]}
         >
           {anomaly.slowest.map(({ id, took_s }) => (
             <tr key={id}>
               <td className="words">
-                <Execution id={id} />
+                <ExecutionLink id={id} />
               </td>
               <td>{secondsText(took_s)}</td>
             </tr>
           ))}
-        </Figures>
+        </StatsTable>
       </div>
       <footer className="line leads-on">
         <a href={href(["analytics"], { tab: "time", workflow, since, until })}>Where the time went</a>

@@ -1,8 +1,8 @@
 /** Small charts. Each is stretched to its box, so its words are HTML beside the drawing. */
 
 import type { ReactNode } from "react"
-import type { Format } from "./figures"
-import type { Plot } from "./plotting"
+import type { Format } from "./format"
+import type { Plot } from "./chartData"
 
 const SIZE = 100
 
@@ -16,16 +16,16 @@ interface FrameProps {
 }
 
 function Frame({ label, range: [low, high], format, ends, isLow, children }: FrameProps) {
-  const marks = isLow ? [1, 0] : [1, 0.5, 0]
+  const ticks = isLow ? [1, 0] : [1, 0.5, 0]
   return (
     <div className={`chart ${isLow ? "low" : ""}`} role="img" aria-label={label}>
       <div className="upward">
-        {marks.map((mark) => (
+        {ticks.map((mark) => (
           <small key={mark}>{format(low + (high - low) * mark)}</small>
         ))}
       </div>
       <svg viewBox={`0 0 ${SIZE} ${SIZE}`} preserveAspectRatio="none">
-        <path className="rule" d={marks.map((mark) => `M0 ${mark * SIZE}H${SIZE}`).join("")} />
+        <path className="rule" d={ticks.map((mark) => `M0 ${mark * SIZE}H${SIZE}`).join("")} />
         {children}
       </svg>
       <div className="onward">
@@ -36,7 +36,7 @@ function Frame({ label, range: [low, high], format, ends, isLow, children }: Fra
   )
 }
 
-interface ColumnsProps extends Omit<FrameProps, "range" | "children"> {
+interface ColumnChartProps extends Omit<FrameProps, "range" | "children"> {
   /** The class of each layer, from the bottom. */
   tones: string[]
   columns: { title: string; values: number[] }[]
@@ -44,7 +44,7 @@ interface ColumnsProps extends Omit<FrameProps, "range" | "children"> {
 
 const COLUMNS_MIN = 12 // fewer would be blocks
 
-export function Columns({ tones, columns, ...frame }: ColumnsProps) {
+export function ColumnChart({ tones, columns, ...frame }: ColumnChartProps) {
   const high = Math.max(...columns.map(({ values }) => values.reduce((sum, value) => sum + value, 0))) || 1
   const pitch = SIZE / columns.length
   const width = Math.min(pitch, SIZE / COLUMNS_MIN) * 0.8
@@ -72,19 +72,19 @@ export function Columns({ tones, columns, ...frame }: ColumnsProps) {
 const DOTS_MAX = 200
 
 /** Lines differ by their dashes too. */
-export function Lines({ label, plot, format }: { label: string; plot: Plot; format: Format }) {
+export function LineChart({ label, plot, format }: { label: string; plot: Plot; format: Format }) {
   const { lines, ends, range } = plot
-  const placeOf = ({ x, y }: { x: number; y: number }) =>
+  const coordinatesOf = ({ x, y }: { x: number; y: number }) =>
     `${(x * SIZE).toFixed(2)} ${(SIZE - ((y - range[0]) / (range[1] - range[0])) * SIZE).toFixed(2)}`
   return (
     <>
       <Frame {...{ label, range, format, ends }}>
         {lines.map(({ points }, place) => (
           <g key={place} className={`series-${place}`}>
-            {points.length > 0 && <path className="stroke" d={`M${points.map(placeOf).join("L")}`} />}
+            {points.length > 0 && <path className="stroke" d={`M${points.map(coordinatesOf).join("L")}`} />}
             {points.length <= DOTS_MAX &&
               points.map((point, at) => (
-                <path key={at} className="dot" d={`M${placeOf(point)}h0`}>
+                <path key={at} className="dot" d={`M${coordinatesOf(point)}h0`}>
                   <title>{point.title}</title>
                 </path>
               ))}
@@ -106,7 +106,7 @@ export function Lines({ label, plot, format }: { label: string; plot: Plot; form
 }
 
 /** Shares of a whole side by side, beside the numbers that they stand for. */
-export const Strip = ({ parts }: { parts: [tone: string, share: number][] }) => (
+export const ProportionBar = ({ parts }: { parts: [tone: string, share: number][] }) => (
   <span className="strip" aria-hidden="true">
     {parts.map(
       ([tone, share]) => share > 0 && <i key={tone} className={tone} style={{ width: `${share * 100}%` }} />,

@@ -1,16 +1,16 @@
 /** How far the log reaches: its segments, the archive, the outside time, the disk, and what is gone. */
 
 import type { ReactNode } from "react"
-import { bytes, count, duration, several } from "../../format"
-import { coded, StatusMark } from "../../parts/basics"
-import { type Range, rangesOf, When } from "./parts"
+import { bytes, count, duration, pluralize } from "../../format"
+import { renderInlineCode, StatusMark } from "../../components/basics"
+import { type RecordRange, formatRanges, AuditTime } from "./components"
 
 /** The last three are told to who sees all tenants; `archive` and `stamps` where the nodes have one. */
-export interface Status {
+export interface AuditStatus {
   records: number
   segments: number
   sealed: number
-  gone: Range[]
+  gone: RecordRange[]
   outside_time: number | null
   outside_record: number
   disk: {
@@ -25,15 +25,15 @@ export interface Status {
   stamps: { address: string; behind: number; problem: string | null } | null
 }
 
-export const troublesOf = ({ disk, archive, stamps }: Status) =>
+export const countProblems = ({ disk, archive, stamps }: AuditStatus) =>
   [disk, archive, stamps].filter((part) => part?.problem).length
 
-export function Archive({ status }: { status: Status }) {
+export function Archive({ status }: { status: AuditStatus }) {
   const { disk, archive, stamps, gone } = status
   return (
     <div className="cards">
       <Card title="The log">
-        <Figures
+        <MetricList
           of={{
             Records: count(status.records),
             Sealed: count(status.sealed),
@@ -42,7 +42,7 @@ export function Archive({ status }: { status: Status }) {
         />
         {gone.length > 0 ? (
           <p className="wait">
-            Records {rangesOf(gone)} are gone: no voter has them any more, and no archive.
+            Records {formatRanges(gone)} are gone: no voter has them any more, and no archive.
           </p>
         ) : (
           <p className="hint">No record is gone.</p>
@@ -50,9 +50,9 @@ export function Archive({ status }: { status: Status }) {
       </Card>
       <Card title="Outside time" part={stamps}>
         {status.outside_time !== null && (
-          <Figures
+          <MetricList
             of={{
-              "Last stamp": <When time={status.outside_time} />,
+              "Last stamp": <AuditTime time={status.outside_time} />,
               "Up to record": count(status.outside_record),
             }}
           />
@@ -63,17 +63,19 @@ export function Archive({ status }: { status: Status }) {
             : stamps
               ? "None yet: a segment is stamped when it has ended."
               : "None: that nothing was rewritten rests on the cluster's word."}{" "}
-          {disk && !stamps && coded("Start the voters with `--audit-tsa URL`.")}
-          {stamps && stamps.behind > 0 && `Not stamped so far: ${several(stamps.behind, "segment")}.`}
+          {disk && !stamps && renderInlineCode("Start the voters with `--audit-tsa URL`.")}
+          {stamps && stamps.behind > 0 && `Not stamped so far: ${pluralize(stamps.behind, "segment")}.`}
         </p>
       </Card>
       {disk && (
         <Card title="Archive" part={archive}>
           {archive ? (
-            <Figures of={{ Segments: count(archive.segments), Behind: several(archive.behind, "record") }} />
+            <MetricList
+              of={{ Segments: count(archive.segments), Behind: pluralize(archive.behind, "record") }}
+            />
           ) : (
             <p className="hint">
-              {coded(
+              {renderInlineCode(
                 "None: records go when the disk's room is used up. Start the voters with `--audit-archive` and a " +
                   "directory or a bucket.",
               )}
@@ -83,7 +85,7 @@ export function Archive({ status }: { status: Status }) {
       )}
       {disk && (
         <Card title="Disk" part={disk.problem ? disk : null}>
-          <Figures
+          <MetricList
             of={{
               Used: `${bytes(disk.bytes)} of ${bytes(disk.bytes_max)}`,
               "Only here": bytes(disk.unarchived_bytes),
@@ -115,13 +117,13 @@ function Card({ title, part, children }: CardProps) {
         {part && <StatusMark status={part.problem ? "failed" : "up"} />}
       </header>
       {part?.address && <p className="mono">{part.address}</p>}
-      {part?.problem && <p className="bad">{coded(part.problem)}</p>}
+      {part?.problem && <p className="bad">{renderInlineCode(part.problem)}</p>}
       {children}
     </article>
   )
 }
 
-export const Figures = ({ of }: { of: Record<string, ReactNode> }) => (
+export const MetricList = ({ of }: { of: Record<string, ReactNode> }) => (
   <dl className="facts">
     {Object.entries(of).map(([name, value]) => (
       <div key={name} className="fact big">

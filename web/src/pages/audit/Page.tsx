@@ -4,20 +4,20 @@ import { ScrollText } from "lucide-react"
 import { lazy, Suspense, useEffect } from "react"
 import type { Page } from ".."
 import { useQuery, useVisible } from "../../live"
-import { ProblemNote, StatusMark, Tabs } from "../../parts/basics"
+import { ProblemNote, StatusMark, Tabs } from "../../components/basics"
 import { go, useRoute } from "../../route"
-import { Archive, type Status, troublesOf } from "./Archive"
-import { When } from "./parts"
-import { RecordDialog } from "./Record"
+import { Archive, type AuditStatus, countProblems } from "./Archive"
+import { AuditTime } from "./components"
+import { RecordDialog } from "./RecordDialog"
 import { Records } from "./Records"
-import { type Stream, Streams } from "./Streams"
+import { type AuditStream, Streams } from "./Streams"
 
 const Reports = lazy(() => import("./Reports").then((module) => ({ default: module.Reports })))
 import "./page.css"
 
 export const page: Page = { place: 60, title: "Audit", key: "a", icon: ScrollText, may: "audit:read" }
 
-const AGAIN_MS = 3000
+const POLL_MS = 3000
 
 /** Lag and failures change while the cluster's state does not. */
 function usePolled<T>(path: string) {
@@ -25,13 +25,13 @@ function usePolled<T>(path: string) {
   const isVisible = useVisible()
   useEffect(() => {
     if (!isVisible) return
-    const timer = setInterval(query.reload, AGAIN_MS)
+    const timer = setInterval(query.reload, POLL_MS)
     return () => clearInterval(timer)
   }, [query.reload, isVisible])
   return query
 }
 
-const titled = (title: string, isFailing: boolean) => (
+const tabTitle = (title: string, isFailing: boolean) => (
   <>
     {title} {isFailing && <StatusMark status="failed" text={false} />}
   </>
@@ -39,12 +39,12 @@ const titled = (title: string, isFailing: boolean) => (
 
 export default function AuditPage() {
   const { query } = useRoute()
-  const { data: status, error } = usePolled<Status>("/v1/audit/status")
-  const streams = usePolled<{ streams: Stream[] }>("/v1/audit/streams")
+  const { data: status, error } = usePolled<AuditStatus>("/v1/audit/status")
+  const streams = usePolled<{ streams: AuditStream[] }>("/v1/audit/streams")
   const tabs = [
     ["records", "Records"],
-    ["streams", titled("Streams", !!streams.data?.streams.some(({ state }) => state === "down"))],
-    ["archive", titled("Archive", !!status && troublesOf(status) > 0)],
+    ["streams", tabTitle("Streams", !!streams.data?.streams.some(({ state }) => state === "down"))],
+    ["archive", tabTitle("Archive", !!status && countProblems(status) > 0)],
     ["reports", "Reports"],
   ] as const
   const tab = tabs.find(([name]) => name === query.get("tab"))?.[0] ?? "records"
@@ -55,7 +55,7 @@ export default function AuditPage() {
         <h1>Audit</h1>
         {!!status?.outside_time && (
           <span className="hint">
-            Last outside time <When time={status.outside_time} />
+            Last outside time <AuditTime time={status.outside_time} />
           </span>
         )}
       </header>

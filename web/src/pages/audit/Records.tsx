@@ -1,24 +1,25 @@
 /** The records, newest first, of the whole time. */
 
 import { useState } from "react"
-import { count, toldCall } from "../../format"
-import { Empty, ExecutionId, ProblemNote } from "../../parts/basics"
-import { FilterField } from "../../parts/FilterField"
-import { Count, Table } from "../../parts/Table"
-import { clockAt, momentsOf, ownZone } from "../../parts/zones"
-import { href, refine, useRoute } from "../../route"
+import { count, describeOperation } from "../../format"
+import { Empty, ExecutionId, ProblemNote } from "../../components/basics"
+import { FilterField } from "../../components/fields/FilterField"
+import { Count, Table } from "../../components/Table"
+import { localTimeAt, timestampsOf, browserTimeZone } from "../../components/timeZones"
+import { href, updateQueryParams, useRoute } from "../../route"
 import { useSession } from "../../session"
-import { type Range, rangesOf, When } from "./parts"
-import { type AuditRecord, useSearch } from "./search"
+import { type RecordRange, formatRanges, AuditTime } from "./components"
+import { type AuditRecord, useAuditSearch } from "./search"
 
 const FIELDS = { who: "Who", action: "Action", target: "Id or name" }
 const TIMES = { since: "Since", until: "Until" }
 const NONE: AuditRecord[] = []
 const idOf = ({ number }: AuditRecord) => `${number}`
-const set = (name: string, value: string) => refine({ [name]: value })
+const set = (name: string, value: string) => updateQueryParams({ [name]: value })
 
 /** The table says `start execution`, and the API `startExecution`. */
-const operationOf = (told: string) => told.replace(/ +(.)/g, (_, letter: string) => letter.toUpperCase())
+const operationOf = (displayName: string) =>
+  displayName.replace(/ +(.)/g, (_, letter: string) => letter.toUpperCase())
 
 function filterOf(query: URLSearchParams): string {
   const filter = new URLSearchParams()
@@ -27,17 +28,17 @@ function filterOf(query: URLSearchParams): string {
     if (value) filter.set(name, name === "action" ? operationOf(value) : value)
   }
   for (const name of Object.keys(TIMES)) {
-    const time = Date.parse(clockAt(query.get(name) ?? "", "UTC") + "Z")
+    const time = Date.parse(localTimeAt(query.get(name) ?? "", "UTC") + "Z")
     if (time > 0) filter.set(name, `${time / 1000}`)
   }
   return filter.toString()
 }
 
-export function Records({ gone }: { gone: Range[] }) {
+export function Records({ gone }: { gone: RecordRange[] }) {
   const { query } = useRoute()
   const { everywhere } = useSession().who
   const filter = filterOf(query)
-  const { found, isSearching, error, onView } = useSearch(filter)
+  const { found, isSearching, error, onView } = useAuditSearch(filter)
   const records = found?.records ?? NONE
   return (
     <>
@@ -78,7 +79,8 @@ export function Records({ gone }: { gone: Range[] }) {
         found?.cursor === null && (
           <Empty title="No such record">
             Starts, operations, changes and logins are recorded, and calls that were refused; most reading is
-            not.{gone.length > 0 && ` Records ${rangesOf(gone.slice(-3))} are gone, and were not searched.`}
+            not.
+            {gone.length > 0 && ` Records ${formatRanges(gone.slice(-3))} are gone, and were not searched.`}
           </Empty>
         )
       )}
@@ -101,13 +103,13 @@ function Cells({ record }: { record: AuditRecord }) {
         {record.number}
       </span>
       <span role="gridcell">
-        <When time={record.at} />
+        <AuditTime time={record.at} />
       </span>
       <span role="gridcell" title={[record.how, record.role, record.tenant].filter(Boolean).join(", ")}>
         {record.who}
       </span>
       <span role="gridcell" className="strong">
-        {toldCall(record.action)}
+        {describeOperation(record.action)}
         {(record.count ?? 1) > 1 && <small> × {count(record.count!)}</small>}
       </span>
       <span role="gridcell" className="mono" title={record.target}>
@@ -134,7 +136,7 @@ export const Outcome = ({ outcome = "done" }: { outcome?: string }) => (
 function TimeFilter({ name, label, value }: { name: string; label: string; value: string }) {
   const [typed, setTyped] = useState({ clock: "", value: "" })
   const take = (clock: string) => {
-    const next = clock < "1971" ? "" : (momentsOf(clock, ownZone())[0] ?? "") // a year is 0002, 0020, 0202 first
+    const next = clock < "1971" ? "" : (timestampsOf(clock, browserTimeZone())[0] ?? "") // a year is 0002, 0020, 0202 first
     setTyped({ clock, value: next })
     set(name, next)
   }
@@ -144,7 +146,7 @@ function TimeFilter({ name, label, value }: { name: string; label: string; value
       <input
         type="datetime-local"
         max="2999-12-31T23:59"
-        value={typed.value === value ? typed.clock : clockAt(value, ownZone())}
+        value={typed.value === value ? typed.clock : localTimeAt(value, browserTimeZone())}
         onChange={({ target }) => take(target.value)}
       />
     </label>

@@ -2,16 +2,24 @@
 
 import { Download } from "lucide-react"
 import { type FormEvent, useEffect, useState } from "react"
-import { at, get, type Problem } from "../../api"
+import { apiPath, get, type Problem } from "../../api"
 import { save } from "../../files"
-import { several } from "../../format"
+import { pluralize } from "../../format"
 import { useQuery } from "../../live"
-import { attempt, coded, Empty, Fold, More, ProblemNote, StatusMark } from "../../parts/basics"
-import { SelectField, TextField } from "../../parts/SimpleFields"
-import { refine, useRoute } from "../../route"
+import {
+  runWithToast,
+  renderInlineCode,
+  Empty,
+  Collapsible,
+  More,
+  ProblemNote,
+  StatusMark,
+} from "../../components/basics"
+import { SelectField, TextField } from "../../components/fields/SimpleFields"
+import { updateQueryParams, useRoute } from "../../route"
 import { useSession } from "../../session"
-import { RecordLink, When } from "./parts"
-import { zipOf } from "../../parts/zip"
+import { RecordLink, AuditTime } from "./components"
+import { zipOf } from "../../components/zip"
 
 const RESULTS = {
   exceptions: "Exceptions",
@@ -70,22 +78,22 @@ interface Report {
   processing: unknown[] | null
 }
 
-type Asked = Record<"standard" | "from" | "to" | "tenant" | "organization", string>
+type ReportParams = Record<"standard" | "from" | "to" | "tenant" | "organization", string>
 
-const pathOf = ({ standard, from, to, tenant, organization }: Asked, ...more: string[]) =>
-  `${at("compliance", "reports", standard, ...more)}?${new URLSearchParams({ from, to, ...(tenant && { tenant }), ...(organization && { organization }) })}`
+const pathOf = ({ standard, from, to, tenant, organization }: ReportParams, ...more: string[]) =>
+  `${apiPath("compliance", "reports", standard, ...more)}?${new URLSearchParams({ from, to, ...(tenant && { tenant }), ...(organization && { organization }) })}`
 
 /** The node works on it for some seconds with each request, and says how far it is. */
-async function made<T>(
+async function pollUntilReady<T>(
   path: string,
   name: string,
   onProgress: (share: number) => void,
   signal?: AbortSignal,
 ) {
   for (;;) {
-    const answer = await get<Record<string, unknown>>(path, signal)
-    if (answer[name]) return answer[name] as T
-    onProgress(answer.progress as number)
+    const response = await get<Record<string, unknown>>(path, signal)
+    if (response[name]) return response[name] as T
+    onProgress(response.progress as number)
   }
 }
 
@@ -101,20 +109,20 @@ export function Reports() {
   const { query } = useRoute()
   const [round, setRound] = useState(0)
   const [from, to] = lastQuarter()
-  const asked: Asked = {
+  const asked: ReportParams = {
     standard: query.get("standard") ?? "soc2",
     from: query.get("from") ?? from,
     to: query.get("to") ?? to,
     tenant: query.get("tenant") ?? "",
     organization: query.get("organization") ?? "",
   }
-  const onAsk = (next: Asked) =>
-    query.has("standard") && pathOf(next) === pathOf(asked) ? setRound(round + 1) : refine(next)
+  const onAsk = (next: ReportParams) =>
+    query.has("standard") && pathOf(next) === pathOf(asked) ? setRound(round + 1) : updateQueryParams(next)
   return (
     <>
-      <Asking key={pathOf(asked)} asked={asked} onAsk={onAsk} />
+      <ReportForm key={pathOf(asked)} asked={asked} onAsk={onAsk} />
       {query.has("standard") ? (
-        <Making key={`${round} ${pathOf(asked)}`} asked={asked} />
+        <ReportView key={`${round} ${pathOf(asked)}`} asked={asked} />
       ) : (
         <Empty title="Choose a standard and a period">
           A report has checks of the audit log and the state. Each check holds, has exceptions, has nothing to
@@ -125,13 +133,13 @@ export function Reports() {
   )
 }
 
-function Asking({ asked, onAsk }: { asked: Asked; onAsk: (asked: Asked) => void }) {
+function ReportForm({ asked, onAsk }: { asked: ReportParams; onAsk: (asked: ReportParams) => void }) {
   const { everywhere } = useSession().who
   const { data } = useQuery<{ standards: { id: string; title: string }[] }>("/v1/compliance/standards", {
     live: false,
   })
   const [typed, setTyped] = useState(asked)
-  const field = (name: keyof Asked) => ({
+  const field = (name: keyof ReportParams) => ({
     value: typed[name],
     onText: (text: string) => setTyped({ ...typed, [name]: text.trim() }),
   })
@@ -167,12 +175,12 @@ function Asking({ asked, onAsk }: { asked: Asked; onAsk: (asked: Asked) => void 
   )
 }
 
-function Making({ asked }: { asked: Asked }) {
+function ReportView({ asked }: { asked: ReportParams }) {
   const path = pathOf(asked)
   const [state, setState] = useState<{ progress: number; report?: Report; error?: Problem }>({ progress: 0 })
   useEffect(() => {
     const stop = new AbortController()
-    made<Report>(path, "report", (progress) => setState({ progress }), stop.signal).then(
+    pollUntilReady<Report>(path, "report", (progress) => setState({ progress }), stop.signal).then(
       (report) => setState({ progress: 1, report }),
       (error: Problem) => stop.signal.aborted || setState({ progress: 0, error }),
     )
@@ -211,7 +219,7 @@ function Making({ asked }: { asked: Asked }) {
           checks.length > 0 && (
             <section key={result} className="checks" aria-label={title}>
               <h3>
-                <StatusMark status={result} text={false} /> {title}: {several(checks.length, "check")}
+                <StatusMark status={result} text={false} /> {title}: {pluralize(checks.length, "check")}
               </h3>
               {checks.map((check) => (
                 <CheckFold key={check.id} check={check} hasTenants={!report.tenant} />
@@ -232,15 +240,15 @@ function Making({ asked }: { asked: Asked }) {
   )
 }
 
-function DownloadButton({ asked }: { asked: Asked }) {
+function DownloadButton({ asked }: { asked: ReportParams }) {
   const [isBusy, setBusy] = useState(false)
   const download = async () => {
-    const files = await made<Record<string, string>>(pathOf(asked, "files"), "files", () => {})
+    const files = await pollUntilReady<Record<string, string>>(pathOf(asked, "files"), "files", () => {})
     save({ name: `${asked.standard}-${asked.from}-${asked.to}.zip`, content: () => zipOf(files) })
   }
   const click = async () => {
     setBusy(true)
-    await attempt("Unpack it: index.html is the report", download)
+    await runWithToast("Unpack it: index.html is the report", download)
     setBusy(false)
   }
   return (
@@ -276,7 +284,7 @@ function Interventions({ report }: { report: Report }) {
                   <RecordLink number={one.record} />
                 </td>
                 <td>
-                  <When time={one.at} />
+                  <AuditTime time={one.at} />
                 </td>
                 {!report.tenant && <td>{one.tenant}</td>}
                 <td>{one.who}</td>
@@ -325,14 +333,14 @@ function CheckFold({ check, hasTenants }: { check: Check; hasTenants: boolean })
     <>
       <span className="says">{check.says}</span>
       {check.exceptions_count > 0 && (
-        <span className="bad">{several(check.exceptions_count, "exception")}</span>
+        <span className="bad">{pluralize(check.exceptions_count, "exception")}</span>
       )}
     </>
   )
   return (
-    <Fold title={title} open={shown.length > 0 && shown.length <= 10}>
+    <Collapsible title={title} open={shown.length > 0 && shown.length <= 10}>
       <p className="hint">
-        {check.evidence} {coded(check.limit)} Controls: {check.controls.join(", ")}.
+        {check.evidence} {renderInlineCode(check.limit)} Controls: {check.controls.join(", ")}.
       </p>
       {shown.length > 0 && (
         <div className="scroll" role="region" aria-label={`Exceptions: ${check.says}`} tabIndex={0}>
@@ -356,10 +364,10 @@ function CheckFold({ check, hasTenants }: { check: Check; hasTenants: boolean })
                   )}
                   {has("first_at") && (
                     <td>
-                      {one.first_at ? <When time={one.first_at} /> : "–"}
+                      {one.first_at ? <AuditTime time={one.first_at} /> : "–"}
                       {one.last_at && one.last_at !== one.first_at && (
                         <div>
-                          to <When time={one.last_at} />
+                          to <AuditTime time={one.last_at} />
                         </div>
                       )}
                     </td>
@@ -368,7 +376,7 @@ function CheckFold({ check, hasTenants }: { check: Check; hasTenants: boolean })
                   {has("who") && <td>{one.who || "–"}</td>}
                   <td>
                     {one.count > 1 && <strong>{one.count} times: </strong>}
-                    {coded(one.what)}
+                    {renderInlineCode(one.what)}
                   </td>
                 </tr>
               ))}
@@ -377,6 +385,6 @@ function CheckFold({ check, hasTenants }: { check: Check; hasTenants: boolean })
         </div>
       )}
       <More left={check.exceptions_count - shown.reduce((sum, one) => sum + one.count, 0)} of="exception" />
-    </Fold>
+    </Collapsible>
   )
 }

@@ -1,14 +1,21 @@
 /** Where the log is sent, how far behind each stream is, and what did not arrive. */
 
-import { at, post } from "../../api"
-import { ago, count, duration, several, toldCall } from "../../format"
+import { apiPath, post } from "../../api"
+import { ago, count, duration, pluralize, describeOperation } from "../../format"
 import { type Query, useNow } from "../../live"
-import { attempt, coded, Empty, Fold, ProblemNote, StatusMark } from "../../parts/basics"
-import { If } from "../../session"
-import { Figures } from "./Archive"
-import { type Range, rangesOf, RecordLink } from "./parts"
+import {
+  runWithToast,
+  renderInlineCode,
+  Empty,
+  Collapsible,
+  ProblemNote,
+  StatusMark,
+} from "../../components/basics"
+import { IfPermitted } from "../../session"
+import { MetricList } from "./Archive"
+import { type RecordRange, formatRanges, RecordLink } from "./components"
 
-export interface Stream {
+export interface AuditStream {
   name: string
   /** The tenant whose stream it is; null: the cluster's. */
   of: string | null
@@ -25,11 +32,11 @@ export interface Stream {
   sent: number
   refused: { first: number; last: number; count: number; why: string }[]
   refused_total: number
-  gone: Range[]
+  gone: RecordRange[]
   gone_total: number
 }
 
-export function Streams({ data, error, reload }: Query<{ streams: Stream[] }>) {
+export function Streams({ data, error, reload }: Query<{ streams: AuditStream[] }>) {
   return (
     <>
       <ProblemNote problem={error} />
@@ -48,53 +55,54 @@ export function Streams({ data, error, reload }: Query<{ streams: Stream[] }>) {
   )
 }
 
-function StreamCard({ stream, onChanged }: { stream: Stream; onChanged: () => void }) {
+function StreamCard({ stream, onChanged }: { stream: AuditStream; onChanged: () => void }) {
   const now = useNow(1000, stream.failing_since !== null)
   const isPaused = stream.state === "paused"
-  const path = at("audit", "streams", stream.name, isPaused ? "resume" : "pause")
-  const turn = () =>
-    attempt(isPaused ? "It goes on from its place" : "Paused: it keeps its place", () =>
+  const path = apiPath("audit", "streams", stream.name, isPaused ? "resume" : "pause")
+  const togglePaused = () =>
+    runWithToast(isPaused ? "It goes on from its place" : "Paused: it keeps its place", () =>
       post(stream.of ? `${path}?${new URLSearchParams({ of: stream.of })}` : path),
     ).then(onChanged)
   const tags = [
     stream.tenant && `tenant ${stream.tenant}`,
     stream.as !== "plain" && `as ${stream.as}`,
     stream.only && "only refused",
-    ...stream.actions.map(toldCall),
+    ...stream.actions.map(describeOperation),
   ].filter(Boolean)
   return (
     <article className={`card ${stream.state === "down" ? "is-down" : ""}`} aria-label={stream.name}>
       <header>
         <h2>{stream.name}</h2>
         <StatusMark status={stream.state} />
-        <If may="access:manage">
-          <button onClick={() => void turn()}>{isPaused ? "Resume" : "Pause"}</button>
-        </If>
+        <IfPermitted may="access:manage">
+          <button onClick={() => void togglePaused()}>{isPaused ? "Resume" : "Pause"}</button>
+        </IfPermitted>
       </header>
       <p className="mono">{stream.to}</p>
       {tags.length > 0 && <p className="hint">{tags.join(", ")}</p>}
-      <Figures
+      <MetricList
         of={{
-          Behind: several(stream.behind_records, "record"),
+          Behind: pluralize(stream.behind_records, "record"),
           Lag: stream.behind_records ? duration(stream.behind_s * 1000) : "–",
           Sent: count(stream.sent),
         }}
       />
       {stream.problem && (
         <p className={stream.state === "down" ? "bad" : "wait"}>
-          {coded(stream.problem)}
+          {renderInlineCode(stream.problem)}
           {stream.failing_since && ` (first ${ago(stream.failing_since, now)})`}
         </p>
       )}
       {stream.gone_total > 0 && (
         <p className="bad">
-          Gone before they were sent: {several(stream.gone_total, "record")}, lately {rangesOf(stream.gone)}.
+          Gone before they were sent: {pluralize(stream.gone_total, "record")}, lately{" "}
+          {formatRanges(stream.gone)}.
         </p>
       )}
       {stream.refused_total > 0 && (
-        <Fold
+        <Collapsible
           title={
-            <span className="bad">The receiver has refused {several(stream.refused_total, "record")}</span>
+            <span className="bad">The receiver has refused {pluralize(stream.refused_total, "record")}</span>
           }
         >
           {stream.refused.map((one) => (
@@ -110,7 +118,7 @@ function StreamCard({ stream, onChanged }: { stream: Stream; onChanged: () => vo
               : {one.why}
             </p>
           ))}
-        </Fold>
+        </Collapsible>
       )}
     </article>
   )

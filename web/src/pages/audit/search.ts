@@ -2,7 +2,7 @@
  * for a rare caller that is years of segments. */
 
 import { useCallback, useEffect, useRef, useState } from "react"
-import { ask, type Problem } from "../../api"
+import { apiFetch, type Problem } from "../../api"
 import { onChange } from "../../live"
 
 export interface AuditRecord {
@@ -23,27 +23,27 @@ export interface AuditRecord {
 }
 
 /** Newest first. With a cursor there may be more, also when there are none. */
-export interface Found {
+export interface AuditSearchResult {
   records: AuditRecord[]
   cursor: string | null
 }
 
 const FIRST_PAGE = 200
 const NEXT_PAGE = 500 // the most that the API gives
-const AHEAD = 100 // rows below those that are seen
-const GAP_MS = 2000
+const PREFETCH_ROWS = 100 // rows below those that are seen
+const REFRESH_GAP_MS = 2000
 const OVERLAP_S = 60 // a record may come into the log after its time
 
 /** What is known, with the first page of a search of the latest time. If that does not reach it, it begins anew. */
-export function withNewer(known: Found, newer: Found): Found {
+export function mergeNewer(known: AuditSearchResult, newer: AuditSearchResult): AuditSearchResult {
   const newest = known.records[0]?.number ?? 0
   const added = newer.records.filter(({ number }) => number > newest)
   if (newer.cursor !== null && added.length === newer.records.length) return newer
   return added.length ? { ...known, records: [...added, ...known.records] } : known
 }
 
-export function useSearch(filter: string) {
-  const [state, setState] = useState<{ found?: Found; isSearching: boolean; error?: Problem }>({
+export function useAuditSearch(filter: string) {
+  const [state, setState] = useState<{ found?: AuditSearchResult; isSearching: boolean; error?: Problem }>({
     isSearching: true,
   })
   const view = useRef({ first: 0, last: 0 })
@@ -51,8 +51,8 @@ export function useSearch(filter: string) {
 
   useEffect(() => {
     const stop = new AbortController()
-    let found: Found | undefined
-    let lookedAt_s = 0 // by the node's clock; 0: it has not said
+    let found: AuditSearchResult | undefined
+    let searchedAt_s = 0 // by the node's clock; 0: it has not said
     let renewsAt = 0
     let isStale = true
     let isBusy = false
@@ -60,17 +60,18 @@ export function useSearch(filter: string) {
 
     const page = async (more: Record<string, string>) => {
       const query = new URLSearchParams({ ...Object.fromEntries(new URLSearchParams(filter)), ...more })
-      const response = await ask(`/v1/audit?${query}`, { signal: stop.signal })
-      return { ...((await response.json()) as Found), date: response.headers.get("Date") ?? "" }
+      const response = await apiFetch(`/v1/audit?${query}`, { signal: stop.signal })
+      return { ...((await response.json()) as AuditSearchResult), date: response.headers.get("Date") ?? "" }
     }
     const renew = async () => {
-      const since = Math.max(lookedAt_s - OVERLAP_S, Number(new URLSearchParams(filter).get("since")))
+      const since = Math.max(searchedAt_s - OVERLAP_S, Number(new URLSearchParams(filter).get("since")))
       const newer = await page({ limit: `${FIRST_PAGE}`, ...(since > 0 && { since: `${since}` }) })
-      found = found ? withNewer(found, newer) : newer
-      lookedAt_s = Date.parse(newer.date) / 1000 || 0
-      renewsAt = performance.now() + GAP_MS
+      found = found ? mergeNewer(found, newer) : newer
+      searchedAt_s = Date.parse(newer.date) / 1000 || 0
+      renewsAt = performance.now() + REFRESH_GAP_MS
     }
-    const wantsMore = () => !found || (!!found.cursor && found.records.length < view.current.last + AHEAD)
+    const wantsMore = () =>
+      !found || (!!found.cursor && found.records.length < view.current.last + PREFETCH_ROWS)
     const wantsNewer = () => isStale && view.current.first === 0 // nothing moves under who has scrolled
     const run = async () => {
       if (isBusy) return
@@ -96,21 +97,21 @@ export function useSearch(filter: string) {
           isBusy = false
           isStale = true
           if ((problem as Problem).isPassing) void run()
-        }, GAP_MS)
+        }, REFRESH_GAP_MS)
       }
     }
     view.current = { first: 0, last: 0 }
     wake.current = () => void run()
     setState({ isSearching: true })
     void run()
-    const leave = onChange(() => {
+    const unsubscribe = onChange(() => {
       isStale = true
       void run()
     })
     return () => {
       stop.abort()
       clearTimeout(timer)
-      leave()
+      unsubscribe()
     }
   }, [filter])
 

@@ -3,36 +3,36 @@
 import { Plus } from "lucide-react"
 import { useState } from "react"
 import { count } from "../../format"
-import { useEvery, useQuery } from "../../live"
-import { useAgain } from "../../parts/again"
-import { Fact, ProblemNote } from "../../parts/basics"
-import { refine } from "../../route"
-import { If } from "../../session"
-import type { ClusterFacts } from "../../shell"
+import { usePolling, useQuery } from "../../live"
+import { useResubmittedBody } from "../../components/tokenRequests"
+import { Fact, ProblemNote } from "../../components/basics"
+import { updateQueryParams } from "../../route"
+import { IfPermitted } from "../../session"
+import type { ClusterSummary } from "../../shell"
 import { PastDrills } from "./Drills"
 import { JoinDialog } from "./JoinDialog"
 import { MemberCard } from "./MemberCard"
 import { NodeMap } from "./NodeMap"
-import { RegionPart, RegionTable } from "./Regions"
-import type { Member, Regions } from "./shapes"
+import { RegionSection, RegionTable } from "./Regions"
+import type { Member, Regions } from "./types"
 import "./page.css"
 
 export default function ClusterPage() {
-  const { data: cluster, error } = useQuery<ClusterFacts & { term: number; commit_index: number }>(
+  const { data: cluster, error } = useQuery<ClusterSummary & { term: number; commit_index: number }>(
     "/v1/cluster",
   )
-  const { data, error: unknown, reload } = useQuery<{ members: Member[] }>("/v1/cluster/members")
-  const [isAdding, setAdding] = useState(!!useAgain())
+  const { data, error: membersError, reload } = useQuery<{ members: Member[] }>("/v1/cluster/members")
+  const [isAdding, setAdding] = useState(!!useResubmittedBody())
   const members = data?.members ?? []
   // A worker without a leader knows no members, and still sees the regions.
-  const isSpread = members.some(({ region }) => region) || unknown?.status === 503
-  const spread = useQuery<Regions>(isSpread ? "/v1/regions" : null, { gap_ms: 1000 })
-  useEvery(spread.reload, 2000, isSpread)
-  const regions = spread.data?.regions.length ? spread.data : undefined
+  const hasRegions = members.some(({ region }) => region) || membersError?.status === 503
+  const regionsQuery = useQuery<Regions>(hasRegions ? "/v1/regions" : null, { gap_ms: 1000 })
+  usePolling(regionsQuery.reload, 2000, hasRegions)
+  const regions = regionsQuery.data?.regions.length ? regionsQuery.data : undefined
   const silent = regions?.regions.find(({ status }) => status === "silent")
   const onDone = () => {
     reload()
-    spread.reload()
+    regionsQuery.reload()
   }
   const cards = (shown: Member[]) => (
     <div className="cards">
@@ -57,13 +57,13 @@ export default function ClusterPage() {
     <div className="page">
       <header className="top">
         <h1>Cluster</h1>
-        <If may="cluster:admin">
+        <IfPermitted may="cluster:admin">
           <button onClick={() => setAdding(true)}>
             <Plus size={14} aria-hidden="true" /> Add a node…
           </button>
-        </If>
+        </IfPermitted>
       </header>
-      <ProblemNote problem={error ?? spread.error} />
+      <ProblemNote problem={error ?? regionsQuery.error} />
       {cluster && (
         <div className="overview">
           <dl className="facts">
@@ -94,9 +94,9 @@ export default function ClusterPage() {
       {regions && <RegionTable view={regions} onDone={onDone} />}
       {regions
         ? names.map((name) => (
-            <RegionPart key={name} name={name} view={regions} onDone={onDone}>
+            <RegionSection key={name} name={name} view={regions} onDone={onDone}>
               {cards(members.filter(({ region = "" }) => region === name))}
-            </RegionPart>
+            </RegionSection>
           ))
         : cards(members)}
       {regions && <PastDrills view={regions} />}
@@ -106,7 +106,7 @@ export default function ClusterPage() {
           regions={names.filter(Boolean)}
           onClose={() => {
             setAdding(false)
-            refine({ again: undefined })
+            updateQueryParams({ again: undefined })
           }}
         />
       )}

@@ -1,13 +1,13 @@
 /** Drills: asking for one, the one that runs, and the reports of the last ones. */
 
 import { useState } from "react"
-import { at, post, send } from "../../api"
-import { duration, fullMoment, moment, ms, sentence, words } from "../../format"
+import { apiPath, post, send } from "../../api"
+import { duration, formatUtcTime, formatTime, ms, sentence, words } from "../../format"
 import { useNow } from "../../live"
-import { attempt, coded, Dialog, Fold } from "../../parts/basics"
-import { Form } from "../../parts/Form"
-import { If } from "../../session"
-import type { Drill, Region, Regions } from "./shapes"
+import { runWithToast, renderInlineCode, Dialog, Collapsible } from "../../components/basics"
+import { Form } from "../../components/Form"
+import { IfPermitted } from "../../session"
+import type { Drill, Region, Regions } from "./types"
 
 const LENGTHS_S = [10, 60, 600, 1800, 3600]
 const PHASES = { preparing: "is being prepared", silent: "runs", returning: "is ending", ended: "has ended" }
@@ -23,13 +23,13 @@ export function DrillDialog({
 }) {
   const [for_s, setFor] = useState(60)
   const { name } = region
-  const begin = async () => {
-    await post(at("regions", name, "drill"), { for_s })
+  const start = async () => {
+    await post(apiPath("regions", name, "drill"), { for_s })
     return `The drill of ${name} is being prepared`
   }
   return (
     <Dialog title={`Drill ${name}`} onClose={onClose}>
-      <Form work={begin} onDone={onClose}>
+      <Form work={start} onDone={onClose}>
         <p>
           Its writes end, then all its nodes fall silent, as if it were lost.
           {region.leads && " It leads: for some seconds nobody will decide."} The drill ends early if another
@@ -72,7 +72,9 @@ export function RunningDrill({
   const now = useNow()
   const { region, phase, until } = drill
   const end = () =>
-    void attempt("The drill ends", () => send("DELETE", at("regions", region, "drill"))).then(onDone)
+    void runWithToast("The drill ends", () => send("DELETE", apiPath("regions", region, "drill"))).then(
+      onDone,
+    )
   const left_ms = phase === "silent" && until ? ms(until) - now : 0
   return (
     <div className="note wait line drill">
@@ -81,12 +83,12 @@ export function RunningDrill({
           The drill of {region} {PHASES[phase]}.
         </strong>{" "}
         {left_ms >= 1000 && `${duration(Math.round(left_ms / 1000) * 1000)} left. `}
-        {drill.detail && coded(sentence(drill.detail))}
+        {drill.detail && renderInlineCode(sentence(drill.detail))}
       </span>
       {(phase === "preparing" || (phase === "silent" && !isHere)) && (
-        <If may="cluster:operate">
+        <IfPermitted may="cluster:operate">
           <button onClick={end}>End the drill</button>
-        </If>
+        </IfPermitted>
       )}
     </div>
   )
@@ -96,7 +98,7 @@ export function PastDrills({ view }: { view: Regions }) {
   const ended = view.drills.filter(({ phase }) => phase === "ended")
   if (!ended.length) return null
   return (
-    <Fold title="Last drills" open>
+    <Collapsible title="Last drills" open>
       <div className="across" tabIndex={0} role="group" aria-label="Last drills">
         <table className="plain">
           <thead>
@@ -112,19 +114,19 @@ export function PastDrills({ view }: { view: Regions }) {
             {ended.map((drill) => (
               <tr key={drill.number}>
                 <td>
-                  <time title={`${fullMoment(drill.asked_at)}${drill.by && `, by ${drill.by}`}`}>
-                    {moment(drill.asked_at)}
+                  <time title={`${formatUtcTime(drill.asked_at)}${drill.by && `, by ${drill.by}`}`}>
+                    {formatTime(drill.asked_at)}
                   </time>
                 </td>
                 <td>{drill.region}</td>
                 <td className={drill.not_as_before.length ? "bad" : ""}>{words(drill.outcome ?? "")}</td>
                 <td>{drill.pause_s === null ? "–" : duration(drill.pause_s * 1000)}</td>
-                <td className="report">{drill.detail && coded(sentence(drill.detail))}</td>
+                <td className="report">{drill.detail && renderInlineCode(sentence(drill.detail))}</td>
               </tr>
             ))}
           </tbody>
         </table>
       </div>
-    </Fold>
+    </Collapsible>
   )
 }

@@ -1,9 +1,9 @@
 /** A join token, as the command to run on the other host. It is shown once. */
 
 import { useState } from "react"
-import { makeToken, useAgain } from "../../parts/again"
-import { CopyButton, Dialog } from "../../parts/basics"
-import { Form } from "../../parts/Form"
+import { makeToken, useResubmittedBody } from "../../components/tokenRequests"
+import { CopyButton, Dialog } from "../../components/basics"
+import { Form } from "../../components/Form"
 
 /** As `checked_region` in node/language/policies/regions.py. */
 const REGION_NAME = "[a-z0-9]([a-z0-9\\-]*[a-z0-9])?"
@@ -20,7 +20,7 @@ interface JoinProps {
 }
 
 export function JoinDialog({ address, regions, onClose }: JoinProps) {
-  const [role, setRole] = useState(useAgain<{ role: string }>()?.role ?? "any")
+  const [role, setRole] = useState(useResubmittedBody<{ role: string }>()?.role ?? "any")
   const [region, setRegion] = useState("")
   const [token, setToken] = useState<string>()
   const where = region && ` --region ${region}`

@@ -1,11 +1,11 @@
 /** One node, and what can be done with it. */
 
-import { at, post, send } from "../../api"
-import { between, count, duration, moment, ms } from "../../format"
+import { apiPath, post, send } from "../../api"
+import { formatEtaRange, count, duration, formatTime, ms } from "../../format"
 import { useNow } from "../../live"
-import { attempt, coded, Fact, Fold, StatusMark } from "../../parts/basics"
-import { If, useMay } from "../../session"
-import type { Member } from "./shapes"
+import { runWithToast, renderInlineCode, Fact, Collapsible, StatusMark } from "../../components/basics"
+import { IfPermitted, usePermission } from "../../session"
+import type { Member } from "./types"
 
 const SOON_MS = 14 * 86400_000
 
@@ -20,9 +20,9 @@ interface CardProps {
 export function MemberCard({ member, isAsked, isSilent, onDone }: CardProps) {
   const status = isSilent ? "silent" : member.status
   const now = useNow(60_000)
-  const canOperate = useMay("cluster:operate")
-  const path = at("cluster", "members", member.id)
-  const run = (done: string, work: () => Promise<unknown>) => void attempt(done, work).then(onDone)
+  const canOperate = usePermission("cluster:operate")
+  const path = apiPath("cluster", "members", member.id)
+  const run = (done: string, work: () => Promise<unknown>) => void runWithToast(done, work).then(onDone)
   const isGone = status === "down" || member.drained
   const expires = member.certificate_expires_at
   return (
@@ -66,7 +66,7 @@ export function MemberCard({ member, isAsked, isSilent, onDone }: CardProps) {
             {member.running ?? "?"} / {member.slots}
           </Fact>
         )}
-        {member.expected_empty && <Fact name="Expected empty">{between(member.expected_empty)}</Fact>}
+        {member.expected_empty && <Fact name="Expected empty">{formatEtaRange(member.expected_empty)}</Fact>}
         <Fact name="Behind">{member.lag_entries === null ? "–" : count(member.lag_entries)}</Fact>
         <Fact name="Round trip">{member.rtt_ms === null ? "–" : `${member.rtt_ms.toFixed(1)} ms`}</Fact>
         <Fact name="Gossip">{member.gossip}</Fact>
@@ -74,7 +74,7 @@ export function MemberCard({ member, isAsked, isSilent, onDone }: CardProps) {
         {!member.witness && (
           <Fact name="Walls">{member.has_walls ? "yes" : member.has_walls === false ? "no" : "–"}</Fact>
         )}
-        <Fact name="Since">{moment(member.joined_at)}</Fact>
+        <Fact name="Since">{formatTime(member.joined_at)}</Fact>
         {expires && (
           <Fact name="Certificate">
             <span className={ms(expires) - now < SOON_MS ? "bad" : ""}>
@@ -125,11 +125,11 @@ export function MemberCard({ member, isAsked, isSilent, onDone }: CardProps) {
             </button>
           )}
           {isGone && (
-            <If may="cluster:admin">
+            <IfPermitted may="cluster:admin">
               <button className="danger" onClick={() => run("Forgotten", () => send("DELETE", path))}>
                 Forget it
               </button>
-            </If>
+            </IfPermitted>
           )}
         </footer>
       )}
@@ -160,9 +160,9 @@ function Resources({ member: { offered, reserved, limits, why_watched } }: { mem
         {limits && <Fact name="Limits">{limits === "kernel" ? "held by the kernel" : "watched"}</Fact>}
       </dl>
       {why_watched && (
-        <Fold title="Why limits are only watched">
-          <p className="hint">{coded(why_watched)}</p>
-        </Fold>
+        <Collapsible title="Why limits are only watched">
+          <p className="hint">{renderInlineCode(why_watched)}</p>
+        </Collapsible>
       )}
     </>
   )

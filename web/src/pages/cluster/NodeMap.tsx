@@ -1,6 +1,6 @@
 /** Nodes around the one that leads, as far away as a message takes to them and back. */
 
-import type { Member } from "./shapes"
+import type { Member } from "./types"
 
 const WIDTH = 340
 const HEIGHT = 190
@@ -32,10 +32,10 @@ export function NodeMap({ members }: { members: Member[] }) {
           </text>
         </g>
       ))}
-      {others.map((member, place) => {
-        const angle = (place / others.length) * 2 * Math.PI + Math.PI / 5
-        const far = distance(member.rtt_ms ?? 200)
-        const [x, y] = [Math.cos(angle) * far * 1.6, Math.sin(angle) * far]
+      {others.map((member, index) => {
+        const angle = (index / others.length) * 2 * Math.PI + Math.PI / 5
+        const radius = distance(member.rtt_ms ?? 200)
+        const [x, y] = [Math.cos(angle) * radius * 1.6, Math.sin(angle) * radius]
         return (
           <g key={member.id} className={`is-${member.status}`}>
             <title>{`${member.address}: ${member.status}, ${member.rtt_ms?.toFixed(2) ?? "?"} ms`}</title>

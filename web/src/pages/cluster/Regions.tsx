@@ -1,21 +1,21 @@
 /** Regions: whether the loss of any is survived, how far they are from each other, and draining one. */
 
 import { type ReactNode, useState } from "react"
-import { at, post } from "../../api"
+import { apiPath, post } from "../../api"
 import { count, sentence } from "../../format"
-import { attempt, coded, Dialog, StatusMark } from "../../parts/basics"
-import { Form } from "../../parts/Form"
-import { If } from "../../session"
+import { runWithToast, renderInlineCode, Dialog, StatusMark } from "../../components/basics"
+import { Form } from "../../components/Form"
+import { IfPermitted } from "../../session"
 import { DrillDialog, RunningDrill } from "./Drills"
-import { milliseconds, type Region, regionName, type Regions, runningDrill } from "./shapes"
+import { milliseconds, type Region, regionName, type Regions, runningDrill } from "./types"
 
-const ofAll = (up: number | null, all: number | null) =>
+const formatUpCount = (up: number | null, all: number | null) =>
   all === null ? "?" : up === all ? `${all}` : `${up} of ${all}`
 
 function voters(region: Region) {
   const { voters, witnesses } = region
   const also = voters === 1 ? "witness" : `${witnesses} witness${witnesses === 1 ? "" : "es"}`
-  return ofAll(region.voters_up, voters) + (witnesses ? ` (${also})` : "")
+  return formatUpCount(region.voters_up, voters) + (witnesses ? ` (${also})` : "")
 }
 
 function roundTrip(from: Region, other: Region) {
@@ -40,12 +40,12 @@ export function RegionTable({ view, onDone }: { view: Regions; onDone: () => voi
       </p>
       {[...view.missing, ...view.warnings].map((text) => (
         <p key={text} className="note wait">
-          {coded(text)}
+          {renderInlineCode(text)}
         </p>
       ))}
       {view.plans.map((text) => (
         <p key={text} className="note">
-          Planned: {coded(text)}
+          Planned: {renderInlineCode(text)}
         </p>
       ))}
       {drill && <RunningDrill drill={drill} isHere={view.answered_in === drill.region} onDone={onDone} />}
@@ -69,7 +69,7 @@ export function RegionTable({ view, onDone }: { view: Regions; onDone: () => voi
             {regions.map((region) => (
               <tr key={region.name}>
                 <th scope="row">{regionName(region.name)}</th>
-                <td>{ofAll(region.nodes_up, region.nodes)}</td>
+                <td>{formatUpCount(region.nodes_up, region.nodes)}</td>
                 <td>{voters(region)}</td>
                 <td>{region.leads && "yes"}</td>
                 <td>{region.tasks_per_s === null ? "?" : rate(region.tasks_per_s)}</td>
@@ -85,7 +85,7 @@ export function RegionTable({ view, onDone }: { view: Regions; onDone: () => voi
   )
 }
 
-interface PartProps {
+interface RegionSectionProps {
   name: string
   view: Regions
   onDone: () => void
@@ -93,16 +93,16 @@ interface PartProps {
   children: ReactNode
 }
 
-export function RegionPart({ name, view, onDone, children }: PartProps) {
-  const [asked, setAsked] = useState<"drain" | "drill">()
+export function RegionSection({ name, view, onDone, children }: RegionSectionProps) {
+  const [dialog, setDialog] = useState<"drain" | "drill">()
   const region = view.regions.find((each) => each.name === name)
   const drain = region?.drain
   const undrain = () =>
-    void attempt(`${name} gets tasks again`, () => post(at("regions", name, "drain"), { on: false })).then(
-      onDone,
-    )
+    void runWithToast(`${name} gets tasks again`, () =>
+      post(apiPath("regions", name, "drain"), { on: false }),
+    ).then(onDone)
   const close = () => {
-    setAsked(undefined)
+    setDialog(undefined)
     onDone()
   }
   return (
@@ -119,37 +119,37 @@ export function RegionPart({ name, view, onDone, children }: PartProps) {
         {drain && <span className="tag">{drain.drained ? "drained" : "draining"}</span>}
         {name && view.leader_id && (
           <span className="line doings">
-            <If may="cluster:operate">
+            <IfPermitted may="cluster:operate">
               {drain ? (
                 <button onClick={undrain}>Undrain</button>
               ) : (
-                <button onClick={() => setAsked("drain")}>Drain the region…</button>
+                <button onClick={() => setDialog("drain")}>Drain the region…</button>
               )}
-            </If>
+            </IfPermitted>
             {!runningDrill(view) && (
-              <If may="cluster:admin">
-                <button onClick={() => setAsked("drill")}>Drill…</button>
-              </If>
+              <IfPermitted may="cluster:admin">
+                <button onClick={() => setDialog("drill")}>Drill…</button>
+              </IfPermitted>
             )}
           </span>
         )}
       </header>
-      {drain?.detail && <p className="hint">{coded(sentence(drain.detail))}</p>}
+      {drain?.detail && <p className="hint">{renderInlineCode(sentence(drain.detail))}</p>}
       {!name && (
         <p className="hint">
-          {coded("These count as one more region. Restart them one by one with `--region`.")}
+          {renderInlineCode("These count as one more region. Restart them one by one with `--region`.")}
         </p>
       )}
       {children}
-      {region && asked === "drain" && <DrainDialog region={region} onClose={close} />}
-      {region && asked === "drill" && <DrillDialog region={region} view={view} onClose={close} />}
+      {region && dialog === "drain" && <DrainDialog region={region} onClose={close} />}
+      {region && dialog === "drill" && <DrillDialog region={region} view={view} onClose={close} />}
     </section>
   )
 }
 
 function DrainDialog({ region: { name, leads }, onClose }: { region: Region; onClose: () => void }) {
   const drain = async () => {
-    await post(at("regions", name, "drain"), { on: true })
+    await post(apiPath("regions", name, "drain"), { on: true })
     return `${name} gets no new tasks`
   }
   return (

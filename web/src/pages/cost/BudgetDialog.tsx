@@ -1,15 +1,15 @@
 /** The form of a budget. */
 
 import { useState } from "react"
-import { at, send } from "../../api"
-import { Dialog } from "../../parts/basics"
-import { Form } from "../../parts/Form"
-import { SelectField, TextField } from "../../parts/SimpleFields"
-import { percentOf, shareOf } from "../analytics/figures"
-import { isAmount } from "./money"
-import type { Budget } from "./shapes"
+import { apiPath, send } from "../../api"
+import { Dialog } from "../../components/basics"
+import { Form } from "../../components/Form"
+import { SelectField, TextField } from "../../components/fields/SimpleFields"
+import { percentOf, parsePercent } from "../analytics/format"
+import { isBudgetAmount } from "./money"
+import type { Budget } from "./types"
 
-export const THEN = {
+export const BUDGET_ACTION_LABELS = {
   hold: "new executions are held",
   refuse: "new executions are refused",
   nothing: "executions go on",
@@ -36,24 +36,26 @@ export function BudgetDialog({ known, taken, onSaved, onClose, ...props }: Budge
   const [amount, setAmount] = useState(known?.amount ?? "")
   const [warn, setWarn] = useState(known ? `${known.warn ? percentOf(known.warn) : ""}` : "80")
   const [then, setThen] = useState<string>(known?.then ?? "hold")
-  const [passes, setPasses] = useState(`${known?.except_priority ?? ""}`)
+  const [exemptPriority, setExemptPriority] = useState(`${known?.except_priority ?? ""}`)
   const [notify, setNotify] = useState(known?.notify ?? "")
   const [isSent, setSent] = useState(false)
   const id = known?.id ?? [tenant.trim(), period, workflow.trim()].filter(Boolean).join(":")
-  const share = warn.trim() ? (shareOf(warn) ?? 0) : null
+  const share = warn.trim() ? (parsePercent(warn) ?? 0) : null
   const problems = {
-    amount: isAmount(amount.trim()) ? "" : "As 1000 or 12.50: above 0, below a billion, without commas.",
+    amount: isBudgetAmount(amount.trim())
+      ? ""
+      : "As 1000 or 12.50: above 0, below a billion, without commas.",
     warn: share === null || (share >= 0.01 && share < 1) ? "" : "From 1 to below 100.",
   }
   const shown = isSent ? problems : undefined
   const work = async () => {
     setSent(true)
     if (Object.values(problems).some(Boolean)) return ""
-    await send("PUT", at("cost", "budgets", id), {
+    await send("PUT", apiPath("cost", "budgets", id), {
       amount: amount.trim(),
       warn: share,
       then,
-      except_priority: Number(passes) || null,
+      except_priority: Number(exemptPriority) || null,
       notify: notify.trim() || null,
     })
     onSaved()
@@ -103,13 +105,13 @@ export function BudgetDialog({ known, taken, onSaved, onClose, ...props }: Budge
             label="When it is used up"
             value={then}
             onText={setThen}
-            options={Object.entries(THEN)}
+            options={Object.entries(BUDGET_ACTION_LABELS)}
           />
           {then !== "nothing" && (
             <SelectField
               label="But for"
-              value={passes}
-              onText={setPasses}
+              value={exemptPriority}
+              onText={setExemptPriority}
               options={[["", "none"], ...PRIORITIES]}
             />
           )}

@@ -2,22 +2,22 @@
 
 import { Pencil, Plus, Trash2 } from "lucide-react"
 import { useState } from "react"
-import { count, several, words } from "../../format"
-import { coded, Empty, ExecutionId, Fact, ProblemNote, StatusMark } from "../../parts/basics"
-import { href, refine, useRoute } from "../../route"
-import { If, nameOf, useMay, useSession } from "../../session"
-import { useAnswer, useRenewed } from "../analytics/asking"
-import { Strip } from "../analytics/Chart"
-import { Field, Typed } from "../analytics/Choice"
-import { minuteText, NOTHING, percentOf, shareText } from "../analytics/figures"
-import { DeleteDialog } from "../analytics/parts"
-import { BudgetDialog, THEN } from "./BudgetDialog"
-import { digitsOf, moneyText, partOf } from "./money"
+import { count, pluralize, words } from "../../format"
+import { renderInlineCode, Empty, ExecutionId, Fact, ProblemNote, StatusMark } from "../../components/basics"
+import { href, updateQueryParams, useRoute } from "../../route"
+import { IfPermitted, nameOf, usePermission, useSession } from "../../session"
+import { useAnalyticsQuery, useAutoRefresh } from "../analytics/queries"
+import { ProportionBar } from "../analytics/Chart"
+import { FilterInput, FilterForm } from "../analytics/AnalyticsFilters"
+import { minuteText, NO_VALUE, percentOf, shareText } from "../analytics/format"
+import { DeleteDialog } from "../analytics/components"
+import { BudgetDialog, BUDGET_ACTION_LABELS } from "./BudgetDialog"
+import { decimalPlaces, moneyText, fractionOf } from "./money"
 import { costPath } from "./scope"
-import type { Budget } from "./shapes"
-import { Pricing } from "./Spending"
+import type { Budget } from "./types"
+import { CostLoadingNote } from "./Spending"
 
-const AGAIN_MS = 10_000 // as often as the leader looks
+const REFRESH_MS = 10_000 // as often as the leader looks
 const SHOWN_MAX = 500
 const STATES = ["used_up", "warned", "free", "unpriced"]
 
@@ -25,21 +25,28 @@ export function Budgets() {
   const { who } = useSession()
   const tenant = useRoute().query.get("tenant") ?? ""
   const all_tenants = who.everywhere && !tenant ? "true" : ""
-  const asked = useAnswer<{ items: Budget[]; cursor: string | null }>(
+  const request = useAnalyticsQuery<{ items: Budget[]; cursor: string | null }>(
     costPath("budgets", { tenant, all_tenants, limit: `${SHOWN_MAX}` }),
   )
-  useRenewed(asked, AGAIN_MS)
-  const { data, error, reload } = asked
+  useAutoRefresh(request, REFRESH_MS)
+  const { data, error, reload } = request
   const [edited, setEdited] = useState<Budget | "new">()
-  const [leaving, setLeaving] = useState<string>()
-  const maySet = useMay("cluster:admin")
+  const [deleting, setDeleting] = useState<string>()
+  const maySet = usePermission("cluster:admin")
   return (
     <>
       <div className="top">
         {who.everywhere || tenant ? (
-          <Typed key={tenant} onSend={(next) => refine({ tenant: next, workflow: undefined })}>
-            <Field label="Tenant" placeholder={who.everywhere ? "All tenants" : ""} defaultValue={tenant} />
-          </Typed>
+          <FilterForm
+            key={tenant}
+            onSend={(next) => updateQueryParams({ tenant: next, workflow: undefined })}
+          >
+            <FilterInput
+              label="Tenant"
+              placeholder={who.everywhere ? "All tenants" : ""}
+              defaultValue={tenant}
+            />
+          </FilterForm>
         ) : (
           <p className="hint">What runs goes on to its end, also when a budget is used up.</p>
         )}
@@ -50,7 +57,7 @@ export function Budgets() {
         )}
       </div>
       <ProblemNote problem={error} />
-      {!data && !error && <Pricing />}
+      {!data && !error && <CostLoadingNote />}
       {data?.items.some(({ state }) => state === "unpriced") && (
         <p className="note wait">
           There is <a href={href(["cost"])}>no price list</a>, so nothing is spent and no budget stops
@@ -72,7 +79,7 @@ export function Budgets() {
                   key={budget.id}
                   budget={budget}
                   onEdit={() => setEdited(budget)}
-                  onDelete={() => setLeaving(budget.id)}
+                  onDelete={() => setDeleting(budget.id)}
                 />
               ))}
           </div>
@@ -91,8 +98,13 @@ export function Budgets() {
           onClose={() => setEdited(undefined)}
         />
       )}
-      {leaving && (
-        <DeleteDialog of="cost/budgets" name={leaving} onDone={reload} onClose={() => setLeaving(undefined)}>
+      {deleting && (
+        <DeleteDialog
+          of="cost/budgets"
+          name={deleting}
+          onDone={reload}
+          onClose={() => setDeleting(undefined)}
+        >
           The executions that it holds go on. What was spent stays counted.
         </DeleteDialog>
       )}
@@ -101,9 +113,9 @@ export function Budgets() {
 }
 
 /** A month's by its day, a day's by its time. */
-function whenUsedUp({ state, forecast, period }: Budget): string {
+function describeExhaustion({ state, forecast, period }: Budget): string {
   if (state === "used_up") return "already"
-  if (!forecast) return NOTHING
+  if (!forecast) return NO_VALUE
   if (!forecast.used_up_at) return period === "day" ? "not today" : "not this month"
   const [day, time] = minuteText(forecast.used_up_at).split(" ")
   return period === "day" ? `${time} UTC` : day
@@ -129,11 +141,11 @@ function BudgetCard({
     state,
     forecast,
     held,
-    except_priority: passes,
+    except_priority: exemptPriority,
   } = budget
   const money = (text: string) =>
-    `${moneyText(text, Math.max(2, digitsOf(amount)))} ${budget.currency ?? ""}`.trim()
-  const part = spent === null ? null : partOf(spent, amount)
+    `${moneyText(text, Math.max(2, decimalPlaces(amount)))} ${budget.currency ?? ""}`.trim()
+  const part = spent === null ? null : fractionOf(spent, amount)
   const days =
     period === "day"
       ? { last: "1d" }
@@ -143,14 +155,14 @@ function BudgetCard({
       <header>
         <h2>{workflow ? `${tenant}: ${workflow}` : tenant}</h2>
         <StatusMark status={state} />
-        <If may="cluster:admin">
+        <IfPermitted may="cluster:admin">
           <button className="quiet" aria-label={`Delete ${id}`} onClick={onDelete}>
             <Trash2 size={14} aria-hidden="true" />
           </button>
           <button aria-label={`Edit ${id}`} onClick={onEdit}>
             <Pencil size={13} aria-hidden="true" /> Edit
           </button>
-        </If>
+        </IfPermitted>
       </header>
       <p>
         {money(amount)} a {period}; the next begins {minuteText(budget.until)} UTC.{" "}
@@ -171,10 +183,10 @@ function BudgetCard({
             <Fact name="Spent">
               {money(spent)} <small>{shareText(part)}</small>
             </Fact>
-            <Fact name="Used up">{whenUsedUp(budget)}</Fact>
-            {held > 0 && <Fact name="Holds">{several(held, "execution")}</Fact>}
+            <Fact name="Used up">{describeExhaustion(budget)}</Fact>
+            {held > 0 && <Fact name="Holds">{pluralize(held, "execution")}</Fact>}
           </dl>
-          <Strip parts={[[`is-${state}`, Math.min(1, part ?? 0)]]} />
+          <ProportionBar parts={[[`is-${state}`, Math.min(1, part ?? 0)]]} />
         </>
       )}
       {(state === "free" || state === "warned") && (
@@ -187,22 +199,25 @@ function BudgetCard({
       )}
       <p className={state === "used_up" && budget.then !== "nothing" ? "bad" : "hint"}>
         {budget.warn !== null && state === "free" && `It warns at ${percentOf(budget.warn)} %. `}
-        {state === "used_up" ? "It is used up:" : "When it is used up,"} {THEN[budget.then]}
-        {passes &&
+        {state === "used_up" ? "It is used up:" : "When it is used up,"} {BUDGET_ACTION_LABELS[budget.then]}
+        {exemptPriority &&
           budget.then !== "nothing" &&
-          `, but for those of priority ${count(passes)}${passes < 9 ? " and above" : ""}`}
+          `, but for those of priority ${count(exemptPriority)}${exemptPriority < 9 ? " and above" : ""}`}
         .
       </p>
-      {budget.notices.map(({ what, at, execution_id: told, problem }) => (
+      {budget.notices.map(({ what, at, execution_id: executionId, problem }) => (
         <p key={what + at} className="hint">
           {words(what).replace(/^./, (first) => first.toUpperCase())} {minuteText(at)} UTC.{" "}
-          {told ? (
+          {executionId ? (
             <>
               Told by{" "}
-              <ExecutionId id={told} href={tenant === who.tenant ? href(["executions", told]) : undefined} />
+              <ExecutionId
+                id={executionId}
+                href={tenant === who.tenant ? href(["executions", executionId]) : undefined}
+              />
             </>
           ) : (
-            problem && <span className="bad">Not told: {coded(problem)}</span>
+            problem && <span className="bad">Not told: {renderInlineCode(problem)}</span>
           )}
         </p>
       ))}

@@ -2,14 +2,14 @@
 
 import { Download, RefreshCw } from "lucide-react"
 import { useState } from "react"
-import { Tabs } from "../../parts/basics"
-import { refine, useRoute } from "../../route"
-import { Round } from "../analytics/asking"
+import { Tabs } from "../../components/basics"
+import { updateQueryParams, useRoute } from "../../route"
+import { RefreshContext } from "../analytics/queries"
 import "../analytics/page.css"
 import { Budgets } from "./Budgets"
-import { ExportDialog } from "./Export"
+import { ExportDialog } from "./ExportDialog"
 import { scopeOf } from "./scope"
-import { Sizes } from "./Sizes"
+import { Rightsizing } from "./Rightsizing"
 import { Spending } from "./Spending"
 import "./page.css"
 
@@ -21,7 +21,7 @@ const TABS = [
 
 export default function Cost() {
   const { query } = useRoute()
-  const [round, setRound] = useState(0)
+  const [refreshCount, setRefreshCount] = useState(0)
   const [isExporting, setExporting] = useState(false)
   const [tab, title] = TABS.find(([name]) => name === query.get("tab")) ?? TABS[0]
   const scope = scopeOf(query)
@@ -35,19 +35,24 @@ export default function Cost() {
               <Download size={14} aria-hidden="true" /> Export…
             </button>
           )}
-          <button onClick={() => setRound(round + 1)}>
+          <button onClick={() => setRefreshCount(refreshCount + 1)}>
             <RefreshCw size={13} aria-hidden="true" /> Refresh
           </button>
         </div>
       </header>
-      <Tabs tabs={TABS} chosen={tab} onChoose={(next) => refine({ tab: next })} label="What is asked" />
-      <Round value={round}>
+      <Tabs
+        tabs={TABS}
+        chosen={tab}
+        onChoose={(next) => updateQueryParams({ tab: next })}
+        label="What is asked"
+      />
+      <RefreshContext value={refreshCount}>
         <div className="of-tab" role="tabpanel" aria-label={title}>
           {tab === "spending" && <Spending scope={scope} />}
           {tab === "budgets" && <Budgets />}
-          {tab === "sizes" && <Sizes />}
+          {tab === "sizes" && <Rightsizing />}
         </div>
-      </Round>
+      </RefreshContext>
       {isExporting && <ExportDialog scope={scope} onClose={() => setExporting(false)} />}
     </div>
   )

@@ -1,24 +1,24 @@
 /** What was spent: day by day in a chart, and in a table by what one chooses. */
 
 import { useState } from "react"
-import { count, several } from "../../format"
-import { coded, CopyButton, Empty, Fact, ProblemNote } from "../../parts/basics"
-import { refine, useRoute } from "../../route"
-import { useMay, useSession } from "../../session"
-import { useAnswer } from "../analytics/asking"
-import { Columns } from "../analytics/Chart"
-import { Field, Pick, Typed } from "../analytics/Choice"
-import { minuteText, numberText, shareText } from "../analytics/figures"
-import { Freshness, Gaps } from "../analytics/parts"
-import { Choice } from "./Choice"
-import { Days, keyOf, Lines, nameOf, toneOf } from "./Lines"
-import { digitsOf, isNothing, moneyText, partOf, sumText } from "./money"
-import { costPath, daysOf, type Scope } from "./scope"
-import type { Line, Report } from "./shapes"
+import { count, pluralize } from "../../format"
+import { renderInlineCode, CopyButton, Empty, Fact, ProblemNote } from "../../components/basics"
+import { updateQueryParams, useRoute } from "../../route"
+import { usePermission, useSession } from "../../session"
+import { useAnalyticsQuery } from "../analytics/queries"
+import { ColumnChart } from "../analytics/Chart"
+import { FilterInput, FilterSelect, FilterForm } from "../analytics/AnalyticsFilters"
+import { minuteText, numberText, shareText } from "../analytics/format"
+import { Freshness, DataGapWarning } from "../analytics/components"
+import { CostFilters } from "./CostFilters"
+import { DailyCostTable, seriesKey, CostTable, lineLabel, colorClassOf } from "./CostTable"
+import { decimalPlaces, isZeroAmount, moneyText, fractionOf, sumText } from "./money"
+import { costPath, daysOf, type CostScope } from "./scope"
+import type { CostLine, CostReport } from "./types"
 
-const DRAWN = 5 // as many workflows have a colour
-const WAYS = ["workflow", "tenant", "day", "tag", "step", "execution"]
-const PRICES = `currency = "EUR"
+const SERIES_MAX = 5 // as many workflows have a colour
+const GROUPINGS = ["workflow", "tenant", "day", "tag", "step", "execution"]
+const EXAMPLE_PRICES = `currency = "EUR"
 
 [[nodes]]
 per_hour = "0.20"
@@ -28,57 +28,62 @@ name = "llm_tokens"
 price = "3.00"
 per = 1000000`
 
-export function Spending({ scope }: { scope: Scope }) {
+export function Spending({ scope }: { scope: CostScope }) {
   const { query } = useRoute()
   const { who } = useSession()
-  const asked = query.get("by") ?? ""
-  const by = WAYS.includes(asked) || asked.startsWith("tag:") ? asked : "workflow"
-  const [way, tag = ""] = by.split(/:(.*)/s)
-  const lacksTag = way === "tag" && !tag
-  const ofAll = costPath("", { ...scope, tenant: undefined, workflow: undefined, by: "workflow" })
-  const ofTable = costPath("", { ...scope, by, limit: query.get("limit") ?? "" })
-  const all = useAnswer<Report>(ofAll)
-  const days = useAnswer<Report>(costPath("", { ...scope, by: "day,workflow", limit: `${DRAWN}` }))
-  const own = useAnswer<Report>(ofTable === ofAll || lacksTag ? null : ofTable)
-  const table = ofTable === ofAll ? all : own
+  const requestedGrouping = query.get("by") ?? ""
+  const by =
+    GROUPINGS.includes(requestedGrouping) || requestedGrouping.startsWith("tag:")
+      ? requestedGrouping
+      : "workflow"
+  const [grouping, tag = ""] = by.split(/:(.*)/s)
+  const lacksTag = grouping === "tag" && !tag
+  const overviewPath = costPath("", { ...scope, tenant: undefined, workflow: undefined, by: "workflow" })
+  const tablePath = costPath("", { ...scope, by, limit: query.get("limit") ?? "" })
+  const all = useAnalyticsQuery<CostReport>(overviewPath)
+  const days = useAnalyticsQuery<CostReport>(
+    costPath("", { ...scope, by: "day,workflow", limit: `${SERIES_MAX}` }),
+  )
+  const own = useAnalyticsQuery<CostReport>(tablePath === overviewPath || lacksTag ? null : tablePath)
+  const table = tablePath === overviewPath ? all : own
   if (all.data?.currency === null) return <NoPrices />
   const isOfSeveral = who.everywhere && !scope.tenant
-  const drawn = [...new Set(days.data?.lines.filter(({ what }) => what === "used").map(keyOf))].sort()
-  const ways = WAYS.filter((one) => one !== "tenant" || isOfSeveral || one === way)
+  const drawn = [...new Set(days.data?.lines.filter(({ what }) => what === "used").map(seriesKey))].sort()
+  const groupings = GROUPINGS.filter((one) => one !== "tenant" || isOfSeveral || one === grouping)
   return (
     <>
-      <Choice scope={scope} lines={all.data?.lines ?? []} />
+      <CostFilters scope={scope} lines={all.data?.lines ?? []} />
       <ProblemNote problem={days.error} />
-      {!days.data && !days.error && <Pricing />}
+      {!days.data && !days.error && <CostLoadingNote />}
       {days.data && (
         <div className="answered" aria-busy={days.isBusy || table.isBusy}>
           <Totals report={table.data ?? days.data} />
-          <Lacking report={days.data} />
+          <MissingCostWarnings report={days.data} />
           {days.data.lines.length ? (
             <>
               <Chart report={days.data} drawn={drawn} />
               <section className="card" aria-label="In figures">
                 <div className="filters choice">
-                  <Pick
+                  <FilterSelect
                     label="Sum by"
-                    value={way}
-                    options={ways.map((one) => [one, one])}
-                    onPick={(next) => refine({ by: next, limit: undefined })}
+                    value={grouping}
+                    options={groupings.map((one) => [one, one])}
+                    onPick={(next) => updateQueryParams({ by: next, limit: undefined })}
                   />
-                  {way === "tag" && (
-                    <Typed key={tag} onSend={(name) => refine({ by: `tag:${name}` })}>
-                      <Field label="Name of the tag" required placeholder="team" defaultValue={tag} />
-                    </Typed>
+                  {grouping === "tag" && (
+                    <FilterForm key={tag} onSend={(name) => updateQueryParams({ by: `tag:${name}` })}>
+                      <FilterInput label="Name of the tag" required placeholder="team" defaultValue={tag} />
+                    </FilterForm>
                   )}
                 </div>
                 <ProblemNote problem={table.error} />
-                {!table.data && table.isBusy && <Pricing />}
-                {table.data?.tables && <Gaps of={table.data.tables} />}
+                {!table.data && table.isBusy && <CostLoadingNote />}
+                {table.data?.tables && <DataGapWarning of={table.data.tables} />}
                 {table.data &&
-                  (way === "day" ? (
-                    <Days report={table.data} />
+                  (grouping === "day" ? (
+                    <DailyCostTable report={table.data} />
                   ) : (
-                    <Lines report={table.data} drawn={drawn} isOfSeveral={isOfSeveral} />
+                    <CostTable report={table.data} drawn={drawn} isOfSeveral={isOfSeveral} />
                   ))}
                 {table.data?.tables && <Freshness of={table.data.tables} />}
               </section>
@@ -95,14 +100,14 @@ export function Spending({ scope }: { scope: Scope }) {
   )
 }
 
-export const Pricing = () => (
+export const CostLoadingNote = () => (
   <p className="hint" role="status">
     It is being priced…
   </p>
 )
 
 function NoPrices() {
-  const maySet = useMay("cluster:admin")
+  const maySet = usePermission("cluster:admin")
   return (
     <Empty title="No price list yet">
       <p>What steps occupy is counted already, and a price list holds for the past as well.</p>
@@ -112,7 +117,7 @@ function NoPrices() {
             Write what an hour of a node costs into a file, and run{" "}
             <code>thaiyyal-node cost prices set prices.toml</code>
           </p>
-          <Pasted text={PRICES} label="Copy the price list" />
+          <CopyableSnippet text={EXAMPLE_PRICES} label="Copy the price list" />
         </>
       ) : (
         <p>An admin of the cluster can set one.</p>
@@ -121,56 +126,57 @@ function NoPrices() {
   )
 }
 
-export const Pasted = ({ text, label }: { text: string; label: string }) => (
+export const CopyableSnippet = ({ text, label }: { text: string; label: string }) => (
   <div className="pasted">
     <pre className="command">{text}</pre>
     <CopyButton text={text} label={label} />
   </div>
 )
 
-function Totals({ report: { total, currency, lines } }: { report: Report }) {
-  const money = (amounts: string[]) => `${sumText(amounts, digitsOf(total.rounded))} ${currency}`
+function Totals({ report: { total, currency, lines } }: { report: CostReport }) {
+  const money = (amounts: string[]) => `${sumText(amounts, decimalPlaces(total.rounded))} ${currency}`
   const idle = lines.flatMap(({ what, rounded }) => (what === "idle" ? rounded : [])) // as the table has it
   const part = (name: string, amount: string, shown = [amount]) => (
     <Fact name={name}>
-      {money(shown)} {!isNothing(total.amount) && <small>{shareText(partOf(amount, total.amount))}</small>}
+      {money(shown)}{" "}
+      {!isZeroAmount(total.amount) && <small>{shareText(fractionOf(amount, total.amount))}</small>}
     </Fact>
   )
   return (
     <dl className="facts in-short">
       <Fact name="Total">{money([total.rounded])}</Fact>
       {total.idle !== null && part("Idle", total.idle, idle)}
-      {!isNothing(total.meters) && part("Meters", total.meters)}
-      {!isNothing(total.lost) && part("Lost attempts", total.lost)}
+      {!isZeroAmount(total.meters) && part("Meters", total.meters)}
+      {!isZeroAmount(total.lost) && part("Lost attempts", total.lost)}
     </dl>
   )
 }
 
 const NAMED_MAX = 8
 
-const some = (names: string[]) =>
+const abbreviateList = (names: string[]) =>
   names.slice(0, NAMED_MAX).join(", ") +
   (names.length > NAMED_MAX ? ` and ${count(names.length - NAMED_MAX)} more` : "")
 
 /** Why the total may be too low. */
-function Lacking({ report: { unpriced, since, kept_since } }: { report: Report }) {
-  const maySet = useMay("cluster:admin")
+function MissingCostWarnings({ report: { unpriced, since, kept_since } }: { report: CostReport }) {
+  const maySet = usePermission("cluster:admin")
   const nodes = unpriced.nodes.length
     ? unpriced.nodes.map(({ labels, hours }) => {
         const named = Object.entries(labels).map((label) => label.join("="))
         return `${named.join(" ") || "no labels"} (${numberText(hours)} h)`
       })
     : unpriced.classes.map((name) => (name ? `class=${name}` : "no class"))
-  const meters = unpriced.meters.map(({ name, units }) => `\`${name}\` (${several(units, "unit")})`)
+  const meters = unpriced.meters.map(({ name, units }) => `\`${name}\` (${pluralize(units, "unit")})`)
   const lacking = [
-    nodes.length && `nodes with ${some(nodes)}`,
-    meters.length && `the ${meters.length > 1 ? "meters" : "meter"} ${some(meters)}`,
+    nodes.length && `nodes with ${abbreviateList(nodes)}`,
+    meters.length && `the ${meters.length > 1 ? "meters" : "meter"} ${abbreviateList(meters)}`,
   ].filter(Boolean)
   return (
     <>
       {lacking.length > 0 && (
         <p className="note wait">
-          Without a price, and so counted as 0: {coded(lacking.join("; "))}.{" "}
+          Without a price, and so counted as 0: {renderInlineCode(lacking.join("; "))}.{" "}
           {maySet && (
             <>
               Add what is lacking to the file that <code>thaiyyal-node cost prices show</code> prints, and set
@@ -186,21 +192,27 @@ function Lacking({ report: { unpriced, since, kept_since } }: { report: Report }
   )
 }
 
-function Chart({ report, drawn }: { report: Report; drawn: string[] }) {
+function Chart({ report, drawn }: { report: CostReport; drawn: string[] }) {
   const [hasIdle, setHasIdle] = useState(true)
   const { lines, currency, total } = report
   const days = daysOf(report)
-  const layers = [...drawn, "rest", "idle"].flatMap((key) => lines.find((line) => keyOf(line) === key) ?? [])
+  const layers = [...drawn, "rest", "idle"].flatMap(
+    (key) => lines.find((line) => seriesKey(line) === key) ?? [],
+  )
   const shown = layers.filter(({ what }) => hasIdle || what !== "idle")
   const areSeveral = new Set(lines.map(({ tenant }) => tenant).filter(Boolean)).size > 1
-  const called = (line: Line) =>
-    line.what === "rest" ? "others" : `${areSeveral && line.tenant ? `${line.tenant}: ` : ""}${nameOf(line)}`
+  const seriesLabel = (line: CostLine) =>
+    line.what === "rest"
+      ? "others"
+      : `${areSeveral && line.tenant ? `${line.tenant}: ` : ""}${lineLabel(line)}`
   const columns = days.map((day) => {
-    const ofDay = shown.map((layer) => lines.find((line) => line.day === day && keyOf(line) === keyOf(layer)))
-    const told = ofDay.flatMap((line) =>
-      line ? `${called(line)}  ${moneyText(line.rounded)} ${currency}` : [],
+    const ofDay = shown.map((layer) =>
+      lines.find((line) => line.day === day && seriesKey(line) === seriesKey(layer)),
     )
-    return { title: [day, ...told].join("\n"), values: ofDay.map((line) => +(line?.amount ?? 0)) }
+    const tooltipLines = ofDay.flatMap((line) =>
+      line ? `${seriesLabel(line)}  ${moneyText(line.rounded)} ${currency}` : [],
+    )
+    return { title: [day, ...tooltipLines].join("\n"), values: ofDay.map((line) => +(line?.amount ?? 0)) }
   })
   return (
     <section className="card">
@@ -215,17 +227,17 @@ function Chart({ report, drawn }: { report: Report; drawn: string[] }) {
           </label>
         )}
       </header>
-      <Columns
+      <ColumnChart
         label={`The cost of each day from ${report.since} to ${report.until}; for its numbers, sum by day`}
         ends={[days[0], days.length > 1 ? days.at(-1)! : ""]}
         format={(value) => (value ?? 0).toLocaleString("en", { maximumSignificantDigits: 3 })}
-        tones={shown.map((line) => toneOf(line, drawn))}
+        tones={shown.map((line) => colorClassOf(line, drawn))}
         columns={columns}
       />
       <ul className="keyed">
         {shown.map((line) => (
-          <li key={keyOf(line)}>
-            <i className={`swatch ${toneOf(line, drawn)}`} /> {called(line)}
+          <li key={seriesKey(line)}>
+            <i className={`swatch ${colorClassOf(line, drawn)}`} /> {seriesLabel(line)}
           </li>
         ))}
       </ul>

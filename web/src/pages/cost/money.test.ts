@@ -1,5 +1,5 @@
 import { expect, test } from "vitest"
-import { isAmount, moneyText, partOf, sumText } from "./money"
+import { isBudgetAmount, moneyText, fractionOf, sumText } from "./money"
 
 test("amounts keep every digit, also those that a float would lose", () => {
   expect(moneyText("123456789012.123456789")).toBe("123,456,789,012.123456789")
@@ -19,10 +19,10 @@ test("a half is rounded up, and carries", () => {
 })
 
 test("nothing has no parts", () => {
-  expect([partOf("1", "4.00"), partOf("0", "0.000000000")]).toEqual([0.25, null])
+  expect([fractionOf("1", "4.00"), fractionOf("0", "0.000000000")]).toEqual([0.25, null])
 })
 
 test("a budget is above 0 and below a billion, without commas", () => {
-  expect(["12.50", "0.001", "999999999"].every(isAmount)).toBe(true)
-  expect(["", "0.0", "1,000", "1e3", "-1", "1000000000", "5 EUR", "01"].filter(isAmount)).toEqual([])
+  expect(["12.50", "0.001", "999999999"].every(isBudgetAmount)).toBe(true)
+  expect(["", "0.0", "1,000", "1e3", "-1", "1000000000", "5 EUR", "01"].filter(isBudgetAmount)).toEqual([])
 })

@@ -8,9 +8,9 @@ function billionthsOf(amount: string): bigint {
 }
 
 /** Behind its point. */
-export const digitsOf = (amount: string) => amount.split(".")[1]?.length ?? 0
+export const decimalPlaces = (amount: string) => amount.split(".")[1]?.length ?? 0
 
-export const isNothing = (amount: string) => !billionthsOf(amount)
+export const isZeroAmount = (amount: string) => !billionthsOf(amount)
 
 /** 1,234.50: the sum of these, with so many digits; a half is rounded up. */
 export function sumText(amounts: string[], digits: number): string {
@@ -20,10 +20,11 @@ export function sumText(amounts: string[], digits: number): string {
   return (units / one).toLocaleString("en") + part
 }
 
-export const moneyText = (amount: string, digits = digitsOf(amount)) => sumText([amount], digits)
+export const moneyText = (amount: string, digits = decimalPlaces(amount)) => sumText([amount], digits)
 
 /** null: the whole is nothing. */
-export const partOf = (amount: string, whole: string) => (isNothing(whole) ? null : +amount / +whole)
+export const fractionOf = (amount: string, whole: string) => (isZeroAmount(whole) ? null : +amount / +whole)
 
 /** As the API takes it for a budget. */
-export const isAmount = (text: string) => /^(0|[1-9]\d{0,8})(\.\d{1,9})?$/.test(text) && !isNothing(text)
+export const isBudgetAmount = (text: string) =>
+  /^(0|[1-9]\d{0,8})(\.\d{1,9})?$/.test(text) && !isZeroAmount(text)

@@ -1,16 +1,16 @@
 /** Which days and whose cost is asked about. The address has it under the names that the API takes. */
 
-import { type Parameters, pathWith } from "../analytics/asking"
+import { type UrlParameters, withQueryString } from "../analytics/queries"
 
-export const costPath = (route: string, parameters?: Parameters) =>
-  pathWith(route ? `/v1/cost/${route}` : "/v1/cost", parameters)
+export const costPath = (route: string, parameters?: UrlParameters) =>
+  withQueryString(route ? `/v1/cost/${route}` : "/v1/cost", parameters)
 
 export type Period = Partial<Record<"last" | "month" | "since" | "until", string>>
-export type Scope = Period & { tenant?: string; workflow?: string }
+export type CostScope = Period & { tenant?: string; workflow?: string }
 
 export const NO_PERIOD = { last: undefined, month: undefined, since: undefined, until: undefined }
 
-export function scopeOf(query: URLSearchParams): Scope {
+export function scopeOf(query: URLSearchParams): CostScope {
   const names = [...Object.keys(NO_PERIOD), "tenant", "workflow"]
   return Object.fromEntries(names.map((name) => [name, query.get(name) || undefined]))
 }

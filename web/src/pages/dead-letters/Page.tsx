@@ -3,28 +3,36 @@
 import { Inbox } from "lucide-react"
 import { useEffect, useMemo, useState } from "react"
 import type { Page } from ".."
-import { at, type Json, post, type Problem, type StepError, type Write } from "../../api"
-import { sentAhead } from "../../files"
-import { ago, brief, count, moment, ms, duration, several, shortId } from "../../format"
+import { apiPath, type Json, post, type Problem, type StepError, type Write } from "../../api"
+import { uploadFilesIfLarge } from "../../files"
+import { ago, brief, count, formatTime, ms, duration, pluralize, shortId } from "../../format"
 import { sendable } from "../../json"
 import { useNow, useQuery } from "../../live"
-import { checkUnmasked, hasMasks } from "../../masks/classes"
+import { checkUnmasked, hasMasks } from "../../masks/dataClasses"
 import { Masked } from "../../masks/Masked"
-import { ShowButton, Showing, useReader } from "../../masks/Showing"
-import { attempt, CopyButton, Dialog, Empty, Fold, More, ProblemNote } from "../../parts/basics"
-import { JsonField } from "../../parts/Fields"
-import { Form } from "../../parts/Form"
-import { JsonView } from "../../parts/JsonView"
-import { listOf, useRows } from "../../parts/rows"
-import { Count, Table } from "../../parts/Table"
-import { href, refine, useRoute } from "../../route"
-import { If } from "../../session"
+import { ShowButton, RevealScope, useReader } from "../../masks/RevealScope"
+import {
+  runWithToast,
+  CopyButton,
+  Dialog,
+  Empty,
+  Collapsible,
+  More,
+  ProblemNote,
+} from "../../components/basics"
+import { JsonField } from "../../components/fields/Fields"
+import { Form } from "../../components/Form"
+import { JsonView } from "../../components/JsonView"
+import { listOf, useRows } from "../../components/pagination"
+import { Count, Table } from "../../components/Table"
+import { href, updateQueryParams, useRoute } from "../../route"
+import { IfPermitted } from "../../session"
 import { Writes } from "../executions/Writes"
 import "./page.css"
 
 export const page: Page = { place: 40, title: "Dead letters", key: "d", icon: Inbox, may: "executions:read" }
 
-interface Letter {
+interface DeadLetter {
   id: string
   kind: string
   queue: string
@@ -47,13 +55,13 @@ interface Letter {
   writes?: Write[]
 }
 
-const isInDoubt = ({ in_doubt, error }: Letter) => in_doubt ?? error.code === "outcome_unknown"
+const isInDoubt = ({ in_doubt, error }: DeadLetter) => in_doubt ?? error.code === "outcome_unknown"
 
 /** Returns the warning for a redrive with an edited input, or "" if it cannot repeat a write. */
-const editWarning = (letter: Letter) =>
-  letter.step_type === "sub_workflow"
+const editWarning = (deadLetter: DeadLetter) =>
+  deadLetter.step_type === "sub_workflow"
     ? "The edited input starts a new child execution, which sends all of its writes under new idempotency keys, including those that have succeeded or are in doubt."
-    : isInDoubt(letter)
+    : isInDoubt(deadLetter)
       ? "The write is in doubt, and the edited input sends it under a new idempotency key, so it may take effect twice."
       : ""
 
@@ -68,7 +76,7 @@ interface Group {
   message: string
 }
 
-const DECISIONS = {
+const ACTIONS = {
   edit: {
     title: "Redrive with another input:",
     about: "The step gets this value; results of other steps are not rewritten.",
@@ -91,19 +99,19 @@ const DECISIONS = {
 }
 
 const FILTERS = ["fingerprint", "workflow", "queue", "execution", "step", "code"] as const
-const GROUPS = 8
-const LETTERS = listOf<Letter>("dead_letters")
-const idOf = ({ id }: Letter) => id
+const GROUPS_MAX = 8
+const DEAD_LETTERS = listOf<DeadLetter>("dead_letters")
+const idOf = ({ id }: DeadLetter) => id
 
 export default () => (
-  <Showing>
-    <LettersPage />
-  </Showing>
+  <RevealScope>
+    <DeadLettersPage />
+  </RevealScope>
 )
 
-function LettersPage() {
+function DeadLettersPage() {
   const by = useReader().get
-  const [opened, setOpened] = useState<Letter>()
+  const [opened, setOpened] = useState<DeadLetter>()
   const { query } = useRoute()
   const chosen = query.get("letter")
   const filter = useMemo(
@@ -112,41 +120,45 @@ function LettersPage() {
   )
   const text = new URLSearchParams(filter).toString()
   const {
-    rows: letters,
+    rows: deadLetters,
     isLoading,
     hasMore,
     error,
     onView,
     reload,
-  } = useRows(`/v1/dead-letters${text && `?${text}`}`, LETTERS, { by })
+  } = useRows(`/v1/dead-letters${text && `?${text}`}`, DEAD_LETTERS, { by })
   const { data: grouped } = useQuery<{ groups: Group[]; dead_letters: number }>("/v1/dead-letters:groups", {
     by,
   })
   const now = useNow(5000)
-  const [asking, setAsking] = useState<"redrive" | "purge">()
+  const [bulkAction, setBulkAction] = useState<"redrive" | "purge">()
   /** What *Show* has opened in the panel is open in its row too. */
-  const messageOf = ({ id, error }: Letter) => (opened?.id === id ? opened.error : error).message
-  const set = (name: string, value: string | undefined) => refine({ [name]: value })
+  const messageOf = ({ id, error }: DeadLetter) => (opened?.id === id ? opened.error : error).message
+  const set = (name: string, value: string | undefined) => updateQueryParams({ [name]: value })
   return (
     <div className="page fixed">
       <header className="top">
         <h1>Dead letters</h1>
         <div className="actions">
           <ShowButton all="dead letters" />
-          <If may="executions:operate">
-            <button disabled={!letters.length} onClick={() => setAsking("purge")}>
+          <IfPermitted may="executions:operate">
+            <button disabled={!deadLetters.length} onClick={() => setBulkAction("purge")}>
               Purge all shown…
             </button>
-            <button className="primary" disabled={!letters.length} onClick={() => setAsking("redrive")}>
+            <button
+              className="primary"
+              disabled={!deadLetters.length}
+              onClick={() => setBulkAction("redrive")}
+            >
               Redrive all shown…
             </button>
-          </If>
+          </IfPermitted>
         </div>
       </header>
       <ProblemNote problem={error} />
       {!!grouped?.groups.length && (
         <div className="groups" role="group" aria-label="Alike failures">
-          {grouped.groups.slice(0, GROUPS).map((group) => (
+          {grouped.groups.slice(0, GROUPS_MAX).map((group) => (
             <button
               key={group.fingerprint}
               aria-pressed={filter.fingerprint === group.fingerprint}
@@ -165,7 +177,7 @@ function LettersPage() {
               </span>
             </button>
           ))}
-          <More left={grouped.groups.length - GROUPS} of="kind" />
+          <More left={grouped.groups.length - GROUPS_MAX} of="kind" />
         </div>
       )}
       {!!text && (
@@ -177,7 +189,7 @@ function LettersPage() {
           ))}
         </p>
       )}
-      {!letters.length && !isLoading && !error && !chosen ? (
+      {!deadLetters.length && !isLoading && !error && !chosen ? (
         <Empty title={text ? "Nothing matches" : "No step has failed for good"}>
           {filter.execution ? (
             <a href={href(["executions", filter.execution])}>Back to the execution</a>
@@ -193,7 +205,7 @@ function LettersPage() {
           <Table
             label="Dead letters"
             className="letters"
-            rows={letters}
+            rows={deadLetters}
             id={idOf}
             onView={onView}
             onOpen={({ id }) => set("letter", id)}
@@ -207,47 +219,52 @@ function LettersPage() {
                 <span role="columnheader">Error</span>
               </>
             }
-            cells={(letter) => (
+            cells={(deadLetter) => (
               <>
-                <span role="gridcell">{ago(letter.time, now)}</span>
+                <span role="gridcell">{ago(deadLetter.time, now)}</span>
                 <span role="gridcell" className="strong">
-                  {letter.workflow_id || "unnamed"}
+                  {deadLetter.workflow_id || "unnamed"}
                 </span>
-                <span role="gridcell" title={letter.error.item}>
-                  {letter.error.place ?? letter.step}
+                <span role="gridcell" title={deadLetter.error.item}>
+                  {deadLetter.error.place ?? deadLetter.step}
                 </span>
                 <span role="gridcell" className="figure">
-                  {letter.attempts}
+                  {deadLetter.attempts}
                 </span>
-                <span role="gridcell" className="bad" title={messageOf(letter)}>
-                  {isInDoubt(letter) && <b>In doubt: </b>}
-                  <Masked text={brief(messageOf(letter), 200)} />
+                <span role="gridcell" className="bad" title={messageOf(deadLetter)}>
+                  {isInDoubt(deadLetter) && <b>In doubt: </b>}
+                  <Masked text={brief(messageOf(deadLetter), 200)} />
                 </span>
               </>
             )}
           />
           {chosen && (
-            <Showing key={chosen}>
-              <LetterPanel
+            <RevealScope key={chosen}>
+              <DeadLetterPanel
                 id={chosen}
                 onLetter={setOpened}
                 onDone={reload}
                 onClose={() => set("letter", undefined)}
                 now={now}
               />
-            </Showing>
+            </RevealScope>
           )}
         </div>
       )}
-      <Count of="dead letter" rows={letters.length} hasMore={hasMore} first="newest" />
-      {asking && (
-        <ManyDialog verb={asking} filter={filter} onClose={() => setAsking(undefined)} onDone={reload} />
+      <Count of="dead letter" rows={deadLetters.length} hasMore={hasMore} first="newest" />
+      {bulkAction && (
+        <BulkActionDialog
+          verb={bulkAction}
+          filter={filter}
+          onClose={() => setBulkAction(undefined)}
+          onDone={reload}
+        />
       )}
     </div>
   )
 }
 
-function LetterPanel({
+function DeadLetterPanel({
   id,
   now,
   onLetter,
@@ -256,17 +273,20 @@ function LetterPanel({
 }: {
   id: string
   now: number
-  onLetter: (letter: Letter | undefined) => void
+  onLetter: (deadLetter: DeadLetter | undefined) => void
   onDone: () => void
   onClose: () => void
 }) {
-  const path = at("dead-letters", id)
-  const { data: letter, error } = useQuery<Letter>(`${path}?inputs=1`, { live: false, by: useReader().get })
+  const path = apiPath("dead-letters", id)
+  const { data: letter, error } = useQuery<DeadLetter>(`${path}?inputs=1`, {
+    live: false,
+    by: useReader().get,
+  })
   useEffect(() => {
     onLetter(letter)
     return () => onLetter(undefined)
   }, [letter, onLetter])
-  const [dialog, setDialog] = useState<keyof typeof DECISIONS>()
+  const [dialog, setDialog] = useState<keyof typeof ACTIONS>()
   const [value, setValue] = useState<Json>()
   const [filledWith, setFilledWith] = useState<Json>()
   if (!letter)
@@ -283,18 +303,18 @@ function LetterPanel({
     onDone()
     onClose()
   }
-  const open = (next: keyof typeof DECISIONS) => {
+  const open = (next: keyof typeof ACTIONS) => {
     setValue(next === "edit" && only !== undefined ? sendable(only) : undefined)
     setFilledWith(only)
     setDialog(next)
   }
   const decide = async () => {
     checkUnmasked(value, filledWith)
-    const given = await sentAhead(value ?? null)
+    const given = await uploadFilesIfLarge(value ?? null)
     if (dialog === "edit") await change("redrive", { input: given })
     else if (dialog === "resolve") await change("resolve", { value: given })
     else await change("purge")
-    return DECISIONS[dialog!].done
+    return ACTIONS[dialog!].done
   }
   return (
     <aside className="panel" aria-label={`Dead letter ${id}`}>
@@ -324,11 +344,11 @@ function LetterPanel({
         <Masked text={letter.error.item && `${letter.error.item}: `} />
         <Masked text={letter.error.message} /> <small>{letter.error.code}</small>
       </p>
-      <If may="executions:operate">
+      <IfPermitted may="executions:operate">
         <div className="line">
           <button
             className="primary"
-            onClick={() => void attempt("It is tried again", () => change("redrive"))}
+            onClick={() => void runWithToast("It is tried again", () => change("redrive"))}
           >
             Redrive
           </button>
@@ -350,7 +370,7 @@ function LetterPanel({
             Purge…
           </button>
         </div>
-      </If>
+      </IfPermitted>
       {letter.input_fixed_because && (
         <p className="hint">Its input cannot be edited: {letter.input_fixed_because}</p>
       )}
@@ -360,33 +380,33 @@ function LetterPanel({
         </p>
       )}
       <Writes writes={letter.writes} execution={letter.execution_id} verb="redrive" />
-      <Fold title="What the step gets" open>
+      <Collapsible title="What the step gets" open>
         {Object.entries(inputs).map(([source, one]) => (
           <div key={source}>
             <h3>from {source}</h3>
             <JsonView value={one} name={`input from ${source}`} />
           </div>
         ))}
-      </Fold>
-      <Fold title={`Attempts: ${letter.attempts}`} open>
+      </Collapsible>
+      <Collapsible title={`Attempts: ${letter.attempts}`} open>
         <ol className="failures">
           {letter.errors.map((failure) => (
             <li key={failure.attempt + failure.time}>
-              {moment(failure.time)} attempt {failure.attempt}
+              {formatTime(failure.time)} attempt {failure.attempt}
               <p>
                 <Masked text={failure.message} />
               </p>
             </li>
           ))}
         </ol>
-      </Fold>
+      </Collapsible>
       {letter.expires_at && (
         <p className="hint">It is purged by itself in {duration(ms(letter.expires_at) - now)}.</p>
       )}
       {dialog && (
-        <Dialog title={`${DECISIONS[dialog].title} ${letter.step}`} onClose={() => setDialog(undefined)}>
+        <Dialog title={`${ACTIONS[dialog].title} ${letter.step}`} onClose={() => setDialog(undefined)}>
           <Form work={decide} onDone={() => setDialog(undefined)}>
-            <p>{DECISIONS[dialog].about}</p>
+            <p>{ACTIONS[dialog].about}</p>
             {dialog === "edit" && editWarning(letter) && <p className="note wait">{editWarning(letter)}</p>}
             {dialog !== "purge" && (
               <JsonField
@@ -403,9 +423,7 @@ function LetterPanel({
               />
             )}
             <footer>
-              <button className={dialog === "purge" ? "danger" : "primary"}>
-                {DECISIONS[dialog].button}
-              </button>
+              <button className={dialog === "purge" ? "danger" : "primary"}>{ACTIONS[dialog].button}</button>
             </footer>
           </Form>
         </Dialog>
@@ -414,7 +432,7 @@ function LetterPanel({
   )
 }
 
-interface ManyProps {
+interface BulkActionProps {
   verb: "redrive" | "purge"
   filter: Record<string, string>
   onClose: () => void
@@ -422,7 +440,7 @@ interface ManyProps {
 }
 
 /** First says how many it would be; up to the newest that was counted, so that later ones are not touched. */
-function ManyDialog({ verb, filter, onClose, onDone }: ManyProps) {
+function BulkActionDialog({ verb, filter, onClose, onDone }: BulkActionProps) {
   const body = Object.keys(filter).length ? filter : { all: true }
   const [preview, setPreview] = useState<{ matched: number; up_to: string }>()
   const [problem, setProblem] = useState<Problem>()
@@ -442,7 +460,7 @@ function ManyDialog({ verb, filter, onClose, onDone }: ManyProps) {
       <Form work={run} onDone={onClose}>
         <p>
           {preview
-            ? several(preview.matched, "step")
+            ? pluralize(preview.matched, "step")
             : problem
               ? "It is not known how many steps"
               : "Counting…"}{" "}

@@ -2,54 +2,54 @@
 
 import { Save } from "lucide-react"
 import { type ReactNode, useCallback, useEffect, useMemo, useState } from "react"
-import { Showing } from "../../masks/Showing"
-import { say } from "../../parts/basics"
-import { Level } from "../../parts/Fields"
-import { useValidation } from "../../parts/useValidation"
+import { RevealScope } from "../../masks/RevealScope"
+import { showToast } from "../../components/basics"
+import { LanguageVersionContext } from "../../components/fields/Fields"
+import { useValidation } from "../../components/useValidation"
 import { href, useRoute } from "../../route"
-import { useMay } from "../../session"
-import { choiceOf, chosen } from "./canvas/choosing"
+import { usePermission } from "../../session"
+import { selectionOf, withSelection } from "./canvas/selection"
 import { EdgeForm } from "./canvas/EdgeForm"
-import { LeadsTo } from "./canvas/LeadsTo"
+import { StepEdges } from "./canvas/StepEdges"
 import { NoteForm } from "./canvas/NoteForm"
 import { notesOf } from "./canvas/notes"
-import { Stage } from "./canvas/Stage"
-import { StepsForm } from "./canvas/StepsForm"
-import { Tools } from "./canvas/Tools"
-import { type Steps, useSteps } from "./canvas/useSteps"
-import { DraftNote } from "./drafts/DraftNote"
+import { EditorCanvas } from "./canvas/EditorCanvas"
+import { MultiSelectionForm } from "./canvas/MultiSelectionForm"
+import { Toolbar } from "./canvas/Toolbar"
+import { type CanvasActions, useCanvasActions } from "./canvas/useCanvasActions"
+import { DraftStatus } from "./drafts/DraftStatus"
 import { SaveDialog } from "./drafts/SaveDialog"
-import { type Opened, useStory } from "./drafts/useStory"
+import { type EditorOptions, useDraftHistory } from "./drafts/useDraftHistory"
 import { definitionOf } from "./drawing"
-import { type Editing, EditingContext, useEditing } from "./editing"
-import { Report } from "./importing/Report"
-import { Asked } from "./running/Asked"
-import { RunButtons } from "./running/RunButtons"
-import { RunLine } from "./running/RunLine"
-import { RunningContext, useRunning } from "./running/useRunning"
+import { type EditorState, EditorContext, useEditor } from "./editorContext"
+import { ImportReport } from "./importers/ImportReport"
+import { RunDialogs } from "./test-runs/RunDialogs"
+import { RunButtons } from "./test-runs/RunButtons"
+import { RunStatusBar } from "./test-runs/RunStatusBar"
+import { RunContext, useRunController } from "./test-runs/useRunController"
 import { StepForm } from "./StepForm"
-import { typesAt } from "./steps/catalogue"
+import { typesForLanguage } from "./steps/catalogue"
 import { StepPalette } from "./steps/StepPalette"
 import { useCatalogue } from "./steps/useCatalogue"
-import { VerdictLine } from "./VerdictLine"
+import { ValidationBar } from "./ValidationBar"
 import { WorkflowForm } from "./WorkflowForm"
-import "./running/running.css"
+import "./test-runs/running.css"
 
 const NO_SCHEMAS = {}
-const NO_FUNCTIONS: Editing["functions"] = []
+const NO_FUNCTIONS: EditorState["functions"] = []
 
-export const Editor = (start: Opened) => (
-  <Showing>
-    <Drawn {...start} />
-  </Showing>
+export const Editor = (start: EditorOptions) => (
+  <RevealScope>
+    <EditorContent {...start} />
+  </RevealScope>
 )
 
-function Drawn(start: Opened) {
-  const draft = useStory(start)
+function EditorContent(start: EditorOptions) {
+  const draft = useDraftHistory(start)
   const { story, setDrawing, change, undo, redo } = draft
   const { base: workflow, present: drawing, doubts } = story
   const [dialog, setDialog] = useState<"save">()
-  const mayWrite = useMay("workflows:write")
+  const mayWrite = usePermission("workflows:write")
   const { known, schema } = useCatalogue(drawing.rest)
   const definition = useMemo(() => definitionOf(drawing), [drawing])
   const checked = useValidation(definition, true)
@@ -58,19 +58,24 @@ function Drawn(start: Opened) {
     [checked, doubts],
   )
   const level = drawing.rest.language === 2 ? 2 : 1
-  const types = useMemo(() => typesAt(known?.step_types ?? [], level), [known, level])
+  const types = useMemo(() => typesForLanguage(known?.step_types ?? [], level), [known, level])
 
   const choose = useCallback(
-    (id: string) => setDrawing((before) => chosen(before, { steps: [id] })),
+    (id: string) => setDrawing((before) => withSelection(before, { steps: [id] })),
     [setDrawing],
   )
   const schemas = schema?.$defs ?? NO_SCHEMAS
   const { query } = useRoute()
   // An address may name any workflow beside `example`: only what is one runs by being opened.
   const isExample = query.has("example") && !!start.beginning?.name.startsWith("example ")
-  const opened = query.get("execution") ?? undefined
-  const running = useRunning(`${draft.key} ${opened ?? ""}`, definition, opened, workflow?.id)
-  const editing: Editing = {
+  const openedExecution = query.get("execution") ?? undefined
+  const running = useRunController(
+    `${draft.key} ${openedExecution ?? ""}`,
+    definition,
+    openedExecution,
+    workflow?.id,
+  )
+  const editing: EditorState = {
     story,
     drawing,
     definition,
@@ -87,7 +92,7 @@ function Drawn(start: Opened) {
     undo,
     redo,
   }
-  const steps = useSteps(editing)
+  const steps = useCanvasActions(editing)
   const faults = verdict?.faults ?? []
   const canRun = !faults.length && drawing.steps.length > 0
 
@@ -97,23 +102,23 @@ function Drawn(start: Opened) {
       event.preventDefault() // in a field, too: the browser would save its page
       if (document.querySelector("dialog[open]")) return
       if (canRun && mayWrite) setDialog("save")
-      else if (faults.length) say(`Not saved: ${faults[0].step} ${faults[0].message}`, { bad: true })
+      else if (faults.length) showToast(`Not saved: ${faults[0].step} ${faults[0].message}`, { bad: true })
     }
     addEventListener("keydown", onKey)
     return () => removeEventListener("keydown", onKey)
   })
 
   // The canvas stands outside: for a context that changes with each key, React looks through all that is inside it.
-  const knowing = (parts: ReactNode) => (
-    <EditingContext value={editing}>
-      <RunningContext value={running}>
-        <Level value={level}>{parts}</Level>
-      </RunningContext>
-    </EditingContext>
+  const withContexts = (parts: ReactNode) => (
+    <EditorContext value={editing}>
+      <RunContext value={running}>
+        <LanguageVersionContext value={level}>{parts}</LanguageVersionContext>
+      </RunContext>
+    </EditorContext>
   )
   return (
     <div className="page fixed execution editor">
-      {knowing(
+      {withContexts(
         <header className="top">
           <div>
             <a className="crumb" href={href(["workflows"])}>
@@ -121,10 +126,10 @@ function Drawn(start: Opened) {
             </a>
             <h1>{workflow?.id ?? "New workflow"}</h1>
             <span className="tag">language {level}</span>
-            <DraftNote keeper={draft.keeper} />
+            <DraftStatus keeper={draft.keeper} />
           </div>
           <div className="actions">
-            <Tools steps={steps} />
+            <Toolbar steps={steps} />
             {mayWrite ? (
               <>
                 <RunButtons atOnce={isExample} />
@@ -141,30 +146,33 @@ function Drawn(start: Opened) {
       <div className="split">
         <StepPalette types={types} onAdd={steps.add} />
         <section className="stage" aria-label="Canvas">
-          <Stage editing={editing} steps={steps} look={running.look} />
-          {knowing(
+          <EditorCanvas editing={editing} steps={steps} look={running.look} />
+          {withContexts(
             <>
-              <Report steps={steps} />
-              <RunLine />
-              <VerdictLine />
+              <ImportReport steps={steps} />
+              <RunStatusBar />
+              <ValidationBar />
             </>,
           )}
         </section>
-        {knowing(<Chosen steps={steps} />)}
+        {withContexts(<SelectionPanel steps={steps} />)}
       </div>
-      {knowing(<Asked />)}
+      {withContexts(<RunDialogs />)}
       {dialog === "save" &&
-        knowing(<SaveDialog draft={draft} definition={definition} onClose={() => setDialog(undefined)} />)}
+        withContexts(
+          <SaveDialog draft={draft} definition={definition} onClose={() => setDialog(undefined)} />,
+        )}
     </div>
   )
 }
 
 /** The panel of what is chosen: steps, a note, an edge, or the workflow itself. */
-function Chosen({ steps }: { steps: Steps }) {
-  const { drawing } = useEditing()
+function SelectionPanel({ steps }: { steps: CanvasActions }) {
+  const { drawing } = useEditor()
   const { rename, removeSteps } = steps
-  const choice = choiceOf(drawing)
-  if (choice.steps.length + choice.notes.length > 1) return <StepsForm onRemove={removeSteps} />
+  const selection = selectionOf(drawing)
+  if (selection.steps.length + selection.notes.length > 1)
+    return <MultiSelectionForm onRemove={removeSteps} />
   const step = drawing.steps.find(({ selected }) => selected)
   if (step)
     return (
@@ -173,10 +181,10 @@ function Chosen({ steps }: { steps: Steps }) {
         node={step.data.node}
         onRename={(id) => rename(step.id, id)}
         onRemove={removeSteps}
-        edges={<LeadsTo step={step.id} steps={steps} />}
+        edges={<StepEdges step={step.id} steps={steps} />}
       />
     )
-  const note = notesOf(drawing.rest).find(({ id }) => id === choice.notes[0])
+  const note = notesOf(drawing.rest).find(({ id }) => id === selection.notes[0])
   if (note) return <NoteForm key={note.id} note={note} onRemove={removeSteps} />
   const edge = drawing.edges.find(({ selected }) => selected)
   return edge ? <EdgeForm key={edge.id} edge={edge} steps={steps} /> : <WorkflowForm />

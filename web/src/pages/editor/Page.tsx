@@ -5,12 +5,12 @@ import type { Page } from ".."
 
 export const page: Page = { place: 70, title: "New workflow", may: "workflows:write" }
 
-const Opening = lazy(() => import("./Opening"))
+const EditorLoader = lazy(() => import("./EditorLoader"))
 
 export default function EditorPage({ id }: { id?: string }) {
   return (
     <Suspense>
-      <Opening id={id} />
+      <EditorLoader id={id} />
     </Suspense>
   )
 }

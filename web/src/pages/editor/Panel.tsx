@@ -2,8 +2,8 @@
 
 import { Trash2 } from "lucide-react"
 import type { ReactNode, SyntheticEvent } from "react"
-import { useEditing } from "./editing"
-import { keepInSight } from "./inSight"
+import { useEditor } from "./editorContext"
+import { keepFocusedFieldVisible } from "./focusVisibility"
 
 export function Panel({
   title,
@@ -15,13 +15,13 @@ export function Panel({
   children: ReactNode
 }) {
   // What is typed in a panel is one step back. A click or a dropped file may take it away, and so begins another.
-  const { settle } = useEditing()
+  const { settle } = useEditor()
   const settleAt = (selector: string) => (event: SyntheticEvent) => {
     if ((event.target as Element).closest(selector)) settle()
   }
   return (
     <aside
-      ref={keepInSight}
+      ref={keepFocusedFieldVisible}
       className="panel beside"
       aria-label="Properties"
       onClickCapture={settleAt("button")}

@@ -2,15 +2,15 @@
 
 import { type ReactNode, useState } from "react"
 import type { WorkflowNode } from "../../api"
-import { say } from "../../parts/basics"
-import { StepFindings } from "../../parts/Findings"
+import { showToast } from "../../components/basics"
+import { StepFindings } from "../../components/Findings"
 import { withStep } from "./drawing"
-import { useEditing } from "./editing"
-import { isAtField, StepFields } from "./fields/StepFields"
-import { Source } from "./importing/Source"
+import { useEditor } from "./editorContext"
+import { isShownAtField, StepFields } from "./fields/StepFields"
+import { ImportedSource } from "./importers/ImportedSource"
 import { Panel } from "./Panel"
-import { StepResult } from "./running/StepResult"
-import { About } from "./steps/About"
+import { StepResult } from "./test-runs/StepResult"
+import { StepTypeHelp } from "./steps/StepTypeHelp"
 import { schemaOfStep } from "./steps/schemas"
 
 interface StepFormProps {
@@ -22,37 +22,39 @@ interface StepFormProps {
 }
 
 export function StepForm({ node, onRename, onRemove, edges }: StepFormProps) {
-  const { drawing, level, types, schemas, verdict, change } = useEditing()
+  const { drawing, level, types, schemas, verdict, change } = useEditor()
   const isTaken = (id: string) => drawing.steps.some((step) => step.id === id)
   const onChange = (next: WorkflowNode) => change(`step ${node.id}`, (before) => withStep(before, next))
   const [id, setId] = useState(node.id)
-  const [known, setKnown] = useState(node.id)
-  if (node.id !== known) {
-    setKnown(node.id)
+  const [previousId, setPreviousId] = useState(node.id)
+  if (node.id !== previousId) {
+    setPreviousId(node.id)
     setId(node.id)
   }
   const hasInput = drawing.edges.some(({ target }) => target === node.id)
   const schema = schemaOfStep(schemas, level, node, hasInput)
-  const wanted = id.trim()
-  const isFree = wanted === node.id || (!!wanted && !isTaken(wanted))
+  const requestedId = id.trim()
+  const isFree = requestedId === node.id || (!!requestedId && !isTaken(requestedId))
   const rename = async () => {
-    if (wanted === node.id) return setId(wanted)
+    if (requestedId === node.id) return setId(requestedId)
     if (!isFree)
-      say(`${node.id} keeps its id: ${wanted ? `another step is called ${wanted}` : "it needs one"}.`)
-    if (!isFree || !(await onRename(wanted))) setId(node.id)
+      showToast(
+        `${node.id} keeps its id: ${requestedId ? `another step is called ${requestedId}` : "it needs one"}.`,
+      )
+    if (!isFree || !(await onRename(requestedId))) setId(node.id)
   }
   const faults = [...(verdict?.faults ?? []), ...(verdict?.obstacles ?? [])].filter(
     ({ step }) => step === node.id,
   )
-  const told = {
-    faults: faults.filter((fault) => !isAtField(fault, schema, schemas.policy)),
+  const generalFindings = {
+    faults: faults.filter((fault) => !isShownAtField(fault, schema, schemas.policy)),
     warnings: verdict?.warnings ?? [],
   }
   return (
     <Panel title={node.id} onRemove={onRemove}>
-      <StepFindings verdict={told} step={node.id} />
-      <About node={node} onChange={onChange} />
-      <Source node={node} />
+      <StepFindings verdict={generalFindings} step={node.id} />
+      <StepTypeHelp node={node} onChange={onChange} />
+      <ImportedSource node={node} />
       <div className="named">
         <div className="field">
           <label htmlFor="step-id">Id</label>
@@ -66,7 +68,7 @@ export function StepForm({ node, onRename, onRemove, edges }: StepFormProps) {
             onBlur={() => void rename()}
           />
           {!isFree && (
-            <small className="bad">{wanted ? "Another step has this id." : "A step needs an id."}</small>
+            <small className="bad">{requestedId ? "Another step has this id." : "A step needs an id."}</small>
           )}
         </div>
         <div className="field">

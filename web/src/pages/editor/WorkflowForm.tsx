@@ -2,46 +2,48 @@
 
 import type { Definition, Json } from "../../api"
 import { textOf } from "../../json"
-import { Fold } from "../../parts/basics"
-import { inputsOf } from "../../parts/Fields"
-import { StepFindings } from "../../parts/Findings"
-import { SelectField } from "../../parts/SimpleFields"
-import { TextArea } from "../../parts/TextArea"
-import { useEditing } from "./editing"
+import { Collapsible } from "../../components/basics"
+import { inputsOf } from "../../components/fields/Fields"
+import { StepFindings } from "../../components/Findings"
+import { SelectField } from "../../components/fields/SimpleFields"
+import { TextArea } from "../../components/fields/TextArea"
+import { useEditor } from "./editorContext"
 import { PolicyForm } from "./fields/PolicyForm"
-import { flawsOf } from "./fields/typed"
-import { Declarations, type Move } from "./inputs/Declarations"
-import { type Declared, withSampleOf } from "./inputs/declaring"
-import { useRenaming } from "./inputs/useRenaming"
-import { SubjectField } from "./Marks"
+import { errorsAt } from "./fields/fieldValues"
+import { DeclarationTable, type FieldRename } from "./inputs/DeclarationTable"
+import { type DeclaredFields, renamePinnedInput } from "./inputs/declarations"
+import { useInputRename } from "./inputs/useInputRename"
+import { SubjectField } from "./ClassificationFields"
 import { Panel } from "./Panel"
-import { Versions } from "./steps/Versions"
+import { PackageVersions } from "./steps/PackageVersions"
 
-const LEVEL1_KEYS = ["type", "required", "default", "description", "label"]
+const LANGUAGE_1_INPUT_KEYS = ["type", "required", "default", "description", "label"]
 
 export function WorkflowForm() {
-  const { drawing, level, verdict, change } = useEditing()
+  const { drawing, level, verdict, change } = useEditor()
   const { rest } = drawing
-  const follow = useRenaming()
+  const renameReferences = useInputRename()
   const put = (name: string, next: (before: Definition) => Definition) =>
     change(name, (before) => ({ ...before, rest: next(before.rest) }))
   const set = (key: string, value: unknown) =>
     put(`workflow ${key}`, (before) => ({ ...before, [key]: value }))
-  const declare = (inputs: Declared | undefined, move?: Move) => {
+  const declare = (inputs: DeclaredFields | undefined, move?: FieldRename) => {
     if (!move) return set("inputs", inputs)
-    const under = `input ${move.name}`
-    put(under, (before) => withSampleOf({ ...before, inputs }, move.name, move.next))
-    if (move.next) void follow(under, move.name, move.next)
+    const changeName = `input ${move.name}`
+    put(changeName, (before) => renamePinnedInput({ ...before, inputs }, move.name, move.next))
+    if (move.next) void renameReferences(changeName, move.name, move.next)
   }
-  const own = [...(verdict?.faults ?? []), ...(verdict?.obstacles ?? [])].filter(({ step }) => !step)
-  const ofInputs = own.filter(({ path }) => path.startsWith("inputs."))
+  const workflowFaults = [...(verdict?.faults ?? []), ...(verdict?.obstacles ?? [])].filter(
+    ({ step }) => !step,
+  )
+  const inputFaults = workflowFaults.filter(({ path }) => path.startsWith("inputs."))
   const unknown = inputsOf(rest)
     .flatMap(([, declaration]) => Object.keys(declaration))
-    .find((key) => !LEVEL1_KEYS.includes(key))
+    .find((key) => !LANGUAGE_1_INPUT_KEYS.includes(key))
   return (
     <Panel title="Workflow">
       <StepFindings
-        verdict={{ faults: own.filter(({ path }) => !/^(inputs\.|policy\.\w+\.)/.test(path)) }}
+        verdict={{ faults: workflowFaults.filter(({ path }) => !/^(inputs\.|policy\.\w+\.)/.test(path)) }}
         step=""
       />
       <TextArea
@@ -65,10 +67,10 @@ export function WorkflowForm() {
           and nothing is checked. Take language 2.
         </p>
       )}
-      <Declarations
+      <DeclarationTable
         value={rest.inputs}
         onChange={declare}
-        problems={ofInputs.map(({ path, message }) => ({ path: path.slice("inputs.".length), message }))}
+        problems={inputFaults.map(({ path, message }) => ({ path: path.slice("inputs.".length), message }))}
       />
       <SelectField
         label="Language"
@@ -79,26 +81,26 @@ export function WorkflowForm() {
           ["2", "2: parallel, signals, loops, strict"],
         ]}
       />
-      <Versions />
+      <PackageVersions />
       {level === 2 && (
-        <Fold title="Data about people" open={!!rest.subject}>
+        <Collapsible title="Data about people" open={!!rest.subject}>
           <SubjectField
             value={rest.subject}
-            onChange={(mark) => set("subject", mark)}
+            onChange={(subject) => set("subject", subject)}
             example="inputs.email"
             hint="Whom an execution is about: their data is found and erased by it."
           />
-        </Fold>
+        </Collapsible>
       )}
       {level === 2 && (
-        <Fold title="How many run at once, how often, and where" open={!!rest.policy}>
+        <Collapsible title="How many run at once, how often, and where" open={!!rest.policy}>
           <PolicyForm
             isOfWorkflow
-            flaws={flawsOf(own, "policy")}
+            flaws={errorsAt(workflowFaults, "policy")}
             value={(rest.policy ?? {}) as Record<string, Json>}
             onChange={(policy) => set("policy", Object.keys(policy).length ? policy : undefined)}
           />
-        </Fold>
+        </Collapsible>
       )}
     </Panel>
   )

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest"
 import type { Definition } from "../../api"
 import { definitionOf, drawingOf, freeId, idsOf } from "./drawing"
-import { withNames } from "./canvas/renaming"
+import { withRenamedSteps } from "./canvas/stepRenames"
 
 /** As the original editor exports it. */
 const exported: Definition = {
@@ -47,7 +47,7 @@ test("steps without positions get a layout, from left to right", () => {
 
 test("edges follow a step that is called otherwise", () => {
   const nodes = exported.nodes!.map((node) => (node.id === "2" ? { ...node, id: "check" } : node))
-  const drawing = withNames(drawingOf(exported), { nodes }, { "2": "check" })
+  const drawing = withRenamedSteps(drawingOf(exported), { nodes }, { "2": "check" })
   expect(definitionOf(drawing).edges?.map(({ source, target }) => `${source}>${target}`)).toEqual([
     "1>check",
     "check>3",

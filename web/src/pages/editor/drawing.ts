@@ -30,7 +30,7 @@ export interface Drawing {
   chosenNotes?: string[]
 }
 
-export const EMPTY: Definition = { language: 2, nodes: [], edges: [] }
+export const EMPTY_DEFINITION: Definition = { language: 2, nodes: [], edges: [] }
 
 export const drawnStep = (node: WorkflowNode, position: Point): DrawnStep => ({
   id: node.id,
@@ -57,43 +57,43 @@ export function drawingOf(definition: Definition): Drawing {
   }
 }
 
-const written = new WeakMap<WorkflowNode, WorkflowNode>()
+const nodeCache = new WeakMap<WorkflowNode, WorkflowNode>()
 
 function nodeOf({ data: { node }, position }: DrawnStep): WorkflowNode {
-  const isThere = (one: WorkflowNode) => one.position?.x === position.x && one.position?.y === position.y
-  if (isThere(node)) return node
-  if (!written.has(node) || !isThere(written.get(node)!)) written.set(node, { ...node, position })
-  return written.get(node)!
+  const hasPosition = (one: WorkflowNode) => one.position?.x === position.x && one.position?.y === position.y
+  if (hasPosition(node)) return node
+  if (!nodeCache.has(node) || !hasPosition(nodeCache.get(node)!)) nodeCache.set(node, { ...node, position })
+  return nodeCache.get(node)!
 }
 
-const writtenEdges = new WeakMap<WorkflowEdge, WorkflowEdge>()
+const edgeCache = new WeakMap<WorkflowEdge, WorkflowEdge>()
 
 export function edgeOf({ source, target, sourceHandle, data: { edge } }: DrawnEdge): WorkflowEdge {
   const hasPort = (one: WorkflowEdge) => (portOf(one) || null) === sourceHandle
   const isSame = (one?: WorkflowEdge) => one?.source === source && one.target === target && hasPort(one)
   if (isSame(edge)) return edge
-  if (!isSame(writtenEdges.get(edge))) {
+  if (!isSame(edgeCache.get(edge))) {
     const { condition: _, sourceHandle: __, ...others } = edge
     const ported = hasPort(edge) ? edge : { ...others, ...(sourceHandle ? { sourceHandle } : {}) }
-    writtenEdges.set(edge, { ...ported, source, target })
+    edgeCache.set(edge, { ...ported, source, target })
   }
-  return writtenEdges.get(edge)!
+  return edgeCache.get(edge)!
 }
 
-const lastOf = new WeakMap<Definition, Definition>()
+const definitionCache = new WeakMap<Definition, Definition>()
 
 /** What is not changed is the same object as the last time: a step, an edge, their lists, and after mere choosing all. */
 export function definitionOf({ steps, edges, rest }: Drawing): Definition {
-  const last = lastOf.get(rest)
-  const kept = <T>(next: T[], before?: T[] | null) =>
-    before?.length === next.length && before.every((one, place) => one === next[place]) ? before : next
+  const last = definitionCache.get(rest)
+  const reuseIfEqual = <T>(next: T[], before?: T[] | null) =>
+    before?.length === next.length && before.every((one, index) => one === next[index]) ? before : next
   const next = {
     ...rest,
-    nodes: kept(steps.map(nodeOf), last?.nodes),
-    edges: kept(edges.map(edgeOf), last?.edges),
+    nodes: reuseIfEqual(steps.map(nodeOf), last?.nodes),
+    edges: reuseIfEqual(edges.map(edgeOf), last?.edges),
   }
   if (next.nodes === last?.nodes && next.edges === last.edges) return last
-  lastOf.set(rest, next)
+  definitionCache.set(rest, next)
   return next
 }
 
@@ -106,14 +106,14 @@ export function withStep(drawing: Drawing, node: WorkflowNode): Drawing {
 export const idsOf = ({ steps }: Drawing) => new Set(steps.map(({ id }) => id))
 
 /** `http`, then `http_2`, … */
-export function freeId(taken: ReadonlySet<string>, wanted: string): string {
-  const name = taken.has(wanted) ? wanted.replace(/_\d+$/, "") : wanted
+export function freeId(taken: ReadonlySet<string>, preferred: string): string {
+  const name = taken.has(preferred) ? preferred.replace(/_\d+$/, "") : preferred
   let id = name
   for (let number = 2; taken.has(id); number++) id = `${name}_${number}`
   return id
 }
 
-export function placed(drawing: Drawing, positions: Positions): Drawing {
+export function withPositions(drawing: Drawing, positions: Positions): Drawing {
   const steps = drawing.steps.map((step) => {
     const at = positions.get(step.id)
     return at ? { ...step, position: at } : step
@@ -122,7 +122,10 @@ export function placed(drawing: Drawing, positions: Positions): Drawing {
 }
 
 /** Pinned results follow their steps: `nameOf` gives the id that a step has from here on, or none where it is gone. */
-export function withPinsOf(rest: Definition, nameOf: (step: string) => string | undefined): Definition {
+export function remapPinnedResults(
+  rest: Definition,
+  nameOf: (step: string) => string | undefined,
+): Definition {
   const samples = rest._samples as { results?: Record<string, Json> } | null | undefined
   const pins = Object.entries(samples?.results ?? {})
   if (pins.every(([step]) => nameOf(step) === step)) return rest

@@ -2,18 +2,27 @@
 
 import { GitFork, Pause, Pencil, Play, RotateCcw, Square } from "lucide-react"
 import { lazy, Suspense, useState } from "react"
-import { at, type Definition, ENDED, holdsMessage, type Execution, get, type Json, post } from "../../api"
-import { ShowButton } from "../../masks/Showing"
-import { attempt, Dialog } from "../../parts/basics"
-import { Form } from "../../parts/Form"
-import { TextArea } from "../../parts/TextArea"
+import {
+  apiPath,
+  type Definition,
+  ENDED,
+  holdsMessage,
+  type Execution,
+  get,
+  type Json,
+  post,
+} from "../../api"
+import { ShowButton } from "../../masks/RevealScope"
+import { runWithToast, Dialog } from "../../components/basics"
+import { Form } from "../../components/Form"
+import { TextArea } from "../../components/fields/TextArea"
 import { href } from "../../route"
-import { useMay } from "../../session"
+import { usePermission } from "../../session"
 import type { ForkProps } from "./ForkDialog"
-import { Continue } from "./Held"
-import { isHeld } from "./replay"
+import { ContinueButton } from "./ContinueButton"
+import { isAtBreakpoint } from "./replay"
 import { SignalDialog } from "./SignalDialog"
-import type { WhyAnswer } from "./Why"
+import type { DiagnosisResponse } from "./Diagnosis"
 import { Writes } from "./Writes"
 
 const RETRIED = "It runs again from where it failed"
@@ -28,18 +37,18 @@ interface ActionsProps {
 
 export function Actions({ execution, inputs, definition, step, onDone }: ActionsProps) {
   const [dialog, setDialog] = useState<"stop" | "signal" | "fork">()
-  const [retrying, setRetrying] = useState<WhyAnswer>()
+  const [retrying, setRetrying] = useState<DiagnosisResponse>()
   const isLive = !ENDED.has(execution.status)
   const run = (verb: string, done: string) =>
-    void attempt(done, () => post(at("executions", execution.id, verb))).then(onDone)
+    void runWithToast(done, () => post(apiPath("executions", execution.id, verb))).then(onDone)
   const { id, workflow_id, workflow_version: version } = execution
   // A retry never changes the key of an in-doubt write, so it can go ahead if the writes cannot be listed.
   const retry = async () => {
-    const why = await get<WhyAnswer>(at("executions", id, "why")).catch(() => undefined)
+    const why = await get<DiagnosisResponse>(apiPath("executions", id, "why")).catch(() => undefined)
     if (why?.writes?.length) setRetrying(why)
     else run("retry", RETRIED)
   }
-  const edit = useMay("workflows:write") && (
+  const edit = usePermission("workflows:write") && (
     <a
       className="button"
       href={href(version ? ["editor", workflow_id] : ["editor"], {
@@ -50,7 +59,7 @@ export function Actions({ execution, inputs, definition, step, onDone }: Actions
       <Pencil size={13} aria-hidden="true" /> Edit
     </a>
   )
-  if (!useMay("executions:operate"))
+  if (!usePermission("executions:operate"))
     return (
       <div className="actions">
         <ShowButton />
@@ -71,8 +80,8 @@ export function Actions({ execution, inputs, definition, step, onDone }: Actions
           <Play size={14} aria-hidden="true" /> Resume
         </button>
       )}
-      {isLive && (execution.steps ?? []).filter(({ waits_for }) => isHeld(waits_for)).length > 1 && (
-        <Continue execution={id} />
+      {isLive && (execution.steps ?? []).filter(({ waits_for }) => isAtBreakpoint(waits_for)).length > 1 && (
+        <ContinueButton execution={id} />
       )}
       {isLive && !["paused", "cancelling"].includes(execution.status) && (
         <button onClick={() => run("pause", "Paused: what runs goes on, nothing more is handed out")}>
@@ -96,7 +105,7 @@ export function Actions({ execution, inputs, definition, step, onDone }: Actions
         <StopDialog execution={execution} onClose={() => setDialog(undefined)} onDone={onDone} />
       )}
       {dialog === "fork" && (
-        <Fork
+        <LazyForkDialog
           execution={execution}
           inputs={inputs}
           definition={definition}
@@ -115,12 +124,12 @@ function RetryDialog({
   onDone,
 }: {
   id: string
-  why: WhyAnswer
+  why: DiagnosisResponse
   onClose: () => void
   onDone: () => void
 }) {
   const retry = async () => {
-    await post(at("executions", id, "retry"))
+    await post(apiPath("executions", id, "retry"))
     onDone()
     return RETRIED
   }
@@ -150,7 +159,7 @@ function StopDialog({
 }) {
   const [reason, setReason] = useState("")
   const stop = async (verb: string) => {
-    await post(at("executions", execution.id, verb), { reason })
+    await post(apiPath("executions", execution.id, verb), { reason })
     onDone()
     return verb === "cancel" ? "Cancelling" : "Terminated"
   }
@@ -178,7 +187,7 @@ function StopDialog({
 const ForkDialog = lazy(() => import("./ForkDialog"))
 
 /** Its dialog, which is fetched when it is opened. */
-export const Fork = (props: ForkProps) => (
+export const LazyForkDialog = (props: ForkProps) => (
   <Suspense>
     <ForkDialog {...props} />
   </Suspense>

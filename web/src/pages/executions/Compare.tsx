@@ -1,32 +1,32 @@
 /** Two executions side by side: where they went different ways, and where their values differ. */
 
 import { useMemo, useState } from "react"
-import { at, ENDED, type Execution, type Summary } from "../../api"
-import { brief, duration, moment, several } from "../../format"
+import { apiPath, ENDED, type Execution, type ExecutionSummary } from "../../api"
+import { brief, duration, formatTime, pluralize } from "../../format"
 import { isFile, isStored } from "../../json"
 import { useQuery } from "../../live"
-import { hasMasks } from "../../masks/classes"
+import { hasMasks } from "../../masks/dataClasses"
 import { Masked } from "../../masks/Masked"
-import { Reader } from "../../masks/reader"
-import { Empty, ExecutionId, More, ProblemNote, StatusMark } from "../../parts/basics"
-import { FilesOf } from "../../parts/JsonView"
+import { MaskedDataReader } from "../../masks/reader"
+import { Empty, ExecutionId, More, ProblemNote, StatusMark } from "../../components/basics"
+import { FilesOf } from "../../components/JsonView"
 import { href } from "../../route"
-import { byStep, replay, type States, withPresent } from "./replay"
+import { summarizeByStep, replay, type StepStates, withReportedStatus } from "./replay"
 import { useHistory } from "./useHistory"
 
 const ROWS_MAX = 500
 /** *Show* is for one execution. */
-const MASKED = new Reader()
+const MASKED = new MaskedDataReader()
 
 interface CompareProps {
   execution: Execution
-  states: States
+  states: StepStates
   other: string
   onOther: (id: string) => void
 }
 
 export function Compare({ execution, states, other, onOther }: CompareProps) {
-  const { data } = useQuery<{ executions: Summary[] }>(
+  const { data } = useQuery<{ executions: ExecutionSummary[] }>(
     `/v1/executions?limit=20${execution.workflow_id ? `&workflow=${encodeURIComponent(execution.workflow_id)}` : ""}`,
     { live: false },
   )
@@ -54,7 +54,7 @@ export function Compare({ execution, states, other, onOther }: CompareProps) {
         />
         <datalist id="others">
           {candidates.map(({ id, status, created_at }) => (
-            <option key={id} value={id} label={`${status}, ${moment(created_at)}`} />
+            <option key={id} value={id} label={`${status}, ${formatTime(created_at)}`} />
           ))}
         </datalist>
         <button>Compare</button>
@@ -68,15 +68,25 @@ export function Compare({ execution, states, other, onOther }: CompareProps) {
   )
 }
 
-function Difference({ execution, states, other }: { execution: Execution; states: States; other: string }) {
-  const { data, error, reload } = useQuery<Execution>(`${at("executions", other)}?steps=1`, {
+function Difference({
+  execution,
+  states,
+  other,
+}: {
+  execution: Execution
+  states: StepStates
+  other: string
+}) {
+  const { data, error, reload } = useQuery<Execution>(`${apiPath("executions", other)}?steps=1`, {
     by: MASKED.get,
   })
   const { events } = useHistory(other, data && !ENDED.has(data.status), reload)
   const [all, setAll] = useState(false)
   const rows = useMemo(() => {
-    const here = byStep(states)
-    const there = byStep(data?.steps ? withPresent(replay(events), data.steps) : replay(events))
+    const here = summarizeByStep(states)
+    const there = summarizeByStep(
+      data?.steps ? withReportedStatus(replay(events), data.steps) : replay(events),
+    )
     return [...new Set([...here.keys(), ...there.keys()])].map((step) => {
       const [left, right] = [execution.node_results[step], data?.node_results[step]]
       const [a, b] = [here.get(step), there.get(step)]
@@ -101,7 +111,7 @@ function Difference({ execution, states, other }: { execution: Execution; states
         {different.length
           ? `${different.length} of ${rows.length} steps differ`
           : `Every step went the same way${masked ? "" : ", with the same values"}`}
-        {masked > 0 && <em>{several(masked, "masked value")} not compared</em>}
+        {masked > 0 && <em>{pluralize(masked, "masked value")} not compared</em>}
         <label>
           <input type="checkbox" checked={all} onChange={() => setAll(!all)} /> all steps
         </label>

@@ -2,36 +2,44 @@
 
 import { GitFork } from "lucide-react"
 import { lazy, Suspense, useEffect, useMemo, useRef, useState } from "react"
-import { at, ENDED, holdsMessage, type Definition, type Execution, type Workflow } from "../../api"
-import { between, duration, executionDuration, fullMoment, moment, shortId, words } from "../../format"
+import { apiPath, ENDED, holdsMessage, type Definition, type Execution, type Workflow } from "../../api"
+import {
+  formatEtaRange,
+  duration,
+  executionDuration,
+  formatUtcTime,
+  formatTime,
+  shortId,
+  words,
+} from "../../format"
 import { Canvas } from "../../graph/Canvas"
-import { edgeLook, portTaken } from "../../graph/FlowEdge"
+import { edgeStatusClass, portTaken } from "../../graph/FlowEdge"
 import { portOf } from "../../graph/layout"
-import { useEvery, useNow, useQuery } from "../../live"
-import { useReader } from "../../masks/Showing"
-import { CopyButton, Empty, ExecutionId, Fact, ProblemNote, StatusMark, Tabs } from "../../parts/basics"
-import { JsonView } from "../../parts/JsonView"
-import { versionAt } from "../../releases/labels"
-import { go, href, refine, useRoute } from "../../route"
-import { useMay } from "../../session"
-import { Actions, Fork } from "./Actions"
+import { usePolling, useNow, useQuery } from "../../live"
+import { useReader } from "../../masks/RevealScope"
+import { CopyButton, Empty, ExecutionId, Fact, ProblemNote, StatusMark, Tabs } from "../../components/basics"
+import { JsonView } from "../../components/JsonView"
+import { versionUrl } from "../../releases/labels"
+import { go, href, updateQueryParams, useRoute } from "../../route"
+import { usePermission } from "../../session"
+import { Actions, LazyForkDialog } from "./Actions"
 import { Compare } from "./Compare"
 import { History } from "./History"
 import { Logs } from "./Logs"
-import type { Sought } from "./moments/shapes"
-import { Slider } from "./moments/Slider"
-import { bodiesOf, inRound, roundFor } from "./moments/stepping"
-import { isRecorded, useMoment } from "./moments/useMoment"
-import { usePlace } from "./moments/usePlace"
-import { useSought } from "./moments/useSought"
-import { Holdings } from "./moments/Values"
-import { byStep, criticalPath, isHeld, keyOf, replay, withPresent } from "./replay"
+import type { LineageQuery } from "./time-travel/types"
+import { Slider } from "./time-travel/Slider"
+import { loopBodiesOf, filterToIteration, iterationForStep } from "./time-travel/navigation"
+import { isRecorded, useStateAtEvent } from "./time-travel/useStateAtEvent"
+import { usePosition } from "./time-travel/usePosition"
+import { useLineageQuery } from "./time-travel/useLineageQuery"
+import { ExecutionValues } from "./time-travel/ExecutionValues"
+import { summarizeByStep, criticalPath, isAtBreakpoint, keyOf, replay, withReportedStatus } from "./replay"
 import { StepPanel } from "./StepPanel"
 import { Timeline } from "./Timeline"
 import { useHistory } from "./useHistory"
-import { AGAIN_MS, Why } from "./Why"
+import { DIAGNOSIS_POLL_MS, Diagnosis } from "./Diagnosis"
 
-const Origin = lazy(() => import("./moments/Origin"))
+const Origin = lazy(() => import("./time-travel/Lineage"))
 
 const NARROW = "(max-width: 760px)"
 
@@ -51,14 +59,14 @@ function useDefinition(
   execution: Execution | undefined,
 ): { definition?: Definition; inputs?: Execution["final_output"] } {
   const { data, error, reload } = useQuery<{ workflow: Definition; inputs: Execution["final_output"] }>(
-    at("executions", id, "definition"),
+    apiPath("executions", id, "definition"),
     { live: false, by: useReader().get },
   )
   const version = execution?.workflow_version
-  const had = useRef(version)
+  const previousVersion = useRef(version)
   useEffect(() => {
-    if (had.current && had.current !== version) reload() // it was migrated
-    had.current = version
+    if (previousVersion.current && previousVersion.current !== version) reload() // it was migrated
+    previousVersion.current = version
   }, [version, reload])
   const steps = execution?.steps
   return useMemo(() => {
@@ -72,60 +80,70 @@ function useDefinition(
 export function ExecutionPage({ id }: { id: string }) {
   const { query } = useRoute()
   const reader = useReader()
-  const [place, moveTo] = usePlace()
-  const [sought, setSought] = useSought(id, reader.isOpen)
+  const [position, moveTo] = usePosition()
+  const [lineageQuery, setLineageQuery] = useLineageQuery(id, reader.isOpen)
   const [isForking, setForking] = useState(false)
-  const mayFork = useMay("executions:operate")
+  const mayFork = usePermission("executions:operate")
   const {
     data: execution,
     error,
     reload,
-  } = useQuery<Execution>(`${at("executions", id)}?steps=1`, { gap_ms: 400, by: reader.get })
+  } = useQuery<Execution>(`${apiPath("executions", id)}?steps=1`, { gap_ms: 400, by: reader.get })
   const isLive = !!execution && !ENDED.has(execution.status)
-  useEvery(reload, AGAIN_MS, isLive)
+  usePolling(reload, DIAGNOSIS_POLL_MS, isLive)
   const { events, isWhole } = useHistory(id, execution && isLive, reload, reader)
   const { definition, inputs } = useDefinition(id, execution)
   const now = useNow(isLive ? 500 : 60_000)
-  const tabs = TABS.filter(([name]) => name !== "origin" || sought)
+  const tabs = TABS.filter(([name]) => name !== "origin" || lineageQuery)
   const tab: Tab =
     tabs.find(([name]) => name === query.get("tab"))?.[0] ??
     (execution && holdsMessage(execution) ? "data" : "timeline")
-  const chosen = place.step
+  const chosen = position.step
 
   // The present of a live execution is not computed: each of its events would ask for that anew.
   // But what a held step would get is known in no other way.
-  const isChosenHeld = execution?.steps?.some((one) => one.id === chosen && isHeld(one.waits_for))
-  const wanted = place.at ?? (chosen && (!isLive || isChosenHeld) ? "last" : undefined)
-  const sight = useMoment(
+  const isChosenPaused = execution?.steps?.some((one) => one.id === chosen && isAtBreakpoint(one.waits_for))
+  const targetEvent = position.at ?? (chosen && (!isLive || isChosenPaused) ? "last" : undefined)
+  const timeTravel = useStateAtEvent(
     id,
-    execution?.id === id && wanted ? { at: wanted, step: chosen, round: place.round } : undefined,
-    execution?.finished_at ?? (isChosenHeld ? `held after ${execution?.steps_done}` : "live"),
+    execution?.id === id && targetEvent
+      ? { at: targetEvent, step: chosen, round: position.round }
+      : undefined,
+    execution?.finished_at ?? (isChosenPaused ? `held after ${execution?.steps_done}` : "live"),
   )
   // For an instant graph and panel stay at the moment before, and say so: then all of them change together.
-  const held = sight.isAsking && !sight.isSlow ? sight.moment : undefined
-  const computed = held ?? (place.at === undefined && sight.isAsking ? undefined : sight.moment)
-  const seq = held?.at ?? place.at
+  const previousState = timeTravel.isAsking && !timeTravel.isSlow ? timeTravel.moment : undefined
+  const computed =
+    previousState ?? (position.at === undefined && timeTravel.isAsking ? undefined : timeTravel.moment)
+  const seq = previousState?.at ?? position.at
   const past = seq !== undefined && (seq !== events.length || !isWhole || isLive)
-  const step = chosen && (held?.step_values?.step ?? chosen)
+  const step = chosen && (previousState?.step_values?.step ?? chosen)
   const ofStep = computed?.step_values?.step === step ? computed : undefined
-  const round = ofStep?.step_values?.path ?? (sight.isUnrecorded ? undefined : place.round)
+  const round = ofStep?.step_values?.path ?? (timeTravel.isUnrecorded ? undefined : position.round)
   const migrations = useMemo(() => events.filter(({ type }) => type === "execution_migrated"), [events])
   /** The version that it had at the moment that is shown, if it has left that. */
-  const earlier = past && Number(migrations.find((one) => one.seq > seq)?.detail?.from_version)
-  const { data: then } = useQuery<Workflow>(
-    execution && earlier ? versionAt(execution.workflow_id, earlier) : null,
+  const versionAtEvent = past && Number(migrations.find((one) => one.seq > seq)?.detail?.from_version)
+  const { data: workflowAtEvent } = useQuery<Workflow>(
+    execution && versionAtEvent ? versionUrl(execution.workflow_id, versionAtEvent) : null,
     { live: false },
   )
-  const drawn = then?.workflow ?? definition
-  const bodies = useMemo(() => bodiesOf(drawn), [drawn])
-  const stepsThen = past ? (computed?.at === seq ? computed?.steps : undefined) : execution?.steps
+  const shownDefinition = workflowAtEvent?.workflow ?? definition
+  const bodies = useMemo(() => loopBodiesOf(shownDefinition), [shownDefinition])
+  const stepsAtEvent = past ? (computed?.at === seq ? computed?.steps : undefined) : execution?.steps
   const states = useMemo(() => {
-    const found = replay(events, past ? seq : Infinity, drawn && new Set(drawn.nodes?.map(({ id }) => id)))
-    return stepsThen ? withPresent(found, stepsThen) : found
-  }, [events, past, seq, stepsThen, drawn])
+    const found = replay(
+      events,
+      past ? seq : Infinity,
+      shownDefinition && new Set(shownDefinition.nodes?.map(({ id }) => id)),
+    )
+    return stepsAtEvent ? withReportedStatus(found, stepsAtEvent) : found
+  }, [events, past, seq, stepsAtEvent, shownDefinition])
   const shown = useMemo(
-    () => byStep(chosen && place.round ? inRound(states, bodies, chosen, place.round) : states),
-    [states, bodies, chosen, place.round?.join()],
+    () =>
+      summarizeByStep(
+        chosen && position.round ? filterToIteration(states, bodies, chosen, position.round) : states,
+      ),
+    [states, bodies, chosen, position.round?.join()],
   )
   const critical = useMemo(
     () => (isLive || past || !definition ? new Set<string>() : criticalPath(states, definition.edges ?? [])),
@@ -134,7 +152,7 @@ export function ExecutionPage({ id }: { id: string }) {
 
   const leadsTo = useMemo(() => {
     const path = [...critical]
-    return new Map(path.map((step, place) => [step, path[place + 1]]))
+    return new Map(path.map((step, position) => [step, path[position + 1]]))
   }, [critical])
 
   useEffect(() => {
@@ -158,21 +176,21 @@ export function ExecutionPage({ id }: { id: string }) {
       <ProblemNote problem={error} />
     )
   const skipped = [...shown.values()].filter(({ status }) => status === "skipped").length
-  const event = events[(place.at ?? events.length) - 1]
+  const event = events[(position.at ?? events.length) - 1]
   const choose = (step: string | undefined, path?: number[]) =>
     moveTo({
       step,
       round: path?.length
         ? path
-        : step && chosen && place.round
-          ? roundFor(bodies, chosen, place.round, step)
+        : step && chosen && position.round
+          ? iterationForStep(bodies, chosen, position.round, step)
           : undefined,
     })
   const goToEvent = (at: number | undefined, ended?: string) =>
     moveTo({ at, round: undefined, step: chosen && (ended ?? chosen) })
-  const showOrigin = (next: Sought) => {
-    setSought(next)
-    refine({ tab: "origin" })
+  const showOrigin = (next: LineageQuery) => {
+    setLineageQuery(next)
+    updateQueryParams({ tab: "origin" })
     if (matchMedia(NARROW).matches) choose(undefined) // its panel would cover the answer
   }
   return (
@@ -213,7 +231,7 @@ export function ExecutionPage({ id }: { id: string }) {
           </Fact>
         )}
         <Fact name="Accepted">
-          <time title={fullMoment(execution.created_at)}>{moment(execution.created_at)}</time>
+          <time title={formatUtcTime(execution.created_at)}>{formatTime(execution.created_at)}</time>
         </Fact>
         <Fact name="Duration">{executionDuration(execution, now)}</Fact>
         {!!execution.waited_for_regions_s && (
@@ -222,7 +240,7 @@ export function ExecutionPage({ id }: { id: string }) {
         {execution.expected_end && (
           <Fact name="Expected end">
             <span title="80 of 100 executions like this one end within that time">
-              {between(execution.expected_end, now)}
+              {formatEtaRange(execution.expected_end, now)}
             </span>
           </Fact>
         )}
@@ -231,13 +249,13 @@ export function ExecutionPage({ id }: { id: string }) {
             ? `${execution.steps_total}${skipped ? `, ${skipped} skipped` : ""}`
             : `${execution.steps_done} of ${execution.steps_total}`}
         </Fact>
-        {execution.parent && <Related name="Started by" id={execution.parent} />}
+        {execution.parent && <RelatedExecution name="Started by" id={execution.parent} />}
         {execution.started_by && (
           <Fact name="Schedule">
             <a href={href(["schedules", execution.started_by.name])}>{execution.started_by.name}</a>
           </Fact>
         )}
-        {execution.origin && <Related name="Forked from" id={execution.origin} />}
+        {execution.origin && <RelatedExecution name="Forked from" id={execution.origin} />}
         {Object.entries(execution.tags).map(([name, value]) => (
           <Fact key={name} name={name}>
             {value}
@@ -245,14 +263,14 @@ export function ExecutionPage({ id }: { id: string }) {
         ))}
       </dl>
       {reader.isOpen && <ProblemNote problem={error} />}
-      <Why execution={execution} onChoose={choose} />
+      <Diagnosis execution={execution} onChoose={choose} />
       <div className="split">
         <section className="stage" aria-label="Graph">
           <div className="canvas">
-            {drawn && (
+            {shownDefinition && (
               <Canvas
-                key={`${id} ${then?.version ?? execution.workflow_version}`}
-                definition={drawn}
+                key={`${id} ${workflowAtEvent?.version ?? execution.workflow_version}`}
+                definition={shownDefinition}
                 chosen={chosen}
                 onChoose={choose}
                 look={(step) => {
@@ -262,8 +280,8 @@ export function ExecutionPage({ id }: { id: string }) {
                     status: one?.status ?? "pending",
                     took: one?.took,
                     attempt: one?.attempt,
-                    note: isHeld(waitsFor) ? "held at a breakpoint" : waitsFor,
-                    isHeld: isHeld(waitsFor),
+                    note: isAtBreakpoint(waitsFor) ? "held at a breakpoint" : waitsFor,
+                    isHeld: isAtBreakpoint(waitsFor),
                     runs: one && one.runs > 1 ? `${one.done}/${one.runs}` : undefined,
                     isCritical: critical.has(step),
                   }
@@ -274,13 +292,13 @@ export function ExecutionPage({ id }: { id: string }) {
           </div>
           <Slider
             events={events}
-            seq={place.at}
+            seq={position.at}
             onMove={goToEvent}
             isLive={isLive}
-            sight={sight}
+            sight={timeTravel}
             onOrigin={showOrigin}
           >
-            {mayFork && isRecorded(sight, event?.seq) && (
+            {mayFork && isRecorded(timeTravel, event?.seq) && (
               <button disabled={!definition} onClick={() => setForking(true)}>
                 <GitFork size={14} aria-hidden="true" /> Fork from here…
               </button>
@@ -290,7 +308,7 @@ export function ExecutionPage({ id }: { id: string }) {
             <Tabs
               tabs={tabs}
               chosen={tab}
-              onChoose={(next) => refine({ tab: next })}
+              onChoose={(next) => updateQueryParams({ tab: next })}
               label="About this execution"
             />
             <div
@@ -313,19 +331,19 @@ export function ExecutionPage({ id }: { id: string }) {
                 <History
                   events={events}
                   isWhole={isWhole}
-                  current={place.at}
+                  current={position.at}
                   onChoose={(at) => goToEvent(at)}
                 />
               )}
               {tab === "logs" && <Logs id={id} isLive={isLive} onChoose={choose} />}
-              {tab === "origin" && sought && (
+              {tab === "origin" && lineageQuery && (
                 <Suspense>
-                  <Origin sought={sought} seq={place.at} />
+                  <Origin sought={lineageQuery} seq={position.at} />
                 </Suspense>
               )}
               {tab === "data" && past && computed && (
-                <div className={sight.isSlow ? "outdated" : ""}>
-                  <Holdings moment={computed} onOrigin={showOrigin} />
+                <div className={timeTravel.isSlow ? "outdated" : ""}>
+                  <ExecutionValues moment={computed} onOrigin={showOrigin} />
                 </div>
               )}
               {tab === "data" && !(past && computed) && (
@@ -345,7 +363,7 @@ export function ExecutionPage({ id }: { id: string }) {
                   execution={execution}
                   states={states}
                   other={query.get("with") ?? ""}
-                  onOther={(other) => refine({ with: other })}
+                  onOther={(other) => updateQueryParams({ with: other })}
                 />
               )}
             </div>
@@ -356,15 +374,15 @@ export function ExecutionPage({ id }: { id: string }) {
             key={step}
             step={step}
             execution={execution}
-            definition={drawn}
+            definition={shownDefinition}
             inputs={inputs ?? null}
             states={states}
             bodies={bodies}
-            sight={sight}
+            sight={timeTravel}
             moment={ofStep}
-            place={place}
+            place={position}
             path={round}
-            latest={isLive && place.at === undefined ? events.length || undefined : undefined}
+            latest={isLive && position.at === undefined ? events.length || undefined : undefined}
             lastEvent={events.length}
             onGo={moveTo}
             onOrigin={showOrigin}
@@ -374,10 +392,10 @@ export function ExecutionPage({ id }: { id: string }) {
         )}
       </div>
       {isForking && event && (
-        <Fork
+        <LazyForkDialog
           execution={execution}
           inputs={inputs ?? null}
-          definition={drawn}
+          definition={shownDefinition}
           step={chosen}
           path={round}
           event={{
@@ -391,7 +409,7 @@ export function ExecutionPage({ id }: { id: string }) {
   )
 }
 
-function Related({ name, id }: { name: string; id: string }) {
+function RelatedExecution({ name, id }: { name: string; id: string }) {
   return (
     <Fact name={name}>
       <ExecutionId id={id} href={href(["executions", id])} />
@@ -403,13 +421,13 @@ function Related({ name, id }: { name: string; id: string }) {
 function edgeClass(
   edge: { source: string; target: string; sourceHandle?: string | null; condition?: string | null },
   execution: Execution,
-  shown: ReturnType<typeof byStep>,
+  shown: ReturnType<typeof summarizeByStep>,
   leadsTo: Map<string, string | undefined>, // each step of the critical path -> the one that it waited for
 ): string {
   const source = {
     status: shown.get(edge.source)?.status,
     port: portTaken(execution.node_results[edge.source]),
   }
-  const look = edgeLook(portOf(edge), source, { status: shown.get(edge.target)?.status })
+  const look = edgeStatusClass(portOf(edge), source, { status: shown.get(edge.target)?.status })
   return look === "taken" && leadsTo.get(edge.target) === edge.source ? "taken critical" : look
 }

@@ -2,19 +2,19 @@
  * event. */
 
 import { useMemo, useState } from "react"
-import { at, type Definition, type Execution, type Json, post } from "../../api"
-import { sentAhead } from "../../files"
+import { apiPath, type Definition, type Execution, type Json, post } from "../../api"
+import { uploadFilesIfLarge } from "../../files"
 import { sendable } from "../../json"
 import { useQuery } from "../../live"
-import { checkUnmasked, hasMasks } from "../../masks/classes"
-import { Dialog } from "../../parts/basics"
-import { JsonField, Level } from "../../parts/Fields"
-import { Form, useKey } from "../../parts/Form"
-import { CheckField, SelectField, TextField } from "../../parts/SimpleFields"
-import { optionsOf, type Versions, versionsAt } from "../../releases/PinField"
+import { checkUnmasked, hasMasks } from "../../masks/dataClasses"
+import { Dialog } from "../../components/basics"
+import { JsonField, LanguageVersionContext } from "../../components/fields/Fields"
+import { Form, useIdempotencyKey } from "../../components/Form"
+import { CheckField, SelectField, TextField } from "../../components/fields/SimpleFields"
+import { versionOptions, type Versions, versionsUrl } from "../../releases/PinField"
 import { go } from "../../route"
-import { useMay } from "../../session"
-import { ForecastView, RepeatWarning, useForecast } from "./moments/Forecast"
+import { usePermission } from "../../session"
+import { ForkPreview, RepeatWarning, useForkDryRun } from "./time-travel/ForkPreview"
 import { keyOf } from "./replay"
 
 export interface ForkProps {
@@ -29,7 +29,7 @@ export interface ForkProps {
   onClose: () => void
 }
 
-interface Given {
+interface SuppliedResult {
   key: number
   step: string
   value: Json | undefined
@@ -52,7 +52,7 @@ export default function ForkDialog({
   )
   const [before] = useState(() => sendable(inputs ?? {}))
   const [edited, setEdited] = useState<Json | undefined>(before)
-  const [results, setResults] = useState<Given[]>([])
+  const [results, setResults] = useState<SuppliedResult[]>([])
   const [version, setVersion] = useState("")
   const [isPaused, setPaused] = useState(false)
   const round = from === step && path?.length ? path : undefined
@@ -62,10 +62,10 @@ export default function ForkDialog({
       const isSame = JSON.stringify(edited) === JSON.stringify(before)
       if (!isSame) checkUnmasked(edited, before)
       const given: [string, Json][] = []
-      for (const one of results) given.push([one.step.trim(), await sentAhead(one.value ?? null)])
+      for (const one of results) given.push([one.step.trim(), await uploadFilesIfLarge(one.value ?? null)])
       return {
         ...(event ? { at: event.seq } : { from_step: from, path: round }),
-        ...(!isSame && { inputs: await sentAhead(edited ?? {}) }),
+        ...(!isSame && { inputs: await uploadFilesIfLarge(edited ?? {}) }),
         ...(given.length && { results: Object.fromEntries(given) }),
         ...(version && { version: Number(version) }),
         ...(isPaused && { paused: true }),
@@ -74,15 +74,18 @@ export default function ForkDialog({
     },
     [event, from, round?.join(), edited, before, results, version, isPaused],
   )
-  const lacking = lackOf(edited, results)
-  const isTried = !!(event || round) // a step in a round stands for the event before it
-  const forecast = useForecast(execution.id, lacking ? undefined : body)
+  const lacking = validationError(edited, results)
+  const needsDryRun = !!(event || round) // a step in a round stands for the event before it
+  const forecast = useForkDryRun(execution.id, lacking ? undefined : body)
   // A fork from a step does not depend on its dry run, so a failed dry run does not block it.
-  const isReady = isTried ? !!forecast.own?.answer : !!(lacking || forecast.own)
-  const keyFor = useKey()
+  const isReady = needsDryRun ? !!forecast.own?.answer : !!(lacking || forecast.own)
+  const keyFor = useIdempotencyKey()
   const fork = async () => {
     const sent = await body()
-    const made = await post<Execution>(at("executions", execution.id, "fork"), { ...sent, key: keyFor(sent) })
+    const made = await post<Execution>(apiPath("executions", execution.id, "fork"), {
+      ...sent,
+      key: keyFor(sent),
+    })
     go(["executions", made.id])
     return "Forked"
   }
@@ -113,12 +116,12 @@ export default function ForkDialog({
             : "the results of everything that does not follow this step"}
           . This one stays as it is.
         </p>
-        <Level value={definition?.language === 2 ? 2 : 1}>
+        <LanguageVersionContext value={definition?.language === 2 ? 2 : 1}>
           {event ? (
             <div className="forking">
               <div>
                 {inputsField}
-                <Results
+                <SuppliedResultFields
                   results={results}
                   onChange={setResults}
                   steps={steps}
@@ -132,7 +135,7 @@ export default function ForkDialog({
                   hint="Nothing runs until you resume it."
                 />
               </div>
-              <ForecastView {...forecast} lacking={lacking} />
+              <ForkPreview {...forecast} lacking={lacking} />
             </div>
           ) : (
             <>
@@ -144,12 +147,12 @@ export default function ForkDialog({
                 options={steps.map((id) => [id, id === step ? keyOf(id, path) : id])}
               />
               {inputsField}
-              {isTried && <ForecastView {...forecast} lacking={lacking} />}
+              {needsDryRun && <ForkPreview {...forecast} lacking={lacking} />}
             </>
           )}
-        </Level>
+        </LanguageVersionContext>
         <RepeatWarning forecast={forecast.own ? forecast.own.answer : forecast.earlier} />
-        {!isTried && forecast.own?.problem && (
+        {!needsDryRun && forecast.own?.problem && (
           <p className="note wait">
             The check for repeated writes has failed. A fork sends its writes under new idempotency keys.
           </p>
@@ -165,7 +168,7 @@ export default function ForkDialog({
 }
 
 /** Why there is nothing to try yet. */
-function lackOf(inputs: Json | undefined, results: Given[]): string {
+function validationError(inputs: Json | undefined, results: SuppliedResult[]): string {
   if (inputs === undefined) return "Write the inputs as a JSON object; {} is none."
   if (results.some(({ step, value }) => !step.trim() || value === undefined))
     return "Each result needs its step and its value."
@@ -173,16 +176,16 @@ function lackOf(inputs: Json | undefined, results: Given[]): string {
   return ""
 }
 
-interface ResultsProps {
-  results: Given[]
-  onChange: (results: Given[]) => void
+interface SuppliedResultFieldsProps {
+  results: SuppliedResult[]
+  onChange: (results: SuppliedResult[]) => void
   steps: string[]
   /** The step that is looked at. */
   first: string
 }
 
-function Results({ results, onChange, steps, first }: ResultsProps) {
-  const change = (one: Given, changes: Partial<Given>) =>
+function SuppliedResultFields({ results, onChange, steps, first }: SuppliedResultFieldsProps) {
+  const change = (one: SuppliedResult, changes: Partial<SuppliedResult>) =>
     onChange(results.map((each) => (each === one ? { ...one, ...changes } : each)))
   const add = () =>
     onChange([
@@ -191,9 +194,9 @@ function Results({ results, onChange, steps, first }: ResultsProps) {
     ])
   return (
     <>
-      {results.map((one, place) => (
+      {results.map((one, index) => (
         <fieldset key={one.key} className="given">
-          <legend>Given result {place + 1}</legend>
+          <legend>Given result {index + 1}</legend>
           <TextField
             label="Step"
             autoFocus
@@ -224,15 +227,15 @@ function Results({ results, onChange, steps, first }: ResultsProps) {
 
 function VersionField(props: { execution: Execution; version: string; onText: (version: string) => void }) {
   const { workflow_id: id, workflow_version: own } = props.execution
-  const mayChoose = useMay("workflows:read") && !!own
-  const { data } = useQuery<Versions>(mayChoose ? versionsAt(id) : null, { live: false })
+  const mayChoose = usePermission("workflows:read") && !!own
+  const { data } = useQuery<Versions>(mayChoose ? versionsUrl(id) : null, { live: false })
   return (
     mayChoose && (
       <SelectField
         label="Version"
         value={props.version}
         onText={props.onText}
-        options={[["", "The same definition"], ...optionsOf(undefined, data?.versions ?? [])]}
+        options={[["", "The same definition"], ...versionOptions(undefined, data?.versions ?? [])]}
         hint="From the first difference on, steps run again."
       />
     )

@@ -2,16 +2,16 @@
 
 import { useMemo, useState } from "react"
 import type { HistoryEvent } from "../../api"
-import { brief, fullMoment, words } from "../../format"
+import { brief, formatUtcTime, words } from "../../format"
 import { Masked } from "../../masks/Masked"
-import { Table } from "../../parts/Table"
+import { Table } from "../../components/Table"
 import { nameOf } from "../../session"
 import { keyOf } from "./replay"
 
 const seqOf = (event: HistoryEvent) => `${event.seq}`
 const clock = (time: string) => time.slice(11, 23)
 
-function toldDetail({ type, detail }: HistoryEvent) {
+function describeDetail({ type, detail }: HistoryEvent) {
   if (type !== "execution_migrated" || !detail) return detail && brief(detail, 160)
   const { from_version, to_version, by, reason } = detail
   return `from version ${from_version} to ${to_version}${by ? `, by ${nameOf(`${by}`)}` : ""}${reason ? `: ${reason}` : ""}`
@@ -27,8 +27,10 @@ interface HistoryProps {
 export function History({ events, isWhole, current, onChoose }: HistoryProps) {
   const [text, setText] = useState("")
   const rows = useMemo(() => {
-    const wanted = text.trim().toLowerCase()
-    return wanted ? events.filter((event) => JSON.stringify(event).toLowerCase().includes(wanted)) : events
+    const searchText = text.trim().toLowerCase()
+    return searchText
+      ? events.filter((event) => JSON.stringify(event).toLowerCase().includes(searchText))
+      : events
   }, [events, text])
   return (
     <div className="history">
@@ -63,7 +65,7 @@ export function History({ events, isWhole, current, onChoose }: HistoryProps) {
             <span role="gridcell" className="figure">
               {event.seq}
             </span>
-            <span role="gridcell" className="mono" title={fullMoment(event.time)}>
+            <span role="gridcell" className="mono" title={formatUtcTime(event.time)}>
               {clock(event.time)}
             </span>
             <span role="gridcell" className={/fail|letter|cancel|terminat/.test(event.type) ? "bad" : ""}>
@@ -73,7 +75,7 @@ export function History({ events, isWhole, current, onChoose }: HistoryProps) {
               {event.step && keyOf(event.step, event.path)}
             </span>
             <span role="gridcell" className="mono rest" title={JSON.stringify(event.detail)}>
-              <Masked text={toldDetail(event)} />
+              <Masked text={describeDetail(event)} />
             </span>
           </>
         )}

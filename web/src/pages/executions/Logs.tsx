@@ -1,13 +1,13 @@
 /** What the steps of an execution printed and logged. */
 
 import { useEffect } from "react"
-import { at } from "../../api"
-import { fullMoment } from "../../format"
+import { apiPath } from "../../api"
+import { formatUtcTime } from "../../format"
 import { useQuery } from "../../live"
 import { Masked } from "../../masks/Masked"
-import { useReader } from "../../masks/Showing"
-import { Empty, ProblemNote } from "../../parts/basics"
-import { Table } from "../../parts/Table"
+import { useReader } from "../../masks/RevealScope"
+import { Empty, ProblemNote } from "../../components/basics"
+import { Table } from "../../components/Table"
 import { keyOf } from "./replay"
 
 interface Line {
@@ -21,7 +21,7 @@ interface Line {
   fields?: Record<string, unknown>
 }
 
-const AGAIN_MS = 1500 // lines are in no log of the cluster, so that no change tells of them
+const POLL_INTERVAL_MS = 1500 // lines are in no log of the cluster, so that no change tells of them
 
 function useLines(id: string, isLive: boolean, step?: string) {
   const query = step === undefined ? "limit=5000" : `limit=200&step=${encodeURIComponent(step)}`
@@ -29,10 +29,10 @@ function useLines(id: string, isLive: boolean, step?: string) {
     lines: Line[]
     omitted: number
     missing?: { message: string }[]
-  }>(`${at("executions", id, "logs")}?${query}`, { gap_ms: 1000, by: useReader().get })
+  }>(`${apiPath("executions", id, "logs")}?${query}`, { gap_ms: 1000, by: useReader().get })
   useEffect(() => {
     if (!isLive) return
-    const timer = setInterval(reload, AGAIN_MS)
+    const timer = setInterval(reload, POLL_INTERVAL_MS)
     return () => clearInterval(timer)
   }, [isLive, reload])
   const missing = (data?.missing ?? []).map(({ message }) => message).join(" ")
@@ -81,7 +81,7 @@ export function Logs({
         }
         cells={(line) => (
           <>
-            <span role="gridcell" className="mono hint" title={fullMoment(line.time)}>
+            <span role="gridcell" className="mono hint" title={formatUtcTime(line.time)}>
               {clock(line.time)}
             </span>
             <span role="gridcell">
@@ -111,9 +111,9 @@ export function StepLogs({ id, step, isLive }: { id: string; step: string; isLiv
           {omitted} lines before{"\n"}
         </small>
       )}
-      {lines.map((line, place) => (
+      {lines.map((line, index) => (
         <span key={line.id} className={isBad(line) ? "bad" : ""}>
-          {(place === 0 || lines[place - 1].attempt !== line.attempt) && (
+          {(index === 0 || lines[index - 1].attempt !== line.attempt) && (
             <small>
               attempt {line.attempt}
               {"\n"}

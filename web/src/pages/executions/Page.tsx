@@ -3,27 +3,35 @@
 import { Bookmark, CircleGauge as Gauge, Plus, X } from "lucide-react"
 import { useCallback, useMemo, useRef, useState } from "react"
 import type { Page } from ".."
-import { at, ENDED, post, type Problem, type Status, type Summary, Waiting } from "../../api"
-import { ago, brief, count, executionDuration, fullMoment } from "../../format"
+import {
+  apiPath,
+  ENDED,
+  post,
+  type Problem,
+  type Status,
+  type ExecutionSummary,
+  ApprovalRequired,
+} from "../../api"
+import { ago, brief, count, executionDuration, formatUtcTime } from "../../format"
 import { useNow, useQuery } from "../../live"
 import { Masked } from "../../masks/Masked"
-import { ShowButton, Showing, useReader } from "../../masks/Showing"
-import { Bars, type Statistics, sum } from "../../parts/Bars"
-import { attempt, Empty, ExecutionId, ProblemNote, say, StatusMark } from "../../parts/basics"
-import { FilterField } from "../../parts/FilterField"
-import { listOf, useRows } from "../../parts/rows"
-import { Count, Table } from "../../parts/Table"
-import { go, href, refine, useRoute } from "../../route"
-import { If, useMay } from "../../session"
+import { ShowButton, RevealScope, useReader } from "../../masks/RevealScope"
+import { ExecutionBarChart, type Statistics, sum } from "../../components/ExecutionBarChart"
+import { runWithToast, Empty, ExecutionId, ProblemNote, showToast, StatusMark } from "../../components/basics"
+import { FilterField } from "../../components/fields/FilterField"
+import { listOf, useRows } from "../../components/pagination"
+import { Count, Table } from "../../components/Table"
+import { go, href, updateQueryParams, useRoute } from "../../route"
+import { IfPermitted, usePermission } from "../../session"
 import { ExampleList } from "../editor/steps/ExampleList"
 import { ExecutionPage } from "./Execution"
-import { saveFilter, savedFilters } from "./saved"
+import { saveFilter, savedFilters } from "./savedFilters"
 import "./page.css"
 
 export const page: Page = { place: 10, title: "Executions", key: "e", icon: Gauge, may: "executions:read" }
 
 export default ({ id }: { id?: string }) => (
-  <Showing key={id}>{id ? <ExecutionPage id={id} /> : <ExecutionsPage />}</Showing>
+  <RevealScope key={id}>{id ? <ExecutionPage id={id} /> : <ExecutionsPage />}</RevealScope>
 )
 
 const STATUSES: Status[] = [
@@ -44,7 +52,7 @@ const TIMES = {
   "24h": [86_400, "Last 24 hours"],
   "7d": [604_800, "Last 7 days"],
 } as const
-const EXECUTIONS = listOf<Summary>("executions")
+const EXECUTIONS = listOf<ExecutionSummary>("executions")
 const isTime = (name: string | null): name is keyof typeof TIMES => !!name && name in TIMES
 
 function ExecutionsPage() {
@@ -62,23 +70,23 @@ function ExecutionsPage() {
     { age_s, by: useReader().get },
   )
   const isFiltered = !!text || !!age_s
-  const [marked, setMarked] = useState<ReadonlySet<string>>(new Set())
-  const lastMark = useRef<string>(undefined)
+  const [selected, setSelected] = useState<ReadonlySet<string>>(new Set())
+  const lastSelected = useRef<string>(undefined)
   const now = useNow(1000)
-  const canOperate = useMay("executions:operate")
+  const canOperate = usePermission("executions:operate")
 
-  const mark = useCallback(
-    (row: Summary, isRange: boolean) => {
-      const next = new Set(marked)
-      const [a, b] = [lastMark.current, row.id].map((id) => rows.findIndex((other) => other.id === id))
+  const toggleSelection = useCallback(
+    (row: ExecutionSummary, isRange: boolean) => {
+      const next = new Set(selected)
+      const [a, b] = [lastSelected.current, row.id].map((id) => rows.findIndex((other) => other.id === id))
       if (isRange && a >= 0) for (const { id } of rows.slice(Math.min(a, b), Math.max(a, b) + 1)) next.add(id)
       else if (!next.delete(row.id)) next.add(row.id)
-      lastMark.current = row.id
-      setMarked(next)
+      lastSelected.current = row.id
+      setSelected(next)
     },
-    [marked, rows],
+    [selected, rows],
   )
-  const set = (field: string, value: string) => refine({ [field]: value })
+  const set = (field: string, value: string) => updateQueryParams({ [field]: value })
   return (
     <div className="page fixed">
       <header className="top">
@@ -86,11 +94,11 @@ function ExecutionsPage() {
         <LastHour workflow={query.get("workflow")} />
         <div className="actions">
           <ShowButton all="executions" />
-          <If may="executions:start">
+          <IfPermitted may="executions:start">
             <a className="button primary" href={href(["workflows"])}>
               <Plus size={14} aria-hidden="true" /> Start
             </a>
-          </If>
+          </IfPermitted>
         </div>
       </header>
       <div className="filters">
@@ -109,7 +117,7 @@ function ExecutionsPage() {
             </option>
           ))}
         </select>
-        <Saved query={query.toString()} />
+        <SavedFilters query={query.toString()} />
       </div>
       <div className="filters">
         <div className="chips" role="group" aria-label="Status">
@@ -125,8 +133,8 @@ function ExecutionsPage() {
         </div>
       </div>
       <ProblemNote problem={error} />
-      {marked.size > 0 && canOperate && (
-        <Bulk rows={rows.filter(({ id }) => marked.has(id))} onDone={() => setMarked(new Set())} />
+      {selected.size > 0 && canOperate && (
+        <BulkActions rows={rows.filter(({ id }) => selected.has(id))} onDone={() => setSelected(new Set())} />
       )}
       {!rows.length && !isLoading && !error ? (
         <Empty title={isFiltered ? "Nothing matches these filters" : "Nothing has run yet"}>
@@ -135,9 +143,9 @@ function ExecutionsPage() {
           ) : (
             <>
               Start a <a href={href(["workflows"])}>workflow</a>
-              <If may="workflows:write">
+              <IfPermitted may="workflows:write">
                 , or <a href={href(["editor"])}>draw one</a>
-              </If>
+              </IfPermitted>
               .
               <ExampleList />
             </>
@@ -150,8 +158,8 @@ function ExecutionsPage() {
           rows={rows}
           id={rowId}
           onOpen={({ id }) => go(["executions", id])}
-          marked={marked}
-          onMark={mark}
+          marked={selected}
+          onMark={toggleSelection}
           onView={onView}
           head={
             <>
@@ -171,8 +179,8 @@ function ExecutionsPage() {
                 <input
                   type="checkbox"
                   aria-label={`Mark ${row.id}`}
-                  checked={marked.has(row.id)}
-                  onChange={(event) => mark(row, (event.nativeEvent as MouseEvent).shiftKey)}
+                  checked={selected.has(row.id)}
+                  onChange={(event) => toggleSelection(row, (event.nativeEvent as MouseEvent).shiftKey)}
                 />
               </span>
               <span role="gridcell">
@@ -187,17 +195,17 @@ function ExecutionsPage() {
               <span
                 role="gridcell"
                 className="progress"
-                title={isWhole(row) ? "all steps are done, or skipped" : "steps with a result"}
+                title={isCompleted(row) ? "all steps are done, or skipped" : "steps with a result"}
               >
                 <meter
                   min={0}
                   max={row.steps_total || 1}
-                  value={isWhole(row) ? row.steps_total || 1 : row.steps_done}
+                  value={isCompleted(row) ? row.steps_total || 1 : row.steps_done}
                   aria-label="Steps with a result"
                 />
-                {isWhole(row) ? row.steps_total : `${row.steps_done}/${row.steps_total}`}
+                {isCompleted(row) ? row.steps_total : `${row.steps_done}/${row.steps_total}`}
               </span>
-              <span role="gridcell" title={fullMoment(row.created_at)}>
+              <span role="gridcell" title={formatUtcTime(row.created_at)}>
                 {ago(row.created_at, now)}
               </span>
               <span role="gridcell" className="figure">
@@ -220,16 +228,16 @@ function ExecutionsPage() {
         />
       )}
       <Count of="execution" rows={rows.length} hasMore={hasMore} first="newest">
-        {marked.size > 0 && `, ${marked.size} marked`}
+        {selected.size > 0 && `, ${selected.size} marked`}
       </Count>
     </div>
   )
 }
 
 /** Steps that were skipped, or ran in a loop, have no result of their own: nothing is missing. */
-const isWhole = ({ status }: Summary) => status === "completed"
+const isCompleted = ({ status }: ExecutionSummary) => status === "completed"
 
-const rowId = (row: Summary) => row.id
+const rowId = (row: ExecutionSummary) => row.id
 
 function LastHour({ workflow }: { workflow: string | null }) {
   const filter = workflow ? `&workflow=${encodeURIComponent(workflow)}` : ""
@@ -241,21 +249,24 @@ function LastHour({ workflow }: { workflow: string | null }) {
         Last hour: <b>{count(sum(data.accepted))}</b> started,{" "}
         <b className={sum(data.failed) ? "bad" : ""}>{count(sum(data.failed))}</b> failed
       </span>
-      <Bars statistics={data} label="Started and failed executions in each minute of the last hour" />
+      <ExecutionBarChart
+        statistics={data}
+        label="Started and failed executions in each minute of the last hour"
+      />
     </div>
   )
 }
 
 // --- saved filters ---------------------------------------------------------------------------------------------
 
-function Saved({ query }: { query: string }) {
+function SavedFilters({ query }: { query: string }) {
   const [saved, setSaved] = useState(savedFilters)
   const isKnown = Object.values(saved).includes(query)
   return (
     <div className="saved" role="group" aria-label="Saved filters">
-      {Object.entries(saved).map(([name, kept]) => (
-        <span key={name} className={`tag ${kept === query ? "current" : ""}`}>
-          <a href={href(["executions"], new URLSearchParams(kept))}>{name}</a>
+      {Object.entries(saved).map(([name, savedQuery]) => (
+        <span key={name} className={`tag ${savedQuery === query ? "current" : ""}`}>
+          <a href={href(["executions"], new URLSearchParams(savedQuery))}>{name}</a>
           <button
             className="icon quiet"
             aria-label={`Forget the filter ${name}`}
@@ -287,44 +298,44 @@ const ACTIONS = [
   {
     verb: "cancel",
     title: "Cancel",
-    fits: (row: Summary) => !ENDED.has(row.status) && row.status !== "cancelling",
+    fits: (row: ExecutionSummary) => !ENDED.has(row.status) && row.status !== "cancelling",
   },
   {
     verb: "pause",
     title: "Pause",
-    fits: (row: Summary) => ["queued", "running", "waiting"].includes(row.status),
+    fits: (row: ExecutionSummary) => ["queued", "running", "waiting"].includes(row.status),
   },
-  { verb: "resume", title: "Resume", fits: (row: Summary) => row.status === "paused" },
-  { verb: "retry", title: "Retry", fits: (row: Summary) => row.status === "failed" },
+  { verb: "resume", title: "Resume", fits: (row: ExecutionSummary) => row.status === "paused" },
+  { verb: "retry", title: "Retry", fits: (row: ExecutionSummary) => row.status === "failed" },
 ] as const
 
-const AT_ONCE = 8
+const CONCURRENT_REQUESTS_MAX = 8
 
-function Bulk({ rows, onDone }: { rows: Summary[]; onDone: () => void }) {
+function BulkActions({ rows, onDone }: { rows: ExecutionSummary[]; onDone: () => void }) {
   const [left, setLeft] = useState(0)
-  const run = async (verb: string, chosen: Summary[]) => {
+  const run = async (verb: string, chosen: ExecutionSummary[]) => {
     const waiting = [...chosen]
     const refused: Problem[] = []
     let waits = 0
     setLeft(waiting.length)
     const work = async () => {
       for (let row = waiting.pop(); row; row = waiting.pop()) {
-        await post(at("executions", row.id, verb), { reason: "from the console" }).catch((problem) =>
-          problem instanceof Waiting ? ++waits : refused.push(problem),
+        await post(apiPath("executions", row.id, verb), { reason: "from the console" }).catch((problem) =>
+          problem instanceof ApprovalRequired ? ++waits : refused.push(problem),
         )
         setLeft(waiting.length)
       }
     }
-    await Promise.all(Array.from({ length: AT_ONCE }, work))
+    await Promise.all(Array.from({ length: CONCURRENT_REQUESTS_MAX }, work))
     const [first] = refused
     if (first)
-      say(`${refused.length} of ${chosen.length} were refused: ${first.message}`, {
+      showToast(`${refused.length} of ${chosen.length} were refused: ${first.message}`, {
         bad: true,
         problem: first,
       })
-    else if (chosen.length > waits) say(`${chosen.length - waits} done`)
+    else if (chosen.length > waits) showToast(`${chosen.length - waits} done`)
     if (waits)
-      say(`${waits} of ${chosen.length} are not done yet: others have to agree first.`, {
+      showToast(`${waits} of ${chosen.length} are not done yet: others have to agree first.`, {
         link: { title: "Decisions", target: href(["decisions"]) },
       })
     onDone()
@@ -343,7 +354,7 @@ function Bulk({ rows, onDone }: { rows: Summary[]; onDone: () => void }) {
       <button
         disabled={left > 0}
         onClick={() =>
-          void attempt("Dead letters redriven", () =>
+          void runWithToast("Dead letters redriven", () =>
             Promise.all(rows.map(({ id }) => post("/v1/dead-letters:redrive", { execution: id }))),
           ).then(onDone)
         }

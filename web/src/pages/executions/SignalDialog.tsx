@@ -1,42 +1,46 @@
 /** Send a signal. An approval is answered on the page of its question. */
 
 import { useState } from "react"
-import { at, type Json, post } from "../../api"
-import { sentAhead } from "../../files"
-import { Dialog } from "../../parts/basics"
-import { JsonField } from "../../parts/Fields"
-import { Form, useKey } from "../../parts/Form"
+import { apiPath, type Json, post } from "../../api"
+import { uploadFilesIfLarge } from "../../files"
+import { Dialog } from "../../components/basics"
+import { JsonField } from "../../components/fields/Fields"
+import { Form, useIdempotencyKey } from "../../components/Form"
 
-export interface Wanted {
+export interface SignalTarget {
   /** What is waited for; without it any name can be given. */
   name?: string
 }
 
-interface SignalProps extends Wanted {
+interface SignalProps extends SignalTarget {
   execution: string
   onClose: () => void
 }
 
-interface Sent {
+interface SignalResponse {
   /** Nodes before this field was there do not say it. */
   signal?: { taken: boolean; waits: string[] }
 }
 
 /** Sends it once, however often; tells whether a step has taken it. */
 function useSignal(execution: string) {
-  const keyOf = useKey()
+  const keyOf = useIdempotencyKey()
   return async (name: string, value: Json) => {
-    const payload = await sentAhead(value)
-    const path = at("executions", execution, "signals", name)
-    const { signal } = await post<Sent>(path, { payload, key: keyOf([name, payload]), require_path: true })
+    const payload = await uploadFilesIfLarge(value)
+    const path = apiPath("executions", execution, "signals", name)
+    const { signal } = await post<SignalResponse>(path, {
+      payload,
+      key: keyOf([name, payload]),
+      require_path: true,
+    })
     if (!signal || signal.taken) return "Sent"
     const waits = signal.waits.length ? `what waits now is ${signal.waits.join(", ")}` : "no step waits now"
     return `No step waits for ${name}: it is kept until one does; ${waits}.`
   }
 }
 
-export function SignalDialog({ execution, name: wanted, onClose }: SignalProps) {
-  const [name, setName] = useState(wanted ?? "")
+export function SignalDialog({ execution, name: initialName, onClose }: SignalProps) {
+  const [name, setName] = useState(initialName ?? "")
   const [payload, setPayload] = useState<Json>()
   const send = useSignal(execution)
   return (

@@ -1,11 +1,11 @@
 /** The dialog that supplies a step's result instead of running the step. */
 
 import { useState } from "react"
-import { at, type Json, post } from "../../api"
-import { sentAhead } from "../../files"
-import { Dialog } from "../../parts/basics"
-import { JsonField } from "../../parts/Fields"
-import { Form } from "../../parts/Form"
+import { apiPath, type Json, post } from "../../api"
+import { uploadFilesIfLarge } from "../../files"
+import { Dialog } from "../../components/basics"
+import { JsonField } from "../../components/fields/Fields"
+import { Form } from "../../components/Form"
 import { keyOf } from "./replay"
 
 interface SkipProps {
@@ -20,8 +20,12 @@ interface SkipProps {
 export function SkipDialog({ execution, step, isInDoubt, onClose, onDone }: SkipProps) {
   const [value, setValue] = useState<Json>()
   const skip = async () => {
-    const body = { value: await sentAhead(value ?? null), path: step.path, reason: "from the console" }
-    await post(at("executions", execution, "steps", step.id, "skip"), body)
+    const body = {
+      value: await uploadFilesIfLarge(value ?? null),
+      path: step.path,
+      reason: "from the console",
+    }
+    await post(apiPath("executions", execution, "steps", step.id, "skip"), body)
     onDone?.()
     return isInDoubt ? "Resolved" : "Skipped"
   }

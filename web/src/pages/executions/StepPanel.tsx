@@ -3,45 +3,45 @@
 import { GitFork, SkipForward, X } from "lucide-react"
 import { useState } from "react"
 import { type Definition, ENDED, type Execution, type Json, type Usage } from "../../api"
-import { bytes, duration, fullMoment, moment, several, shortId } from "../../format"
+import { bytes, duration, formatUtcTime, formatTime, pluralize, shortId } from "../../format"
 import { Masked } from "../../masks/Masked"
-import { Fold, More, StatusMark } from "../../parts/basics"
-import { JsonView } from "../../parts/JsonView"
-import { canonical, memberOf } from "../../parts/traced"
+import { Collapsible, More, StatusMark } from "../../components/basics"
+import { JsonView } from "../../components/JsonView"
+import { canonicalExpression, memberOf } from "../../components/valueTrace"
 import { href } from "../../route"
-import { nameOf, useMay } from "../../session"
-import { Fork } from "./Actions"
-import { Continue, heldWords } from "./Held"
+import { nameOf, usePermission } from "../../session"
+import { LazyForkDialog } from "./Actions"
+import { ContinueButton, describeBreakpoint } from "./ContinueButton"
 import { StepLogs } from "./Logs"
-import { Rounds } from "./moments/Rounds"
-import type { Moment, Sought } from "./moments/shapes"
-import { type Bodies, isWithin } from "./moments/stepping"
-import type { Sight } from "./moments/useMoment"
-import type { Place } from "./moments/usePlace"
-import { traceOf } from "./moments/Values"
-import { Refused } from "./Refused"
-import { byStep, keyOf, type StepState, type States } from "./replay"
+import { IterationPicker } from "./time-travel/IterationPicker"
+import type { StateAtEvent, LineageQuery } from "./time-travel/types"
+import { type LoopBodies, isWithin } from "./time-travel/navigation"
+import type { TimeTravelResult } from "./time-travel/useStateAtEvent"
+import type { TimeTravelPosition } from "./time-travel/usePosition"
+import { traceOf } from "./time-travel/ExecutionValues"
+import { AccessDenials } from "./AccessDenials"
+import { summarizeByStep, keyOf, type StepState, type StepStates } from "./replay"
 import { SkipDialog } from "./SkipDialog"
-import { isStopped, useWhy } from "./Why"
+import { isBreakpointReason, useDiagnosis } from "./Diagnosis"
 
 interface StepPanelProps {
   step: string
   execution: Execution
   definition: Definition | undefined
   inputs: Json
-  states: States
-  bodies: Bodies
-  sight: Sight
+  states: StepStates
+  bodies: LoopBodies
+  sight: TimeTravelResult
   /** The moment that is shown, if it has the values of this step. */
-  moment: Moment | undefined
-  place: Place
+  moment: StateAtEvent | undefined
+  place: TimeTravelPosition
   /** The round that is shown; none: all of them. */
   path: number[] | undefined
   /** Of a live execution whose present is shown: its latest event. */
   latest: number | undefined
   lastEvent: number
-  onGo: (place: Place) => void
-  onOrigin: (sought: Sought) => void
+  onGo: (place: TimeTravelPosition) => void
+  onOrigin: (sought: LineageQuery) => void
   onClose: () => void
   onDone: () => void
 }
@@ -54,7 +54,7 @@ export function StepPanel(props: StepPanelProps) {
     inputs,
     states,
     sight,
-    moment: then,
+    moment: stateAtEvent,
     place,
     path,
     latest,
@@ -64,20 +64,21 @@ export function StepPanel(props: StepPanelProps) {
   const [skipping, setSkipping] = useState<StepState>()
   const [isForking, setForking] = useState(false)
   const node = definition?.nodes?.find(({ id }) => id === step)
-  const usage = (then ?? execution).steps?.find((one) => one.id === step && !one.path.length)?.usage
+  const usage = (stateAtEvent ?? execution).steps?.find((one) => one.id === step && !one.path.length)?.usage
   const ofStep = [...states.values()].filter(({ id }) => id === step)
   const all = path?.length ? ofStep.filter((state) => isWithin(state.path, path)) : ofStep
-  const child = then?.steps?.find(
-    (one) => one.id === step && `${one.path}` === `${then.step_values?.path}`,
+  const child = stateAtEvent?.steps?.find(
+    (one) => one.id === step && `${one.path}` === `${stateAtEvent.step_values?.path}`,
   )?.child
-  const main = byStep(new Map(all.map((state) => [keyOf(state.id, state.path), state]))).get(step)
-  const why = useWhy(execution.id)
+  const main = summarizeByStep(new Map(all.map((state) => [keyOf(state.id, state.path), state]))).get(step)
+  const why = useDiagnosis(execution.id)
   const isNow = place.at === undefined || place.at === props.lastEvent
-  const held = why?.reasons.find(
-    (one) => isNow && isStopped(one) && one.step === step && (!path?.length || isWithin(one.path, path)),
+  const breakpoint = why?.reasons.find(
+    (one) =>
+      isNow && isBreakpointReason(one) && one.step === step && (!path?.length || isWithin(one.path, path)),
   )
   const refusals = why?.refused?.filter((refusal) => refusal.step === step) ?? []
-  const canOperate = useMay("executions:operate")
+  const canOperate = usePermission("executions:operate")
   const canFork = canOperate && ["completed", "failed"].includes(main?.status ?? "")
   const skippable = ENDED.has(execution.status) ? ["failed"] : ["waiting", "queued"]
   const stuck = canOperate && isNow ? all.find(({ status }) => skippable.includes(status)) : undefined
@@ -85,8 +86,8 @@ export function StepPanel(props: StepPanelProps) {
     <aside className="panel" aria-label={`Step ${step}`}>
       <header>
         <h2>{keyOf(step, path)}</h2>
-        {then && (place.at !== undefined || then.at < then.events) && (
-          <span className="tag">at event {then.at}</span>
+        {stateAtEvent && (place.at !== undefined || stateAtEvent.at < stateAtEvent.events) && (
+          <span className="tag">at event {stateAtEvent.at}</span>
         )}
         <button className="icon quiet" aria-label="Close the step" onClick={onClose}>
           <X size={16} />
@@ -99,7 +100,7 @@ export function StepPanel(props: StepPanelProps) {
             <GitFork size={13} aria-hidden="true" /> Again from here…
           </button>
         )}
-        {held && <Continue execution={execution.id} held={held} />}
+        {breakpoint && <ContinueButton execution={execution.id} held={breakpoint} />}
         {stuck && (
           <button onClick={() => setSkipping(stuck)}>
             <SkipForward size={13} aria-hidden="true" /> Skip…
@@ -108,9 +109,9 @@ export function StepPanel(props: StepPanelProps) {
       </p>
       {sight.near &&
         !sight.isUnrecorded &&
-        (then || place.at !== undefined || place.round) &&
+        (stateAtEvent || place.at !== undefined || place.round) &&
         latest === undefined && (
-          <Rounds
+          <IterationPicker
             step={step}
             path={place.round ?? path ?? []}
             bodies={props.bodies}
@@ -131,40 +132,45 @@ export function StepPanel(props: StepPanelProps) {
           Has started <Linked text={`child ${child}`} />
         </p>
       )}
-      {held && (
+      {breakpoint && (
         <p className="note">
-          {keyOf(step, held.path)} is {heldWords(held)}
+          {keyOf(step, breakpoint.path)} is {describeBreakpoint(breakpoint)}
         </p>
       )}
-      {main?.waitsFor && !held && (
+      {main?.waitsFor && !breakpoint && (
         <p className="note">
           Waits for <Linked text={main.waitsFor} />
         </p>
       )}
-      {Number(node?.data?.needed) > 1 && <Agreed states={all} needed={Number(node?.data?.needed)} />}
+      {Number(node?.data?.needed) > 1 && (
+        <ApprovalProgress states={all} needed={Number(node?.data?.needed)} />
+      )}
       {why?.writes?.some((one) => one.in_doubt && one.execution_id === execution.id && one.step === step) && (
         <p className="note wait">A write of this step is in doubt: it may have taken effect.</p>
       )}
-      <Refused refusals={refusals} />
+      <AccessDenials refusals={refusals} />
       {all.some(({ failures }) => failures.length) && <Failures states={all} />}
-      <GotAndGave {...props} />
-      <Fold title={`Attempts${all.length > 1 ? `, in ${all.length} rounds` : ""}`} open={all.length === 1}>
+      <InputsAndOutput {...props} />
+      <Collapsible
+        title={`Attempts${all.length > 1 ? `, in ${all.length} rounds` : ""}`}
+        open={all.length === 1}
+      >
         <Spans states={all} />
-        {usage && <Used usage={usage} />}
-      </Fold>
-      <Fold title="Log">
+        {usage && <UsageSummary usage={usage} />}
+      </Collapsible>
+      <Collapsible title="Log">
         <StepLogs id={execution.id} step={step} isLive={!ENDED.has(execution.status)} />
-      </Fold>
+      </Collapsible>
       {node?.data && (
-        <Fold title="Definition">
+        <Collapsible title="Definition">
           <JsonView
             value={{ ...node.data, ...(node.policy ? { policy: node.policy } : {}) }}
             name="definition"
           />
-        </Fold>
+        </Collapsible>
       )}
       {isForking && (
-        <Fork
+        <LazyForkDialog
           execution={execution}
           inputs={inputs}
           definition={definition}
@@ -185,14 +191,23 @@ export function StepPanel(props: StepPanelProps) {
   )
 }
 
-interface Got {
+interface StepInput {
   title: string
   name?: string // its expression
   value: Json
 }
 
 /** Those of the moment. Without one, what the execution has now, where that is what the page shows or all there is. */
-function GotAndGave({ step, execution, definition, states, sight, moment, place, onOrigin }: StepPanelProps) {
+function InputsAndOutput({
+  step,
+  execution,
+  definition,
+  states,
+  sight,
+  moment,
+  place,
+  onOrigin,
+}: StepPanelProps) {
   const edges = definition?.edges?.filter(({ target }) => target === step)
   const sources = [...new Set(edges?.map(({ source }) => source))]
   const values = moment?.step_values
@@ -200,33 +215,37 @@ function GotAndGave({ step, execution, definition, states, sight, moment, place,
     !values && (sight.isUnrecorded || (place.at === undefined && !(place.round && sight.isAsking)))
   const results = isPresent ? execution.node_results : {}
   // At an earlier event there was less than there is now.
-  const isThere = (id: string) =>
+  const hasResult = (id: string) =>
     id in results && ["completed", "skipped"].includes(states.get(id)?.status ?? "")
   const titleOf = (name: string) => {
     const isOne = sources.length === 1
     const source = sources.find((id) => name === (isOne ? "input" : memberOf("node", id)))
     return source ? `from ${source}` : name
   }
-  const got: Got[] = values
-    ? values.got.map(({ name, value }) => ({ title: titleOf(canonical(name)), name: canonical(name), value }))
-    : sources.filter(isThere).map((source) => ({ title: `from ${source}`, value: results[source] }))
-  const gave = values ? values.gave : isThere(step) ? results[step] : undefined
+  const stepInputs: StepInput[] = values
+    ? values.got.map(({ name, value }) => ({
+        title: titleOf(canonicalExpression(name)),
+        name: canonicalExpression(name),
+        value,
+      }))
+    : sources.filter(hasResult).map((source) => ({ title: `from ${source}`, value: results[source] }))
+  const output = values ? values.gave : hasResult(step) ? results[step] : undefined
   const trace = (name?: string, seenBy?: string) =>
     moment && name ? traceOf(moment, name, onOrigin, seenBy) : undefined
   const isInRounds = !values && [...states.values()].some(({ id, path }) => id === step && path.length)
-  const lacking =
+  const placeholder =
     !values &&
     (!isPresent || (isInRounds && sight.isAsking)) &&
     (sight.isAsking ? "Computing…" : "Not known: the line below the slider says why.")
   const isOutdated = sight.isSlow && !!values
   return (
     <div className={isOutdated ? "outdated" : ""} aria-busy={sight.isAsking}>
-      <Fold title="Output" open>
-        {gave !== undefined ? (
-          <JsonView value={gave} name="output" trace={trace(memberOf("node", step))} />
+      <Collapsible title="Output" open>
+        {output !== undefined ? (
+          <JsonView value={output} name="output" trace={trace(memberOf("node", step))} />
         ) : (
           <p className="hint">
-            {lacking ||
+            {placeholder ||
               (isInRounds
                 ? "Each round has its own: the result of the loop has them all."
                 : values?.error
@@ -234,10 +253,10 @@ function GotAndGave({ step, execution, definition, states, sight, moment, place,
                   : "Nothing yet.")}
           </p>
         )}
-      </Fold>
-      <Fold title={`Input${got.length > 1 ? `: ${got.length} values` : ""}`} open>
+      </Collapsible>
+      <Collapsible title={`Input${stepInputs.length > 1 ? `: ${stepInputs.length} values` : ""}`} open>
         {values?.edited && <p className="note">Somebody has edited this input.</p>}
-        {got.map(({ title, name, value }) => (
+        {stepInputs.map(({ title, name, value }) => (
           <div key={title}>
             <h3>
               {name && <code>{name}</code>} {title !== name && title}
@@ -250,9 +269,9 @@ function GotAndGave({ step, execution, definition, states, sight, moment, place,
             />
           </div>
         ))}
-        {!got.length && (
+        {!stepInputs.length && (
           <p className="hint">
-            {lacking ||
+            {placeholder ||
               (isInRounds
                 ? "Each round has its own."
                 : sources.length
@@ -260,14 +279,14 @@ function GotAndGave({ step, execution, definition, states, sight, moment, place,
                   : "It begins the workflow.")}
           </p>
         )}
-      </Fold>
+      </Collapsible>
     </div>
   )
 }
 
 /** Of an approval that several people decide: who has, and how many are missing. */
-function Agreed({ states, needed }: { states: StepState[]; needed: number }) {
-  const waiting = states.filter(({ status }) => status === "waiting").slice(0, ROUNDS)
+function ApprovalProgress({ states, needed }: { states: StepState[]; needed: number }) {
+  const waiting = states.filter(({ status }) => status === "waiting").slice(0, ITERATIONS_MAX)
   return waiting.map(({ id, path, agreed }) => (
     <p key={keyOf(id, path)} className="note">
       {path.length > 0 && `${keyOf(id, path)}: `}
@@ -280,17 +299,20 @@ function Agreed({ states, needed }: { states: StepState[]; needed: number }) {
 function Linked({ text }: { text: string }) {
   const child = /^child ([0-9a-f]{26})$/.exec(text)?.[1]
   if (child) return <a href={href(["executions", child])}>execution {shortId(child)}</a>
-  const letter = /^dead letter (dl-\d+)$/.exec(text)?.[1]
-  if (letter) return <a href={href(["dead-letters"], { letter })}>a decision, as dead letter {letter}</a>
+  const deadLetterId = /^dead letter (dl-\d+)$/.exec(text)?.[1]
+  if (deadLetterId)
+    return (
+      <a href={href(["dead-letters"], { letter: deadLetterId })}>a decision, as dead letter {deadLetterId}</a>
+    )
   return <Masked text={text} />
 }
 
-function Used({ usage }: { usage: Usage }) {
+function UsageSummary({ usage }: { usage: Usage }) {
   return (
     <p className="hint">
       CPU {duration(usage.cpu_s * 1000)}, {bytes(usage.bytes_in)} in, {bytes(usage.bytes_out)} out
       {usage.memory_peak_bytes > 0 && <>, up to {bytes(usage.memory_peak_bytes)} of memory</>}
-      {usage.calls > 0 && <>, {several(usage.calls, "call")}</>}
+      {usage.calls > 0 && <>, {pluralize(usage.calls, "call")}</>}
       {Object.entries(usage.meters ?? {}).map(([name, amount]) => `, ${amount} ${name}`)}
     </p>
   )
@@ -303,9 +325,9 @@ function Failures({ states }: { states: StepState[] }) {
   return (
     <>
       <ol className="failures">
-        {failures.slice(-FAILURES).map((failure, place) => (
+        {failures.slice(-FAILURES_MAX).map((failure, place) => (
           <li key={place}>
-            <time title={fullMoment(failure.at)}>{moment(failure.at)}</time>{" "}
+            <time title={formatUtcTime(failure.at)}>{formatTime(failure.at)}</time>{" "}
             {states.length > 1 && failure.key} attempt {failure.attempt}
             <p>
               <Masked text={failure.message} /> <small>{failure.code}</small>
@@ -313,20 +335,20 @@ function Failures({ states }: { states: StepState[] }) {
           </li>
         ))}
       </ol>
-      <More left={failures.length - FAILURES} of="failure" />
+      <More left={failures.length - FAILURES_MAX} of="failure" />
     </>
   )
 }
 
-const ROUNDS = 50
-const FAILURES = 20 // the latest
+const ITERATIONS_MAX = 50
+const FAILURES_MAX = 20 // the latest
 
 function Spans({ states }: { states: StepState[] }) {
   return (
     <>
       <table className="plain">
         <tbody>
-          {states.slice(0, ROUNDS).flatMap((state) =>
+          {states.slice(0, ITERATIONS_MAX).flatMap((state) =>
             state.spans.map((span, place) => (
               <tr key={`${keyOf(state.id, state.path)} ${place}`}>
                 {states.length > 1 && <td className="mono">[{state.path.join(".")}]</td>}
@@ -342,7 +364,7 @@ function Spans({ states }: { states: StepState[] }) {
           )}
         </tbody>
       </table>
-      <More left={states.length - ROUNDS} of="round" />
+      <More left={states.length - ITERATIONS_MAX} of="round" />
     </>
   )
 }

@@ -3,14 +3,14 @@
 import { useVirtualizer } from "@tanstack/react-virtual"
 import { useMemo, useRef } from "react"
 import { duration } from "../../format"
-import { isHeld, keyOf, type Span, type States } from "./replay"
+import { isAtBreakpoint, keyOf, type Span, type StepStates } from "./replay"
 
-const ROW = 24
+const ROW_HEIGHT = 24
 const TICKS = 5
 const KINDS = { queue: "queued", run: "ran", wait: "waited", retry: "waited for its next attempt" }
 
 interface TimelineProps {
-  states: States
+  states: StepStates
   now: number
   isLive: boolean
   chosen: string | undefined
@@ -30,23 +30,23 @@ export function Timeline({ states, now, isLive, chosen, critical, onChoose }: Ti
   const virtual = useVirtualizer({
     count: rows.length,
     getScrollElement: () => scroller.current,
-    estimateSize: () => ROW,
+    estimateSize: () => ROW_HEIGHT,
     overscan: 20,
   })
   if (!rows.length) return <p className="hint">Nothing has been handed out yet.</p>
-  const begin = rows[0].spans[0].from
+  const startTime = rows[0].spans[0].from
   const lastEnd = rows.reduce(
     (end, { spans }) => Math.max(end, spans.at(-1)!.to ?? spans.at(-1)!.from),
-    begin,
+    startTime,
   )
-  const end = Math.max(isLive ? now : lastEnd, begin + 1)
-  const place = (span: Span) => {
-    const from = ((span.from - begin) / (end - begin)) * 100
-    const to = (((span.to ?? end) - begin) / (end - begin)) * 100
+  const end = Math.max(isLive ? now : lastEnd, startTime + 1)
+  const spanStyle = (span: Span) => {
+    const from = ((span.from - startTime) / (end - startTime)) * 100
+    const to = (((span.to ?? end) - startTime) / (end - startTime)) * 100
     return { left: `${from}%`, width: `max(2px, ${to - from}%)` }
   }
-  const say = (span: Span) =>
-    `${isHeld(span.text) ? "held" : KINDS[span.kind]} ${duration((span.to ?? end) - span.from)}${span.text && `: ${span.text}`}${span.failed ? ", failed" : ""}`
+  const describeSpan = (span: Span) =>
+    `${isAtBreakpoint(span.text) ? "held" : KINDS[span.kind]} ${duration((span.to ?? end) - span.from)}${span.text && `: ${span.text}`}${span.failed ? ", failed" : ""}`
   return (
     <div className="timeline">
       <div className="axis" aria-hidden="true">
@@ -54,7 +54,7 @@ export function Timeline({ states, now, isLive, chosen, critical, onChoose }: Ti
         <span className="ticks">
           {Array.from({ length: TICKS }, (_, tick) => (
             <i key={tick} style={{ left: `${(tick * 100) / TICKS}%` }}>
-              {duration(((end - begin) * tick) / TICKS)}
+              {duration(((end - startTime) * tick) / TICKS)}
             </i>
           ))}
         </span>
@@ -79,11 +79,11 @@ export function Timeline({ states, now, isLive, chosen, critical, onChoose }: Ti
                   {state.spans.map((span, number) => (
                     <i
                       key={number}
-                      className={`span ${isHeld(span.text) ? "held" : span.kind} ${span.failed ? "failed" : ""}`}
-                      style={place(span)}
-                      title={say(span)}
+                      className={`span ${isAtBreakpoint(span.text) ? "held" : span.kind} ${span.failed ? "failed" : ""}`}
+                      style={spanStyle(span)}
+                      title={describeSpan(span)}
                     >
-                      <span className="unseen">{say(span)}</span>
+                      <span className="unseen">{describeSpan(span)}</span>
                     </i>
                   ))}
                 </span>
@@ -105,7 +105,7 @@ export function Timeline({ states, now, isLive, chosen, critical, onChoose }: Ti
         <span>
           <i className="span run failed" /> failed attempt
         </span>
-        {rows.some(({ spans }) => spans.some(({ text }) => isHeld(text))) && (
+        {rows.some(({ spans }) => spans.some(({ text }) => isAtBreakpoint(text))) && (
           <span>
             <i className="span held" /> held at a breakpoint
           </span>

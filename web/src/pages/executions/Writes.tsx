@@ -3,9 +3,9 @@
 import { useState } from "react"
 import type { Write } from "../../api"
 import { shortId } from "../../format"
-import { More } from "../../parts/basics"
+import { More } from "../../components/basics"
 import { href } from "../../route"
-import { If } from "../../session"
+import { IfPermitted } from "../../session"
 import { keyOf } from "./replay"
 import { SkipDialog } from "./SkipDialog"
 
@@ -65,11 +65,11 @@ export function InDoubtItems({ writes, execution, mayResolve }: WritesProps & { 
 /** A dead letter is resolved on its own page. A failed step is resolved by skipping it with its result. */
 function ResolveButton({ write }: { write: Write }) {
   const [isOpen, setOpen] = useState(false)
-  const letter = /dead-letters resolve (dl-\d+)/.exec(write.resolve ?? "")?.[1]
+  const deadLetterId = /dead-letters resolve (dl-\d+)/.exec(write.resolve ?? "")?.[1]
   return (
-    <If may="executions:operate">
-      {letter ? (
-        <a className="button" href={href(["dead-letters"], { letter })}>
+    <IfPermitted may="executions:operate">
+      {deadLetterId ? (
+        <a className="button" href={href(["dead-letters"], { letter: deadLetterId })}>
           Resolve…
         </a>
       ) : (
@@ -85,7 +85,7 @@ function ResolveButton({ write }: { write: Write }) {
           onClose={() => setOpen(false)}
         />
       )}
-    </If>
+    </IfPermitted>
   )
 }
 

@@ -1,8 +1,8 @@
 import { expect, test } from "vitest"
 import type { HistoryEvent, Json } from "../../api"
-import { byStep, criticalPath, replay, withPresent } from "./replay"
+import { summarizeByStep, criticalPath, replay, withReportedStatus } from "./replay"
 
-const BEGIN = Date.parse("2026-01-01T00:00:00Z")
+const START = Date.parse("2026-01-01T00:00:00Z")
 let seq = 0
 const event = (
   at_ms: number,
@@ -12,20 +12,20 @@ const event = (
   path?: number[],
 ): HistoryEvent => ({
   seq: ++seq,
-  time: new Date(BEGIN + at_ms).toISOString(),
+  time: new Date(START + at_ms).toISOString(),
   type,
   step,
   path,
   attempt: 1,
   detail,
 })
-const story = (...events: (() => HistoryEvent)[]) => {
+const buildHistory = (...events: (() => HistoryEvent)[]) => {
   seq = 0
   return events.map((make) => make())
 }
 
 const chain = () =>
-  story(
+  buildHistory(
     () => event(0, "step_scheduled", "a", { steps: ["a"] }),
     () => event(10, "step_started", "a"),
     () => event(30, "step_completed", "a", { duration_us: 20_000 }),
@@ -38,7 +38,7 @@ const chain = () =>
 
 test("every moment of a step is queued, waited or ran", () => {
   const b = replay(chain()).get("b")!
-  expect(b.spans.map(({ kind, from, to }) => [kind, from - BEGIN, to! - BEGIN])).toEqual([
+  expect(b.spans.map(({ kind, from, to }) => [kind, from - START, to! - START])).toEqual([
     ["queue", 30, 40],
     ["wait", 40, 90],
     ["run", 90, 95],
@@ -46,7 +46,7 @@ test("every moment of a step is queued, waited or ran", () => {
 })
 
 test("the slider shows the state after any event", () => {
-  const at = (upTo: number) => byStep(replay(chain(), upTo)).get("b")?.status
+  const at = (upTo: number) => summarizeByStep(replay(chain(), upTo)).get("b")?.status
   expect([at(3), at(4), at(5), at(7)]).toEqual([undefined, "queued", "waiting", "completed"])
 })
 
@@ -54,7 +54,7 @@ test("an approval says who has agreed, also when they did before it waited, and 
   const agrees = (by: string, missing: number) => () =>
     event(2, "decision_counted", "boss", { by, approved: true, missing })
   const scheduled = () => event(0, "step_scheduled", "boss", { steps: ["boss"] })
-  const events = story(
+  const events = buildHistory(
     scheduled,
     agrees("local:ann", 2),
     () => event(2, "step_waiting", "boss", { waits_for: "signal approval:boss" }),
@@ -66,19 +66,19 @@ test("an approval says who has agreed, also when they did before it waited, and 
 })
 
 test("an attempt that failed is red, and the time before the next one is a wait of its own", () => {
-  const events = story(
+  const events = buildHistory(
     () => event(0, "step_scheduled", "a", { steps: ["a"] }),
     () =>
       event(20, "attempt_failed", "a", {
         code: "timeout",
         message: "too slow",
-        retry_at: (BEGIN + 120) / 1000,
+        retry_at: (START + 120) / 1000,
       }),
     () => event(150, "step_failed", "a", { code: "timeout", message: "too slow" }),
     () => event(150, "execution_failed"),
   )
   const a = replay(events).get("a")!
-  expect(a.spans.map(({ kind, failed, to }) => [kind, !!failed, to! - BEGIN])).toEqual([
+  expect(a.spans.map(({ kind, failed, to }) => [kind, !!failed, to! - START])).toEqual([
     ["run", true, 20],
     ["retry", false, 120],
     ["run", true, 150],
@@ -88,12 +88,12 @@ test("an attempt that failed is red, and the time before the next one is a wait 
 })
 
 test("bodies of a loop are one step of the graph, and what is wrong in one of them shows", () => {
-  const events = story(
+  const events = buildHistory(
     () => event(0, "step_completed", "x", {}, [0]),
     () => event(1, "step_failed", "x", { code: "e", message: "m" }, [1]),
     () => event(2, "step_completed", "x", {}, [2]),
   )
-  expect(byStep(replay(events)).get("x")).toMatchObject({ status: "failed", runs: 3, done: 3 })
+  expect(summarizeByStep(replay(events)).get("x")).toMatchObject({ status: "failed", runs: 3, done: 3 })
 })
 
 test("the present overrides the history: only the leader knows what runs", () => {
@@ -109,20 +109,20 @@ test("the present overrides the history: only the leader knows what runs", () =>
     error: null,
     waits_for: null,
   } as const
-  const b = withPresent(replay(events), [{ ...step, path: [] }]).get("b")!
+  const b = withReportedStatus(replay(events), [{ ...step, path: [] }]).get("b")!
   expect([b.status, b.spans[0].kind]).toEqual(["running", "run"])
 })
 
 test("the body of a loop that is summed up runs until all items are done", () => {
   const progress = (done: number) => () =>
     event(done, "loop_progress", "each", { steps: ["x", "y"], items: 3000, done })
-  const events = story(progress(0), progress(3000))
-  expect(byStep(replay(events, 1)).get("x")!.status).toBe("running")
-  expect(byStep(replay(events)).get("y")!.status).toBe("completed")
+  const events = buildHistory(progress(0), progress(3000))
+  expect(summarizeByStep(replay(events, 1)).get("x")!.status).toBe("running")
+  expect(summarizeByStep(replay(events)).get("y")!.status).toBe("completed")
 })
 
 test("the critical path follows the inputs that came last", () => {
-  const events = story(
+  const events = buildHistory(
     () => event(0, "step_started", "a"),
     () => event(10, "step_completed", "a"),
     () => event(0, "step_started", "slow"),
@@ -138,7 +138,7 @@ test("the critical path follows the inputs that came last", () => {
 })
 
 test("within one millisecond the order of the history counts", () => {
-  const events = story(
+  const events = buildHistory(
     () => event(0, "step_started", "a"),
     () => event(0, "step_completed", "a"),
     () => event(0, "step_started", "b"),

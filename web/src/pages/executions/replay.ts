@@ -33,17 +33,17 @@ export interface StepState {
   seq: number // of the event that last changed it
 }
 
-export type States = Map<string, StepState>
+export type StepStates = Map<string, StepState>
 
 export const keyOf = (step: string, path: number[] = []) =>
   path.length ? `${step}[${path.join(".")}]` : step
 
 /** At a breakpoint, by what a step waits for. */
-export const isHeld = (waitsFor?: string | null) => !!waitsFor?.startsWith("breakpoint ")
+export const isAtBreakpoint = (waitsFor?: string | null) => !!waitsFor?.startsWith("breakpoint ")
 
 const ENDINGS = /^execution_(completed|failed|cancelled|terminated)$/
 
-function stateOf(states: States, id: string, path: number[]): StepState {
+function stateOf(states: StepStates, id: string, path: number[]): StepState {
   const key = keyOf(id, path)
   let state = states.get(key)
   if (!state) {
@@ -87,7 +87,7 @@ function open(state: StepState, kind: SpanKind, from: number, text = "", until?:
   state.spans.push({ kind, from, to: null, attempt: state.attempt, text, until })
 }
 
-function apply(states: States, event: HistoryEvent) {
+function apply(states: StepStates, event: HistoryEvent) {
   const time = Date.parse(event.time)
   const detail = event.detail ?? {}
   if (!event.step) {
@@ -188,8 +188,8 @@ function apply(states: States, event: HistoryEvent) {
 }
 
 /** States after the event `upTo`; Infinity: after all of them. `steps`: those of the version that it has then. */
-export function replay(events: HistoryEvent[], upTo = Infinity, steps?: Set<string>): States {
-  const states: States = new Map()
+export function replay(events: HistoryEvent[], upTo = Infinity, steps?: Set<string>): StepStates {
+  const states: StepStates = new Map()
   for (const event of events) {
     if (event.seq > upTo) break
     apply(states, event)
@@ -204,7 +204,7 @@ export function replay(events: HistoryEvent[], upTo = Infinity, steps?: Set<stri
 }
 
 /** The history says what was, the execution's own answer what is: whether a step is with a worker right now. */
-export function withPresent(states: States, steps: Step[]): States {
+export function withReportedStatus(states: StepStates, steps: Step[]): StepStates {
   const next = new Map(states)
   for (const step of steps) {
     const key = keyOf(step.id, step.path)
@@ -225,7 +225,7 @@ export function withPresent(states: States, steps: Step[]): States {
   return next
 }
 
-interface Shown {
+interface StepSummary {
   status: StepStatus
   attempt: number
   runs: number // under how many loop paths it has been reached
@@ -234,7 +234,7 @@ interface Shown {
   waitsFor: string
 }
 
-const LOUDEST: StepStatus[] = [
+const STATUS_PRIORITY: StepStatus[] = [
   "failed",
   "outcome_unknown",
   "running",
@@ -247,8 +247,8 @@ const LOUDEST: StepStatus[] = [
 ]
 
 /** One line for each step of the graph: loop bodies are put together, the state that matters most wins. */
-export function byStep(states: States): Map<string, Shown> {
-  const found = new Map<string, Shown>()
+export function summarizeByStep(states: StepStates): Map<string, StepSummary> {
+  const found = new Map<string, StepSummary>()
   for (const state of states.values()) {
     const took = state.spans.reduce(
       (sum, span) => sum + (span.kind === "run" && span.to !== null ? span.to - span.from : 0),
@@ -256,15 +256,18 @@ export function byStep(states: States): Map<string, Shown> {
     )
     const before = found.get(state.id)
     const isDone = ["completed", "skipped", "failed"].includes(state.status)
-    const louder = !before || LOUDEST.indexOf(state.status) < LOUDEST.indexOf(before.status)
+    const hasPriority =
+      !before || STATUS_PRIORITY.indexOf(state.status) < STATUS_PRIORITY.indexOf(before.status)
     found.set(state.id, {
-      status: louder ? state.status : before.status,
+      status: hasPriority ? state.status : before.status,
       attempt: Math.max(state.attempt, before?.attempt ?? 0),
       runs: (before?.runs ?? 0) + 1,
       done: (before?.done ?? 0) + (isDone ? 1 : 0),
       took: (before?.took ?? 0) + took,
       waitsFor:
-        louder || (state.status === "waiting" && isHeld(state.waitsFor)) ? state.waitsFor : before.waitsFor,
+        hasPriority || (state.status === "waiting" && isAtBreakpoint(state.waitsFor))
+          ? state.waitsFor
+          : before.waitsFor,
     })
   }
   return found
@@ -272,7 +275,7 @@ export function byStep(states: States): Map<string, Shown> {
 
 /** The chain of steps that the end waited for: from the step that ended last, back by the inputs that came last. Times
  * are whole milliseconds: within one, the order of the history counts. */
-export function criticalPath(states: States, edges: { source: string; target: string }[]): Set<string> {
+export function criticalPath(states: StepStates, edges: { source: string; target: string }[]): Set<string> {
   const ends = new Map<string, { at: number; seq: number }>()
   const isLater = (one: { at: number; seq: number }, other: { at: number; seq: number } | undefined) =>
     !other || one.at > other.at || (one.at === other.at && one.seq > other.seq)

@@ -13,14 +13,14 @@ test("events are complete although the node was away, and the execution has ende
   vi.useFakeTimers()
   const all = [event(1), event(2), event(3)]
   let isLive = true
-  let isAway = true
-  let there = 1 // events so far
+  let isUnreachable = true
+  let eventCount = 1 // events so far
   vi.stubGlobal("fetch", async (path: string) => {
-    if (isAway) throw new TypeError("Failed to fetch")
+    if (isUnreachable) throw new TypeError("Failed to fetch")
     const after = Number(/after=(\d+)/.exec(path)![1])
     if (path.includes("/history?"))
-      return Response.json({ events: all.slice(after, there), next_after: null })
-    there = 3
+      return Response.json({ events: all.slice(after, eventCount), next_after: null })
+    eventCount = 3
     isLive = false
     return new Response(`data: ${JSON.stringify(event(2))}\n\n`) // and the third is not told
   })
@@ -33,7 +33,7 @@ test("events are complete although the node was away, and the execution has ende
   })
   await vi.advanceTimersByTimeAsync(1500)
   expect(seen).toEqual([])
-  isAway = false
+  isUnreachable = false
   await vi.advanceTimersByTimeAsync(5000)
   expect(seen).toEqual([1, 2, 3])
   stop.abort()

@@ -2,9 +2,9 @@
 
 import { count } from "../../format"
 import { useQuery } from "../../live"
-import { ProblemNote } from "../../parts/basics"
+import { ProblemNote } from "../../components/basics"
 import { href } from "../../route"
-import { useMay } from "../../session"
+import { usePermission } from "../../session"
 
 interface Blocker {
   text: string
@@ -20,7 +20,7 @@ interface Blocker {
 const REFRESH_MS = 5000
 
 export function Blockers() {
-  const path = useMay("executions:read") ? "/v1/blockers" : null
+  const path = usePermission("executions:read") ? "/v1/blockers" : null
   const { data, error } = useQuery<{ blockers: Blocker[]; truncated: boolean }>(path, { gap_ms: REFRESH_MS })
   if (error && !data) return <ProblemNote problem={error} />
   if (!data?.blockers.length) return null

@@ -3,12 +3,12 @@
 import { Boxes } from "lucide-react"
 import { useEffect, useRef, useState } from "react"
 import type { Page } from ".."
-import { at, post } from "../../api"
+import { apiPath, post } from "../../api"
 import { ago, count, duration, ms } from "../../format"
 import { useNow, useQuery } from "../../live"
-import { attempt, Empty, ProblemNote, StatusMark } from "../../parts/basics"
+import { runWithToast, Empty, ProblemNote, StatusMark } from "../../components/basics"
 import { href } from "../../route"
-import { If, useMay } from "../../session"
+import { IfPermitted, usePermission } from "../../session"
 import { Blockers } from "./Blockers"
 
 export const page: Page = { place: 30, title: "Queues", key: "q", icon: Boxes, may: "cluster:read" }
@@ -94,9 +94,9 @@ function Queues() {
     <div className="cards">
       {data?.queues.map((queue) => {
         const isPaused = queue.paused_since !== null
-        const turn = () =>
-          attempt(isPaused ? "It hands out again" : "Paused: what runs goes on", () =>
-            post(at("queues", queue.name, isPaused ? "resume" : "pause"), { reason: "" }),
+        const togglePause = () =>
+          runWithToast(isPaused ? "It hands out again" : "Paused: what runs goes on", () =>
+            post(apiPath("queues", queue.name, isPaused ? "resume" : "pause"), { reason: "" }),
           ).then(reload)
         const isStuck = queue.waiting > 0 && queue.workers === 0
         return (
@@ -107,9 +107,9 @@ function Queues() {
             <header>
               <h2>{queue.name}</h2>
               {isPaused && <StatusMark status="paused" />}
-              <If may="cluster:operate">
-                <button onClick={() => void turn()}>{isPaused ? "Resume" : "Pause"}</button>
-              </If>
+              <IfPermitted may="cluster:operate">
+                <button onClick={() => void togglePause()}>{isPaused ? "Resume" : "Pause"}</button>
+              </IfPermitted>
             </header>
             <dl className="facts">
               <div className="fact big">
@@ -155,7 +155,7 @@ function Queues() {
 }
 
 function Breakers() {
-  const canForce = useMay("executions:operate")
+  const canForce = usePermission("executions:operate")
   const { data, error, reload } = useQuery<{ breakers: Breaker[] }>("/v1/breakers")
   const now = useNow(1000)
   if (error && !data) return <ProblemNote problem={error} />
@@ -167,8 +167,8 @@ function Breakers() {
       </Empty>
     )
   const force = (breaker: Breaker, state: string) =>
-    void attempt(state === "auto" ? "It decides by itself again" : `Forced ${state}`, () =>
-      post(at("breakers", breaker.id, "force"), { state }),
+    void runWithToast(state === "auto" ? "It decides by itself again" : `Forced ${state}`, () =>
+      post(apiPath("breakers", breaker.id, "force"), { state }),
     ).then(reload)
   return (
     <div className="scroll">

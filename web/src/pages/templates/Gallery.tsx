@@ -1,15 +1,15 @@
 /** The templates of all catalogues, searched while one types. Words and filters are part of the address. */
 
 import { useEffect, useState } from "react"
-import { count, moment, several } from "../../format"
+import { count, formatTime, pluralize } from "../../format"
 import { useQuery } from "../../live"
-import { coded, Empty, ProblemNote } from "../../parts/basics"
-import { href, refine, useRoute } from "../../route"
-import type { Card } from "../../templates/shapes"
-import { TemplateCard } from "./Card"
+import { renderInlineCode, Empty, ProblemNote } from "../../components/basics"
+import { href, updateQueryParams, useRoute } from "../../route"
+import type { TemplateSummary } from "../../templates/types"
+import { TemplateCard } from "./TemplateCard"
 
-const PAGE = 36
-const PAUSE_MS = 120 // browsers limit how often an address may change
+const PAGE_SIZE = 36
+const DEBOUNCE_MS = 120 // browsers limit how often an address may change
 const CHIPS_MAX = 10 // until all are asked for
 const FILTERS = ["q", "system", "tag", "catalogue", "ready"]
 
@@ -18,8 +18,8 @@ interface Facet {
   count: number
 }
 
-interface Found {
-  templates: Card[]
+interface SearchResult {
+  templates: TemplateSummary[]
   total: number
   /** None has all words; these have some. */
   partial: boolean
@@ -36,13 +36,13 @@ interface Catalogue {
 
 export function Gallery() {
   const { query } = useRoute()
-  const asked = new URLSearchParams([...query].filter(([name]) => FILTERS.includes(name)))
-  const path = `/v1/templates?limit=${PAGE}${asked.size ? `&${asked}` : ""}`
-  const { data, error } = useQuery<Found>(path, { gap_ms: 5000 })
+  const filters = new URLSearchParams([...query].filter(([name]) => FILTERS.includes(name)))
+  const path = `/v1/templates?limit=${PAGE_SIZE}${filters.size ? `&${filters}` : ""}`
+  const { data, error } = useQuery<SearchResult>(path, { gap_ms: 5000 })
   const catalogues = useQuery<{ catalogues: Catalogue[] }>("/v1/catalogues", { gap_ms: 5000 }).data
     ?.catalogues
   // The cards stay until those of the next letter have come.
-  const [last, setLast] = useState<{ path: string; found: Found }>()
+  const [last, setLast] = useState<{ path: string; found: SearchResult }>()
   if (data && data !== last?.found) setLast({ path, found: data })
   const shown = data || !error ? last : undefined
   const found = shown?.found
@@ -60,7 +60,7 @@ export function Gallery() {
           <select
             aria-label="Catalogue"
             value={catalogue}
-            onChange={({ target }) => refine({ catalogue: target.value })}
+            onChange={({ target }) => updateQueryParams({ catalogue: target.value })}
           >
             <option value="">All catalogues</option>
             {[...names].map((name) => (
@@ -71,25 +71,25 @@ export function Gallery() {
         <button
           aria-pressed={query.has("ready")}
           title="Only what the cluster's packages and your connections allow"
-          onClick={() => refine({ ready: query.has("ready") ? undefined : "1" })}
+          onClick={() => updateQueryParams({ ready: query.has("ready") ? undefined : "1" })}
         >
           Ready to run
         </button>
         <span className="hint" role="status">
-          {found && several(found.total, "template")}
+          {found && pluralize(found.total, "template")}
           {found?.partial && ` with some of these words; none has all`}
         </span>
       </div>
       <div className="facets">
-        <Chips title="System" name="system" facets={found?.facets.systems ?? []} />
-        <Chips
+        <FacetChips title="System" name="system" facets={found?.facets.systems ?? []} />
+        <FacetChips
           title="Task"
           name="tag"
           facets={found?.facets.tags.filter(({ name }) => !systems.has(name)) ?? []}
         />
       </div>
       {catalogues?.map((one) => (
-        <Trouble key={one.name} of={one} />
+        <CatalogueWarning key={one.name} of={one} />
       ))}
       <ProblemNote problem={error} />
       {found?.total === 0 ? (
@@ -113,7 +113,7 @@ function Search({ text }: { text: string }) {
   if (typed === text) setTyped(undefined)
   useEffect(() => {
     if (typed === undefined) return
-    const timer = setTimeout(() => refine({ q: typed }), PAUSE_MS)
+    const timer = setTimeout(() => updateQueryParams({ q: typed }), DEBOUNCE_MS)
     return () => clearTimeout(timer)
   }, [typed])
   return (
@@ -130,16 +130,16 @@ function Search({ text }: { text: string }) {
 }
 
 /** A template has to have all that are chosen. */
-function Chips({ title, name, facets }: { title: string; name: string; facets: Facet[] }) {
+function FacetChips({ title, name, facets }: { title: string; name: string; facets: Facet[] }) {
   const chosen = useRoute().query.get(name)?.split(",").filter(Boolean) ?? []
   const [isAll, setAll] = useState(false)
   const others = chosen.filter((one) => !facets.some((facet) => facet.name === one))
   const shown = [
     ...others.map((one) => ({ name: one, count: 0 })),
-    ...facets.filter((facet, place) => isAll || place < CHIPS_MAX || chosen.includes(facet.name)),
+    ...facets.filter((facet, index) => isAll || index < CHIPS_MAX || chosen.includes(facet.name)),
   ]
-  const turn = (one: string) =>
-    refine({
+  const toggle = (one: string) =>
+    updateQueryParams({
       [name]: (chosen.includes(one) ? chosen.filter((each) => each !== one) : [...chosen, one]).join(),
     })
   if (!shown.length) return null
@@ -153,7 +153,7 @@ function Chips({ title, name, facets }: { title: string; name: string; facets: F
           <button
             key={facet.name}
             aria-pressed={chosen.includes(facet.name)}
-            onClick={() => turn(facet.name)}
+            onClick={() => toggle(facet.name)}
           >
             {facet.name} {facet.count > 0 && <small>{count(facet.count)}</small>}
           </button>
@@ -168,7 +168,7 @@ function Chips({ title, name, facets }: { title: string; name: string; facets: F
   )
 }
 
-const Trouble = ({ of: { name, problem, expired, taken_at } }: { of: Catalogue }) =>
+const CatalogueWarning = ({ of: { name, problem, expired, taken_at } }: { of: Catalogue }) =>
   (problem || expired) && (
     <p className="note wait">
       <strong>
@@ -176,15 +176,16 @@ const Trouble = ({ of: { name, problem, expired, taken_at } }: { of: Catalogue }
           ? `The last refresh of the catalogue ${name} was refused:`
           : `The index of the catalogue ${name} has expired.`}
       </strong>{" "}
-      {problem && coded(problem.replace(/\.?$/, "."))} Its templates are those of {moment(taken_at)}.
+      {problem && renderInlineCode(problem.replace(/\.?$/, "."))} Its templates are those of{" "}
+      {formatTime(taken_at)}.
     </p>
   )
 
 /** One page, and the way to the next. */
-function Cards({ path, found }: { path: string; found: Found }) {
-  const [wantedOf, setWanted] = useState<string>()
-  const cursor = wantedOf === path && found.next_cursor
-  const next = useQuery<Found>(cursor ? `${path}&cursor=${encodeURIComponent(cursor)}` : null, {
+function Cards({ path, found }: { path: string; found: SearchResult }) {
+  const [expandedPath, setExpandedPath] = useState<string>()
+  const cursor = expandedPath === path && found.next_cursor
+  const next = useQuery<SearchResult>(cursor ? `${path}&cursor=${encodeURIComponent(cursor)}` : null, {
     live: false,
   })
   return (
@@ -197,7 +198,7 @@ function Cards({ path, found }: { path: string; found: Found }) {
       ) : (
         found.next_cursor && (
           <li className="further">
-            <button onClick={() => (cursor ? next.reload() : setWanted(path))}>Show more</button>
+            <button onClick={() => (cursor ? next.reload() : setExpandedPath(path))}>Show more</button>
             <ProblemNote problem={next.error} />
           </li>
         )

@@ -2,7 +2,7 @@
 
 import { useRoute } from "../../route"
 import { Gallery } from "./Gallery"
-import { TemplatePage } from "./Template"
+import { TemplatePage } from "./TemplatePage"
 import "./page.css"
 
 export default function Templates() {

@@ -1,36 +1,36 @@
 /** From a template to a registered workflow: answers, what lacks, a trial, and the schedule that it suggests. */
 
 import { useEffect, useRef, useState } from "react"
-import { at, post, type Problem, send } from "../../api"
-import { askAgain, useQuery } from "../../live"
-import { Dialog, ProblemNote } from "../../parts/basics"
-import { Form } from "../../parts/Form"
-import { CheckField, TextField } from "../../parts/SimpleFields"
+import { apiPath, post, type Problem, send } from "../../api"
+import { refetchAll, useQuery } from "../../live"
+import { Dialog, ProblemNote } from "../../components/basics"
+import { Form } from "../../components/Form"
+import { CheckField, TextField } from "../../components/fields/SimpleFields"
 import { href } from "../../route"
-import { Lacks } from "../../templates/Lacks"
+import { MissingDependencies } from "../../templates/MissingDependencies"
 import { Parameters } from "../../templates/Parameters"
 import {
-  type Answers,
-  faultsOf,
-  type Lack,
-  type Made,
-  type Named,
-  type Outcome,
+  type ParameterValues,
+  parameterErrors,
+  type MissingDependency,
+  type InstantiatedTemplate,
+  type TemplateRef,
+  type SampleOutcome,
   type Template,
-  templateAt,
-  toldWhen,
-} from "../../templates/shapes"
+  templateApiPath,
+  describeTrigger,
+} from "../../templates/types"
 import { useDryRun } from "../../templates/useDryRun"
-import { type Verdict, Verdicts } from "../../templates/Verdicts"
-import { tried } from "./trying"
+import { type SampleResult, SampleResults } from "../../templates/SampleResults"
+import { runSample } from "./runSample"
 
-const ID = /^[A-Za-z0-9._~:-]+$/
+const WORKFLOW_ID_PATTERN = /^[A-Za-z0-9._~:-]+$/
 
-interface Use extends Made {
+interface UseTemplateResponse extends InstantiatedTemplate {
   existing_version: number | null
 }
 
-interface Done {
+interface Registration {
   id: string
   isScheduled: boolean
   /** Of the schedule. */
@@ -40,7 +40,7 @@ interface Done {
 interface WizardProps {
   template: Template
   /** Of a template that another one calls by its name: the answers of that one. */
-  inherited?: Answers
+  inherited?: ParameterValues
   onClose: () => void
 }
 
@@ -48,43 +48,49 @@ export function Wizard({ template, inherited, onClose }: WizardProps) {
   const { parameters, catalogue } = template
   const [hash] = useState(template.hash) // what somebody has read is what is registered
   const [id, setId] = useState(template.name)
-  const [answers, setAnswers] = useState<Answers>(() =>
+  const [answers, setAnswers] = useState<ParameterValues>(() =>
     Object.fromEntries(
       Object.entries(inherited ?? {}).filter(([one]) => parameters.some(({ name }) => name === one)),
     ),
   )
-  const [trial, setTrial] = useState<{ of: Answers; verdicts: Verdict[]; isWhole: boolean }>()
+  const [testRun, setTestRun] = useState<{
+    of: ParameterValues
+    verdicts: SampleResult[]
+    isWhole: boolean
+  }>()
   const [replaced, setReplaced] = useState<string>()
   const [isScheduled, setScheduled] = useState(false)
   const [isForced, setForced] = useState(false)
   const [isStopped, setStopped] = useState(false)
   const [called, setCalled] = useState<string>()
-  const [done, setDone] = useState<Done>()
+  const [done, setDone] = useState<Registration>()
   const footer = useRef<HTMLElement>(null)
-  const path = `${templateAt(template)}/use`
-  const body = { id: ID.test(id) ? id : undefined, answers, hash }
-  const dry = useDryRun<Use>(path, body)
-  const lacks = dry.found?.lacks ?? []
-  const existing = dry.found?.id === id ? dry.found.existing_version : null
+  const path = `${templateApiPath(template)}/use`
+  const body = { id: WORKFLOW_ID_PATTERN.test(id) ? id : undefined, answers, hash }
+  const dryRun = useDryRun<UseTemplateResponse>(path, body)
+  const missing = dryRun.found?.lacks ?? []
+  const existing = dryRun.found?.id === id ? dryRun.found.existing_version : null
   const isReplaced = replaced === `${id} ${existing}`
-  const verdicts = trial?.of === answers ? trial.verdicts : []
-  const isAtField = ({ kind, name }: Lack) =>
+  const verdicts = testRun?.of === answers ? testRun.verdicts : []
+  const isAtField = ({ kind, name }: MissingDependency) =>
     kind === "connection" &&
     parameters.some(
       (one) => one.connection && one.connection !== "*" && (answers[one.name] ?? one.default) === name,
     )
-  const faults = faultsOf(dry.problem)
-  const isHindered = lacks.length > 0 || verdicts.some(({ status }) => status === "failed")
+  const faults = parameterErrors(dryRun.problem)
+  const isBlocked = missing.length > 0 || verdicts.some(({ status }) => status === "failed")
   useEffect(() => {
-    if (trial) footer.current?.scrollIntoView({ block: "nearest" })
-  }, [trial])
+    if (testRun) footer.current?.scrollIntoView({ block: "nearest" })
+  }, [testRun])
 
   const tryAll = async () => {
-    const found: Verdict[] = []
-    const show = (isWhole: boolean) => setTrial({ of: answers, verdicts: [...found], isWhole })
+    const found: SampleResult[] = []
+    const show = (isWhole: boolean) => setTestRun({ of: answers, verdicts: [...found], isWhole })
     for (const name of Object.keys(template.samples)) {
       try {
-        found.push(verdictOf(name, await tried(template, name, answers), Object.keys(answers).length > 0))
+        found.push(
+          toSampleResult(name, await runSample(template, name, answers), Object.keys(answers).length > 0),
+        )
         show(false)
       } catch (error) {
         if ((error as Problem).status !== 403) throw error
@@ -97,28 +103,32 @@ export function Wizard({ template, inherited, onClose }: WizardProps) {
   }
   const work = async (button: string) => {
     if (button === "try") return tryAll().then(() => "")
-    const found = trial?.of === answers && trial.isWhole ? trial.verdicts : await tryAll()
+    const found = testRun?.of === answers && testRun.isWhole ? testRun.verdicts : await tryAll()
     setStopped(true)
     if (!isForced && found.some(({ status }) => status === "failed"))
       throw new Error("It is not registered: it fails on a sample.")
     const if_version = isReplaced ? existing : 0
-    const made = await post<Use>(path, { ...body, if_version, despite_lacks: isForced }).catch((problem) => {
-      dry.again()
+    const made = await post<UseTemplateResponse>(path, {
+      ...body,
+      if_version,
+      despite_lacks: isForced,
+    }).catch((problem) => {
+      dryRun.again()
       throw problem
     })
     const problem =
       isScheduled && made.schedule
-        ? await send("PUT", `${at("schedules", made.id)}?if_revision=0`, made.schedule).then(
+        ? await send("PUT", `${apiPath("schedules", made.id)}?if_revision=0`, made.schedule).then(
             () => undefined,
-            (refusal: Problem) => refusal,
+            (failure: Problem) => failure,
           )
         : undefined
-    askAgain()
+    refetchAll()
     if (inherited && !problem) return `${made.id} is registered`
     setDone({ id: made.id, isScheduled, problem })
     return ""
   }
-  const schedule = dry.found?.schedule ?? template.schedule
+  const schedule = dryRun.found?.schedule ?? template.schedule
   return (
     <Dialog title={`Use ${template.name}`} onClose={onClose} wide>
       {done ? (
@@ -148,10 +158,10 @@ export function Wizard({ template, inherited, onClose }: WizardProps) {
               required
             />
           )}
-          <Lacks
+          <MissingDependencies
             template={template}
-            lacks={lacks.filter((lack) => !isAtField(lack))}
-            onMended={dry.again}
+            lacks={missing.filter((dependency) => !isAtField(dependency))}
+            onMended={dryRun.again}
             toWorkflow={(name) => (
               <button type="button" className="link" onClick={() => setCalled(name)}>
                 Use the template {name}…
@@ -174,15 +184,15 @@ export function Wizard({ template, inherited, onClose }: WizardProps) {
               onChange={setScheduled}
               hint={
                 <>
-                  <code>{toldWhen(schedule)}</code>, from now on. Without it the workflow runs when it is
-                  started.
+                  <code>{describeTrigger(schedule)}</code>, from now on. Without it the workflow runs when it
+                  is started.
                 </>
               }
             />
           )}
-          {!faults.size && <ProblemNote problem={dry.problem} />}
-          <Verdicts verdicts={verdicts} />
-          {isHindered && (isStopped || isForced) && (
+          {!faults.size && <ProblemNote problem={dryRun.problem} />}
+          <SampleResults verdicts={verdicts} />
+          {isBlocked && (isStopped || isForced) && (
             <CheckField
               label="Do it all the same"
               value={isForced}
@@ -201,12 +211,12 @@ export function Wizard({ template, inherited, onClose }: WizardProps) {
         </Form>
       )}
       {called && (
-        <Called
+        <SubWorkflowWizard
           named={{ catalogue, name: called }}
           answers={answers}
           onClose={() => {
             setCalled(undefined)
-            dry.again()
+            dryRun.again()
           }}
         />
       )}
@@ -215,11 +225,11 @@ export function Wizard({ template, inherited, onClose }: WizardProps) {
 }
 
 /** Answers may change a result, and lead where the sample has no entry: that is no fault. */
-function verdictOf(
+function toSampleResult(
   name: string,
-  { passed, status, error, differences }: Outcome,
+  { passed, status, error, differences }: SampleOutcome,
   isAnswered: boolean,
-): Verdict {
+): SampleResult {
   if (passed) return { name, status: "completed", text: "passes" }
   const why = `${differences[0].place}: ${differences[0].message}`
   return isAnswered && (status === "completed" || error?.code === "sample_missing")
@@ -227,8 +237,16 @@ function verdictOf(
     : { name, status: "failed", text: `fails; ${why}` }
 }
 
-function Called({ named, answers, onClose }: { named: Named; answers: Answers; onClose: () => void }) {
-  const { data, error } = useQuery<Template>(templateAt(named), { live: false })
+function SubWorkflowWizard({
+  named,
+  answers,
+  onClose,
+}: {
+  named: TemplateRef
+  answers: ParameterValues
+  onClose: () => void
+}) {
+  const { data, error } = useQuery<Template>(templateApiPath(named), { live: false })
   return data ? (
     <Wizard template={data} inherited={answers} onClose={onClose} />
   ) : (
@@ -236,9 +254,9 @@ function Called({ named, answers, onClose }: { named: Named; answers: Answers; o
   )
 }
 
-const focused = (link: HTMLElement | null) => link?.focus()
+const focusOnMount = (link: HTMLElement | null) => link?.focus()
 
-const Registered = ({ id, isScheduled, problem }: Done) => (
+const Registered = ({ id, isScheduled, problem }: Registration) => (
   <>
     <p role="status">
       <span className="status is-completed">
@@ -251,7 +269,7 @@ const Registered = ({ id, isScheduled, problem }: Done) => (
     </p>
     <ProblemNote problem={problem} />
     <footer>
-      <a ref={focused} className="button primary" href={href(["workflows", id])}>
+      <a ref={focusOnMount} className="button primary" href={href(["workflows", id])}>
         Open the workflow
       </a>
     </footer>

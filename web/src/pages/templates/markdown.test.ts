@@ -1,5 +1,5 @@
 import { expect, test } from "vitest"
-import { blocksOf, spansOf } from "./markdown"
+import { parseBlocks, parseSpans } from "./markdown"
 
 const README = [
   ...[
@@ -19,7 +19,7 @@ const README = [
 ]
 
 test.each(["\n", "\r\n"])("headings, code, lists and tables are told apart, with any end of lines", (end) => {
-  expect(blocksOf(README.join(end))).toEqual([
+  expect(parseBlocks(README.join(end))).toEqual([
     { kind: "heading", text: "Title" },
     { kind: "paragraph", text: "Two lines of text." },
     { kind: "code", text: "# no heading\n" },
@@ -30,16 +30,20 @@ test.each(["\n", "\r\n"])("headings, code, lists and tables are told apart, with
 })
 
 test("code that is not closed goes to the end", () => {
-  expect(blocksOf("```\na")).toEqual([{ kind: "code", text: "a" }])
+  expect(parseBlocks("```\na")).toEqual([{ kind: "code", text: "a" }])
 })
 
 test("only an address of the web is a link, and a picture is no more than that", () => {
-  expect(spansOf("[a](javascript:go) [b](#/access) ![c](https://example.com/c.png)")).toEqual([
+  expect(parseSpans("[a](javascript:go) [b](#/access) ![c](https://example.com/c.png)")).toEqual([
     ...["a", " ", "b", " "].map((text) => ({ kind: "text", text })),
     { kind: "link", text: "c", target: "https://example.com/c.png" },
   ])
 })
 
 test("stars in code and between spaces mean nothing", () => {
-  expect(spansOf("`0 * * * *` 2 * 3 * 4 **so**").map(({ kind }) => kind)).toEqual(["code", "text", "strong"])
+  expect(parseSpans("`0 * * * *` 2 * 3 * 4 **so**").map(({ kind }) => kind)).toEqual([
+    "code",
+    "text",
+    "strong",
+  ])
 })

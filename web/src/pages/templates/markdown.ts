@@ -14,7 +14,7 @@ export interface Span {
 const FENCE = /^ {0,3}(```|~~~)/
 const HEADING = /^#{1,6} +/
 const ITEM = /^ {0,8}(?:[-*+]|(\d{1,9})[.)]) +/
-const RULE = /^[ :|-]+$/
+const TABLE_SEPARATOR = /^[ :|-]+$/
 
 const cellsOf = (line: string) =>
   line
@@ -23,37 +23,42 @@ const cellsOf = (line: string) =>
     .split(/(?<!\\)\|/)
     .map((cell) => cell.trim().replaceAll("\\|", "|"))
 
-export function blocksOf(text: string): Block[] {
+export function parseBlocks(text: string): Block[] {
   const lines = text.split(/\r\n?|\n/)
   const blocks: Block[] = []
   let at = 0
-  const taken = (isPart: (line: string) => boolean) => {
-    const begin = at
+  const takeWhile = (isPart: (line: string) => boolean) => {
+    const start = at
     while (at < lines.length && isPart(lines[at])) at++
-    return lines.slice(begin, at)
+    return lines.slice(start, at)
   }
-  const goesOn = (line: string) => !!line.trim() && ![FENCE, HEADING, ITEM].some((one) => one.test(line))
-  const joined = (first: string) => [first, ...taken(goesOn)].map((line) => line.trim()).join(" ")
+  const isContinuation = (line: string) =>
+    !!line.trim() && ![FENCE, HEADING, ITEM].some((one) => one.test(line))
+  const readParagraph = (first: string) =>
+    [first, ...takeWhile(isContinuation)].map((line) => line.trim()).join(" ")
   while (at < lines.length) {
     const line = lines[at++]
     const [fence, item, last] = [FENCE.exec(line), ITEM.exec(line), blocks.at(-1)]
     if (!line.trim()) continue
     if (fence) {
-      blocks.push({ kind: "code", text: taken((one) => !one.trimStart().startsWith(fence[1])).join("\n") })
+      blocks.push({
+        kind: "code",
+        text: takeWhile((one) => !one.trimStart().startsWith(fence[1])).join("\n"),
+      })
       at++
     } else if (HEADING.test(line)) blocks.push({ kind: "heading", text: line.replace(HEADING, "") })
     else if (item) {
-      const [isNumbered, rest] = [!!item[1], joined(line.slice(item[0].length))]
+      const [isNumbered, rest] = [!!item[1], readParagraph(line.slice(item[0].length))]
       if (last?.kind === "list" && last.isNumbered === isNumbered) last.items.push(rest)
       else blocks.push({ kind: "list", isNumbered, items: [rest] })
-    } else if (line.includes("|") && RULE.test(lines[at] ?? "") && lines[at].includes("-")) {
+    } else if (line.includes("|") && TABLE_SEPARATOR.test(lines[at] ?? "") && lines[at].includes("-")) {
       at++
       blocks.push({
         kind: "table",
         head: cellsOf(line),
-        rows: taken((one) => one.includes("|")).map(cellsOf),
+        rows: takeWhile((one) => one.includes("|")).map(cellsOf),
       })
-    } else blocks.push({ kind: "paragraph", text: joined(line) })
+    } else blocks.push({ kind: "paragraph", text: readParagraph(line) })
   }
   return blocks
 }
@@ -61,7 +66,7 @@ export function blocksOf(text: string): Block[] {
 const SPAN = /`([^`]+)`|\*\*([^*]+)\*\*|\*([^*\s][^*]*)\*|!?\[([^[\]]*)\]\(([^()[\]\s]+)\)/g
 
 /** A link leads only to the web. A picture is a link too: nothing is fetched from other hosts. */
-export function spansOf(text: string): Span[] {
+export function parseSpans(text: string): Span[] {
   const spans: Span[] = []
   let end = 0
   for (const found of text.matchAll(SPAN)) {

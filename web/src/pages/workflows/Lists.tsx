@@ -3,27 +3,27 @@
 import { X } from "lucide-react"
 import { useState } from "react"
 import type { Workflow } from "../../api"
-import { fullMoment, moment, several } from "../../format"
+import { formatUtcTime, formatTime, pluralize } from "../../format"
 import { useQuery } from "../../live"
-import { ProblemNote } from "../../parts/basics"
+import { ProblemNote } from "../../components/basics"
 import {
   labelOf,
   type Labels,
   LIVE,
-  seenAt,
-  standingOf,
-  toldLabel,
-  toldMove,
-  underWay,
+  expectedVersion,
+  versionStatusOf,
+  describeLabelTarget,
+  describeLabelMove,
+  runningRelease,
 } from "../../releases/labels"
-import { type Versions, versionsAt } from "../../releases/PinField"
-import { refine } from "../../route"
-import { If, nameOf } from "../../session"
-import type { Ask } from "./Moving"
+import { type Versions, versionsUrl } from "../../releases/PinField"
+import { updateQueryParams } from "../../route"
+import { IfPermitted, nameOf } from "../../session"
+import type { OpenLabelAction } from "./LabelActionDialog"
 
-const AT_FIRST = 5 // of moves and versions: what stands below them is to be seen, too
+const INITIAL_ROWS = 5 // of moves and versions: what stands below them is to be seen, too
 
-export interface Use {
+export interface VersionUsage {
   versions: { version: number; executions: number }[]
   node_labels: {
     labels: Record<string, string>
@@ -35,21 +35,21 @@ export interface Use {
   }[]
 }
 
-const show = (version: number) => refine({ version: `${version}`, against: undefined })
+const show = (version: number) => updateQueryParams({ version: `${version}`, against: undefined })
 
-export function StandingTag({ known, version }: { known: Labels | undefined; version: Workflow }) {
-  const standing = known && standingOf(known, version)
-  return standing && <span className={`tag standing is-${standing.replace(" ", "_")}`}>{standing}</span>
+export function VersionStatusTag({ known, version }: { known: Labels | undefined; version: Workflow }) {
+  const status = known && versionStatusOf(known, version)
+  return status && <span className={`tag standing is-${status.replace(" ", "_")}`}>{status}</span>
 }
 
-export function LabelList({ known, shown, ask }: { known: Labels; shown: number; ask: Ask }) {
+export function LabelList({ known, shown, ask }: { known: Labels; shown: number; ask: OpenLabelAction }) {
   return (
     <section aria-label="Labels">
       <header>
         <h2>Labels</h2>
-        <If may="workflows:write">
+        <IfPermitted may="workflows:write">
           <button onClick={() => ask({ verb: "label", label: "", version: shown })}>New label…</button>
-        </If>
+        </IfPermitted>
       </header>
       {!labelOf(known) && (
         <p className="wait">No version is live: a start has to name a version or a label.</p>
@@ -60,23 +60,23 @@ export function LabelList({ known, shown, ask }: { known: Labels; shown: number;
           return (
             <li key={label}>
               <b>{label}</b>
-              <button className="link" onClick={() => show(seenAt(known, label))}>
-                {toldLabel(known, one)}
+              <button className="link" onClick={() => show(expectedVersion(known, label))}>
+                {describeLabelTarget(known, one)}
               </button>
-              {!underWay(known, label) && (
+              {!runningRelease(known, label) && (
                 <span className="actions">
                   {!!one.before && (
-                    <If may="executions:operate">
+                    <IfPermitted may="executions:operate">
                       <button
                         aria-label={`Roll back ${label}`}
                         onClick={() => ask({ verb: "rollback", label })}
                       >
                         Roll back…
                       </button>
-                    </If>
+                    </IfPermitted>
                   )}
                   {label !== LIVE && (
-                    <If may="workflows:write">
+                    <IfPermitted may="workflows:write">
                       <button aria-label={`Move ${label}`} onClick={() => ask({ verb: "label", label })}>
                         Move…
                       </button>
@@ -88,7 +88,7 @@ export function LabelList({ known, shown, ask }: { known: Labels; shown: number;
                       >
                         <X size={14} />
                       </button>
-                    </If>
+                    </IfPermitted>
                   )}
                 </span>
               )}
@@ -107,12 +107,12 @@ export function MoveList({ known: { moves } }: { known: Labels }) {
     <section aria-label="Moves of labels">
       <h2>Moves of labels</h2>
       <ol className="versions moves">
-        {(isAll ? moves : moves.slice(0, AT_FIRST)).map((move) => (
+        {(isAll ? moves : moves.slice(0, INITIAL_ROWS)).map((move) => (
           <li key={move.number}>
             <span className={/back|expire/.test(move.action) ? "bad" : ""}>
-              <b>{move.label}</b> {toldMove(move)}
+              <b>{move.label}</b> {describeLabelMove(move)}
             </span>
-            <small title={fullMoment(move.at)}>{moment(move.at)}</small>
+            <small title={formatUtcTime(move.at)}>{formatTime(move.at)}</small>
             <p className="hint">
               by <span title={move.by}>{nameOf(move.by) || "the cluster"}</span>
               {move.reason && `: ${move.reason}`}
@@ -120,7 +120,7 @@ export function MoveList({ known: { moves } }: { known: Labels }) {
           </li>
         ))}
       </ol>
-      {moves.length > AT_FIRST && (
+      {moves.length > INITIAL_ROWS && (
         <button className="link" onClick={() => setAll(!isAll)}>
           {isAll ? "Only the latest moves" : "Earlier moves"}
         </button>
@@ -139,14 +139,14 @@ interface VersionsProps {
 export function VersionList({ newest, known, shown, against }: VersionsProps) {
   /** 0: all of the newest page; nothing: the first of it, and those that matter. */
   const [before, setBefore] = useState<number>()
-  const older = useQuery<Versions>(before ? `${versionsAt(shown.id)}&before=${before}` : null, {
+  const older = useQuery<Versions>(before ? `${versionsUrl(shown.id)}&before=${before}` : null, {
     live: false,
   })
   const { versions = [], next_before } = (before ? older.data : newest) ?? {}
   const listed = versions.filter(
-    ({ version, labels }, place) =>
+    ({ version, labels }, index) =>
       before !== undefined ||
-      place < AT_FIRST ||
+      index < INITIAL_ROWS ||
       labels?.length ||
       [shown.version, +against].includes(version),
   )
@@ -161,12 +161,14 @@ export function VersionList({ newest, known, shown, against }: VersionsProps) {
             <button className="link strong" onClick={() => show(one.version)}>
               Version {one.version}
             </button>
-            <StandingTag known={known} version={one} />
-            <small>{moment(one.created_at)}</small>
+            <VersionStatusTag known={known} version={one} />
+            <small>{formatTime(one.created_at)}</small>
             {one.version !== shown.version && (
               <button
                 aria-pressed={+against === one.version}
-                onClick={() => refine({ against: +against === one.version ? undefined : `${one.version}` })}
+                onClick={() =>
+                  updateQueryParams({ against: +against === one.version ? undefined : `${one.version}` })
+                }
               >
                 Compare
               </button>
@@ -186,7 +188,7 @@ export function VersionList({ newest, known, shown, against }: VersionsProps) {
 }
 
 /** `onMove`: absent while there is no other version. */
-export function UseList({ use, onMove }: { use: Use; onMove?: () => void }) {
+export function VersionUsageList({ use, onMove }: { use: VersionUsage; onMove?: () => void }) {
   const used = use.versions.filter(({ executions }) => executions)
   return (
     <>
@@ -194,12 +196,14 @@ export function UseList({ use, onMove }: { use: Use; onMove?: () => void }) {
         <section aria-label="Under way">
           <header>
             <h2>Under way</h2>
-            <If may="executions:operate">{onMove && <button onClick={onMove}>Move executions…</button>}</If>
+            <IfPermitted may="executions:operate">
+              {onMove && <button onClick={onMove}>Move executions…</button>}
+            </IfPermitted>
           </header>
           <ul className="versions">
             {used.map(({ version, executions }) => (
               <li key={version}>
-                {several(executions, "execution")} of version {version}
+                {pluralize(executions, "execution")} of version {version}
               </li>
             ))}
           </ul>
@@ -213,14 +217,14 @@ export function UseList({ use, onMove }: { use: Use; onMove?: () => void }) {
               const name = Object.entries(labels)
                 .map((pair) => pair.join("="))
                 .join(",")
-              const needs = [executions && several(executions, "execution"), starts && "new starts"].filter(
+              const needs = [executions && pluralize(executions, "execution"), starts && "new starts"].filter(
                 Boolean,
               )
               return (
                 <li key={name}>
                   <code>{name}</code>
                   <small className={needs.length && !nodes ? "bad" : ""}>
-                    on {nodes ? several(nodes, "node") : "no live node"}
+                    on {nodes ? pluralize(nodes, "node") : "no live node"}
                   </small>
                   <p className="hint">
                     Version {versions.join(", ")}:{" "}

@@ -3,21 +3,21 @@
 import { FolderOpen, Pencil, Play, Plus, Workflow as Flow } from "lucide-react"
 import { useCallback, useEffect, useMemo, useRef, useState } from "react"
 import type { Page } from ".."
-import { at, type Workflow } from "../../api"
-import { useDesk, useDrafts } from "../../drafts/desk"
+import { apiPath, type Workflow } from "../../api"
+import { useDraftServices, useDrafts } from "../../drafts/userDrafts"
 import { DraftList } from "../../drafts/DraftList"
-import { count, duration, moment } from "../../format"
-import { KINDS, openInEditor } from "../../parts/opening"
+import { count, duration, formatTime } from "../../format"
+import { WORKFLOW_FILE_TYPES, openInEditor } from "../../components/workflowFiles"
 import { useQuery } from "../../live"
-import { Empty, ProblemNote } from "../../parts/basics"
-import type { Statistics } from "../../parts/Bars"
-import { listOf, useAll, useRows } from "../../parts/rows"
-import { Count, Table } from "../../parts/Table"
+import { Empty, ProblemNote } from "../../components/basics"
+import type { Statistics } from "../../components/ExecutionBarChart"
+import { listOf, useAllRows, useRows } from "../../components/pagination"
+import { Count, Table } from "../../components/Table"
 import { go, href } from "../../route"
-import { If } from "../../session"
-import type { Origin } from "../../templates/shapes"
+import { IfPermitted } from "../../session"
+import type { TemplateOrigin } from "../../templates/types"
 import { ExampleList } from "../editor/steps/ExampleList"
-import { StartDialog } from "../../parts/StartDialog"
+import { StartDialog } from "../../components/StartDialog"
 import { WorkflowPage } from "./Workflow"
 import "./page.css"
 
@@ -26,18 +26,23 @@ export const page: Page = { place: 20, title: "Workflows", key: "w", icon: Flow,
 export default ({ id }: { id?: string }) => (id ? <WorkflowPage key={id} id={id} /> : <WorkflowsPage />)
 
 const WORKFLOWS = listOf<Workflow>("workflows")
-const ORIGINS = listOf<Origin>("items")
+const ORIGINS = listOf<TemplateOrigin>("items")
 const idOf = ({ id }: Workflow) => id
 
 function WorkflowsPage() {
   const { rows: known, isLoading, hasMore, error, onView } = useRows("/v1/workflows", WORKFLOWS)
-  const { data: lately } = useQuery<Statistics>("/v1/statistics?window_s=86400&parts=1", { gap_ms: 5000 })
-  const { rows: made } = useAll("/v1/workflows:from-templates", ORIGINS)
-  const origins = useMemo(() => new Map(made.map((one) => [one.id, one])), [made])
+  const { data: recentStatistics } = useQuery<Statistics>("/v1/statistics?window_s=86400&parts=1", {
+    gap_ms: 5000,
+  })
+  const { rows: fromTemplates } = useAllRows("/v1/workflows:from-templates", ORIGINS)
+  const origins = useMemo(() => new Map(fromTemplates.map((one) => [one.id, one])), [fromTemplates])
   const [text, setText] = useState("")
   const file = useRef<HTMLInputElement>(null)
   const [starting, setStarting] = useState<string>()
-  const figures = useMemo(() => new Map(lately?.workflows.map((one) => [one.workflow_id, one])), [lately])
+  const statisticsById = useMemo(
+    () => new Map(recentStatistics?.workflows.map((one) => [one.workflow_id, one])),
+    [recentStatistics],
+  )
   const rows = useMemo(
     () => known.filter(({ id, name }) => `${id} ${name}`.toLowerCase().includes(text.trim().toLowerCase())),
     [known, text],
@@ -50,13 +55,13 @@ function WorkflowsPage() {
     <div className="page fixed">
       <header className="top">
         <h1>Workflows</h1>
-        <If may="workflows:write">
+        <IfPermitted may="workflows:write">
           <div className="actions">
             <input
               ref={file}
               type="file"
               hidden
-              accept={KINDS}
+              accept={WORKFLOW_FILE_TYPES}
               onChange={({ target }) => target.files?.[0] && openInEditor(target.files[0])}
             />
             <button onClick={() => file.current?.click()}>
@@ -66,7 +71,7 @@ function WorkflowsPage() {
               <Plus size={14} aria-hidden="true" /> New
             </a>
           </div>
-        </If>
+        </IfPermitted>
       </header>
       <OwnDrafts />
       <div className="filters">
@@ -82,10 +87,10 @@ function WorkflowsPage() {
       <ProblemNote problem={error} />
       {!rows.length && !isLoading && !(text && hasMore) && !error ? (
         <Empty title={text ? "No workflow has such a name" : "No workflow is registered yet"}>
-          <If may="workflows:write">
+          <IfPermitted may="workflows:write">
             <a href={href(["editor"])}>Draw one</a>, take a <a href={href(["templates"])}>template</a>, or
             open a file of the Thaiyyal editor, or any workflow in JSON or YAML.
-          </If>
+          </IfPermitted>
           {!text && <ExampleList />}
         </Empty>
       ) : (
@@ -116,7 +121,7 @@ function WorkflowsPage() {
             </>
           }
           cells={(row) => {
-            const one = figures.get(row.id)
+            const one = statisticsById.get(row.id)
             const ended = one ? one.completed + one.failed : 0
             const share = ended ? one!.completed / ended : 0
             return (
@@ -153,9 +158,9 @@ function WorkflowsPage() {
                 <span role="gridcell" className="figure">
                   {one?.completed ? duration(one.p95_s * 1000) : "–"}
                 </span>
-                <span role="gridcell">{moment(row.created_at)}</span>
+                <span role="gridcell">{formatTime(row.created_at)}</span>
                 <span role="gridcell" className="line">
-                  <If may="executions:start">
+                  <IfPermitted may="executions:start">
                     <button
                       className="icon quiet"
                       aria-label={`Start ${row.id}`}
@@ -164,8 +169,8 @@ function WorkflowsPage() {
                     >
                       <Play size={14} />
                     </button>
-                  </If>
-                  <If may="workflows:write">
+                  </IfPermitted>
+                  <IfPermitted may="workflows:write">
                     <a
                       className="button icon quiet"
                       aria-label={`Edit ${row.id}`}
@@ -174,7 +179,7 @@ function WorkflowsPage() {
                     >
                       <Pencil size={13} />
                     </a>
-                  </If>
+                  </IfPermitted>
                 </span>
               </>
             )
@@ -187,7 +192,7 @@ function WorkflowsPage() {
   )
 }
 
-const OriginCell = ({ of }: { of: Origin | undefined }) =>
+const OriginCell = ({ of }: { of: TemplateOrigin | undefined }) =>
   of?.withdrawn ? (
     <span className="bad" title={of.withdrawn}>
       template withdrawn: {of.withdrawn}{" "}
@@ -217,7 +222,7 @@ function VersionCell({ row }: { row: Workflow }) {
 }
 
 function OwnDrafts() {
-  const desk = useDesk()
+  const desk = useDraftServices()
   const drafts = useDrafts(desk)
   if (!drafts.length) return null
   return (
@@ -229,6 +234,6 @@ function OwnDrafts() {
 }
 
 function Starter({ id, onClose }: { id: string; onClose: () => void }) {
-  const { data } = useQuery<Workflow>(at("workflows", id), { live: false })
+  const { data } = useQuery<Workflow>(apiPath("workflows", id), { live: false })
   return data?.workflow ? <StartDialog workflow={data} onClose={onClose} /> : null
 }

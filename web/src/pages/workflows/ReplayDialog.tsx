@@ -1,16 +1,16 @@
 /** The command that tries a change on recorded executions. It runs where the change is, so the console only writes it. */
 
 import { useState } from "react"
-import { forShell } from "../../format"
-import { CommandLine, Dialog } from "../../parts/basics"
+import { shellQuote } from "../../format"
+import { CommandLine, Dialog } from "../../components/basics"
 import { useSession } from "../../session"
 
 export function ReplayDialog({ id, onClose }: { id: string; onClose: () => void }) {
   const { tenant } = useSession().who
   const [file, setFile] = useState("")
-  const usual = `${id}.json`
-  const words = ["replay", "--workflow", id, "--last", "1000", "--with", file.trim() || usual]
-  const before = tenant === "default" ? "" : `THAIYYAL_TENANT=${forShell(tenant)} `
+  const defaultFile = `${id}.json`
+  const words = ["replay", "--workflow", id, "--last", "1000", "--with", file.trim() || defaultFile]
+  const before = tenant === "default" ? "" : `THAIYYAL_TENANT=${shellQuote(tenant)} `
   return (
     <Dialog title="Try on recent executions" onClose={onClose} wide>
       <p>
@@ -22,12 +22,12 @@ export function ReplayDialog({ id, onClose }: { id: string; onClose: () => void 
         <input
           id="changed"
           value={file}
-          placeholder={usual}
+          placeholder={defaultFile}
           onChange={(event) => setFile(event.target.value)}
         />
       </div>
       <CommandLine
-        text={`${before}thaiyyal-node ${[...words, "--node", location.origin].map(forShell).join(" ")}`}
+        text={`${before}thaiyyal-node ${[...words, "--node", location.origin].map(shellQuote).join(" ")}`}
       />
       <p className="hint">
         For Python steps add <code>--load MODULE</code>. The exit status is 1 when something differs.

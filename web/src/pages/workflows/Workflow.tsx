@@ -2,33 +2,40 @@
 
 import { ChartColumn, History, Pencil, Play, Rocket, Trash2 } from "lucide-react"
 import { lazy, Suspense, useEffect, useMemo, useState } from "react"
-import { at, send, type Summary, type Workflow } from "../../api"
+import { apiPath, send, type ExecutionSummary, type Workflow } from "../../api"
 import { ago, duration, ms } from "../../format"
-import { Changes } from "../../parts/Changes"
-import { Findings, marksOf, StepFindings } from "../../parts/Findings"
-import { useValidation } from "../../parts/useValidation"
+import { Changes } from "../../components/diff/Changes"
+import { Findings, stepMarkersOf, StepFindings } from "../../components/Findings"
+import { useValidation } from "../../components/useValidation"
 import { Canvas } from "../../graph/Canvas"
-import { useEvery, useNow, useQuery } from "../../live"
-import { Bars, type Statistics, sum } from "../../parts/Bars"
-import { Dialog, Empty, ExecutionId, Fact, ProblemNote, StatusMark, Tabs } from "../../parts/basics"
-import { Form } from "../../parts/Form"
-import { JsonView } from "../../parts/JsonView"
-import { go, href, refine, useRoute } from "../../route"
-import { If, useMay } from "../../session"
-import { difference, edgeKey, lookOf, told } from "../../parts/difference"
-import { StartDialog } from "../../parts/StartDialog"
-import { labelOf, type Labels, LIVE, underWay, versionAt } from "../../releases/labels"
-import { type Versions, versionsAt } from "../../releases/PinField"
-import { LabelList, MoveList, StandingTag, type Use, UseList, VersionList } from "./Lists"
-import { MigrateDialog, MigrationDialog, MigrationList } from "./Migrate"
-import { type Asked, Moving } from "./Moving"
-import { ReleaseCard } from "./Release"
+import { usePolling, useNow, useQuery } from "../../live"
+import { ExecutionBarChart, type Statistics, sum } from "../../components/ExecutionBarChart"
+import { Dialog, Empty, ExecutionId, Fact, ProblemNote, StatusMark, Tabs } from "../../components/basics"
+import { Form } from "../../components/Form"
+import { JsonView } from "../../components/JsonView"
+import { go, href, updateQueryParams, useRoute } from "../../route"
+import { IfPermitted, usePermission } from "../../session"
+import { diffDefinitions, edgeKey, diffStepStyle, summarizeDiff } from "../../components/diff/definitionDiff"
+import { StartDialog } from "../../components/StartDialog"
+import { labelOf, type Labels, LIVE, runningRelease, versionUrl } from "../../releases/labels"
+import { type Versions, versionsUrl } from "../../releases/PinField"
+import {
+  LabelList,
+  MoveList,
+  VersionStatusTag,
+  type VersionUsage,
+  VersionUsageList,
+  VersionList,
+} from "./Lists"
+import { MigrateDialog, MigrationDialog, MigrationList } from "./Migrations"
+import { type LabelAction, LabelActionDialog } from "./LabelActionDialog"
+import { ReleaseCard } from "./ReleaseCard"
 import { ReplayDialog } from "./ReplayDialog"
-import type { Suggested } from "./suggestions/shapes"
-import { drawnWay, type Way, WayTable } from "./Way"
+import type { OptimizerState } from "./optimizer/types"
+import { dataFlowStyles, type DataFlow, DataFlowTable } from "./DataFlowTable"
 
-const MadeFrom = lazy(() => import("./MadeFrom"))
-const Suggestions = lazy(() => import("./suggestions/Suggestions"))
+const MadeFrom = lazy(() => import("./TemplateNotice"))
+const Suggestions = lazy(() => import("./optimizer/Suggestions"))
 
 export function WorkflowPage({ id }: { id: string }) {
   const { query } = useRoute()
@@ -36,47 +43,51 @@ export function WorkflowPage({ id }: { id: string }) {
   const against = query.get("against") ?? ""
   const step = query.get("step") ?? undefined
   const migration = query.get("migration")
-  const path = at("workflows", id)
-  const { data, error } = useQuery<Workflow>(versionAt(id, version), {
+  const path = apiPath("workflows", id)
+  const { data, error } = useQuery<Workflow>(versionUrl(id, version), {
     gap_ms: version ? 2000 : 500,
   })
   // Until another version has come, the page stays: with its place in the lists, and the keyboard where it was.
   const [last, setLast] = useState(data)
   if (data && data !== last) setLast(data)
   const workflow = data ?? (error ? undefined : last)
-  const { data: older } = useQuery<Workflow>(against ? versionAt(id, against) : null, { live: false })
-  const { data: versions } = useQuery<Versions>(versionsAt(id))
-  const { data: known, error: unknown, reload } = useQuery<Labels>(`${path}/labels`)
-  const { data: use } = useQuery<Use>(`${path}/use`, { gap_ms: 2000 })
+  const { data: older } = useQuery<Workflow>(against ? versionUrl(id, against) : null, { live: false })
+  const { data: versions } = useQuery<Versions>(versionsUrl(id))
+  const { data: known, error: labelsError, reload } = useQuery<Labels>(`${path}/labels`)
+  const { data: usage } = useQuery<VersionUsage>(`${path}/use`, { gap_ms: 2000 })
   const [dialog, setDialog] = useState<"start" | "delete" | "migrate" | "replay">()
-  const [asked, ask] = useState<Asked>()
-  const isReleasing = !!known && !!underWay(known)
-  useEvery(reload, 3000, isReleasing) // for what it waits for
-  const hasTabs = useMay("executions:read")
+  const [labelAction, setLabelAction] = useState<LabelAction>()
+  const isReleasing = !!known && !!runningRelease(known)
+  usePolling(reload, 3000, isReleasing) // for what it waits for
+  const hasTabs = usePermission("executions:read")
   const tab = hasTabs && query.get("tab") === "suggestions" ? "suggestions" : "versions"
-  const suggested = useQuery<Suggested>(hasTabs && workflow ? `${path}/suggestions` : null, {
+  const suggested = useQuery<OptimizerState>(hasTabs && workflow ? `${path}/suggestions` : null, {
     gap_ms: tab === "suggestions" ? 500 : 5000,
   })
   const toRelease = Number(query.get("release")) // the editor leads here
   useEffect(() => {
     if (!toRelease) return
-    ask({ verb: "release", label: LIVE, version: toRelease })
-    refine({ release: undefined })
+    setLabelAction({ verb: "release", label: LIVE, version: toRelease })
+    updateQueryParams({ release: undefined })
   }, [toRelease])
   const definition = useMemo(() => workflow?.workflow, [workflow?.hash])
   const verdict = useValidation(definition)
-  const marks = useMemo(() => marksOf(verdict), [verdict])
+  const stepMarkers = useMemo(() => stepMarkersOf(verdict), [verdict])
   const changed = useMemo(
-    () => (definition && older?.workflow && against ? difference(older.workflow, definition) : undefined),
+    () =>
+      definition && older?.workflow && against ? diffDefinitions(older.workflow, definition) : undefined,
     [against, definition, older],
   )
-  const { data: way } = useQuery<Way>(workflow ? `${path}/data?version=${workflow.version}` : null, {
-    live: false,
-  })
+  const { data: dataFlow } = useQuery<DataFlow>(
+    workflow ? `${path}/data?version=${workflow.version}` : null,
+    {
+      live: false,
+    },
+  )
   const only = query.get("class") ?? ""
-  const drawn = useMemo(
-    () => (way?.classes.length && !changed ? drawnWay(way, only) : undefined),
-    [way, only, changed],
+  const flowStyles = useMemo(
+    () => (dataFlow?.classes.length && !changed ? dataFlowStyles(dataFlow, only) : undefined),
+    [dataFlow, only, changed],
   )
   if (!workflow || !definition)
     return error?.status === 404 ? (
@@ -97,7 +108,7 @@ export function WorkflowPage({ id }: { id: string }) {
   const isLive = workflow.version === workflow.live_version
   const hasOthers = !!versions && versions.versions.length > 1
   const release = known && releaseShown(known, version)
-  const tried = tab === "suggestions" && suggested.data?.trying // it knows what a promise still needs
+  const experiment = tab === "suggestions" && suggested.data?.trying // it knows what a promise still needs
   const open = suggested.data?.suggestions.length
   return (
     <div className={`page execution workflow ${tab === "versions" ? "fixed" : ""}`}>
@@ -109,18 +120,18 @@ export function WorkflowPage({ id }: { id: string }) {
           <h1>{id}</h1>
           {workflow.name && workflow.name !== id && <em>{workflow.name}</em>}
           <span className="tag">version {workflow.version}</span>
-          <StandingTag known={known} version={workflow} />
+          <VersionStatusTag known={known} version={workflow} />
         </div>
         <div className="actions">
-          <If may="executions:read">
+          <IfPermitted may="executions:read">
             <a className="button quiet" href={href(["analytics"], { workflow: id })}>
               <ChartColumn size={14} aria-hidden="true" /> Analytics
             </a>
             <button className="quiet" onClick={() => setDialog("replay")}>
               <History size={14} aria-hidden="true" /> Try on recent executions
             </button>
-          </If>
-          <If may="workflows:write">
+          </IfPermitted>
+          <IfPermitted may="workflows:write">
             <button className="quiet" aria-label="Delete this workflow" onClick={() => setDialog("delete")}>
               <Trash2 size={14} aria-hidden="true" />
             </button>
@@ -130,37 +141,41 @@ export function WorkflowPage({ id }: { id: string }) {
             {known && !isReleasing && (hasOthers || !labelOf(known)) && (
               <button
                 onClick={() =>
-                  ask({ verb: "release", label: LIVE, version: isLive ? undefined : workflow.version })
+                  setLabelAction({
+                    verb: "release",
+                    label: LIVE,
+                    version: isLive ? undefined : workflow.version,
+                  })
                 }
               >
                 <Rocket size={14} aria-hidden="true" /> Release…
               </button>
             )}
-          </If>
-          <If may="executions:start">
+          </IfPermitted>
+          <IfPermitted may="executions:start">
             <button className="primary" onClick={() => setDialog("start")}>
               <Play size={14} aria-hidden="true" /> Start…
             </button>
-          </If>
+          </IfPermitted>
         </div>
       </header>
       {!!definition._template && (
         <Suspense>
-          <MadeFrom id={id} known={known} ask={ask} />
+          <MadeFrom id={id} known={known} ask={setLabelAction} />
         </Suspense>
       )}
-      <Lately id={id} />
+      <RecentStatistics id={id} />
       {/* 409: some members know no labels yet. */}
-      {unknown?.status !== 409 && <ProblemNote problem={unknown} />}
+      {labelsError?.status !== 409 && <ProblemNote problem={labelsError} />}
       {release && (
         <ReleaseCard
           release={
-            tried && tried.to_version === release.new.version
-              ? { ...release, waits_for: tried.waits_for }
+            experiment && experiment.to_version === release.new.version
+              ? { ...release, waits_for: experiment.waits_for }
               : release
           }
           moves={known.moves}
-          ask={ask}
+          ask={setLabelAction}
         />
       )}
       {hasTabs && (
@@ -192,25 +207,31 @@ export function WorkflowPage({ id }: { id: string }) {
                 key={`${workflow.version} ${against}`}
                 definition={shown}
                 chosen={step}
-                onChoose={(next) => refine({ step: next })}
+                onChoose={(next) => updateQueryParams({ step: next })}
                 look={(one) => ({
-                  ...(changed ? lookOf(changed, one) : drawn?.look(one)),
-                  ...marks.get(one),
+                  ...(changed ? diffStepStyle(changed, one) : flowStyles?.look(one)),
+                  ...stepMarkers.get(one),
                 })}
-                edgeClass={(edge) => changed?.edges.get(edgeKey(edge)) ?? drawn?.edgeClass(edge) ?? ""}
+                edgeClass={(edge) => changed?.edges.get(edgeKey(edge)) ?? flowStyles?.edgeClass(edge) ?? ""}
               />
             </div>
-            {way && drawn && <WayTable way={way} only={only} onChoose={(name) => refine({ class: name })} />}
+            {dataFlow && flowStyles && (
+              <DataFlowTable
+                way={dataFlow}
+                only={only}
+                onChoose={(name) => updateQueryParams({ class: name })}
+              />
+            )}
             {!changed && verdict && verdict.faults.length + verdict.warnings.length > 0 && (
               <div className="verdict" role="status" aria-label="What the node says about it">
-                <Findings verdict={verdict} onChoose={(next) => refine({ step: next })} />
+                <Findings verdict={verdict} onChoose={(next) => updateQueryParams({ step: next })} />
               </div>
             )}
             {changed && (
               <div className="below">
                 <div className="pane" tabIndex={0} role="region" aria-label="Changes">
                   <h3 aria-level={2}>
-                    Version {against} → {workflow.version}: {told(changed)}
+                    Version {against} → {workflow.version}: {summarizeDiff(changed)}
                   </h3>
                   <Changes of={changed} />
                 </div>
@@ -222,7 +243,7 @@ export function WorkflowPage({ id }: { id: string }) {
               <>
                 <header>
                   <h2>{node.id}</h2>
-                  <button className="quiet" onClick={() => refine({ step: undefined })}>
+                  <button className="quiet" onClick={() => updateQueryParams({ step: undefined })}>
                     Versions
                   </button>
                 </header>
@@ -236,12 +257,14 @@ export function WorkflowPage({ id }: { id: string }) {
               </>
             ) : (
               <>
-                {known && <LabelList known={known} shown={workflow.version} ask={ask} />}
+                {known && <LabelList known={known} shown={workflow.version} ask={setLabelAction} />}
                 <VersionList newest={versions} known={known} shown={workflow} against={against} />
-                {use && <UseList use={use} onMove={hasOthers ? () => setDialog("migrate") : undefined} />}
+                {usage && (
+                  <VersionUsageList use={usage} onMove={hasOthers ? () => setDialog("migrate") : undefined} />
+                )}
                 <MigrationList id={id} />
                 {known && <MoveList known={known} />}
-                <Recent id={id} />
+                <RecentExecutions id={id} />
               </>
             )}
           </aside>
@@ -250,14 +273,19 @@ export function WorkflowPage({ id }: { id: string }) {
       {dialog === "start" && data && (
         <StartDialog workflow={workflow} pin={version} onClose={() => setDialog(undefined)} />
       )}
-      {asked && known && versions && (
-        <Moving {...asked} known={known} versions={versions.versions} onClose={() => ask(undefined)} />
+      {labelAction && known && versions && (
+        <LabelActionDialog
+          {...labelAction}
+          known={known}
+          versions={versions.versions}
+          onClose={() => setLabelAction(undefined)}
+        />
       )}
-      {dialog === "migrate" && known && versions && use && (
+      {dialog === "migrate" && known && versions && usage && (
         <MigrateDialog
           known={known}
           versions={versions.versions}
-          use={use}
+          use={usage}
           onClose={() => setDialog(undefined)}
         />
       )}
@@ -293,7 +321,7 @@ function releaseShown({ release, moves }: Labels, version: string) {
   return hasMoved || Date.now() - ended > 86_400_000 ? null : release
 }
 
-function Lately({ id }: { id: string }) {
+function RecentStatistics({ id }: { id: string }) {
   const { data } = useQuery<Statistics>(
     `/v1/statistics?window_s=86400&parts=96&workflow=${encodeURIComponent(id)}`,
     { gap_ms: 5000 },
@@ -312,13 +340,13 @@ function Lately({ id }: { id: string }) {
         <Fact name="95 %">{one?.completed ? duration(one.p95_s * 1000) : "–"}</Fact>
         <Fact name="99 %">{one?.completed ? duration(one.p99_s * 1000) : "–"}</Fact>
       </dl>
-      {data && <Bars statistics={data} label="Executions in the last 24 hours" />}
+      {data && <ExecutionBarChart statistics={data} label="Executions in the last 24 hours" />}
     </div>
   )
 }
 
-function Recent({ id }: { id: string }) {
-  const { data } = useQuery<{ executions: Summary[] }>(
+function RecentExecutions({ id }: { id: string }) {
+  const { data } = useQuery<{ executions: ExecutionSummary[] }>(
     `/v1/executions?limit=12&workflow=${encodeURIComponent(id)}`,
   )
   const now = useNow(5000)

@@ -1,23 +1,25 @@
 /** The panel of the chosen edge. */
 
 import { Plus } from "lucide-react"
-import { allPortsOf, bodyPortOf, drawnPortOf, PLAIN } from "../../../graph/layout"
+import { allPortsOf, bodyPortOf, drawnPortOf, DEFAULT_PORT } from "../../../graph/layout"
 import type { DrawnEdge } from "../drawing"
-import { useEditing } from "../editing"
+import { useEditor } from "../editorContext"
 import { Panel } from "../Panel"
-import { leavingOf } from "./adding"
-import { below } from "./Popover"
-import type { Steps } from "./useSteps"
+import { outgoingEdges } from "./graphEdits"
+import { pointBelow } from "./Popover"
+import type { CanvasActions } from "./useCanvasActions"
 
-export function EdgeForm({ edge, steps }: { edge: DrawnEdge; steps: Steps }) {
-  const { drawing, level, change } = useEditing()
+export function EdgeForm({ edge, steps }: { edge: DrawnEdge; steps: CanvasActions }) {
+  const { drawing, level, change } = useEditor()
   const onChange = (port: string) =>
     change("", (before) => ({
       ...before,
       edges: before.edges.map((one) => (one.id === edge.id ? { ...one, sourceHandle: port || null } : one)),
     }))
   const source = drawing.steps.find(({ id }) => id === edge.source)?.data.node ?? { id: edge.source }
-  const ports = allPortsOf(source, leavingOf(drawing, edge.source), level).filter((port) => port !== PLAIN)
+  const ports = allPortsOf(source, outgoingEdges(drawing, edge.source), level).filter(
+    (port) => port !== DEFAULT_PORT,
+  )
   return (
     <Panel title={`${edge.source} → ${edge.target}`} onRemove={steps.removeSteps}>
       <div className="field">
@@ -34,7 +36,7 @@ export function EdgeForm({ edge, steps }: { edge: DrawnEdge; steps: Steps }) {
         </select>
         <small>{level === 2 && "error: when it has failed"}</small>
       </div>
-      <button onClick={({ currentTarget }) => steps.offer({ into: edge.id }, below(currentTarget))}>
+      <button onClick={({ currentTarget }) => steps.offer({ into: edge.id }, pointBelow(currentTarget))}>
         <Plus size={13} aria-hidden="true" /> Put a step between
       </button>
     </Panel>

@@ -12,51 +12,59 @@ import {
 } from "@xyflow/react"
 import { memo, type RefObject, useEffect, useMemo, useRef, useState } from "react"
 import { EDGE_TYPES } from "../../../graph/FlowEdge"
-import { FAR, FIT } from "../../../graph/fitting"
-import { type Box, HEIGHT, levelOf, nextPortOf, PLAIN, type Point, WIDTH } from "../../../graph/layout"
-import { say } from "../../../parts/basics"
+import { LOW_DETAIL_ZOOM, FIT_VIEW_OPTIONS } from "../../../graph/useAutoFit"
+import {
+  type Box,
+  HEIGHT,
+  languageVersionOf,
+  nextPortOf,
+  DEFAULT_PORT,
+  type Point,
+  WIDTH,
+} from "../../../graph/layout"
+import { showToast } from "../../../components/basics"
 import type { Drawing } from "../drawing"
-import type { Editing } from "../editing"
-import { barredOf, joined, leavingOf, type Port, putInto } from "./adding"
-import { movedTo, type Places } from "./arranging"
-import { type Choice, choiceOf, chosen } from "./choosing"
-import { areaFor, culled, CULLED_MIN } from "./culling"
+import type { EditorState } from "../editorContext"
+import { invalidTargets, withEdge, outgoingEdges, type Port, insertIntoEdge } from "./graphEdits"
+import { moveItemsTo, type ItemPositions } from "./arrangement"
+import { type CanvasSelection, selectionOf, withSelection } from "./selection"
+import { renderAreaFor, cullElements, CULLING_STEPS_MIN } from "./culling"
 import { focusFirstField } from "./focus"
-import { withFold } from "./folding"
-import { Folding, NODE_TYPES } from "./nodes"
+import { withFold } from "./loopFolding"
+import { FoldContext, NODE_TYPES } from "./nodes"
 import { withNote } from "./notes"
-import type { ShownNode } from "./shown"
-import { ZOOM_MIN } from "./useFollowing"
-import { thingOf } from "./useKeys"
-import type { Steps } from "./useSteps"
+import type { FlowNode } from "./flowElements"
+import { ZOOM_MIN } from "./useAutoPan"
+import { itemFromNodeId } from "./useCanvasShortcuts"
+import type { CanvasActions } from "./useCanvasActions"
 
 interface FlowProps {
-  nodes: ShownNode[]
+  nodes: FlowNode[]
   edges: Edge[]
   /** Read by the handlers, which so stay the same: with others React Flow draws all steps again. */
-  latest: RefObject<{ editing: Editing; steps: Steps }>
+  latest: RefObject<{ editing: EditorState; steps: CanvasActions }>
   isByHand: RefObject<boolean>
 }
 
-type Held = Map<string, Partial<Box>>
+type DraggedBoxes = Map<string, Partial<Box>>
 
-const NOTHING_HELD: Held = new Map()
+const NOTHING_DRAGGED: DraggedBoxes = new Map()
 const NO_ATTRIBUTION = { hideAttribution: true }
-const SEVERAL = ["Control", "Meta"]
-const CONTROLS = <Controls showInteractive={false} fitViewOptions={FIT} />
+const MULTI_SELECT_KEYS = ["Control", "Meta"]
+const CONTROLS = <Controls showInteractive={false} fitViewOptions={FIT_VIEW_OPTIONS} />
 
-let aimed: Element | undefined
+let highlightedEdge: Element | undefined
 
 /** The edge at this place of the window, which is marked until the next call. */
-export function aimAt(at: Point | undefined): string | undefined {
+export function highlightEdgeAt(at: Point | undefined): string | undefined {
   const found = (at ? [0, -12, 12] : [])
     .flatMap((off) => document.elementsFromPoint(at!.x, at!.y + off))
     .map((element) => element.closest(".react-flow__edge"))
     .find(Boolean)
-  aimed?.removeAttribute("data-aimed")
-  aimed = found ?? undefined
-  aimed?.setAttribute("data-aimed", "")
-  return aimed?.getAttribute("data-id") ?? undefined
+  highlightedEdge?.removeAttribute("data-aimed")
+  highlightedEdge = found ?? undefined
+  highlightedEdge?.setAttribute("data-aimed", "")
+  return highlightedEdge?.getAttribute("data-id") ?? undefined
 }
 
 function pointOf(event: MouseEvent | TouchEvent): Point {
@@ -65,66 +73,71 @@ function pointOf(event: MouseEvent | TouchEvent): Point {
 }
 
 /** With these chosen or not any more. */
-function switched(
+function applySelectionChanges(
   drawing: Drawing,
-  changes: { kind: keyof Choice; id: string; selected: boolean }[],
+  changes: { kind: keyof CanvasSelection; id: string; selected: boolean }[],
 ): Drawing {
-  const { steps, edges, notes } = choiceOf(drawing)
+  const { steps, edges, notes } = selectionOf(drawing)
   const sets = { steps: new Set(steps), edges: new Set(edges), notes: new Set(notes) }
   for (const { kind, id, selected } of changes) selected ? sets[kind].add(id) : sets[kind].delete(id)
-  return chosen(drawing, { steps: [...sets.steps], edges: [...sets.edges], notes: [...sets.notes] })
+  return withSelection(drawing, { steps: [...sets.steps], edges: [...sets.edges], notes: [...sets.notes] })
 }
 
-function putDown(drawing: Drawing, held: Held): Drawing {
-  const places: Places = { steps: new Map(), notes: new Map() }
-  for (const [shownId, { x, y, width, height }] of held) {
-    const { kind, id } = thingOf(shownId)
-    if (x !== undefined && y !== undefined) places[kind].set(id, { x, y })
+function commitDrag(drawing: Drawing, draggedBoxes: DraggedBoxes): Drawing {
+  const positions: ItemPositions = { steps: new Map(), notes: new Map() }
+  for (const [shownId, { x, y, width, height }] of draggedBoxes) {
+    const { kind, id } = itemFromNodeId(shownId)
+    if (x !== undefined && y !== undefined) positions[kind].set(id, { x, y })
     if (width && height)
       drawing = withNote(drawing, id, { width: Math.round(width), height: Math.round(height) })
   }
-  return movedTo(drawing, places)
+  return moveItemsTo(drawing, positions)
 }
 
 export const Flow = memo(function Flow({ nodes, edges, latest, isByHand }: FlowProps) {
   const { screenToFlowPosition } = useReactFlow()
-  const [held, setHeld] = useState(NOTHING_HELD)
-  const holding = useRef(held)
+  const [draggedBoxes, setDraggedBoxes] = useState(NOTHING_DRAGGED)
+  const draggedBoxesRef = useRef(draggedBoxes)
   const store = useReactFlowStoreApi().viewportStore
   const [area, setArea] = useState<Box>()
   useEffect(() => {
     let last: Box | undefined
     return store.subscribe(({ transform: [x, y, zoom], width, height }) => {
-      latest.current.steps.canvas.current?.toggleAttribute("data-far", zoom < FAR)
-      const next = areaFor({ x: -x / zoom, y: -y / zoom, width: width / zoom, height: height / zoom }, last)
+      latest.current.steps.canvas.current?.toggleAttribute("data-far", zoom < LOW_DETAIL_ZOOM)
+      const next = renderAreaFor(
+        { x: -x / zoom, y: -y / zoom, width: width / zoom, height: height / zoom },
+        last,
+      )
       if (next !== last) setArea((last = next))
     })
   }, [])
   const { fold, ...handlers } = useMemo(() => {
     const { setDrawing, change } = latest.current.editing
-    const hold = (next: Held) => setHeld((holding.current = next))
+    const updateDrag = (next: DraggedBoxes) => setDraggedBoxes((draggedBoxesRef.current = next))
     const drop = (into?: string) => {
-      const all = holding.current
-      hold(NOTHING_HELD)
+      const all = draggedBoxesRef.current
+      updateDrag(NOTHING_DRAGGED)
       if (!all.size) return
       const [[id]] = all
-      change("", (before) => (into ? putInto(putDown(before, all), id, into) : putDown(before, all)))
+      change("", (before) =>
+        into ? insertIntoEdge(commitDrag(before, all), id, into) : commitDrag(before, all),
+      )
     }
     /** Only a step without edges goes into one. */
-    const aim = (event: MouseEvent | TouchEvent, dragged: ShownNode[]) => {
+    const findDropEdge = (event: MouseEvent | TouchEvent, dragged: FlowNode[]) => {
       const [{ id, type }] = dragged
       const { edges } = latest.current.editing.drawing
-      const isLoose =
+      const isUnconnected =
         dragged.length === 1 && type === "step" && !edges.some((e) => e.source === id || e.target === id)
-      return aimAt(isLoose ? pointOf(event) : undefined)
+      return highlightEdgeAt(isUnconnected ? pointOf(event) : undefined)
     }
-    const join = (from: Port, target: string) => {
-      if (!barredOf(latest.current.editing.drawing, from).has(target))
-        change("", (before) => joined(before, from, target))
-      else if (from.step !== target) say(`${from.step} comes after ${target}, or leads there already.`)
+    const connect = (from: Port, target: string) => {
+      if (!invalidTargets(latest.current.editing.drawing, from).has(target))
+        change("", (before) => withEdge(before, from, target))
+      else if (from.step !== target) showToast(`${from.step} comes after ${target}, or leads there already.`)
     }
-    const onNodeChanges = (changes: NodeChange<ShownNode>[]) => {
-      const next = new Map(holding.current)
+    const onNodeChanges = (changes: NodeChange<FlowNode>[]) => {
+      const next = new Map(draggedBoxesRef.current)
       let isSized = false
       for (const one of changes)
         if (one.type === "position" && one.position)
@@ -133,39 +146,43 @@ export const Flow = memo(function Flow({ nodes, edges, latest, isByHand }: FlowP
           if (one.resizing) next.set(one.id, { ...next.get(one.id), ...one.dimensions })
           else isSized = true
         }
-      if (next.size) hold(next)
+      if (next.size) updateDrag(next)
       if (isSized) drop()
-      const choices = changes.flatMap((one) => (one.type === "select" ? { ...one, ...thingOf(one.id) } : []))
-      if (!choices.length || latest.current.steps.isGathering) return
+      const selectionChanges = changes.flatMap((one) =>
+        one.type === "select" ? { ...one, ...itemFromNodeId(one.id) } : [],
+      )
+      if (!selectionChanges.length || latest.current.steps.isGathering) return
       isByHand.current = true
-      setDrawing((before) => switched(before, choices))
+      setDrawing((before) => applySelectionChanges(before, selectionChanges))
     }
-    const props: ReactFlowProps<ShownNode> = {
+    const props: ReactFlowProps<FlowNode> = {
       onNodesChange: (changes) => onNodeChanges([...changes]),
       onEdgesChange: (changes) => {
         const kind = "edges" as const
-        const choices = [...changes].flatMap((one) => (one.type === "select" ? { ...one, kind } : []))
-        if (choices.length) setDrawing((before) => switched(before, choices))
+        const selectionChanges = [...changes].flatMap((one) =>
+          one.type === "select" ? { ...one, kind } : [],
+        )
+        if (selectionChanges.length) setDrawing((before) => applySelectionChanges(before, selectionChanges))
       },
       onNodeClick: ({ ctrlKey, metaKey, shiftKey }, node) => {
-        const { kind, id } = thingOf(node.id)
-        const { steps, notes } = choiceOf(latest.current.editing.drawing)
+        const { kind, id } = itemFromNodeId(node.id)
+        const { steps, notes } = selectionOf(latest.current.editing.drawing)
         if (latest.current.steps.isGathering)
-          setDrawing((before) => switched(before, [{ kind, id, selected: !node.selected }]))
+          setDrawing((before) => applySelectionChanges(before, [{ kind, id, selected: !node.selected }]))
         else if (steps.length + notes.length > 1 && !ctrlKey && !metaKey && !shiftKey)
-          setDrawing((before) => chosen(before, { [kind]: [id] })) // one of them alone
+          setDrawing((before) => withSelection(before, { [kind]: [id] })) // one of them alone
         else return
         isByHand.current = true
       },
       onNodeDoubleClick: () => focusFirstField(),
-      onNodeDrag: (event, _, dragged) => void aim(event, dragged),
+      onNodeDrag: (event, _, dragged) => void findDropEdge(event, dragged),
       onNodeDragStop: (event, _, dragged) => {
-        drop(aim(event, dragged))
-        aimAt(undefined)
+        drop(findDropEdge(event, dragged))
+        highlightEdgeAt(undefined)
       },
       onSelectionDragStop: () => drop(),
       onConnect: ({ source, target, sourceHandle }) =>
-        join({ step: source, port: sourceHandle ?? PLAIN }, target),
+        connect({ step: source, port: sourceHandle ?? DEFAULT_PORT }, target),
       onConnectEnd: (event, { isValid, fromHandle }) => {
         if (isValid || !fromHandle) return
         const { editing, steps } = latest.current
@@ -175,49 +192,49 @@ export const Flow = memo(function Flow({ nodes, edges, latest, isByHand }: FlowP
         const other = under.closest<HTMLElement>(".react-flow__node-step")?.dataset.id
         const { x, y } = screenToFlowPosition(at)
         if (fromHandle.type === "source") {
-          const behind = { step: fromHandle.nodeId, port: fromHandle.id ?? PLAIN }
+          const behind = { step: fromHandle.nodeId, port: fromHandle.id ?? DEFAULT_PORT }
           if (other === undefined) steps.offer({ behind, at: { x, y: y - HEIGHT / 2 } }, at)
-          else join(behind, other)
+          else connect(behind, other)
         } else if (other === undefined)
           steps.offer({ before: fromHandle.nodeId, at: { x: x - WIDTH, y: y - HEIGHT / 2 } }, at)
         else {
           const { drawing } = editing
           const { node } = drawing.steps.find(({ id }) => id === other)!.data
-          const port = nextPortOf(node, leavingOf(drawing, other), levelOf(drawing.rest))
-          join({ step: other, port }, fromHandle.nodeId)
+          const port = nextPortOf(node, outgoingEdges(drawing, other), languageVersionOf(drawing.rest))
+          connect({ step: other, port }, fromHandle.nodeId)
         }
       },
       onMoveStart: () => void latest.current.steps.canvas.current?.setAttribute("data-moving", ""),
       onMoveEnd: () => void latest.current.steps.canvas.current?.removeAttribute("data-moving"),
     }
     const fold = (loop: string, isFolded: boolean) =>
-      setDrawing((before) => withFold(chosen(before, { steps: [loop] }), loop, isFolded))
+      setDrawing((before) => withFold(withSelection(before, { steps: [loop] }), loop, isFolded))
     return { ...props, fold }
   }, [])
-  const isCulled = nodes.length >= CULLED_MIN && held.size < 2 // several that are dragged may come into view
-  const seen = useMemo(
-    () => (area && isCulled ? culled({ nodes, edges }, area) : { nodes, edges }),
+  const isCulled = nodes.length >= CULLING_STEPS_MIN && draggedBoxes.size < 2 // several that are dragged may come into view
+  const visible = useMemo(
+    () => (area && isCulled ? cullElements({ nodes, edges }, area) : { nodes, edges }),
     [nodes, edges, area, isCulled],
   )
   const moved = useMemo(() => {
-    if (!held.size) return seen.nodes
-    return seen.nodes.map((node) => {
-      if (!held.has(node.id)) return node
-      const { x, y, width, height } = { ...node.measured, ...node.position, ...held.get(node.id) }
+    if (!draggedBoxes.size) return visible.nodes
+    return visible.nodes.map((node) => {
+      if (!draggedBoxes.has(node.id)) return node
+      const { x, y, width, height } = { ...node.measured, ...node.position, ...draggedBoxes.get(node.id) }
       return { ...node, position: { x, y }, width, height, measured: { width, height } }
     })
-  }, [seen, held])
+  }, [visible, draggedBoxes])
   return (
-    <Folding value={fold}>
+    <FoldContext value={fold}>
       <ReactFlow
         {...handlers}
         nodes={moved}
-        edges={seen.edges}
+        edges={visible.edges}
         nodeTypes={NODE_TYPES}
         edgeTypes={EDGE_TYPES}
         minZoom={ZOOM_MIN}
         deleteKeyCode={null}
-        multiSelectionKeyCode={SEVERAL}
+        multiSelectionKeyCode={MULTI_SELECT_KEYS}
         disableKeyboardA11y
         edgesFocusable={false}
         elevateNodesOnSelect={false}
@@ -226,6 +243,6 @@ export const Flow = memo(function Flow({ nodes, edges, latest, isByHand }: FlowP
       >
         {CONTROLS}
       </ReactFlow>
-    </Folding>
+    </FoldContext>
   )
 })

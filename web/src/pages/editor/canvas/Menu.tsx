@@ -4,9 +4,9 @@ import { Check, Ellipsis, type LucideIcon } from "lucide-react"
 import { Fragment, type KeyboardEvent, useRef, useState } from "react"
 import { flushSync } from "react-dom"
 import type { Point } from "../../../graph/layout"
-import { below, Popover } from "./Popover"
+import { pointBelow, Popover } from "./Popover"
 
-export interface Item {
+export interface MenuItem {
   title: string
   icon: LucideIcon
   keys?: string
@@ -18,14 +18,14 @@ export interface Item {
 
 function onKeyDown(event: KeyboardEvent<HTMLElement>) {
   const items = [...event.currentTarget.querySelectorAll<HTMLElement>("button:enabled")]
-  const place = items.indexOf(event.target as HTMLElement)
-  const next = { ArrowDown: place + 1, ArrowUp: place - 1, Home: 0, End: -1 }[event.key]
+  const index = items.indexOf(event.target as HTMLElement)
+  const next = { ArrowDown: index + 1, ArrowUp: index - 1, Home: 0, End: -1 }[event.key]
   if (next === undefined) return
   event.preventDefault()
   items.at(next % items.length)!.focus()
 }
 
-export function Menu({ label, groups }: { label: string; groups: Item[][] }) {
+export function Menu({ label, groups }: { label: string; groups: MenuItem[][] }) {
   const button = useRef<HTMLButtonElement>(null)
   const [at, setAt] = useState<Point>()
   return (
@@ -37,16 +37,16 @@ export function Menu({ label, groups }: { label: string; groups: Item[][] }) {
         title={label}
         aria-haspopup="menu"
         aria-expanded={!!at}
-        onClick={() => setAt(below(button.current!))}
+        onClick={() => setAt(pointBelow(button.current!))}
       >
         <Ellipsis size={16} />
       </button>
       {at && (
         <Popover label={label} at={at} onClose={() => setAt(undefined)}>
           <div className="menu" role="menu" aria-label={label} onKeyDown={onKeyDown}>
-            {groups.map((items, place) => (
-              <Fragment key={place}>
-                {place > 0 && <hr />}
+            {groups.map((items, index) => (
+              <Fragment key={index}>
+                {index > 0 && <hr />}
                 {items.map(({ title, icon: Icon, keys, isOff, isOn, run }) => (
                   <button
                     key={title}

@@ -2,12 +2,12 @@
 
 import { useId, useState } from "react"
 import { count } from "../../../format"
-import { useEditing } from "../editing"
+import { useEditor } from "../editorContext"
 import { Panel } from "../Panel"
-import { type Note, SIDE, TEXT_MAX, withNote } from "./notes"
+import { type Note, NOTE_SIZE_LIMITS, NOTE_CHARS_MAX, withNote } from "./notes"
 
 export function NoteForm({ note, onRemove }: { note: Note; onRemove: () => void }) {
-  const { change } = useEditing()
+  const { change } = useEditor()
   const set = (changes: Partial<Note>) =>
     change(`note ${note.id}`, (before) => withNote(before, note.id, changes))
   return (
@@ -16,25 +16,25 @@ export function NoteForm({ note, onRemove }: { note: Note; onRemove: () => void 
         <label htmlFor="note-text">Text</label>
         <textarea
           id="note-text"
-          maxLength={TEXT_MAX}
+          maxLength={NOTE_CHARS_MAX}
           value={note.text}
           onChange={({ target }) => set({ text: target.value })}
         />
         <small role="status">
-          {note.text.length >= TEXT_MAX
-            ? `A note has ${count(TEXT_MAX)} characters at most: put the rest into another.`
+          {note.text.length >= NOTE_CHARS_MAX
+            ? `A note has ${count(NOTE_CHARS_MAX)} characters at most: put the rest into another.`
             : "For those who read the drawing: it changes nothing of what runs."}
         </small>
       </div>
       <div className="sides">
-        <Side label="Width" value={note.width} onChange={(width) => set({ width })} />
-        <Side label="Height" value={note.height} onChange={(height) => set({ height })} />
+        <DimensionField label="Width" value={note.width} onChange={(width) => set({ width })} />
+        <DimensionField label="Height" value={note.height} onChange={(height) => set({ height })} />
       </div>
     </Panel>
   )
 }
 
-function Side({
+function DimensionField({
   label,
   value,
   onChange,
@@ -45,7 +45,7 @@ function Side({
 }) {
   const id = useId()
   const [typed, setTyped] = useState<string>() // on the way to 200 there is a 2
-  const fits = (text: string) => Number(text) >= SIDE.min && Number(text) <= SIDE.max
+  const fits = (text: string) => Number(text) >= NOTE_SIZE_LIMITS.min && Number(text) <= NOTE_SIZE_LIMITS.max
   const isWrong = typed !== undefined && !fits(typed)
   return (
     <div className="field">
@@ -53,7 +53,7 @@ function Side({
       <input
         id={id}
         type="number"
-        {...SIDE}
+        {...NOTE_SIZE_LIMITS}
         value={typed ?? value}
         aria-invalid={isWrong}
         onChange={({ target }) => {
@@ -64,7 +64,7 @@ function Side({
       />
       {isWrong && (
         <small className="bad">
-          from {SIDE.min} to {count(SIDE.max)}
+          from {NOTE_SIZE_LIMITS.min} to {count(NOTE_SIZE_LIMITS.max)}
         </small>
       )}
     </div>

@@ -12,32 +12,33 @@ interface PopoverProps {
   children: ReactNode
 }
 
-const EDGE = 8
+const WINDOW_MARGIN = 8
 
-export const below = (element: Element): Point => {
+export const pointBelow = (element: Element): Point => {
   const { left, bottom } = element.getBoundingClientRect()
   return { x: left, y: bottom + 4 }
 }
 
 export function Popover({ label, at, onClose, children }: PopoverProps) {
   const dialog = useRef<HTMLDialogElement>(null)
-  const isBeside = useRef(false)
+  const isPressOutside = useRef(false)
   useLayoutEffect(() => {
-    const own = dialog.current!
-    const before = document.activeElement as HTMLElement | null
-    own.showModal()
+    const element = dialog.current!
+    const previousFocus = document.activeElement as HTMLElement | null
+    element.showModal()
     const place = () => {
-      const within = (wanted: number, room: number) => `${Math.max(EDGE, Math.min(wanted, room - EDGE))}px`
-      own.style.setProperty("--x", within(at.x, innerWidth - own.offsetWidth))
-      own.style.setProperty("--y", within(at.y, innerHeight - own.offsetHeight))
+      const clamp = (preferred: number, available: number) =>
+        `${Math.max(WINDOW_MARGIN, Math.min(preferred, available - WINDOW_MARGIN))}px`
+      element.style.setProperty("--x", clamp(at.x, innerWidth - element.offsetWidth))
+      element.style.setProperty("--y", clamp(at.y, innerHeight - element.offsetHeight))
     }
     place()
     const observer = new ResizeObserver(place)
-    observer.observe(own)
+    observer.observe(element)
     return () => {
       observer.disconnect()
-      own.close()
-      before?.focus({ preventScroll: true })
+      element.close()
+      previousFocus?.focus({ preventScroll: true })
     }
   }, [])
   return createPortal(
@@ -49,8 +50,8 @@ export function Popover({ label, at, onClose, children }: PopoverProps) {
         event.preventDefault()
         onClose()
       }}
-      onPointerDown={({ target }) => void (isBeside.current = target === dialog.current)}
-      onClick={({ target }) => isBeside.current && target === dialog.current && onClose()}
+      onPointerDown={({ target }) => void (isPressOutside.current = target === dialog.current)}
+      onClick={({ target }) => isPressOutside.current && target === dialog.current && onClose()}
     >
       {children}
     </dialog>,

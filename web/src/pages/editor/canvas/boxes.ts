@@ -1,14 +1,14 @@
 /** The room that steps and notes take on the canvas. */
 
-import { type Box, bySource, heightOf, levelOf, portsOf, WIDTH } from "../../../graph/layout"
+import { type Box, groupBySource, heightOf, languageVersionOf, portsOf, WIDTH } from "../../../graph/layout"
 import type { Drawing } from "../drawing"
 import { type Note, notesOf } from "./notes"
 
-export function boxesOf({ steps, edges, rest }: Drawing): Map<string, Box> {
-  const leaving = bySource(edges)
+export function stepBoxes({ steps, edges, rest }: Drawing): Map<string, Box> {
+  const outgoing = groupBySource(edges)
   return new Map(
     steps.map(({ id, position: { x, y }, data }) => {
-      const height = heightOf(portsOf(data.node, leaving.get(id) ?? [], levelOf(rest)))
+      const height = heightOf(portsOf(data.node, outgoing.get(id) ?? [], languageVersionOf(rest)))
       return [id, { x, y, width: WIDTH, height }]
     }),
   )
@@ -16,7 +16,7 @@ export function boxesOf({ steps, edges, rest }: Drawing): Map<string, Box> {
 
 export const boxOfNote = ({ position: { x, y }, width, height }: Note): Box => ({ x, y, width, height })
 
-export const takenOf = (drawing: Drawing) => [
-  ...boxesOf(drawing).values(),
+export const occupiedBoxes = (drawing: Drawing) => [
+  ...stepBoxes(drawing).values(),
   ...notesOf(drawing.rest).map(boxOfNote),
 ]

@@ -1,27 +1,30 @@
 /** Where the keys go after something was done. What is to get them is drawn a moment later. */
 
-const FIELD = "input:not([type=hidden], [hidden], :disabled), textarea, select, [contenteditable=true]"
+const FIELD_SELECTOR =
+  "input:not([type=hidden], [hidden], :disabled), textarea, select, [contenteditable=true]"
 const FRAMES_MAX = 20
 
-let wanted = 0
+let latestRequest = 0
 
 /** For some frames: what has got the focus may still be replaced. Who has gone on to another field is left there. */
 function focusSoon(find: () => HTMLElement | null | undefined, otherwise?: () => void) {
-  const mine = ++wanted
+  const request = ++latestRequest
   const before = document.activeElement
-  let given: HTMLElement | null | undefined
-  const look = (frames: number) => {
-    const now = document.activeElement
-    const hasGoneOn = frames > 0 && now !== before && now !== document.body && now !== given
-    if (mine !== wanted || (hasGoneOn && (given || now?.matches(FIELD)))) return
-    if (!given?.isConnected) {
-      given = find()
-      given?.focus({ preventScroll: !!given.closest(".react-flow") })
+  let focused: HTMLElement | null | undefined
+  const attempt = (frames: number) => {
+    const active = document.activeElement
+    const hasUserMovedFocus =
+      frames > 0 && active !== before && active !== document.body && active !== focused
+    if (request !== latestRequest || (hasUserMovedFocus && (focused || active?.matches(FIELD_SELECTOR))))
+      return
+    if (!focused?.isConnected) {
+      focused = find()
+      focused?.focus({ preventScroll: !!focused.closest(".react-flow") })
     }
-    if (frames < FRAMES_MAX) requestAnimationFrame(() => look(frames + 1))
-    else if (!given) otherwise?.()
+    if (frames < FRAMES_MAX) requestAnimationFrame(() => attempt(frames + 1))
+    else if (!focused) otherwise?.()
   }
-  requestAnimationFrame(() => look(0))
+  requestAnimationFrame(() => attempt(0))
 }
 
 const inPanel = (selector: string) => [
@@ -33,11 +36,11 @@ export function focusFirstField() {
   const isSetting = (field: HTMLElement) =>
     !field.matches("#step-id, #step-type") && !field.closest("details") && field.checkVisibility()
   const first = () => {
-    const fields = inPanel(`:is(${FIELD})`).filter(isSetting)
+    const fields = inPanel(`:is(${FIELD_SELECTOR})`).filter(isSetting)
     const type = document.getElementById("step-type") // settings stand behind it
-    const isBehind = (field: HTMLElement) =>
+    const isAfterType = (field: HTMLElement) =>
       !type || type.compareDocumentPosition(field) & Node.DOCUMENT_POSITION_FOLLOWING
-    return fields.find(isBehind) ?? fields[0]
+    return fields.find(isAfterType) ?? fields[0]
   }
   focusSoon(first, () => inPanel(":is(#step-id, button)")[0]?.focus())
 }
@@ -51,7 +54,7 @@ export const focusCanvas = () =>
   )
 
 /** At once where it can be, for the next key; one that is far out of view is not laid out yet. */
-export function focusDrawn(id: string) {
+export function focusCanvasItem(id: string) {
   const find = () => {
     const found = document.querySelector<HTMLElement>(
       `.editor .react-flow__node[data-id="${CSS.escape(id)}"]`,
@@ -60,6 +63,6 @@ export function focusDrawn(id: string) {
   }
   const found = find()
   if (!found) return focusSoon(find)
-  wanted++
+  latestRequest++
   found.focus({ preventScroll: true })
 }

@@ -3,24 +3,24 @@
 import { type Node, type NodeProps, NodeResizeControl } from "@xyflow/react"
 import { ChevronsLeftRight, ChevronsRightLeft } from "lucide-react"
 import { createContext, memo, use } from "react"
-import { several } from "../../../format"
+import { pluralize } from "../../../format"
 import { isSameStep, type StepNodeType, StepView } from "../../../graph/StepNode"
-import { type Note, SIDE } from "./notes"
+import { type Note, NOTE_SIZE_LIMITS } from "./notes"
 
 export type NoteNodeType = Node<{ note: Note }, "note">
 
 /** Always the same function: the editor's own context is another with each key, and all steps would be drawn again. */
-export const Folding = createContext<(loop: string, isFolded: boolean) => void>(() => {})
+export const FoldContext = createContext<(loop: string, isFolded: boolean) => void>(() => {})
 
-function Step({ id, data, selected }: NodeProps<StepNodeType>) {
-  const fold = use(Folding)
+function EditableStepNode({ id, data, selected }: NodeProps<StepNodeType>) {
+  const fold = use(FoldContext)
   const folded = data.folded as number
   return (
     <StepView id={id} data={data} selected={selected}>
       {!!data.hasBody && (
         <button
           className={folded ? "folding nodrag folded" : "folding nodrag"}
-          aria-label={`${folded ? `${several(folded, "step")} folded` : "Fold"}: the body of ${id}`}
+          aria-label={`${folded ? `${pluralize(folded, "step")} folded` : "Fold"}: the body of ${id}`}
           aria-expanded={!folded}
           tabIndex={selected ? 0 : -1}
           onClick={(event) => {
@@ -29,7 +29,7 @@ function Step({ id, data, selected }: NodeProps<StepNodeType>) {
           }}
         >
           {folded ? <ChevronsLeftRight size={11} /> : <ChevronsRightLeft size={11} />}
-          {folded ? `${several(folded, "step")} folded` : "fold"}
+          {folded ? `${pluralize(folded, "step")} folded` : "fold"}
         </button>
       )}
     </StepView>
@@ -40,9 +40,14 @@ const NoteView = ({ data: { note }, selected }: NodeProps<NoteNodeType>) => (
   <>
     <div className={selected ? "sticky selected" : "sticky"}>{note.text || <em>An empty note</em>}</div>
     {selected && (
-      <NodeResizeControl minWidth={SIDE.min} minHeight={SIDE.min} maxWidth={SIDE.max} maxHeight={SIDE.max} />
+      <NodeResizeControl
+        minWidth={NOTE_SIZE_LIMITS.min}
+        minHeight={NOTE_SIZE_LIMITS.min}
+        maxWidth={NOTE_SIZE_LIMITS.max}
+        maxHeight={NOTE_SIZE_LIMITS.max}
+      />
     )}
   </>
 )
 
-export const NODE_TYPES = { step: memo(Step, isSameStep), note: memo(NoteView) }
+export const NODE_TYPES = { step: memo(EditableStepNode, isSameStep), note: memo(NoteView) }

@@ -5,9 +5,9 @@ import { isPoint, type Point } from "../../../graph/layout"
 import { type Drawing, freeId } from "../drawing"
 
 export const NOTES_MAX = 200
-export const TEXT_MAX = 4000 // characters of one
-export const SIDE = { min: 48, max: 4000 }
-export const NEW_NOTE = { width: 220, height: 96 }
+export const NOTE_CHARS_MAX = 4000 // characters of one
+export const NOTE_SIZE_LIMITS = { min: 48, max: 4000 }
+export const DEFAULT_NOTE_SIZE = { width: 220, height: 96 }
 
 export interface Note {
   id: string
@@ -22,7 +22,7 @@ const entriesOf = ({ _notes }: Definition): unknown[] => (_notes == null ? [] : 
 
 function isNote(entry: unknown): entry is Note {
   const { id, text, position, width, height } = (entry ?? {}) as Partial<Note>
-  const isSide = (side: unknown) => typeof side === "number" && side > 0 && side <= SIDE.max
+  const isSide = (side: unknown) => typeof side === "number" && side > 0 && side <= NOTE_SIZE_LIMITS.max
   return (
     typeof id === "string" && typeof text === "string" && isPoint(position) && isSide(width) && isSide(height)
   )
@@ -45,7 +45,7 @@ function withEntries(drawing: Drawing, entries: unknown[]): Drawing {
 export function withNotes(drawing: Drawing, next: (note: Note) => Note | undefined): Drawing {
   const [before, notes] = [entriesOf(drawing.rest), new Set<unknown>(notesOf(drawing.rest))]
   const entries = before.flatMap((entry) => (notes.has(entry) ? (next(entry as Note) ?? []) : [entry]))
-  const isSame = entries.length === before.length && entries.every((entry, place) => entry === before[place])
+  const isSame = entries.length === before.length && entries.every((entry, index) => entry === before[index])
   return isSame ? drawing : withEntries(drawing, entries)
 }
 

@@ -1,129 +1,129 @@
 /** Keep the drawing as a version, live or held; behind one that somebody else has saved meanwhile, merged with that. */
 
 import { useState } from "react"
-import { at, type Definition, get, post, type Problem, type Workflow } from "../../../api"
+import { apiPath, type Definition, get, post, type Problem, type Workflow } from "../../../api"
 import { brief, bytes } from "../../../format"
 import { useQuery } from "../../../live"
-import { Dialog, ProblemNote } from "../../../parts/basics"
-import { Form } from "../../../parts/Form"
-import { listOf, useAll } from "../../../parts/rows"
-import { CheckField } from "../../../parts/SimpleFields"
-import { TextArea } from "../../../parts/TextArea"
-import { brokenBy, Callers, useCompatibility } from "../../../releases/Callers"
-import { type Labels, LIVE, standingOf, versionAt } from "../../../releases/labels"
+import { Dialog, ProblemNote } from "../../../components/basics"
+import { Form } from "../../../components/Form"
+import { listOf, useAllRows } from "../../../components/pagination"
+import { CheckField } from "../../../components/fields/SimpleFields"
+import { TextArea } from "../../../components/fields/TextArea"
+import { countBrokenCallers, Callers, useCompatibility } from "../../../releases/Callers"
+import { type Labels, LIVE, versionStatusOf, versionUrl } from "../../../releases/labels"
 import { go } from "../../../route"
-import { isVersion, meetingOf, type There, toldSaved } from "./meeting"
-import { meansTheSame, withoutPins } from "./merge"
-import { Merging, useMerge } from "./Merging"
-import type { Draft } from "./useStory"
+import { isSameVersion, planSave, type RemoteVersions, describeSave } from "./savePlan"
+import { areEquivalent, withoutPins } from "./merge"
+import { MergeReview, useMerge } from "./MergeReview"
+import type { DraftHistory } from "./useDraftHistory"
 
 const WORKFLOWS = listOf<Workflow>("workflows")
 
-const WAYS = {
+const RELEASE_MODES = {
   live: "At once",
   steps: "Step by step: I set up its release next",
   hold: "Not yet: hold it",
 }
-type Way = keyof typeof WAYS
+type ReleaseMode = keyof typeof RELEASE_MODES
 
-async function thereAt<T = There>(path: string, signal?: AbortSignal) {
+async function fetchRemoteVersions<T = RemoteVersions>(path: string, signal?: AbortSignal) {
   const current = await get<Workflow>(path, signal)
   const { id, version, newest_version = version } = current
   if (newest_version === version) return { current, newest: current } as T
   const [newest, known] = await Promise.all([
-    get<Workflow>(versionAt(id, newest_version), signal),
+    get<Workflow>(versionUrl(id, newest_version), signal),
     get<Labels>(`${path}/labels`, signal),
   ])
-  return { current, newest, isLeft: !standingOf(known, newest) } as T
+  return { current, newest, isLeft: !versionStatusOf(known, newest) } as T
 }
 
 interface SaveProps {
-  draft: Draft
+  draft: DraftHistory
   definition: Definition
   onClose: () => void
 }
 
 export function SaveDialog({ draft, definition, onClose }: SaveProps) {
   const { base } = draft.story
-  const { rows } = useAll("/v1/workflows", WORKFLOWS)
-  const named = base?.id ?? definition.workflow_id ?? ""
+  const { rows } = useAllRows("/v1/workflows", WORKFLOWS)
+  const suggestedId = base?.id ?? definition.workflow_id ?? ""
   /** Whoever starts an execution may give its workflow any id. */
-  const isClaimed = draft.key.startsWith("execution ") && !base && rows.some((one) => one.id === named)
+  const isIdTaken = draft.key.startsWith("execution ") && !base && rows.some((one) => one.id === suggestedId)
   const [typed, setId] = useState<string>()
-  const id = typed ?? (isClaimed ? "" : named)
+  const id = typed ?? (isIdTaken ? "" : suggestedId)
   const [description, setDescription] = useState("")
   const [keepsPins, setKeepsPins] = useState(true)
   const isSameWorkflow = base?.id === id
   const [takesAside, setTakesAside] = useState<boolean>()
-  const [chosenWay, setWay] = useState<Way>()
-  const { data, error, reload } = useQuery<There>(isSameWorkflow ? at("workflows", id) : null, {
-    by: thereAt,
+  const [chosenMode, setMode] = useState<ReleaseMode>()
+  const { data, error, reload } = useQuery<RemoteVersions>(isSameWorkflow ? apiPath("workflows", id) : null, {
+    by: fetchRemoteVersions,
   })
   const isDeleted = error?.status === 404
-  const there = isDeleted ? undefined : data
-  const meeting = there && base && meetingOf(base, there, takesAside)
-  const newer = meeting?.theirs
+  const remote = isDeleted ? undefined : data
+  const plan = remote && base && planSave(base, remote, takesAside)
+  const newer = plan?.theirs
   const merging = useMerge(draft.story, definition, newer)
-  const current = isSameWorkflow ? there?.current : rows.find((one) => one.id === id)
-  const before = meeting?.behind ?? current
-  const behind = before?.version ?? 0
+  const current = isSameWorkflow ? remote?.current : rows.find((one) => one.id === id)
+  const before = plan?.behind ?? current
+  const parentVersion = before?.version ?? 0
   const drawn = merging.merge?.definition ?? definition
   const pins = drawn._samples
-  const labels = useQuery<Labels>(current ? at("workflows", id, "labels") : null, { live: false })
+  const labels = useQuery<Labels>(current ? apiPath("workflows", id, "labels") : null, { live: false })
   /** Until all members know them, each drawing is a version, and is live at once. */
   const hasLabels = labels.error?.status !== 409
-  const same = [there?.current, there?.newest].find(
-    (one) => hasLabels && one && meansTheSame(one.workflow!, keepsPins ? drawn : withoutPins(drawn)),
+  const same = [remote?.current, remote?.newest].find(
+    (one) => hasLabels && one && areEquivalent(one.workflow!, keepsPins ? drawn : withoutPins(drawn)),
   )
   const live = current?.live_version
   const releasing = current?.releasing_version
-  const isRedraw = !!same && same.version === live
-  const ways: Way[] = releasing
+  const isLayoutOnly = !!same && same.version === live
+  const modes: ReleaseMode[] = releasing
     ? ["hold"]
-    : isRedraw || !hasLabels
+    : isLayoutOnly || !hasLabels
       ? ["live"]
       : same?.turned_back
         ? ["steps", "hold"]
         : live
           ? ["live", "steps", "hold"]
           : ["live", "hold"]
-  const wanted = chosenWay ?? (meeting?.isAhead || live === null ? "hold" : "live")
-  const way = ways.includes(wanted) ? wanted : ways.at(-1)!
-  const callers = useCompatibility(id, live && !isRedraw ? drawn : undefined, LIVE)
+  const preferredMode = chosenMode ?? (plan?.isAhead || live === null ? "hold" : "live")
+  const mode = modes.includes(preferredMode) ? preferredMode : modes.at(-1)!
+  const callers = useCompatibility(id, live && !isLayoutOnly ? drawn : undefined, LIVE)
   const [forced, setForced] = useState<typeof callers.found>()
-  const isForced = brokenBy(callers.found) > 0 && forced === callers.found
+  const isForced = countBrokenCallers(callers.found) > 0 && forced === callers.found
   const isKnown = !isSameWorkflow || !!data || !!error
 
   const save = async (button: string) => {
-    const whole = newer && button !== "mine" ? merging.done : definition
-    if (!whole) return ""
+    const toSave = newer && button !== "mine" ? merging.done : definition
+    if (!toSave) return ""
     if (button === "look") {
-      draft.rebase(newer!, whole)
-      return `Merged with version ${behind}, and not saved yet`
+      draft.rebase(newer!, toSave)
+      return `Merged with version ${parentVersion}, and not saved yet`
     }
     draft.settle() // what is sent is known by its step of the way back when it has become a version
     const own = isSameWorkflow && !isDeleted ? base : undefined
     try {
       const saved = await post<Workflow>("/v1/workflows", {
         id,
-        name: whole.name ?? base?.name ?? "",
+        name: toSave.name ?? base?.name ?? "",
         description,
-        workflow: keepsPins ? whole : withoutPins(whole),
+        workflow: keepsPins ? toSave : withoutPins(toSave),
         if_version: (before ?? own)?.version ?? 0,
         if_hash: (before ?? own)?.hash || undefined,
-        hold: way !== "live" || undefined,
-        check_callers: (way === "live" && !isForced) || undefined,
+        hold: mode !== "live" || undefined,
+        check_callers: (mode === "live" && !isForced) || undefined,
       })
       draft.saved()
       const version = saved.version === saved.live_version ? undefined : `${saved.version}`
-      go(["workflows", saved.id], { version, release: way === "steps" ? version : undefined })
-      return toldSaved(saved, current, way !== "live")
+      go(["workflows", saved.id], { version, release: mode === "steps" ? version : undefined })
+      return describeSave(saved, current, mode !== "live")
     } catch (error) {
       if ((error as Problem).code === "callers_break") callers.reload()
       if ((error as Problem).status !== 409 || !isSameWorkflow) throw error
-      const found = meetingOf(base!, await thereAt(at("workflows", id)), takesAside)
+      const found = planSave(base!, await fetchRemoteVersions(apiPath("workflows", id)), takesAside)
       reload()
-      if (!found.theirs || (before && isVersion(found.theirs, before))) throw error
+      if (!found.theirs || (before && isSameVersion(found.theirs, before))) throw error
       return "" // somebody was faster, and the dialog shows both
     }
   }
@@ -140,10 +140,10 @@ export function SaveDialog({ draft, definition, onClose }: SaveProps) {
             value={id}
             onChange={(event) => setId(event.target.value)}
           />
-          {isClaimed && !id ? (
+          {isIdTaken && !id ? (
             <small className="wait">
-              {named} is the id of a registered workflow, and this drawing was not begun from that. Give it
-              another one; type {named} only to replace that workflow.
+              {suggestedId} is the id of a registered workflow, and this drawing was not begun from that. Give
+              it another one; type {suggestedId} only to replace that workflow.
             </small>
           ) : !current ? (
             <small>Letters, digits and . _ - : ~</small>
@@ -152,30 +152,32 @@ export function SaveDialog({ draft, definition, onClose }: SaveProps) {
               {!isSameWorkflow && "There is such a workflow, and yours takes its place. "}
               {same
                 ? `It does the same as version ${same.version}, which keeps its number and gets this drawing.`
-                : `It becomes version ${(current.newest_version ?? behind) + 1} of ${id}; executions under way keep theirs.`}
+                : `It becomes version ${(current.newest_version ?? parentVersion) + 1} of ${id}; executions under way keep theirs.`}
             </small>
           )}
         </div>
-        {!there && !isDeleted && <ProblemNote problem={error} />}
+        {!remote && !isDeleted && <ProblemNote problem={error} />}
         {before?.turned_back && (
-          <p className="note wait">Version {behind} was turned back, and this drawing goes on from it.</p>
+          <p className="note wait">
+            Version {parentVersion} was turned back, and this drawing goes on from it.
+          </p>
         )}
-        {meeting?.aside && (
+        {plan?.aside && (
           <CheckField
-            label={`Merge it with version ${meeting.aside.version}`}
-            value={meeting.takesAside}
+            label={`Merge it with version ${plan.aside.version}`}
+            value={plan.takesAside}
             onChange={setTakesAside}
             hint={
               <>
                 That one is newer, and{" "}
-                {meeting.aside.version === releasing ? "is being released" : "is not live"}
-                {meeting.aside.description && ` (“${brief(meeting.aside.description, 200)}”)`}.{" "}
-                {!meeting.takesAside && "Yours is saved without what it has changed."}
+                {plan.aside.version === releasing ? "is being released" : "is not live"}
+                {plan.aside.description && ` (“${brief(plan.aside.description, 200)}”)`}.{" "}
+                {!plan.takesAside && "Yours is saved without what it has changed."}
               </>
             }
           />
         )}
-        {newer && <Merging of={merging} newest={newer} />}
+        {newer && <MergeReview of={merging} newest={newer} />}
         {!same && <TextArea label="What has changed" text={description} onText={setDescription} rows={2} />}
         {!!pins && Object.keys(pins).length > 0 && (
           <CheckField
@@ -194,13 +196,13 @@ export function SaveDialog({ draft, definition, onClose }: SaveProps) {
             Version {releasing} is being released, so this one is held: release it when that has ended.
           </p>
         )}
-        {ways.length > 1 && (
+        {modes.length > 1 && (
           <fieldset className="draft-clash">
             <legend>When it goes live</legend>
-            {ways.map((one) => (
+            {modes.map((one) => (
               <label key={one}>
-                <input type="radio" name="way" checked={one === way} onChange={() => setWay(one)} />
-                {WAYS[one]}
+                <input type="radio" name="way" checked={one === mode} onChange={() => setMode(one)} />
+                {RELEASE_MODES[one]}
               </label>
             ))}
           </fieldset>
@@ -208,7 +210,7 @@ export function SaveDialog({ draft, definition, onClose }: SaveProps) {
         <Callers
           found={callers.found}
           isForced={isForced}
-          onForced={way === "live" ? (is) => setForced(is ? callers.found : undefined) : undefined}
+          onForced={mode === "live" ? (is) => setForced(is ? callers.found : undefined) : undefined}
         />
         <footer className="draft-saving">
           {/* First, so that Enter in a field means this one. */}
@@ -220,7 +222,11 @@ export function SaveDialog({ draft, definition, onClose }: SaveProps) {
               <button value="look" formNoValidate disabled={!merging.done}>
                 Merge, and look at it first
               </button>
-              <button value="mine" className="quiet" title={`Without what version ${behind} has changed`}>
+              <button
+                value="mine"
+                className="quiet"
+                title={`Without what version ${parentVersion} has changed`}
+              >
                 Save mine alone
               </button>
             </>

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest"
 import type { Definition, WorkflowNode } from "../../../api"
-import { meansTheSame, merged, otherIds, sentAs, type Side } from "./merge"
+import { areEquivalent, mergeDefinitions, renamesForMerge, findSavedSnapshot, type MergeSide } from "./merge"
 
 const step = (id: string, x = 0, data = {}): WorkflowNode => ({
   id,
@@ -15,20 +15,20 @@ const BASE: Definition = {
   edges: [edge("ab"), edge("bc")],
 }
 
-type Drawn = Definition & { nodes: WorkflowNode[]; edges: ReturnType<typeof edge>[] }
-type Edit = (definition: Drawn) => unknown
+type CompleteDefinition = Definition & { nodes: WorkflowNode[]; edges: ReturnType<typeof edge>[] }
+type Edit = (definition: CompleteDefinition) => unknown
 
 function edited(edit: Edit): Definition {
-  const copy = structuredClone(BASE) as Drawn
+  const copy = structuredClone(BASE) as CompleteDefinition
   edit(copy)
   return copy
 }
 
-function both(mine: Edit, theirs: Edit, side?: Side) {
+function mergeEdits(mine: Edit, theirs: Edit, side?: MergeSide) {
   const sides = [BASE, edited(mine), edited(theirs)] as const
-  const { clashes } = merged(...sides)
+  const { clashes } = mergeDefinitions(...sides)
   const chosen = Object.fromEntries(side ? clashes.map(({ key }) => [key, side]) : [])
-  const definition = merged(...sides, chosen).definition as Drawn
+  const definition = mergeDefinitions(...sides, chosen).definition as CompleteDefinition
   return {
     ...definition,
     ids: definition.nodes.map(({ id }) => id).join(""),
@@ -43,13 +43,13 @@ const add =
 const removeB: Edit = (all) => Object.assign(all, { nodes: all.nodes.toSpliced(1, 1), edges: [] })
 
 test("new steps of both stay, with their edges, and not on top of each other", () => {
-  const found = both(add("m"), add("t"))
+  const found = mergeEdits(add("m"), add("t"))
   expect(found).toMatchObject({ ids: "abctm", ways: "ab bc ct cm", clashes: [] })
   expect(found.nodes[4].position!.y - found.nodes[3].position!.y).toBeGreaterThan(52)
 })
 
 test("different fields of one step, and different inputs, are merged", () => {
-  const found = both(
+  const found = mergeEdits(
     ({ nodes, inputs }) => [(nodes[0].data!.x = 2), (inputs!.mine = {})],
     (all) => [delete all.nodes[0].data!.y, (all.inputs!.n.required = true), (all.name = "N")],
   )
@@ -60,9 +60,9 @@ test("different fields of one step, and different inputs, are merged", () => {
 test("where both have changed one field, the chosen value is taken and the rest merged", () => {
   const mine: Edit = ({ nodes }) => Object.assign(nodes[0].data!, { x: "mine", y: 5 })
   const theirs: Edit = ({ nodes }) => (nodes[0].data!.x = "theirs")
-  expect(both(mine, theirs).clashes).toEqual(["a data.x"])
+  expect(mergeEdits(mine, theirs).clashes).toEqual(["a data.x"])
   for (const side of ["mine", "theirs"] as const)
-    expect(both(mine, theirs, side).nodes[0].data).toEqual({ x: side, y: 5 })
+    expect(mergeEdits(mine, theirs, side).nodes[0].data).toEqual({ x: side, y: 5 })
 })
 
 test("a move touches nothing", () => {
@@ -70,32 +70,38 @@ test("a move touches nothing", () => {
     (x: number): Edit =>
     ({ nodes }) =>
       (nodes[1].position = { x, y: x })
-  expect(both(move(1), move(2))).toMatchObject({ nodes: [{}, { position: { x: 1, y: 1 } }, {}], clashes: [] })
-  expect(both(() => {}, move(2)).nodes[1].position).toEqual({ x: 2, y: 2 })
-  expect(both(move(1), removeB)).toMatchObject({ ids: "ac", ways: "", clashes: [] })
+  expect(mergeEdits(move(1), move(2))).toMatchObject({
+    nodes: [{}, { position: { x: 1, y: 1 } }, {}],
+    clashes: [],
+  })
+  expect(mergeEdits(() => {}, move(2)).nodes[1].position).toEqual({ x: 2, y: 2 })
+  expect(mergeEdits(move(1), removeB)).toMatchObject({ ids: "ac", ways: "", clashes: [] })
 })
 
 test.each<[string, Edit, string]>([
   ["changed", ({ nodes }) => (nodes[1].data = { z: 1 }), "ab bc"],
   ["drawn an edge from", ({ nodes, edges }) => [nodes.push(step("n")), edges.push(edge("bn"))], "ab bc bn"],
 ])("a removed step that the other has %s goes or stays with its edges, as is chosen", (_, other, ways) => {
-  expect(both(removeB, other, "theirs")).toMatchObject({ ways, clashes: ["b"] })
-  expect(both(other, removeB, "mine").ways.split(" ").sort()).toEqual(ways.split(" "))
-  expect(both(removeB, other, "mine")).toMatchObject({ ids: expect.not.stringContaining("b"), ways: "" })
+  expect(mergeEdits(removeB, other, "theirs")).toMatchObject({ ways, clashes: ["b"] })
+  expect(mergeEdits(other, removeB, "mine").ways.split(" ").sort()).toEqual(ways.split(" "))
+  expect(mergeEdits(removeB, other, "mine")).toMatchObject({
+    ids: expect.not.stringContaining("b"),
+    ways: "",
+  })
 })
 
 test("a removed edge stays removed, and the order of edges is that of who has changed it", () => {
-  expect(both(add("m"), ({ edges }) => edges.shift()).ways).toBe("bc cm")
-  expect(both(({ edges }) => edges.reverse(), add("t")).ways).toBe("bc ab ct")
-  expect(both(({ edges }) => edges.push(edge("ab")), add("t")).ways).toBe("ab bc ct ab")
+  expect(mergeEdits(add("m"), ({ edges }) => edges.shift()).ways).toBe("bc cm")
+  expect(mergeEdits(({ edges }) => edges.reverse(), add("t")).ways).toBe("bc ab ct")
+  expect(mergeEdits(({ edges }) => edges.push(edge("ab")), add("t")).ways).toBe("ab bc ct ab")
 })
 
 test("of two new steps with one id mine gets a free one, unless they are the same", () => {
   const theirs = edited((all) => [add("n", { v: 1 })(all), all.nodes.push(step("n_2"))])
-  expect(otherIds(BASE, edited(add("n", { v: 2 })), theirs)).toEqual({ n: "n_3" })
-  expect(otherIds(BASE, edited(add("n", { v: 1 })), theirs)).toEqual({})
+  expect(renamesForMerge(BASE, edited(add("n", { v: 2 })), theirs)).toEqual({ n: "n_3" })
+  expect(renamesForMerge(BASE, edited(add("n", { v: 1 })), theirs)).toEqual({})
   const elsewhere = edited(({ nodes }) => nodes.push(step("n", 900, { v: 1 })))
-  expect(otherIds(BASE, elsewhere, theirs)).toEqual({ n: "n_3" })
+  expect(renamesForMerge(BASE, elsewhere, theirs)).toEqual({ n: "n_3" })
 })
 
 test("notes of both stay, and a pinned value is one value", () => {
@@ -106,7 +112,7 @@ test("notes of both stay, and a pinned value is one value", () => {
         _notes: [{ id: "note", text }],
         _samples: { results: { a: { [text]: 1 }, [text]: 1 } },
       })
-  expect(both(with_("m"), with_("t"))).toMatchObject({
+  expect(mergeEdits(with_("m"), with_("t"))).toMatchObject({
     _notes: [
       { id: "note", text: "t" },
       { id: "note_2", text: "m" },
@@ -116,49 +122,49 @@ test("notes of both stay, and a pinned value is one value", () => {
   })
 })
 
-const pinning = (results: Record<string, number>, from = BASE): Definition =>
+const withPins = (results: Record<string, number>, from = BASE): Definition =>
   Object.keys(results).length ? { ...from, _samples: { results } } : from
 
 test("what one has unpinned stays so, and the last pin leaves nothing behind", () => {
   const pinsOf = (...[base, mine, theirs]: Record<string, number>[]) =>
-    merged(pinning(base), pinning(mine), pinning(theirs)).definition._samples
+    mergeDefinitions(withPins(base), withPins(mine), withPins(theirs)).definition._samples
   expect(pinsOf({ a: 1 }, { a: 1, b: 2 }, {})).toEqual({ results: { b: 2 } })
   expect(pinsOf({ a: 1, b: 2 }, { a: 1 }, { b: 2 })).toBeUndefined()
   const noted = (...ids: string[]) => ({ _notes: ids.map((id) => ({ id, text: id })) })
-  expect(merged(noted("a", "b"), noted("a"), noted("b")).definition).not.toHaveProperty("_notes")
+  expect(mergeDefinitions(noted("a", "b"), noted("a"), noted("b")).definition).not.toHaveProperty("_notes")
 })
 
 test("a pinned result goes with its step, or stays with it", () => {
-  const [base, removed] = [pinning({ b: 1 }), edited(removeB)]
-  expect(merged(base, pinning({ b: 2 }), removed)).toEqual(merged(BASE, BASE, removed))
-  const changed = pinning(
+  const [base, removed] = [withPins({ b: 1 }), edited(removeB)]
+  expect(mergeDefinitions(base, withPins({ b: 2 }), removed)).toEqual(mergeDefinitions(BASE, BASE, removed))
+  const changed = withPins(
     { b: 1 },
     edited(({ nodes }) => (nodes[1].data = { z: 1 })),
   )
-  expect(merged(base, changed, removed).definition._samples).toEqual({ results: { b: 1 } })
+  expect(mergeDefinitions(base, changed, removed).definition._samples).toEqual({ results: { b: 1 } })
 })
 
 test("a version without pins is traced to the first moment that had its steps, with the pins of that", () => {
   const later = edited(add("m"))
-  const moments = [pinning({ a: 1 }), pinning({ a: 1, b: 2 }), pinning({ a: 1 }, later), later]
-  expect(sentAs(BASE, moments)).toBe(moments[0])
-  expect(sentAs(later, moments)).toBe(moments[3])
-  expect(sentAs(edited(add("t")), moments)).toBeUndefined()
+  const snapshots = [withPins({ a: 1 }), withPins({ a: 1, b: 2 }), withPins({ a: 1 }, later), later]
+  expect(findSavedSnapshot(BASE, snapshots)).toBe(snapshots[0])
+  expect(findSavedSnapshot(later, snapshots)).toBe(snapshots[3])
+  expect(findSavedSnapshot(edited(add("t")), snapshots)).toBeUndefined()
 })
 
 test("the order that one side has given to the inputs stays, whatever the other has changed", () => {
   const [a, b] = [{ type: "number" }, { type: "string" }]
-  const [base, turned, titled] = [
+  const [base, reordered, titled] = [
     { a, b },
     { b, a },
     { a: { ...a, title: "A" }, b },
   ].map((inputs) => ({ inputs }))
   for (const sides of [
-    [turned, titled],
-    [titled, turned],
-    [base, turned],
+    [reordered, titled],
+    [titled, reordered],
+    [base, reordered],
   ]) {
-    const { definition, clashes } = merged(base, sides[0], sides[1])
+    const { definition, clashes } = mergeDefinitions(base, sides[0], sides[1])
     expect(Object.keys(definition.inputs!)).toEqual(["b", "a"])
     expect(definition.inputs!.a.title).toBe(sides.includes(titled) ? "A" : undefined)
     expect(clashes).toEqual([])
@@ -182,7 +188,7 @@ test.each([
     [one, other],
     [other, one],
   ]) {
-    const { definition, clashes } = merged(wired("as bs at bt"), wired(mine), wired(theirs))
+    const { definition, clashes } = mergeDefinitions(wired("as bs at bt"), wired(mine), wired(theirs))
     expect([operandsOf(definition), clashes]).toEqual([operands, []])
   }
 })
@@ -193,10 +199,10 @@ test.each([
   ["one changes their order, and one replaces", "bs as cs", "xs bs cs"],
 ])("operands are chosen where %s", (_, mine, theirs) => {
   const sides = [wired("as bs cs"), wired(mine), wired(theirs)] as const
-  const { definition, clashes } = merged(...sides)
+  const { definition, clashes } = mergeDefinitions(...sides)
   expect(clashes).toMatchObject([{ step: "s", field: "inputs" }])
   expect(definition).toEqual(wired(mine))
-  expect(merged(...sides, { [clashes[0].key]: "theirs" }).definition).toEqual(wired(theirs))
+  expect(mergeDefinitions(...sides, { [clashes[0].key]: "theirs" }).definition).toEqual(wired(theirs))
 })
 
 test.each([
@@ -209,5 +215,5 @@ test.each([
     language: 2,
     nodes: [step("rows", 0, { value: [row] }), { ...step("file", 0, data), type: "format" }],
   })
-  expect(meansTheSame(writing({ a: 1, b: 2 }), writing({ b: 2, a: 1 }))).toBe(isOne)
+  expect(areEquivalent(writing({ a: 1, b: 2 }), writing({ b: 2, a: 1 }))).toBe(isOne)
 })

@@ -2,16 +2,16 @@
 
 import type { Definition, WorkflowEdge, WorkflowNode } from "../../../api"
 import { HEIGHT, WIDTH } from "../../../graph/layout"
-import { edgeKey, sourceOf } from "../../../parts/difference"
-import { byTarget, inOrder, isMoved, keyOrders } from "../../../parts/orders"
+import { edgeKey, sourceOf } from "../../../components/diff/definitionDiff"
+import { byTarget, mergeKeyOrder, isReordered, keyOrders } from "../../../components/diff/keyOrder"
 import { freeId } from "../drawing"
-import { pinned, withPinned } from "../running/samples"
-import { fieldOf, type Fields, isObject, namesOf } from "./patch"
+import { pinnedValues, withPinned } from "../test-runs/samples"
+import { fieldOf, type Fields, isObject, definedKeys } from "./patch"
 
-export type Side = "mine" | "theirs"
+export type MergeSide = "mine" | "theirs"
 
 /** Where both have done something else. A value is undefined where that side has removed it. */
-export interface Clash {
+export interface MergeConflict {
   key: string
   /** Empty: of the workflow itself. */
   step: string
@@ -21,56 +21,68 @@ export interface Clash {
   theirs: unknown
 }
 
-export interface Merged {
+export interface MergeResult {
   /** With mine wherever nothing is chosen. */
   definition: Definition
-  clashes: Clash[]
+  clashes: MergeConflict[]
 }
 
 /** Where something stands and how big it is drawn: nobody is asked about that. */
-const PLACE = new Set(["position", "x", "y", "width", "height", "selected", "measured", "dragging"])
-const PINNED = "_samples"
-const NOTES = "_notes"
+const LAYOUT_FIELDS = new Set(["position", "x", "y", "width", "height", "selected", "measured", "dragging"])
+const SAMPLES_KEY = "_samples"
+const NOTES_KEY = "_notes"
 
 /** In whatever order their fields are. */
-export function isSame(one: unknown, other: unknown): boolean {
+export function isDeepEqual(one: unknown, other: unknown): boolean {
   if (one === other) return true
   if (Array.isArray(one) && Array.isArray(other))
-    return one.length === other.length && one.every((item, place) => isSame(item, other[place]))
+    return one.length === other.length && one.every((item, index) => isDeepEqual(item, other[index]))
   if (!isObject(one) || !isObject(other))
     return typeof one === "object" && JSON.stringify(one) === JSON.stringify(other)
-  const names = namesOf(one)
+  const names = definedKeys(one)
   return (
-    names.length === namesOf(other).length && names.every((name) => isSame(one[name], fieldOf(other, name)))
+    names.length === definedKeys(other).length &&
+    names.every((name) => isDeepEqual(one[name], fieldOf(other, name)))
   )
 }
 
-const unplaced = (thing: unknown) =>
-  isObject(thing) ? Object.fromEntries(Object.entries(thing).filter(([name]) => !PLACE.has(name))) : thing
+const withoutLayoutFields = (thing: unknown) =>
+  isObject(thing)
+    ? Object.fromEntries(Object.entries(thing).filter(([name]) => !LAYOUT_FIELDS.has(name)))
+    : thing
 
-export const withoutPins = ({ [PINNED]: _, ...rest }: Definition): Definition => rest
+export const withoutPins = ({ [SAMPLES_KEY]: _, ...rest }: Definition): Definition => rest
 
-const OF_BOXES = ["position", "positionAbsolute", "width", "height", "selected", "measured", "dragging"]
-const OF_CANVAS = [...OF_BOXES, "viewport", NOTES]
+const STEP_LAYOUT_KEYS = [
+  "position",
+  "positionAbsolute",
+  "width",
+  "height",
+  "selected",
+  "measured",
+  "dragging",
+]
+const WORKFLOW_LAYOUT_KEYS = [...STEP_LAYOUT_KEYS, "viewport", NOTES_KEY]
 
-function withoutDrawing(definition: Definition) {
+function withoutLayout(definition: Definition) {
   const without = (names: string[], thing: object | null) =>
     Object.fromEntries(Object.entries(thing ?? {}).filter(([name]) => !names.includes(name)))
   return {
-    ...without(OF_CANVAS, definition),
-    nodes: definition.nodes?.map((node) => without(OF_BOXES, node)),
+    ...without(WORKFLOW_LAYOUT_KEYS, definition),
+    nodes: definition.nodes?.map((node) => without(STEP_LAYOUT_KEYS, node)),
     edges: definition.edges?.map((edge) => edge && edgeKey(edge)),
   }
 }
 
 /** Whether both are one version, as node/language/versions/fingerprint.py decides. */
-export const meansTheSame = (one: Definition, other: Definition) =>
-  isSame(withoutDrawing(one), withoutDrawing(other)) && isSame(keyOrders(one), keyOrders(other))
+export const areEquivalent = (one: Definition, other: Definition) =>
+  isDeepEqual(withoutLayout(one), withoutLayout(other)) && isDeepEqual(keyOrders(one), keyOrders(other))
 
 /** The one of a draft's `moments` that a version was saved from, with its pinned values or without. Of several the
  * first: what was pinned since is then new. */
-export const sentAs = (version: Definition, moments: Definition[]) =>
-  moments.find((one) => isSame(one, version)) ?? moments.find((one) => isSame(withoutPins(one), version))
+export const findSavedSnapshot = (version: Definition, snapshots: Definition[]) =>
+  snapshots.find((one) => isDeepEqual(one, version)) ??
+  snapshots.find((one) => isDeepEqual(withoutPins(one), version))
 
 const stepsOf = ({ nodes }: Definition) => new Map((nodes ?? []).map((node) => [node.id, node]))
 
@@ -86,27 +98,34 @@ function edgesOf({ edges }: Definition): Map<string, WorkflowEdge> {
 }
 
 /** Of the edges to one step: whether no order of operands does what both sides want. */
-function areAtOdds(base: string[], mine: string[], theirs: string[]): boolean {
-  const [had, have, has] = [base, mine, theirs].map((keys) => new Set(keys))
+function hasInputOrderConflict(base: string[], mine: string[], theirs: string[]): boolean {
+  const [inBase, inMine, has] = [base, mine, theirs].map((keys) => new Set(keys))
   const hasOwn = (keys: string[], ...others: Set<string>[]) =>
     keys.some((key) => !others.some((other) => other.has(key)))
-  if (hasOwn(base, have, has) && hasOwn(mine, had, has) && hasOwn(theirs, had, have)) return true
-  const [iMove, theyMove] = [isMoved(base, mine), isMoved(base, theirs)]
-  if (iMove && theyMove && isMoved(mine, theirs)) return true
-  const replaces = (keys: string[]) => hasOwn(base, new Set(keys)) && hasOwn(keys, had)
-  return !isSame(mine, theirs) && ((iMove && replaces(theirs)) || (theyMove && replaces(mine)))
+  if (hasOwn(base, inMine, has) && hasOwn(mine, inBase, has) && hasOwn(theirs, inBase, inMine)) return true
+  const [iMove, theyMove] = [isReordered(base, mine), isReordered(base, theirs)]
+  if (iMove && theyMove && isReordered(mine, theirs)) return true
+  const replaces = (keys: string[]) => hasOwn(base, new Set(keys)) && hasOwn(keys, inBase)
+  return !isDeepEqual(mine, theirs) && ((iMove && replaces(theirs)) || (theyMove && replaces(mine)))
 }
 
 /** Free ids for my new steps that are called like new ones of theirs. They are given before the merge. */
-export function otherIds(base: Definition, mine: Definition, theirs: Definition): Record<string, string> {
-  const [had, have, other] = [base, mine, theirs].map(stepsOf)
-  const taken = new Set([...had.keys(), ...have.keys(), ...other.keys()])
+export function renamesForMerge(
+  base: Definition,
+  mine: Definition,
+  theirs: Definition,
+): Record<string, string> {
+  const [inBase, inMine, other] = [base, mine, theirs].map(stepsOf)
+  const taken = new Set([...inBase.keys(), ...inMine.keys(), ...other.keys()])
   const edgesAt = ({ edges }: Definition, id: string) =>
     (edges ?? []).filter(({ source, target }) => source === id || target === id).map(edgeKey)
   const names: [string, string][] = []
-  for (const [id, step] of have) {
-    if (had.has(id) || !other.has(id)) continue
-    if (isSame(unplaced(step), unplaced(other.get(id))) && isSame(edgesAt(mine, id), edgesAt(theirs, id)))
+  for (const [id, step] of inMine) {
+    if (inBase.has(id) || !other.has(id)) continue
+    if (
+      isDeepEqual(withoutLayoutFields(step), withoutLayoutFields(other.get(id))) &&
+      isDeepEqual(edgesAt(mine, id), edgesAt(theirs, id))
+    )
       continue
     names.push([id, freeId(taken, id)])
     taken.add(names.at(-1)![1])
@@ -114,12 +133,12 @@ export function otherIds(base: Definition, mine: Definition, theirs: Definition)
   return Object.fromEntries(names)
 }
 
-class Merge {
-  readonly clashes: Clash[] = []
+class ThreeWayMerge {
+  readonly clashes: MergeConflict[] = []
   /** Steps that stay although one side has removed them, with their edges and pinned results. */
   readonly rescued = new Set<string>()
 
-  constructor(private readonly chosen: Record<string, Side>) {}
+  constructor(private readonly chosen: Record<string, MergeSide>) {}
 
   private choose(step: string, path: string[], mine: unknown, theirs: unknown): unknown {
     const key = JSON.stringify([step, ...path])
@@ -129,25 +148,25 @@ class Merge {
 
   value(step: string, path: string[], base: unknown, mine: unknown, theirs: unknown): unknown {
     // Also in their order: forms ask in that of their fields.
-    const [had, have, has] = [base, mine, theirs].map((side) => JSON.stringify(side))
-    if (had === has || have === has) return mine
-    if (had === have) return theirs
-    const isNote = !step && path[0] === NOTES
-    if (PLACE.has(path.at(-1)!) && path.length === (isNote ? 3 : step ? 1 : 0)) return mine
+    const [inBase, inMine, has] = [base, mine, theirs].map((side) => JSON.stringify(side))
+    if (inBase === has || inMine === has) return mine
+    if (inBase === inMine) return theirs
+    const isNote = !step && path[0] === NOTES_KEY
+    if (LAYOUT_FIELDS.has(path.at(-1)!) && path.length === (isNote ? 3 : step ? 1 : 0)) return mine
     if (isNote && path.length === 1) return this.notes(base, mine, theirs)
-    const isPins = !step && path[0] === PINNED
+    const isPins = !step && path[0] === SAMPLES_KEY
     const isGroup = isPins && path.length < 3 // who has no pins has none of any kind
     const [one, other] = [mine, theirs].map((side) => (isGroup ? (side ?? {}) : side))
     if (isObject(one) && isObject(other) && (!isPins || isGroup)) {
       const fields = this.fields(step, path, isObject(base) ? base : {}, one, other)
-      return isGroup && !namesOf(fields).length ? undefined : fields
+      return isGroup && !definedKeys(fields).length ? undefined : fields
     }
-    if (isSame(base, theirs) || isSame(mine, theirs)) return mine
-    return isSame(base, mine) ? theirs : this.choose(step, path, mine, theirs)
+    if (isDeepEqual(base, theirs) || isDeepEqual(mine, theirs)) return mine
+    return isDeepEqual(base, mine) ? theirs : this.choose(step, path, mine, theirs)
   }
 
   fields(step: string, path: string[], ...sides: [Fields, Fields, Fields]): Fields {
-    const merged = inOrder(...sides.map(namesOf)).map((name) => {
+    const merged = mergeKeyOrder(...sides.map(definedKeys)).map((name) => {
       const [base, mine, theirs] = sides.map((side) => fieldOf(side, name))
       return [name, this.value(step, [...path, name], base, mine, theirs)] as const
     })
@@ -159,20 +178,25 @@ class Merge {
     const lists = sides.map((side) => side ?? [])
     const isKeyed = (list: unknown) =>
       Array.isArray(list) && list.every((note) => typeof note?.id === "string")
-    if (!lists.every(isKeyed)) return this.choose("", [NOTES], sides[1], sides[2])
+    if (!lists.every(isKeyed)) return this.choose("", [NOTES_KEY], sides[1], sides[2])
     const [base, mine, theirs] = lists.map(
       (list) => new Map((list as Fields[]).map((one) => [`${one.id}`, one])),
     )
     const taken = new Set([...mine.keys(), ...theirs.keys()])
-    const notes = inOrder(base.keys(), mine.keys(), theirs.keys()).flatMap((id) => {
-      const [had, one, other] = [base.get(id), mine.get(id), theirs.get(id)]
-      if (!had && one && other && !isSame(one, other)) {
+    const notes = mergeKeyOrder(base.keys(), mine.keys(), theirs.keys()).flatMap((id) => {
+      const [inBase, one, other] = [base.get(id), mine.get(id), theirs.get(id)]
+      if (!inBase && one && other && !isDeepEqual(one, other)) {
         const free = freeId(taken, id)
         taken.add(free)
         return [other, { ...one, id: free }]
       }
-      if (had && !(one && other) && isSame(unplaced(had), unplaced(one ?? other))) return []
-      return this.value("", [NOTES, id], had, one, other) ?? []
+      if (
+        inBase &&
+        !(one && other) &&
+        isDeepEqual(withoutLayoutFields(inBase), withoutLayoutFields(one ?? other))
+      )
+        return []
+      return this.value("", [NOTES_KEY, id], inBase, one, other) ?? []
     })
     return notes.length ? notes : undefined
   }
@@ -190,12 +214,16 @@ class Merge {
       new Set([...edges].flatMap(([key, { source, target }]) => (baseEdges.has(key) ? [] : [source, target])))
     const [iUse, theyUse] = [endsOfNew(myEdges), endsOfNew(theirEdges)]
     const { rescued } = this
-    const nodes = inOrder(base.keys(), mine.keys(), theirs.keys()).flatMap((id): WorkflowNode[] => {
-      const [had, one, other] = [base.get(id), mine.get(id), theirs.get(id)]
-      if (one && other) return [this.value(id, [], had, one, other) as WorkflowNode]
+    const nodes = mergeKeyOrder(base.keys(), mine.keys(), theirs.keys()).flatMap((id): WorkflowNode[] => {
+      const [inBase, one, other] = [base.get(id), mine.get(id), theirs.get(id)]
+      if (one && other) return [this.value(id, [], inBase, one, other) as WorkflowNode]
       const left = (one ?? other)!
-      if (!had) return [left]
-      if (isSame(unplaced(had), unplaced(left)) && !(one ? iUse : theyUse).has(id)) return []
+      if (!inBase) return [left]
+      if (
+        isDeepEqual(withoutLayoutFields(inBase), withoutLayoutFields(left)) &&
+        !(one ? iUse : theyUse).has(id)
+      )
+        return []
       if (!this.choose(id, [], one, other)) return []
       rescued.add(id)
       return [left]
@@ -203,9 +231,9 @@ class Merge {
     const ids = new Set(nodes.map(({ id }) => id))
     const isGone = (id: string) => base.has(id) && !ids.has(id)
     const all = new Map(
-      inOrder(baseEdges.keys(), myEdges.keys(), theirEdges.keys()).flatMap((key) => {
-        const [had, one, other] = [baseEdges.get(key), myEdges.get(key), theirEdges.get(key)]
-        const edge = one && other && isSame(had, one) ? other : (one ?? other)!
+      mergeKeyOrder(baseEdges.keys(), myEdges.keys(), theirEdges.keys()).flatMap((key) => {
+        const [inBase, one, other] = [baseEdges.get(key), myEdges.get(key), theirEdges.get(key)]
+        const edge = one && other && isDeepEqual(inBase, one) ? other : (one ?? other)!
         return [edge.source, edge.target].some(isGone) ? [] : [[key, edge] as const]
       }),
     )
@@ -218,20 +246,27 @@ class Merge {
     const inPlaceOf = new Map<string, WorkflowEdge>()
     for (const [step, keys] of byTarget(all)) {
       const [had, one, other] = inputs.map((side) => side.get(step) ?? [])
-      const order = areAtOdds(had, one, other)
+      const order = hasInputOrderConflict(had, one, other)
         ? this.inputs(step, one, other)
-        : inOrder(had, one, other).filter(stays)
+        : mergeKeyOrder(had, one, other).filter(stays)
       const wanted = new Set(order)
       const places = keys.filter((key) => wanted.has(key))
-      order.flatMap((key) => all.get(key) ?? []).forEach((edge, place) => inPlaceOf.set(places[place], edge))
+      order.flatMap((key) => all.get(key) ?? []).forEach((edge, index) => inPlaceOf.set(places[index], edge))
     }
     const edges = [...all.keys()].flatMap((key) => inPlaceOf.get(key) ?? [])
-    return { nodes: apart(nodes, (id) => !base.has(id) && !(mine.has(id) && theirs.has(id)), mine), edges }
+    return {
+      nodes: separateNewSteps(nodes, (id) => !base.has(id) && !(mine.has(id) && theirs.has(id)), mine),
+      edges,
+    }
   }
 }
 
 /** Both put a new step behind the same one: then it goes below what the other side has there. */
-function apart(nodes: WorkflowNode[], isNew: (id: string) => boolean, mine: Map<string, WorkflowNode>) {
+function separateNewSteps(
+  nodes: WorkflowNode[],
+  isNew: (id: string) => boolean,
+  mine: Map<string, WorkflowNode>,
+) {
   const placed = nodes.filter(({ id }) => !isNew(id))
   const moved = new Map<string, WorkflowNode>()
   for (const node of nodes.filter(({ id, position }) => isNew(id) && position)) {
@@ -249,25 +284,25 @@ function apart(nodes: WorkflowNode[], isNew: (id: string) => boolean, mine: Map<
 }
 
 /** `chosen`: by the keys of clashes. */
-export function merged(
+export function mergeDefinitions(
   base: Definition,
   mine: Definition,
   theirs: Definition,
-  chosen: Record<string, Side> = {},
-): Merged {
-  const merge = new Merge(chosen)
+  chosen: Record<string, MergeSide> = {},
+): MergeResult {
+  const merge = new ThreeWayMerge(chosen)
   const graph = merge.graph(base, mine, theirs)
-  const [had, stay] = [base, graph].map(stepsOf)
+  const [inBase, stay] = [base, graph].map(stepsOf)
   /** A pinned result goes with its step: it has not been unpinned by who has removed that, and is no reason to ask. */
   const restOf = (side: Definition) => {
     const { nodes: _, edges: __, ...rest } = side
-    const [has, own] = [stepsOf(side), Object.entries(pinned(side, "results"))]
-    const back = Object.entries(pinned(base, "results")).filter(
+    const [has, own] = [stepsOf(side), Object.entries(pinnedValues(side, "results"))]
+    const restored = Object.entries(pinnedValues(base, "results")).filter(
       ([id]) => merge.rescued.has(id) && !has.has(id),
     )
-    const left = own.filter(([id]) => stay.has(id) || !had.has(id))
-    const isAsItWas = !back.length && left.length === own.length
-    return isAsItWas ? rest : withPinned(rest, "results", Object.fromEntries([...left, ...back]))
+    const left = own.filter(([id]) => stay.has(id) || !inBase.has(id))
+    const isUnchanged = !restored.length && left.length === own.length
+    return isUnchanged ? rest : withPinned(rest, "results", Object.fromEntries([...left, ...restored]))
   }
   const rest = merge.fields("", [], restOf(base), restOf(mine), restOf(theirs))
   return { definition: { ...rest, ...graph }, clashes: merge.clashes }

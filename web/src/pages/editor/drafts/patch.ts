@@ -6,19 +6,19 @@ import { isLongNumber } from "../../../json"
 export type Fields = Record<string, unknown>
 
 /** Items of the list before: from where and how many; one of them, changed; a new one. */
-type Piece = [from: number, count: number] | [from: number, patch: Patch] | [value: unknown]
+type ArraySegment = [from: number, count: number] | [from: number, patch: Patch] | [value: unknown]
 
 export type Patch =
   | { is: unknown }
   /** `names`: all that there are afterwards, where these or their order are others. */
   | { fields: [name: string, patch: Patch][]; names?: string[] }
-  | { items: Piece[] }
+  | { items: ArraySegment[] }
 
 export const isObject = (value: unknown): value is Fields =>
   typeof value === "object" && value !== null && !Array.isArray(value) && !isLongNumber(value as Json)
 
 /** As JSON has them. */
-export const namesOf = (value: Fields) => Object.keys(value).filter((name) => value[name] !== undefined)
+export const definedKeys = (value: Fields) => Object.keys(value).filter((name) => value[name] !== undefined)
 
 export const fieldOf = (value: Fields, name: string) => (Object.hasOwn(value, name) ? value[name] : undefined)
 
@@ -26,37 +26,37 @@ const keyOf = (item: unknown) =>
   isObject(item) && typeof item.id === "string" ? `id ${item.id}` : JSON.stringify(item)
 
 /** undefined: they are the same, with their fields in the same order. */
-export function patchOf(before: unknown, after: unknown): Patch | undefined {
+export function createPatch(before: unknown, after: unknown): Patch | undefined {
   if (before === after) return undefined
-  if (isObject(before) && isObject(after)) return ofFields(before, after)
-  if (Array.isArray(before) && Array.isArray(after)) return ofItems(before, after)
+  if (isObject(before) && isObject(after)) return diffObjects(before, after)
+  if (Array.isArray(before) && Array.isArray(after)) return diffArrays(before, after)
   const isSame = isLongNumber(after as Json) && JSON.stringify(before) === JSON.stringify(after)
   return isSame ? undefined : { is: after ?? null }
 }
 
-function ofFields(before: Fields, after: Fields): Patch | undefined {
-  const [had, names] = [namesOf(before), namesOf(after)]
+function diffObjects(before: Fields, after: Fields): Patch | undefined {
+  const [oldNames, names] = [definedKeys(before), definedKeys(after)]
   const fields: [string, Patch][] = []
   for (const name of names) {
-    const patch = patchOf(fieldOf(before, name), after[name])
+    const patch = createPatch(fieldOf(before, name), after[name])
     if (patch) fields.push([name, patch])
   }
-  if (had.length !== names.length || had.some((name, place) => name !== names[place]))
+  if (oldNames.length !== names.length || oldNames.some((name, index) => name !== names[index]))
     return { fields, names }
   return fields.length ? { fields } : undefined
 }
 
-function ofItems(before: unknown[], after: unknown[]): Patch | undefined {
-  const items: Piece[] = []
-  let places: Map<string, number> | undefined
+function diffArrays(before: unknown[], after: unknown[]): Patch | undefined {
+  const items: ArraySegment[] = []
+  let indexByKey: Map<string, number> | undefined
   let next = 0
   for (const item of after) {
     let from = next
-    let patch = from < before.length ? patchOf(before[from], item) : { is: item }
+    let patch = from < before.length ? createPatch(before[from], item) : { is: item }
     if (patch && (from >= before.length || keyOf(before[from]) !== keyOf(item))) {
-      places ??= new Map(before.map((one, place) => [keyOf(one), place]))
-      from = places.get(keyOf(item)) ?? -1
-      patch = from < 0 ? patch : patchOf(before[from], item)
+      indexByKey ??= new Map(before.map((one, index) => [keyOf(one), index]))
+      from = indexByKey.get(keyOf(item)) ?? -1
+      patch = from < 0 ? patch : createPatch(before[from], item)
     }
     const last = items.at(-1)
     if (from < 0) items.push([item])
@@ -70,21 +70,23 @@ function ofItems(before: unknown[], after: unknown[]): Patch | undefined {
 }
 
 /** What has not changed is shared with `before`. Throws where the patch is of something else. */
-export function patched(before: unknown, patch: Patch | null | undefined): unknown {
+export function applyPatch(before: unknown, patch: Patch | null | undefined): unknown {
   if (!patch) return before
   if ("is" in patch) return patch.is
   if ("items" in patch)
-    return patch.items.flatMap((piece) => {
-      if (piece.length === 1) return piece
-      const [from, how] = piece
+    return patch.items.flatMap((segment) => {
+      if (segment.length === 1) return segment
+      const [from, countOrPatch] = segment
       const list = before as unknown[]
-      return typeof how === "number" ? list.slice(from, from + how) : [patched(list[from], how)]
+      return typeof countOrPatch === "number"
+        ? list.slice(from, from + countOrPatch)
+        : [applyPatch(list[from], countOrPatch)]
     })
   const fields = new Map(patch.fields)
   return Object.fromEntries(
-    (patch.names ?? namesOf(before as Fields)).map((name) => [
+    (patch.names ?? definedKeys(before as Fields)).map((name) => [
       name,
-      patched(fieldOf(before as Fields, name), fields.get(name)),
+      applyPatch(fieldOf(before as Fields, name), fields.get(name)),
     ]),
   )
 }

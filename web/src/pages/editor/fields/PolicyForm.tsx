@@ -2,34 +2,34 @@
 
 import { useMemo } from "react"
 import type { Json } from "../../../api"
-import { useEditing } from "../editing"
+import { useEditor } from "../editorContext"
 import { type Schema, SchemaForm } from "./SchemaForm"
-import type { Flaw } from "./typed"
+import type { FieldError } from "./fieldValues"
 
-const key = (description: string): Schema => ({
+const keyField = (description: string): Schema => ({
   title: "For each",
   description,
   examples: ["inputs.customer"],
   "x-takes": "expression",
   "x-names": ["inputs", "tenant", "execution"],
 })
-const rare = (title: string, description?: string): Schema => ({
+const advancedField = (title: string, description?: string): Schema => ({
   title,
   ...(description && { description }),
   "x-rare": true,
 })
 
-const WORDS: Record<string, Schema> = {
+const STEP_POLICY_LABELS: Record<string, Schema> = {
   retry: {
     title: "Try again when it fails",
     "x-begins": { max_attempts: 3 },
     properties: {
       max_attempts: { title: "Attempts in all" },
       initial_interval_s: { title: "First pause, in seconds" },
-      max_interval_s: rare("Longest pause, in seconds"),
-      multiplier: rare("Each pause is so many times longer"),
-      jitter: rare("Share of a pause that is left to chance", "From 0 to 1."),
-      non_retryable: rare("Errors that are not tried again", "Their codes"),
+      max_interval_s: advancedField("Longest pause, in seconds"),
+      multiplier: advancedField("Each pause is so many times longer"),
+      jitter: advancedField("Share of a pause that is left to chance", "From 0 to 1."),
+      non_retryable: advancedField("Errors that are not tried again", "Their codes"),
     },
   },
   timeout_s: { title: "Time for an attempt, in seconds" },
@@ -44,9 +44,9 @@ const WORDS: Record<string, Schema> = {
     "x-begins": { max: 1 },
     properties: {
       max: { title: "At once, in the whole cluster" },
-      key: key("An expression: each of its values has a limit of its own."),
-      on_full: rare("What happens to the others"),
-      scope: rare("Scope of the key"),
+      key: keyField("An expression: each of its values has a limit of its own."),
+      on_full: advancedField("What happens to the others"),
+      scope: advancedField("Scope of the key"),
     },
   },
   rate: {
@@ -54,12 +54,15 @@ const WORDS: Record<string, Schema> = {
     "x-begins": { per_second: 10 },
     properties: {
       per_second: { title: "Times in a second" },
-      key: key("An expression: each of its values has a rate of its own."),
-      burst: rare("Times in a burst"),
+      key: keyField("An expression: each of its values has a rate of its own."),
+      burst: advancedField("Times in a burst"),
     },
   },
   resources: {
-    ...rare("Reserve processors and memory", "The step gets a runner to itself, on a node that has room."),
+    ...advancedField(
+      "Reserve processors and memory",
+      "The step gets a runner to itself, on a node that has room.",
+    ),
     "x-begins": {},
     "x-others": "Countable things",
     properties: {
@@ -71,69 +74,75 @@ const WORDS: Record<string, Schema> = {
       },
     },
   },
-  priority: rare("Priority", "From 0 to 9; 9 goes first."),
-  labels: rare("Node labels", "Only nodes that have all of them run the step."),
-  region: rare("Region", "Only nodes of this region run the step."),
-  prefer: rare("Preferred regions", "Tried in this order while they have room; else the nearest."),
-  effect: rare("Effect", "Whether it may run twice after a crash: pure and read may."),
-  schedule_to_start_s: rare("Wait for a worker, in seconds"),
-  heartbeat_s: rare("Heartbeat, in seconds", "An attempt that is silent for so long is lost."),
+  priority: advancedField("Priority", "From 0 to 9; 9 goes first."),
+  labels: advancedField("Node labels", "Only nodes that have all of them run the step."),
+  region: advancedField("Region", "Only nodes of this region run the step."),
+  prefer: advancedField("Preferred regions", "Tried in this order while they have room; else the nearest."),
+  effect: advancedField("Effect", "Whether it may run twice after a crash: pure and read may."),
+  schedule_to_start_s: advancedField("Wait for a worker, in seconds"),
+  heartbeat_s: advancedField("Heartbeat, in seconds", "An attempt that is silent for so long is lost."),
   fairness: {
-    ...rare("Share the workers fairly"),
+    ...advancedField("Share the workers fairly"),
     "x-begins": {},
-    properties: { key: key("An expression: each of its values has a share."), weight: { title: "Weight" } },
+    properties: {
+      key: keyField("An expression: each of its values has a share."),
+      weight: { title: "Weight" },
+    },
   },
-  hedge: rare("Hedge", "A second worker may run it when it takes longer than 95 of 100 did. Not for writes."),
+  hedge: advancedField(
+    "Hedge",
+    "A second worker may run it when it takes longer than 95 of 100 did. Not for writes.",
+  ),
 }
 
-const OF_WORKFLOW: Record<string, Schema> = {
+const WORKFLOW_POLICY_LABELS: Record<string, Schema> = {
   labels: {
     title: "Node labels",
     description:
       "Only nodes that have all of them run its steps: `code` and `42` for those with `--labels code=42`.",
   },
-  region: rare("Region", "Only nodes of this region run its steps."),
-  prefer: WORDS.prefer,
+  region: advancedField("Region", "Only nodes of this region run its steps."),
+  prefer: STEP_POLICY_LABELS.prefer,
   concurrency: {
-    ...WORDS.concurrency,
-    properties: { ...WORDS.concurrency.properties, max: { title: "Executions at once" } },
+    ...STEP_POLICY_LABELS.concurrency,
+    properties: { ...STEP_POLICY_LABELS.concurrency.properties, max: { title: "Executions at once" } },
   },
   rate: {
-    ...WORDS.rate,
+    ...STEP_POLICY_LABELS.rate,
     properties: {
-      ...WORDS.rate.properties,
+      ...STEP_POLICY_LABELS.rate.properties,
       per_second: { title: "Starts in a second" },
-      burst: rare("Starts in a burst"),
+      burst: advancedField("Starts in a burst"),
     },
   },
 }
 
-const OF_LEVEL_2 = ["concurrency", "rate", "fairness", "hedge"]
+const LANGUAGE_2_FIELDS = ["concurrency", "rate", "fairness", "hedge"]
 
-function worded(schema: Schema, words: Schema = { "x-rare": true }): Schema {
-  const whole = { ...schema, "x-rare": false, description: "", ...words }
+function withLabels(schema: Schema, labels: Schema = { "x-rare": true }): Schema {
+  const whole = { ...schema, "x-rare": false, description: "", ...labels }
   const { properties } = schema
   if (!properties) return whole
-  const names = Object.keys({ ...words.properties, ...properties }).filter((name) => name in properties)
-  const fields = names.map((name) => [name, worded(properties[name], words.properties?.[name])])
+  const names = Object.keys({ ...labels.properties, ...properties }).filter((name) => name in properties)
+  const fields = names.map((name) => [name, withLabels(properties[name], labels.properties?.[name])])
   return { ...whole, properties: Object.fromEntries(fields) }
 }
 
 interface PolicyFormProps {
   value: Record<string, Json>
   onChange: (value: Record<string, Json>) => void
-  flaws: Flaw[]
+  flaws: FieldError[]
   /** Of whole executions. */
   isOfWorkflow?: boolean
 }
 
-const WITHIN = { field: "policy", hasTemplates: false }
+const POLICY_PARENT = { field: "policy", hasTemplates: false }
 
 export function PolicyForm({ isOfWorkflow, ...props }: PolicyFormProps) {
-  const { schemas, level } = useEditing()
+  const { schemas, level } = useEditor()
   const given = isOfWorkflow ? schemas.workflow_policy : schemas.policy
-  const properties = isOfWorkflow ? OF_WORKFLOW : WORDS
-  const schema = useMemo(() => worded(given ?? {}, { properties }), [given, properties])
-  const skip = level === 1 ? OF_LEVEL_2.filter((name) => !Object.hasOwn(props.value, name)) : []
-  return <SchemaForm {...props} schema={schema} skip={skip} within={WITHIN} />
+  const properties = isOfWorkflow ? WORKFLOW_POLICY_LABELS : STEP_POLICY_LABELS
+  const schema = useMemo(() => withLabels(given ?? {}, { properties }), [given, properties])
+  const skip = level === 1 ? LANGUAGE_2_FIELDS.filter((name) => !Object.hasOwn(props.value, name)) : []
+  return <SchemaForm {...props} schema={schema} skip={skip} within={POLICY_PARENT} />
 }

@@ -5,19 +5,32 @@ import { use, useId, useState } from "react"
 import type { Json } from "../../../api"
 import { words } from "../../../format"
 import { isLongNumber, textOf } from "../../../json"
-import { coded, Fold } from "../../../parts/basics"
-import { Level, LinesField, linesOf, NumberInput, numberOf } from "../../../parts/Fields"
-import { TextArea } from "../../../parts/TextArea"
-import { Declarations } from "../inputs/Declarations"
-import type { Declared } from "../inputs/declaring"
-import { Cases } from "./Cases"
-import { Choice } from "./Choice"
-import { Others } from "./Others"
+import { renderInlineCode, Collapsible } from "../../../components/basics"
+import {
+  LanguageVersionContext,
+  LinesField,
+  linesOf,
+  NumberInput,
+  numberOf,
+} from "../../../components/fields/Fields"
+import { TextArea } from "../../../components/fields/TextArea"
+import { DeclarationTable } from "../inputs/DeclarationTable"
+import type { DeclaredFields } from "../inputs/declarations"
+import { SwitchCases } from "./SwitchCases"
+import { ChoiceField } from "./ChoiceField"
+import { AdditionalProperties } from "./AdditionalProperties"
 import { isObject } from "./paths"
 import { StepConnection } from "./StepConnection"
-import { type Flaw, flawsLeft, flawsOf, isTemplate, toldFlaws, useShown } from "./typed"
+import {
+  type FieldError,
+  remainingErrors,
+  errorsAt,
+  isTemplate,
+  formatErrors,
+  useDisplayState,
+} from "./fieldValues"
 import { ValueField } from "./ValueField"
-import { type About, Written } from "./Written"
+import { type CommonFieldProps, ExpressionField } from "./ExpressionField"
 import "./fields.css"
 
 export interface Schema {
@@ -64,7 +77,7 @@ interface SchemaFormProps {
   schema: Schema
   value: Values
   onChange: (value: Values) => void
-  flaws?: Flaw[]
+  flaws?: FieldError[]
   skip?: string[]
   /** Of an object within the step's data: the field that it is in, and whether that takes templates. */
   within?: { field: string; hasTemplates: boolean }
@@ -84,8 +97,8 @@ export function SchemaForm({ schema, value, onChange, flaws = [], skip = [], wit
   fields.sort(([a], [b]) => rank(a) - rank(b))
   // What is set when the form opens is not hidden, and no field moves while one types in it.
   const [wasSet] = useState(() => new Set(Object.keys(value).filter((name) => value[name] !== null)))
-  const rare = fields.filter(([name, field]) => field["x-rare"] && !isRequired(name) && !wasSet.has(name))
-  const shown = ([name, field]: [string, Schema]) => (
+  const advanced = fields.filter(([name, field]) => field["x-rare"] && !isRequired(name) && !wasSet.has(name))
+  const renderField = ([name, field]: [string, Schema]) => (
     <Field
       key={name}
       name={name}
@@ -93,33 +106,33 @@ export function SchemaForm({ schema, value, onChange, flaws = [], skip = [], wit
       within={within}
       isRequired={isRequired(name)}
       value={value[name]}
-      flaws={flawsOf(flaws, name)}
+      flaws={errorsAt(flaws, name)}
       onChange={(next) => {
         const { [name]: _, ...others } = value
         onChange(next === undefined ? others : { ...value, [name]: next })
       }}
     />
   )
-  const wrong = rare.filter(([name]) => flawsOf(flaws, name).length).map(([name]) => words(name))
+  const wrong = advanced.filter(([name]) => errorsAt(flaws, name).length).map(([name]) => words(name))
   return (
     <>
-      {fields.filter((one) => !rare.includes(one)).map(shown)}
-      <Others {...{ schema, value, onChange, flaws }} />
-      {rare.length > 0 && (
-        <Fold
+      {fields.filter((one) => !advanced.includes(one)).map(renderField)}
+      <AdditionalProperties {...{ schema, value, onChange, flaws }} />
+      {advanced.length > 0 && (
+        <Collapsible
           title={
             <>
               More
               <small className={wrong.length ? "bad rare" : "rare"}>
                 {wrong.length
                   ? `look at ${wrong.join(", ")}`
-                  : rare.map(([name]) => words(name.replace(/_s$/, ""))).join(", ")}
+                  : advanced.map(([name]) => words(name.replace(/_s$/, ""))).join(", ")}
               </small>
             </>
           }
         >
-          {rare.map(shown)}
-        </Fold>
+          {advanced.map(renderField)}
+        </Collapsible>
       )}
     </>
   )
@@ -130,27 +143,28 @@ interface FieldProps extends Pick<SchemaFormProps, "within"> {
   schema: Schema
   isRequired: boolean
   value: Json | undefined
-  flaws: Flaw[]
+  flaws: FieldError[]
   onChange: (value: Json | undefined) => void
 }
 
 /** Texts that people write and paste in many lines; the others usually have one. */
-const LONG = /text|message|body|content|prompt|template|description|query|code|script/
+const MULTILINE_FIELD_NAMES = /text|message|body|content|prompt|template|description|query|code|script/
 
 /** A number where texts stand too, as in durations: 30 is half a minute, while "30" would be 30 ms. */
-const valueOf = (text: string, before: Json | undefined): Json =>
+const parseNumberOrText = (text: string, before: Json | undefined): Json =>
   /^\d/.test(text) && String(Number(text)) === text && !(typeof before === "string" && /^\d+$/.test(before))
     ? Number(text)
     : text
 
 /** A field may be a value or a template: its own form is what counts. */
-const plain = (schema: Schema) => schema.anyOf?.find(({ $ref, type }) => !$ref && type !== "null") ?? schema
+const literalSchema = (schema: Schema) =>
+  schema.anyOf?.find(({ $ref, type }) => !$ref && type !== "null") ?? schema
 
 const typesOf = (schema: Schema) => new Set([schema.type ?? []].flat().filter((type) => type !== "null"))
 
-function takenBy(schema: Schema, level: number, within: FieldProps["within"]) {
+function syntaxOf(schema: Schema, level: number, within: FieldProps["within"]) {
   if (schema["x-takes"]) return schema["x-takes"]
-  if (plain(schema).contentMediaType) return "expression"
+  if (literalSchema(schema).contentMediaType) return "expression"
   const isOpen =
     schema.anyOf?.some(({ $ref }) => $ref?.endsWith("/template")) || !(schema.type || schema.enum)
   return level === 2 && (within ? within.hasTemplates : isOpen) ? "template" : "plain"
@@ -158,30 +172,31 @@ function takenBy(schema: Schema, level: number, within: FieldProps["within"]) {
 
 function Field({ name, schema, within, isRequired, value, flaws, onChange }: FieldProps) {
   const id = useId()
-  const own = plain(schema)
+  const own = literalSchema(schema)
   const types = typesOf(own)
-  const takes = takenBy(schema, use(Level), within)
-  const hasTemplates = takes === "template"
+  const syntax = syntaxOf(schema, use(LanguageVersionContext), within)
+  const hasTemplates = syntax === "template"
   const preset = schema.default ?? own.default
   const example = (schema.examples ?? own.examples)?.[0]
-  const told = schema.description ?? own.description ?? ""
-  const hintWith = (more: string) => (told || more ? coded([told, more].filter(Boolean).join(" ")) : "")
-  const about = {
+  const description = schema.description ?? own.description ?? ""
+  const hintWith = (more: string) =>
+    description || more ? renderInlineCode([description, more].filter(Boolean).join(" ")) : ""
+  const common = {
     label: `${schema.title ?? words(name)}${isRequired ? " *" : ""}`,
     field: within?.field ?? name,
     hint: hintWith(""),
     placeholder: textOf(preset) || (example === undefined ? "" : `such as ${textOf(example)}`),
   }
-  const { label, hint, field } = about
-  const problem = toldFlaws(flaws) || undefined
+  const { label, hint, field } = common
+  const problem = formatErrors(flaws) || undefined
   const isSimple = value === undefined || value === null || typeof value !== "object" || isLongNumber(value)
   const isNumber = types.has("number") || types.has("integer")
   const choices = types.has("boolean") ? [true, false] : (own.enum ?? schema["x-choices"] ?? own["x-choices"])
-  const items = own.items && plain(own.items)
+  const items = own.items && literalSchema(own.items)
 
   if (schema["x-ports"] && (isObject(value) || value === undefined || value === null)) {
-    const left = toldFlaws(
-      flawsLeft(
+    const ownErrors = formatErrors(
+      remainingErrors(
         flaws,
         Object.keys(value ?? {}).map((key) => [key]),
       ),
@@ -191,63 +206,65 @@ function Field({ name, schema, within, isRequired, value, flaws, onChange }: Fie
         <div className="head" id={id}>
           {label}
         </div>
-        <Declarations
-          value={(value ?? undefined) as Declared | undefined}
+        <DeclarationTable
+          value={(value ?? undefined) as DeclaredFields | undefined}
           onChange={(next) => onChange(next as Json | undefined)}
           ports={schema["x-ports"]}
           problems={flaws}
         />
-        <small className={left ? "bad" : ""}>{left || hint}</small>
+        <small className={ownErrors ? "bad" : ""}>{ownErrors || hint}</small>
       </div>
     )
   }
   if (schema["x-connection"] && isSimple)
     return (
       <StepConnection
-        {...about}
+        {...common}
         {...{ isRequired, hasTemplates, problem, value, onChange }}
         type={schema["x-connection"]}
       />
     )
   if (choices && isSimple)
-    return <Choice {...about} {...{ choices, preset, isRequired, hasTemplates, problem, value, onChange }} />
+    return (
+      <ChoiceField {...common} {...{ choices, preset, isRequired, hasTemplates, problem, value, onChange }} />
+    )
   if (types.has("string") && isSimple) {
-    const isLong = takes !== "expression" && LONG.test(name)
+    const isLong = syntax !== "expression" && MULTILINE_FIELD_NAMES.test(name)
     const text = {
-      ...about,
+      ...common,
       problem,
       text: textOf(value),
-      isLine: takes === "expression" ? !!schema["x-names"] : !isLong,
+      isLine: syntax === "expression" ? !!schema["x-names"] : !isLong,
       hasFiles: isLong,
       hint:
         isNumber && name !== "version" && typeof value === "number" ? hintWith("A number is seconds.") : hint,
       onText: (next: string) =>
-        onChange(next === "" && !isRequired ? undefined : isNumber ? valueOf(next, value) : next),
+        onChange(next === "" && !isRequired ? undefined : isNumber ? parseNumberOrText(next, value) : next),
     }
     if (schema["x-code"])
       return (
         <TextArea
           {...text}
-          hint={hintWith(/template/.test(told) ? "" : "It takes no templates.")}
+          hint={hintWith(/template/.test(description) ? "" : "It takes no templates.")}
           isLine={false}
           rows={3}
           isCode
           hasFiles
         />
       )
-    if (takes === "plain") return <TextArea {...text} />
-    return <Written {...text} syntax={takes} isWhole={isNumber} only={schema["x-names"]} />
+    if (syntax === "plain") return <TextArea {...text} />
+    return <ExpressionField {...text} syntax={syntax} isWhole={isNumber} only={schema["x-names"]} />
   }
   if (isNumber && isSimple)
     return hasTemplates ? (
-      <Typed {...about} {...{ problem, value, onChange }} read={numberOf} isNumber />
+      <ParsedField {...common} {...{ problem, value, onChange }} read={numberOf} isNumber />
     ) : (
       <div className="field">
         <label htmlFor={id}>{label}</label>
         <NumberInput
           {...{ id, value, onChange, problem }}
-          hint={told.replaceAll("`", "")}
-          placeholder={about.placeholder}
+          hint={description.replaceAll("`", "")}
+          placeholder={common.placeholder}
           isDefinition
         />
       </div>
@@ -255,10 +272,10 @@ function Field({ name, schema, within, isRequired, value, flaws, onChange }: Fie
   const isListOf = (fits: (item: Json) => boolean) =>
     value === undefined || value === null || (Array.isArray(value) && value.every(fits))
   if (items?.properties?.when && isListOf(isObject))
-    return <Cases {...about} {...{ flaws, onChange }} value={(value as Values[]) ?? []} />
+    return <SwitchCases {...common} {...{ flaws, onChange }} value={(value as Values[]) ?? []} />
   if (items?.properties && isListOf(isObject))
     return (
-      <List
+      <ObjectList
         {...{ label, items, flaws, onChange }}
         within={{ field, hasTemplates }}
         value={(value as Values[]) ?? []}
@@ -272,26 +289,30 @@ function Field({ name, schema, within, isRequired, value, flaws, onChange }: Fie
   ) {
     const lines = { label, value, onChange, problem }
     return hasTemplates ? (
-      <Typed {...about} {...lines} hint={hintWith("One in each line.")} read={linesOf} />
+      <ParsedField {...common} {...lines} hint={hintWith("One in each line.")} read={linesOf} />
     ) : (
-      <LinesField {...lines} hint={told.replaceAll("`", "").replace(/\.$/, "")} />
+      <LinesField {...lines} hint={description.replaceAll("`", "").replace(/\.$/, "")} />
     )
   }
   if (own.properties && (isObject(value) || value === undefined || value === null)) {
-    const begins = schema["x-begins"]
-    const left = toldFlaws(
-      flawsLeft(
+    const initialValue = schema["x-begins"]
+    const left = formatErrors(
+      remainingErrors(
         flaws,
         Object.keys({ ...own.properties, ...(own["x-others"] && value) }).map((key) => [key]),
       ),
     )
-    const isOn = !begins || !!value
+    const isOn = !initialValue || !!value
     return (
       <fieldset className={isOn ? "" : "is-off"}>
         <legend>
-          {begins ? (
+          {initialValue ? (
             <label>
-              <input type="checkbox" checked={isOn} onChange={() => onChange(isOn ? undefined : begins)} />{" "}
+              <input
+                type="checkbox"
+                checked={isOn}
+                onChange={() => onChange(isOn ? undefined : initialValue)}
+              />{" "}
               {label}
             </label>
           ) : (
@@ -305,16 +326,16 @@ function Field({ name, schema, within, isRequired, value, flaws, onChange }: Fie
             within={{ field, hasTemplates }}
             value={value ?? {}}
             flaws={flaws}
-            onChange={(next) => onChange(begins || Object.keys(next).length ? next : undefined)}
+            onChange={(next) => onChange(initialValue || Object.keys(next).length ? next : undefined)}
           />
         )}
       </fieldset>
     )
   }
-  const each = typeof own.additionalProperties === "object" ? plain(own.additionalProperties) : {}
+  const each = typeof own.additionalProperties === "object" ? literalSchema(own.additionalProperties) : {}
   return (
     <ValueField
-      {...about}
+      {...common}
       {...{ value, onChange, flaws, hasTemplates }}
       only={
         types.size !== 1
@@ -333,7 +354,7 @@ function Field({ name, schema, within, isRequired, value, flaws, onChange }: Fie
   )
 }
 
-interface TypedProps extends About {
+interface ParsedFieldProps extends CommonFieldProps {
   value: Json | undefined
   onChange: (value: Json | undefined) => void
   read: (text: string) => Json | undefined
@@ -342,14 +363,14 @@ interface TypedProps extends About {
 }
 
 /** A number, or a list of texts, in whose place a template may stand. */
-function Typed({ value, onChange, read, isNumber, problem, ...about }: TypedProps) {
-  const [text, setText] = useShown(value, (one) =>
+function ParsedField({ value, onChange, read, isNumber, problem, ...common }: ParsedFieldProps) {
+  const [text, setText] = useDisplayState(value, (one) =>
     Array.isArray(one) ? one.map(textOf).join("\n") : textOf(one),
   )
   const isWrong = isNumber && typeof value === "string" && !value.includes("{")
   return (
-    <Written
-      {...about}
+    <ExpressionField
+      {...common}
       text={text}
       onText={(next) => {
         const found = read(next)
@@ -359,30 +380,30 @@ function Typed({ value, onChange, read, isNumber, problem, ...about }: TypedProp
       syntax="template"
       isLine={isNumber}
       isWhole={isNumber}
-      placeholder={isNumber ? about.placeholder : ""}
+      placeholder={isNumber ? common.placeholder : ""}
       problem={isWrong ? "This is no number. Decimals have a point: 4.5" : problem}
     />
   )
 }
 
-interface ListProps extends Pick<FieldProps, "within" | "flaws" | "onChange"> {
+interface ObjectListProps extends Pick<FieldProps, "within" | "flaws" | "onChange"> {
   label: string
   items: Schema
   value: Values[]
 }
 
-function List({ label, items, within, value, flaws, onChange }: ListProps) {
-  const problem = toldFlaws(flaws)
+function ObjectList({ label, items, within, value, flaws, onChange }: ObjectListProps) {
+  const problem = formatErrors(flaws)
   return (
     <fieldset>
       <legend>{label}</legend>
       {problem && <small className="bad">{problem}</small>}
-      {value.map((item, place) => (
-        <div key={place} className="item">
+      {value.map((item, index) => (
+        <div key={index} className="item">
           <button
             className="icon quiet"
-            aria-label={`Remove number ${place + 1}`}
-            onClick={() => onChange(value.toSpliced(place, 1))}
+            aria-label={`Remove number ${index + 1}`}
+            onClick={() => onChange(value.toSpliced(index, 1))}
           >
             <X size={13} />
           </button>
@@ -390,7 +411,7 @@ function List({ label, items, within, value, flaws, onChange }: ListProps) {
             schema={items}
             within={within}
             value={item}
-            onChange={(next) => onChange(value.with(place, next))}
+            onChange={(next) => onChange(value.with(index, next))}
           />
         </div>
       ))}

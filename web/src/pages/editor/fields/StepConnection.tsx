@@ -4,10 +4,10 @@ import { useState } from "react"
 import type { Json } from "../../../api"
 import { ConnectionField } from "../../../connections/ConnectionField"
 import { textOf } from "../../../json"
-import { isTemplate } from "./typed"
-import { type About, Written } from "./Written"
+import { isTemplate } from "./fieldValues"
+import { type CommonFieldProps, ExpressionField } from "./ExpressionField"
 
-interface StepConnectionProps extends About {
+interface StepConnectionProps extends CommonFieldProps {
   type: string
   isRequired: boolean
   hasTemplates: boolean
@@ -21,40 +21,40 @@ export function StepConnection({
   hasTemplates,
   value,
   onChange,
-  ...about
+  ...common
 }: StepConnectionProps) {
-  const [isWanted, setWanted] = useState(false)
-  const isWritten = hasTemplates && (isWanted || isTemplate(value))
-  const turn = () => {
-    setWanted(!isWritten)
+  const [prefersTemplate, setPrefersTemplate] = useState(false)
+  const isTemplateMode = hasTemplates && (prefersTemplate || isTemplate(value))
+  const toggleMode = () => {
+    setPrefersTemplate(!isTemplateMode)
     if (isTemplate(value)) onChange(undefined)
   }
   const tools = hasTemplates && (
-    <button type="button" className="link" onClick={turn}>
-      {isWritten ? "From the list" : "Write it"}
+    <button type="button" className="link" onClick={toggleMode}>
+      {isTemplateMode ? "From the list" : "Write it"}
     </button>
   )
-  if (!isWritten)
+  if (!isTemplateMode)
     return (
       <ConnectionField
-        {...about}
+        {...common}
         {...{ type, tools, onChange }}
         required={isRequired}
         value={textOf(value)}
       />
     )
   const onText = (text: string) => {
-    setWanted(true)
+    setPrefersTemplate(true)
     onChange(text || undefined)
   }
   return (
-    <Written
-      {...about}
+    <ExpressionField
+      {...common}
       {...{ tools, onText }}
       text={textOf(value)}
       syntax="template"
       isLine
-      hasFocus={isWanted}
+      hasFocus={prefersTemplate}
     />
   )
 }

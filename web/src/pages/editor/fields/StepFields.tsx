@@ -2,35 +2,39 @@
 
 import type { ReactNode } from "react"
 import type { Json, WorkflowNode } from "../../../api"
-import { Fold } from "../../../parts/basics"
-import { JsonField } from "../../../parts/Fields"
-import type { Fault } from "../../../parts/useValidation"
-import { useEditing } from "../editing"
-import { StepMarks } from "../Marks"
-import { OtherFields } from "../steps/OtherFields"
+import { Collapsible } from "../../../components/basics"
+import { JsonField } from "../../../components/fields/Fields"
+import type { ValidationIssue } from "../../../components/useValidation"
+import { useEditor } from "../editorContext"
+import { StepClassification } from "../ClassificationFields"
+import { ExtraArguments } from "../steps/ExtraArguments"
 import { PolicyForm } from "./PolicyForm"
 import { type Schema, SchemaForm } from "./SchemaForm"
-import { Sees } from "./Sees"
-import { flawsOf } from "./typed"
-import { StepValues } from "./values"
+import { StepInputTree } from "./StepInputTree"
+import { errorsAt } from "./fieldValues"
+import { StepValuesProvider } from "./stepValues"
 
 interface StepFieldsProps {
   node: WorkflowNode
   schema: Schema | undefined
   /** Those of this step. */
-  faults: Fault[]
+  faults: ValidationIssue[]
   onChange: (node: WorkflowNode) => void
   /** Buttons that bring other values. */
   actions?: ReactNode
 }
 
 /** Whether it is shown at a field; the others are for the head of the panel. */
-export function isAtField(fault: Fault, schema: Schema | undefined, policy: Schema | undefined) {
+export function isShownAtField(
+  fault: ValidationIssue,
+  schema: Schema | undefined,
+  policy: Schema | undefined,
+) {
   const [, part, name] = /^(data|policy)\.(\w+)/.exec(fault.path) ?? []
   return !!name && name !== "label" && !!(part === "data" ? schema : policy)?.properties?.[name]
 }
 
-const ESCALATE: Schema = {
+const ESCALATE_SCHEMA: Schema = {
   description: "Others may answer too, once some time is over.",
   "x-begins": { after: "48h" },
   required: ["after", "to"],
@@ -41,29 +45,29 @@ const ESCALATE: Schema = {
 }
 
 /** Of these two the schema says only that they are objects. */
-function ofApproval(schema: Schema, choices: Json | undefined): Schema {
+function approvalSchema(schema: Schema, choices: Json | undefined): Schema {
   const { form, escalate } = schema.properties ?? {}
   const ports = Array.isArray(choices) ? choices.map(String) : ["approved", "rejected"]
   const properties = {
     ...schema.properties,
     form: { ...form, "x-ports": ports },
-    escalate: { ...escalate, anyOf: undefined, type: "object", ...ESCALATE },
+    escalate: { ...escalate, anyOf: undefined, type: "object", ...ESCALATE_SCHEMA },
   }
   return { ...schema, properties }
 }
 
 export function StepFields({ node, schema, faults, onChange, actions }: StepFieldsProps) {
-  const { level } = useEditing()
-  const ofPolicy = flawsOf(faults, "policy")
+  const { level } = useEditor()
+  const policyErrors = errorsAt(faults, "policy")
   return (
-    <StepValues node={node}>
-      <Sees actions={actions} />
+    <StepValuesProvider node={node}>
+      <StepInputTree actions={actions} />
       {schema ? (
         <SchemaForm
           key={`${level} ${node.type}`}
-          schema={node.type === "approval" ? ofApproval(schema, node.data?.choices) : schema}
+          schema={node.type === "approval" ? approvalSchema(schema, node.data?.choices) : schema}
           value={node.data ?? {}}
-          flaws={flawsOf(faults, "data")}
+          flaws={errorsAt(faults, "data")}
           skip={node.type === "for_each" ? ["label", "subject"] : ["label"]}
           onChange={(data) => onChange({ ...node, data })}
         />
@@ -77,21 +81,23 @@ export function StepFields({ node, schema, faults, onChange, actions }: StepFiel
           hint="the fields of this type, in JSON"
         />
       )}
-      <OtherFields key={`others ${node.type}`} node={node} onChange={onChange} />
-      <Fold
-        title={<>Retries, limits, queue {ofPolicy.length > 0 && <small className="bad">look here</small>}</>}
+      <ExtraArguments key={`others ${node.type}`} node={node} onChange={onChange} />
+      <Collapsible
+        title={
+          <>Retries, limits, queue {policyErrors.length > 0 && <small className="bad">look here</small>}</>
+        }
         open={!!node.policy}
       >
         <PolicyForm
           value={node.policy ?? {}}
-          flaws={ofPolicy}
+          flaws={policyErrors}
           onChange={(policy) => {
             const { policy: _, ...others } = node
             onChange(Object.keys(policy).length ? { ...others, policy } : others)
           }}
         />
-      </Fold>
-      {level === 2 && <StepMarks node={node} onChange={onChange} />}
-    </StepValues>
+      </Collapsible>
+      {level === 2 && <StepClassification node={node} onChange={onChange} />}
+    </StepValuesProvider>
   )
 }

@@ -3,55 +3,55 @@
 import { Plus, X } from "lucide-react"
 import { type ReactNode, use, useId, useRef, useState } from "react"
 import type { Json } from "../../../api"
-import { changedNumber, isFile } from "../../../json"
-import { coded } from "../../../parts/coded"
-import { isUnfinished, Level } from "../../../parts/Fields"
-import { Shortened } from "../../../parts/shortened"
+import { findRoundedInteger, isFile } from "../../../json"
+import { renderInlineCode } from "../../../components/inlineCode"
+import { isUnfinished, LanguageVersionContext } from "../../../components/fields/Fields"
+import { FileAbbreviator } from "../../../components/fields/fileAbbreviator"
 import { isObject, type Path, pathText } from "./paths"
 import {
-  converted,
-  type Flaw,
-  flawsLeft,
-  flawsOf,
+  convertToKind,
+  type FieldError,
+  remainingErrors,
+  errorsAt,
   isTemplate,
-  type Kind,
+  type ValueKind,
   kindOf,
-  KINDS,
+  VALUE_KINDS,
   looksLikeJson,
-  textTyped,
-  toldFlaws,
-  useShown,
-  valueTyped,
-} from "./typed"
-import { type About, onPathDropped, Written } from "./Written"
+  formatFieldText,
+  formatErrors,
+  useDisplayState,
+  parseFieldText,
+} from "./fieldValues"
+import { type CommonFieldProps, onPathDropped, ExpressionField } from "./ExpressionField"
 
 /** What has more rows, or lies deeper, is edited as JSON. */
 const ROWS_MAX = 100
 const DEPTH_MAX = 3
 
 /** What the values of rows may be. */
-export interface Holds {
+export interface RowValueOptions {
   isText?: boolean
   choices?: string[]
 }
 
-interface ValueFieldProps extends Omit<About, "problem"> {
+interface ValueFieldProps extends Omit<CommonFieldProps, "problem"> {
   value: Json | undefined
   onChange: (value: Json | undefined) => void
-  flaws: Flaw[]
+  flaws: FieldError[]
   hasTemplates: boolean
   /** The one kind that it may have, beside a template that gives it. */
   only?: "object" | "array" | "text"
-  holds?: Holds
+  holds?: RowValueOptions
   /** Of rows within rows. */
   depth?: number
 }
 
 export function ValueField(props: ValueFieldProps) {
-  const { value, onChange, flaws, hasTemplates, only, holds, depth = 0, ...about } = props
+  const { value, onChange, flaws, hasTemplates, only, holds, depth = 0, ...common } = props
   const id = useId()
-  const level = use(Level)
-  const [files] = useState(() => new Shortened())
+  const level = use(LanguageVersionContext)
+  const [files] = useState(() => new FileAbbreviator())
   const fitsRows = (one: Json | undefined) =>
     one === undefined || one === null
       ? only === "object" || only === "array"
@@ -59,16 +59,16 @@ export function ValueField(props: ValueFieldProps) {
         Object.keys(one).length <= ROWS_MAX &&
         depth < DEPTH_MAX
   const show = (one: Json | undefined) => ({
-    text: only && one === null ? "" : textTyped(files.shorten(one)),
+    text: only && one === null ? "" : formatFieldText(files.shorten(one)),
     /** A text stays one, though it looks like something else. */
     isText:
       only === "text" ||
-      (!only && typeof one === "string" && (looksLikeJson(one) || valueTyped(one) !== one)),
+      (!only && typeof one === "string" && (looksLikeJson(one) || parseFieldText(one) !== one)),
     isRows: fitsRows(one),
     /** It was shown as JSON, and has not just come to look like it. */
     isJson: typeof one === "object" && kindOf(one) !== "number" && one !== null,
   })
-  const [shown, setShown] = useShown(value, show)
+  const [shown, setShown] = useDisplayState(value, show)
   const put = (next: Json | undefined, changes: Partial<typeof shown> = {}) => {
     setShown({ ...show(next), ...changes }, next)
     onChange(next)
@@ -78,7 +78,7 @@ export function ValueField(props: ValueFieldProps) {
   const read = (text: string): Json | undefined => {
     if (!(isStructure ? text.trim() : text)) return depth ? "" : undefined
     if (shown.isText) return text
-    const found = valueTyped(isStructure ? text.trim() : text)
+    const found = parseFieldText(isStructure ? text.trim() : text)
     if (typeof found !== "string") return files.restore(found)
     // In a row "[urgent] call" is a text. Elsewhere it is JSON that somebody has begun.
     const isBegun = looksLikeJson(text) ? !depth || shown.isJson : isStructure && !isTemplate(text)
@@ -104,57 +104,57 @@ export function ValueField(props: ValueFieldProps) {
         <select
           className="kind"
           aria-label="Kind"
-          title={`The kind of ${about.label}`}
+          title={`The kind of ${common.label}`}
           value={kind}
           onChange={({ target }) =>
-            put(converted(value, target.value as Kind), { isText: target.value === "text" })
+            put(convertToKind(value, target.value as ValueKind), { isText: target.value === "text" })
           }
         >
-          {KINDS.map((one) => (
+          {VALUE_KINDS.map((one) => (
             <option key={one} value={one}>
               {one === "text" && isTemplate(value) ? "template" : one}
             </option>
           ))}
         </select>
       )}
-      {about.tools}
+      {common.tools}
     </>
   )
 
   if (shown.isRows) {
     const parts = Array.isArray(value) ? [...value.entries()] : Object.entries(value ?? {})
-    const problem = toldFlaws(flawsLeft(flaws, parts))
+    const problem = formatErrors(remainingErrors(flaws, parts))
     return (
       <div className="field" role="group" aria-labelledby={`${id}-label`}>
         <div className="head">
-          <span id={`${id}-label`} className={about.head ? "unseen" : ""}>
-            {about.label}
+          <span id={`${id}-label`} className={common.head ? "unseen" : ""}>
+            {common.label}
           </span>
-          {about.head}
+          {common.head}
           {tools}
         </div>
         <Rows
-          of={about.label.replace(/ \*$/, "").replace(/^Value of /, "")}
-          field={about.field}
+          of={common.label.replace(/ \*$/, "").replace(/^Value of /, "")}
+          field={common.field}
           value={value ?? undefined}
           isArray={Array.isArray(value) || (!value && only === "array")}
-          isBegun={about.label.endsWith("*") || !only}
+          isBegun={common.label.endsWith("*") || !only}
           onChange={(next) => put(next, { isRows: true })}
           {...{ flaws, hasTemplates, holds, depth }}
         />
-        <small className={problem ? "bad" : ""}>{problem ? coded(problem) : about.hint}</small>
+        <small className={problem ? "bad" : ""}>{problem ? renderInlineCode(problem) : common.hint}</small>
       </div>
     )
   }
 
   const isJson = !shown.isText && (kind === "object" || kind === "array") && looksLikeJson(shown.text)
-  const changed = !shown.isText && changedNumber(shown.text, level)
+  const changed = !shown.isText && findRoundedInteger(shown.text, level)
   const unfinished = isStructure
     ? `This is no JSON yet: write ${only === "array" ? "[1, 2]" : '{"name": "value"}'}${hasTemplates ? ", or a template" : ""}.`
     : "This is no JSON yet: texts in it stand in double quotes. For a text that begins so, choose the kind text."
   return (
-    <Written
-      {...about}
+    <ExpressionField
+      {...common}
       tools={tools}
       text={shown.text}
       onText={(text) =>
@@ -169,7 +169,9 @@ export function ValueField(props: ValueFieldProps) {
       isLine={depth > 0 && !shown.isJson}
       isWhole={kind !== "text" && !isJson}
       hasFiles={!depth}
-      problem={isUnfinished(value) ? unfinished : files.faultIn(shown.text) || toldFlaws(flaws) || undefined}
+      problem={
+        isUnfinished(value) ? unfinished : files.faultIn(shown.text) || formatErrors(flaws) || undefined
+      }
       warning={
         changed &&
         `${changed[0]} has more digits than a number keeps: steps get ${changed[1]}. As a text it stays whole.`
@@ -212,9 +214,9 @@ function Rows({
   holds,
   depth,
 }: RowsProps) {
-  const adding = useRef<HTMLButtonElement>(null)
+  const addButton = useRef<HTMLButtonElement>(null)
   const blank = (): Row => ({ key: ++rowNumber, name: "", value: holds?.choices?.[0] ?? "" })
-  const [rows, setRows] = useShown(value, (one): Row[] => {
+  const [rows, setRows] = useDisplayState(value, (one): Row[] => {
     const found = Object.entries(one ?? {}).map(([name, part]) => ({
       ...blank(),
       name,
@@ -227,9 +229,9 @@ function Rows({
   current.current = rows
   const put = (next: Row[]) => {
     const named: Row[] = [...next]
-    for (const [place, row] of next.entries())
+    for (const [index, row] of next.entries())
       if (row.name && !named.some((other) => other.key !== row.key && other.kept === row.name))
-        named[place] = { ...row, kept: row.name }
+        named[index] = { ...row, kept: row.name }
     const entries = named.flatMap((row) => (row.kept === undefined ? [] : [[row.kept, row.value] as const]))
     const whole = isArray ? named.map((row) => row.value) : Object.fromEntries(entries)
     const given = isBegun || Object.keys(whole).length ? whole : undefined
@@ -245,23 +247,23 @@ function Rows({
 
   return (
     <div className="parts" {...(hasTemplates && !holds?.choices && dropped)}>
-      {rows.map((row, place) => {
-        const told = isArray ? `${of} ${place + 1}` : row.name || `row ${place + 1}`
-        const lack = isArray
+      {rows.map((row, index) => {
+        const rowLabel = isArray ? `${of} ${index + 1}` : row.name || `row ${index + 1}`
+        const nameError = isArray
           ? ""
           : row.name && row.name !== row.kept
             ? "Another row has this name."
             : !row.name && row.kept !== "" && (row.kept !== undefined || row.value !== blank().value)
               ? "It needs a name."
               : ""
-        const own = flawsOf(flaws, isArray ? place : (row.kept ?? ""), row.value)
+        const own = errorsAt(flaws, isArray ? index : (row.kept ?? ""), row.value)
         const head = isArray ? (
-          <em aria-hidden="true">{place + 1}.</em>
+          <em aria-hidden="true">{index + 1}.</em>
         ) : (
           <input
             className="name"
-            aria-label={`Name ${place + 1} in ${of}`}
-            aria-invalid={!!lack}
+            aria-label={`Name ${index + 1} in ${of}`}
+            aria-invalid={!!nameError}
             placeholder="name"
             autoComplete="off"
             spellCheck={false}
@@ -274,25 +276,25 @@ function Rows({
           <button
             type="button"
             className="icon quiet"
-            aria-label={`Remove row ${place + 1}`}
-            title={`Remove ${told}`}
+            aria-label={`Remove row ${index + 1}`}
+            title={`Remove ${rowLabel}`}
             onClick={() => {
-              put(rows.toSpliced(place, 1))
-              adding.current?.focus()
+              put(rows.toSpliced(index, 1))
+              addButton.current?.focus()
             }}
           >
             <X size={13} />
           </button>
         )
-        const label = `Value of ${told}`
-        const shownFlaws = lack ? [{ path: "", message: lack }] : own
+        const label = `Value of ${rowLabel}`
+        const shownFlaws = nameError ? [{ path: "", message: nameError }] : own
         return holds?.choices && typeof row.value === "string" && !isTemplate(row.value) ? (
-          <ChosenRow
+          <SelectRow
             key={row.key}
             {...{ label, head, remove }}
             choices={holds.choices}
             value={row.value}
-            problem={toldFlaws(shownFlaws)}
+            problem={formatErrors(shownFlaws)}
             onChange={(next) => change(row.key, { value: next })}
           />
         ) : (
@@ -312,7 +314,7 @@ function Rows({
         )
       })}
       <button
-        ref={adding}
+        ref={addButton}
         type="button"
         className="quiet add-row"
         onClick={() => put([...rows, { ...blank(), isNew: true }])}
@@ -323,7 +325,7 @@ function Rows({
   )
 }
 
-interface ChosenRowProps {
+interface SelectRowProps {
   label: string
   head: ReactNode
   remove: ReactNode
@@ -333,7 +335,7 @@ interface ChosenRowProps {
   onChange: (value: string) => void
 }
 
-function ChosenRow({ label, head, remove, choices, value, problem, onChange }: ChosenRowProps) {
+function SelectRow({ label, head, remove, choices, value, problem, onChange }: SelectRowProps) {
   return (
     <div className="field">
       <div className="head">

@@ -16,7 +16,7 @@ import { history, historyKeymap, insertNewline, standardKeymap } from "@codemirr
 import { EditorState, type Extension, Facet, type Range, StateEffect, StateField } from "@codemirror/state"
 import { Decoration, type DecorationSet, dropCursor, EditorView, keymap } from "@codemirror/view"
 import { StyleModule } from "style-mod"
-import { type Known, offersFor, tokensOf } from "./completing"
+import { type CompletionScope, completionsFor, tokenize } from "./completion"
 import { expressionAt, expressionsIn, type Syntax } from "./paths"
 
 // In a document CodeMirror writes its styles into a <style> element, which the page's policy forbids. For a root
@@ -33,55 +33,55 @@ const headless = {
 }
 StyleModule.mount = (root, modules) => mount(root === document ? (headless as ShadowRoot) : root, modules)
 
-export interface Language {
+export interface FieldLanguage {
   syntax: Syntax
   level: number
   /** Usually one line: only Shift Enter begins another. */
   isLine: boolean
 }
 
-export const language = Facet.define<Language, Language>({ combine: ([first]) => first })
+export const language = Facet.define<FieldLanguage, FieldLanguage>({ combine: ([first]) => first })
 
 /** More characters than these are not coloured. */
-const COLOURED_MAX = 50_000
-const WORDS = new Set(["true", "false", "null", "and", "or", "not", "in"])
-const marked = (name: string, from: number, to: number) => Decoration.mark({ class: name }).range(from, to)
+const HIGHLIGHT_CHARS_MAX = 50_000
+const KEYWORDS = new Set(["true", "false", "null", "and", "or", "not", "in"])
+const decorate = (name: string, from: number, to: number) => Decoration.mark({ class: name }).range(from, to)
 
-const colours = EditorView.decorations.compute(["doc", language], (state) => {
-  if (state.doc.length > COLOURED_MAX) return Decoration.none
+const highlighting = EditorView.decorations.compute(["doc", language], (state) => {
+  if (state.doc.length > HIGHLIGHT_CHARS_MAX) return Decoration.none
   const { syntax, level } = state.facet(language)
   const text = state.doc.toString()
   const found: Range<Decoration>[] = []
   for (const { from, to, isClosed } of expressionsIn(text, syntax)) {
-    if (syntax !== "expression") found.push(marked("is-template", from - 2, isClosed ? to + 2 : to))
-    const tokens = tokensOf(text.slice(from, to).replaceAll('\\"', syntax === "json" ? " '" : '\\"'), level)
+    if (syntax !== "expression") found.push(decorate("is-template", from - 2, isClosed ? to + 2 : to))
+    const tokens = tokenize(text.slice(from, to).replaceAll('\\"', syntax === "json" ? " '" : '\\"'), level)
     for (const [place, token] of tokens.entries()) {
       const isCall = tokens[place + 1]?.text === "("
-      const kind = token.kind !== "name" ? token.kind : WORDS.has(token.text) ? "word" : isCall && "call"
+      const kind = token.kind !== "name" ? token.kind : KEYWORDS.has(token.text) ? "word" : isCall && "call"
       if (kind && kind !== "sign")
-        found.push(marked(`is-${kind}`, from + token.from, from + token.from + token.text.length))
+        found.push(decorate(`is-${kind}`, from + token.from, from + token.from + token.text.length))
     }
   }
   return Decoration.set(found, true)
 })
 
-export const setFault = StateEffect.define<[from: number, to: number] | undefined>()
+export const setErrorRange = StateEffect.define<[from: number, to: number] | undefined>()
 
-const fault = StateField.define<DecorationSet>({
+const errorHighlight = StateField.define<DecorationSet>({
   create: () => Decoration.none,
   update(marks, { effects, docChanged, newDoc }) {
-    const effect = effects.find((one) => one.is(setFault))
+    const effect = effects.find((one) => one.is(setErrorRange))
     if (!effect) return docChanged ? Decoration.none : marks
     const place = effect.value
     return place && place[1] <= newDoc.length
-      ? Decoration.set(marked("is-fault", place[0], place[1]))
+      ? Decoration.set(decorate("is-fault", place[0], place[1]))
       : Decoration.none
   },
   provide: (field) => EditorView.decorations.from(field),
 })
 
 /** Whether the last change was a whole text at once: then nobody waits for a list. */
-const cameWhole = StateField.define({
+const wasBulkInsert = StateField.define({
   create: () => false,
   update(was, change) {
     if (!change.docChanged) return was
@@ -91,20 +91,20 @@ const cameWhole = StateField.define({
   },
 })
 
-interface Offered extends Completion {
+interface FieldCompletion extends Completion {
   /** Taking it would change nothing. */
   isTyped: boolean
 }
 
-function offered({ state, pos, explicit }: CompletionContext, known: Known) {
+function completionSource({ state, pos, explicit }: CompletionContext, scope: CompletionScope) {
   const { syntax } = state.facet(language)
   const text = state.doc.toString()
   const span = expressionAt(text, syntax, pos)
-  if (!span || (!explicit && state.field(cameWhole))) return null
+  if (!span || (!explicit && state.field(wasBulkInsert))) return null
   const typed = text.slice(span.from, pos)
   const isAsked = explicit || (syntax !== "expression" && !typed.trim())
-  const offers = offersFor(typed, known, { isAsked, quote: syntax === "json" ? "'" : '"' })
-  const options = offers.map(({ label, detail, info, kind, insert, from }): Offered => {
+  const items = completionsFor(typed, scope, { isAsked, quote: syntax === "json" ? "'" : '"' })
+  const options = items.map(({ label, detail, info, kind, insert, from }): FieldCompletion => {
     const apply = (view: EditorView, completion: Completion, _from: number, to: number) => {
       const rest = insert.endsWith("]")
         ? /^(?:[\w$]*["']?\])?/
@@ -122,12 +122,12 @@ function offered({ state, pos, explicit }: CompletionContext, known: Known) {
     return { label, detail, info, type: kind, apply, isTyped: typed.slice(from) === insert }
   })
   if (options.every(({ isTyped }) => isTyped)) return null
-  return { from: span.from + Math.max(...offers.map(({ from }) => from)), options, filter: false }
+  return { from: span.from + Math.max(...items.map(({ from }) => from)), options, filter: false }
 }
 
 /** Takes what is chosen in the list; else it is a key like any other. */
 function onEnter(view: EditorView): boolean {
-  const chosen = selectedCompletion(view.state) as Offered | null
+  const chosen = selectedCompletion(view.state) as FieldCompletion | null
   if (chosen && !chosen.isTyped && acceptCompletion(view)) return true
   closeCompletion(view)
   return view.state.facet(language).isLine || insertNewline(view)
@@ -135,13 +135,13 @@ function onEnter(view: EditorView): boolean {
 
 /** It is the list's only where one is seen: after each key one is being looked for, and then Escape leaves the field. */
 function onEscape(view: EditorView): boolean {
-  const isSeen = currentCompletions(view.state).length > 0
+  const isListVisible = currentCompletions(view.state).length > 0
   closeCompletion(view)
-  return isSeen
+  return isListVisible
 }
 
 /** Where Chromium types over coloured text, it keeps the colour by an inline style, and the page's policy complains. */
-const typingOver = EditorView.domEventHandlers({
+const replaceSelectionHandler = EditorView.domEventHandlers({
   beforeinput(event, view) {
     const range = getSelection()?.rangeCount ? getSelection()!.getRangeAt(0) : undefined
     if (event.inputType !== "insertText" || !event.data || !range || range.collapsed) return false
@@ -155,12 +155,12 @@ const typingOver = EditorView.domEventHandlers({
 })
 
 /** Brackets and quotes are not closed for the writer: what is typed is what stands there. Tab leaves the field. */
-export const fieldExtensions = (known: () => Known | undefined): Extension => [
+export const fieldExtensions = (scope: () => CompletionScope | undefined): Extension => [
   history(),
-  colours,
-  fault,
-  cameWhole,
-  typingOver,
+  highlighting,
+  errorHighlight,
+  wasBulkInsert,
+  replaceSelectionHandler,
   dropCursor(),
   EditorView.lineWrapping,
   EditorState.tabSize.of(2),
@@ -168,7 +168,7 @@ export const fieldExtensions = (known: () => Known | undefined): Extension => [
     state.facet(language).isLine ? text.replace(/[\r\n]+$/, "") : text,
   ),
   autocompletion({
-    override: [(context) => (known() ? offered(context, known()!) : null)],
+    override: [(context) => (scope() ? completionSource(context, scope()!) : null)],
     defaultKeymap: false,
     icons: false,
     aboveCursor: true, // below stands the value

@@ -1,10 +1,16 @@
 import { expect, test } from "vitest"
-import { characterAt, expressionsIn, fromElement, insertion, pathText, type Syntax } from "./paths"
+import { characterAt, expressionsIn, toElementPath, insertionFor, pathText, type Syntax } from "./paths"
 
 /** `|` is the place of the drop. */
-function dropped(marked: string, syntax: Syntax, path = "input.a") {
-  const text = marked.replace("|", "")
-  const { from, to, insert } = insertion(text, syntax, marked.indexOf("|"), marked.indexOf("|"), path)
+function dropInto(withCursor: string, syntax: Syntax, path = "input.a") {
+  const text = withCursor.replace("|", "")
+  const { from, to, insert } = insertionFor(
+    text,
+    syntax,
+    withCursor.indexOf("|"),
+    withCursor.indexOf("|"),
+    path,
+  )
   return text.slice(0, from) + insert + text.slice(to)
 }
 
@@ -35,21 +41,21 @@ test("a template ends behind the objects and texts in it", () => {
 })
 
 test("a value gets braces unless it is dropped inside a pair", () => {
-  expect(dropped("Dear |!", "template")).toBe("Dear {{ input.a }}!")
-  expect(dropped("{{ 1 + | }}", "template")).toBe("{{ 1 + input.a }}")
-  expect(dropped("{{|}}", "template")).toBe("{{ input.a }}")
-  expect(dropped("{{ x }}|", "template")).toBe("{{ x }}{{ input.a }}")
-  expect(dropped("x and|", "expression")).toBe("x and input.a")
+  expect(dropInto("Dear |!", "template")).toBe("Dear {{ input.a }}!")
+  expect(dropInto("{{ 1 + | }}", "template")).toBe("{{ 1 + input.a }}")
+  expect(dropInto("{{|}}", "template")).toBe("{{ input.a }}")
+  expect(dropInto("{{ x }}|", "template")).toBe("{{ x }}{{ input.a }}")
+  expect(dropInto("x and|", "expression")).toBe("x and input.a")
 })
 
 test("a drop between two braces leaves the pair whole", () => {
-  expect(dropped("{{ x }|}", "template")).toBe("{{ x }}{{ input.a }}")
-  expect(dropped("{|{ + 1 }}", "template")).toBe("{{ input.a + 1 }}")
+  expect(dropInto("{{ x }|}", "template")).toBe("{{ x }}{{ input.a }}")
+  expect(dropInto("{|{ + 1 }}", "template")).toBe("{{ input.a + 1 }}")
 })
 
 test("JSON stays JSON by a drop", () => {
-  expect(JSON.parse(dropped('{"a": |}', "json"))).toEqual({ a: "{{ input.a }}" })
-  expect(JSON.parse(dropped('{"a": "x |"}', "json", 'input["b c"]'))).toEqual({ a: 'x {{ input["b c"] }}' })
+  expect(JSON.parse(dropInto('{"a": |}', "json"))).toEqual({ a: "{{ input.a }}" })
+  expect(JSON.parse(dropInto('{"a": "x |"}', "json", 'input["b c"]'))).toEqual({ a: 'x {{ input["b c"] }}' })
 })
 
 test("the character at fault is counted in code points", () => {
@@ -61,9 +67,9 @@ test("the character at fault is counted in code points", () => {
 
 test("in an array step a field of any element is the item's", () => {
   const names = { input: { filtered: [{ x: 1 }, { x: 2 }], output_count: 2 } }
-  expect(fromElement(["input", "filtered", 1, "x"], names, "some")).toEqual(["item", "x"])
-  expect(fromElement(["input", "filtered"], names, "some")).toEqual(["items"])
-  expect(fromElement(["input", "output_count"], names, "some")).toEqual(["node", "some", "output_count"])
-  expect(fromElement(["input", 0], { input: [1] }, "some")).toEqual(["item"])
-  expect(fromElement(["item", "x"], { ...names, loop: {} }, "some")).toEqual(["loop", "item", "x"])
+  expect(toElementPath(["input", "filtered", 1, "x"], names, "some")).toEqual(["item", "x"])
+  expect(toElementPath(["input", "filtered"], names, "some")).toEqual(["items"])
+  expect(toElementPath(["input", "output_count"], names, "some")).toEqual(["node", "some", "output_count"])
+  expect(toElementPath(["input", 0], { input: [1] }, "some")).toEqual(["item"])
+  expect(toElementPath(["item", "x"], { ...names, loop: {} }, "some")).toEqual(["loop", "item", "x"])
 })

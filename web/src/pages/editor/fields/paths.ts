@@ -2,10 +2,10 @@
 
 import type { Json } from "../../../api"
 import { isFile, isLongNumber, isStored, sizeOf } from "../../../json"
-import { isName } from "../../../parts/traced"
+import { isName } from "../../../components/valueTrace"
 
 export type Path = (string | number)[]
-export type Names = Record<string, Json | undefined>
+export type Variables = Record<string, Json | undefined>
 
 /** What a field holds: an expression, a text with templates, JSON with templates in its texts, or none of them. */
 export type Syntax = "expression" | "template" | "json" | "plain"
@@ -14,14 +14,14 @@ export const isObject = (value: Json | undefined): value is Record<string, Json>
   typeof value === "object" && value !== null && !Array.isArray(value) && !isLongNumber(value)
 
 /** What expressions can read of a value. */
-export function partsOf(value: Json | undefined): [string | number, Json][] {
+export function childrenOf(value: Json | undefined): [string | number, Json][] {
   if (Array.isArray(value)) return [...value.entries()]
   if (isFile(value))
     return Object.entries({ name: value.name ?? null, type: value.type ?? null, size: sizeOf(value) })
   return isObject(value) && !isStored(value) ? Object.entries(value) : []
 }
 
-export function partOf(value: Json | undefined, key: string | number): Json | undefined {
+export function childOf(value: Json | undefined, key: string | number): Json | undefined {
   if (Array.isArray(value)) return typeof key === "number" ? value.at(key) : undefined
   return isObject(value) && Object.hasOwn(value, key) ? value[key] : undefined
 }
@@ -29,14 +29,14 @@ export function partOf(value: Json | undefined, key: string | number): Json | un
 export { isName }
 
 /** Within JSON single quotes need no escapes. */
-export const quoted = (key: string, quote = '"') =>
+export const quoteKey = (key: string, quote = '"') =>
   quote === '"' ? JSON.stringify(key) : `'${JSON.stringify(key).slice(1, -1).replaceAll("'", "\\'")}'`
 
 /** `input.customer["first name"]`. Level 1 cuts at dots and knows no quotes; its roots end at a dot. */
 export function pathText([root, ...keys]: Path, level = 2, quote = '"'): string {
   const bare = root === "node" ? 1 : root === "variables" ? -1 : 0
   const written = keys.map((key, place) => {
-    if (typeof key === "string") return level === 1 || isName(key) ? `.${key}` : `[${quoted(key, quote)}]`
+    if (typeof key === "string") return level === 1 || isName(key) ? `.${key}` : `[${quoteKey(key, quote)}]`
     return level === 1 && (place === bare || typeof keys[place - 1] === "number") ? `.[${key}]` : `[${key}]`
   })
   return root + written.join("")
@@ -49,19 +49,19 @@ export interface Span {
   isClosed: boolean
 }
 
-const MARK = /[{}]|"(?:[^"\\]|\\.)*"?|'(?:[^'\\]|\\.)*'?/gs
-const JSON_TEXT = /"(?:[^"\\\n]|\\.)*"?/g
+const BRACE_OR_STRING = /[{}]|"(?:[^"\\]|\\.)*"?|'(?:[^'\\]|\\.)*'?/gs
+const JSON_STRING = /"(?:[^"\\\n]|\\.)*"?/g
 
 function templatesIn(text: string): Span[] {
   const found: Span[] = []
   for (let start = text.indexOf("{{"); start >= 0; start = text.indexOf("{{", found.at(-1)!.to + 2)) {
     const span = { from: start + 2, to: text.length, isClosed: false }
     let depth = 0
-    MARK.lastIndex = span.from
-    for (let mark; !span.isClosed && (mark = MARK.exec(text));) {
-      if (mark[0] === "{") depth++
-      else if (mark[0] === "}" && depth) depth--
-      else if (text.startsWith("}}", mark.index)) Object.assign(span, { to: mark.index, isClosed: true })
+    BRACE_OR_STRING.lastIndex = span.from
+    for (let match; !span.isClosed && (match = BRACE_OR_STRING.exec(text));) {
+      if (match[0] === "{") depth++
+      else if (match[0] === "}" && depth) depth--
+      else if (text.startsWith("}}", match.index)) Object.assign(span, { to: match.index, isClosed: true })
     }
     found.push(span)
   }
@@ -72,7 +72,7 @@ export function expressionsIn(text: string, syntax: Syntax): Span[] {
   if (syntax === "expression") return [{ from: 0, to: text.length, isClosed: true }]
   if (syntax === "plain" || !text.includes("{{")) return []
   if (syntax === "template") return templatesIn(text)
-  return [...text.matchAll(JSON_TEXT)].flatMap(({ 0: inner, index }) =>
+  return [...text.matchAll(JSON_STRING)].flatMap(({ 0: inner, index }) =>
     templatesIn(inner.replaceAll('\\"', " '")).map((span) => ({
       ...span,
       from: span.from + index,
@@ -91,7 +91,13 @@ export interface Insertion {
 }
 
 /** What a path writes in the place of `from` … `to`: with braces, unless it comes to stand inside a pair. */
-export function insertion(text: string, syntax: Syntax, from: number, to: number, path: string): Insertion {
+export function insertionFor(
+  text: string,
+  syntax: Syntax,
+  from: number,
+  to: number,
+  path: string,
+): Insertion {
   for (const span of from === to && syntax !== "expression" ? expressionsIn(text, syntax) : []) {
     if (from === span.from - 1) from = to = span.from // between two braces it would break the pair
     if (span.isClosed && from === span.to + 1) from = to = span.to + 2
@@ -105,7 +111,7 @@ export function insertion(text: string, syntax: Syntax, from: number, to: number
   }
   const isInText =
     syntax !== "json" ||
-    [...text.matchAll(JSON_TEXT)].some(({ 0: inner, index }) => index < from && from < index + inner.length)
+    [...text.matchAll(JSON_STRING)].some(({ 0: inner, index }) => index < from && from < index + inner.length)
   const template = inJson(`{{ ${path} }}`)
   return { from, to, insert: isInText ? template : `"${template}"` }
 }
@@ -132,18 +138,18 @@ const ARRAY_KEYS =
 
 function arrayIn(input: Json | undefined): { path: Path; items: Json[] } | undefined {
   if (Array.isArray(input)) return { path: ["input"], items: input }
-  const key = ARRAY_KEYS.split(" ").find((one) => Array.isArray(partOf(input, one)))
-  return key ? { path: ["input", key], items: partOf(input, key) as Json[] } : undefined
+  const key = ARRAY_KEYS.split(" ").find((one) => Array.isArray(childOf(input, one)))
+  return key ? { path: ["input", key], items: childOf(input, key) as Json[] } : undefined
 }
 
 /** What an expression of an array step sees at the first element. */
-export function atElement(names: Names): Names {
+export function elementVariables(names: Variables): Variables {
   const items = arrayIn(names.input)?.items
   return { ...names, input: items?.[0], item: items?.[0], index: 0, items }
 }
 
 /** A path among what the step gets, as an expression says it that is evaluated for each element. */
-export function fromElement(path: Path, names: Names, source: string | undefined, level = 2): Path {
+export function toElementPath(path: Path, names: Variables, source: string | undefined, level = 2): Path {
   if (path[0] === "item" || path[0] === "index") return names.loop ? ["loop", ...path] : path
   if (path[0] !== "input") return path
   const array = arrayIn(names.input)?.path ?? ["input"]

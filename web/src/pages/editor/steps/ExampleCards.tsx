@@ -5,7 +5,7 @@ import { href } from "../../../route"
 import { EXAMPLES } from "./examples"
 import "./examples.css"
 
-const SHOWS: Record<keyof typeof EXAMPLES, string> = {
+const ICON_STEP_TYPES: Record<keyof typeof EXAMPLES, string> = {
   order: "condition",
   report: "parse",
   loop: "for_each",
@@ -19,7 +19,7 @@ export default function ExampleCards() {
       <p>Or open an example: it runs at once, and touches nothing outside.</p>
       <ul>
         {Object.entries(EXAMPLES).map(([example, { name, description }]) => {
-          const Icon = iconOf(SHOWS[example as keyof typeof EXAMPLES])
+          const Icon = iconOf(ICON_STEP_TYPES[example as keyof typeof EXAMPLES])
           return (
             <li key={example}>
               <a href={href(["editor"], { example })}>

@@ -4,14 +4,14 @@ import { ChevronRight } from "lucide-react"
 import { type KeyboardEvent, memo, useEffect, useId, useMemo, useRef, useState } from "react"
 import { words } from "../../../format"
 import { iconOf } from "../../../graph/StepNode"
-import { coded } from "../../../parts/basics"
+import { renderInlineCode } from "../../../components/basics"
 import type { StepType } from "./catalogue"
 import { search } from "./search"
-import { waysFor } from "./ways"
+import { hintsFor } from "./searchHints"
 import "./steps.css"
 
-export const DRAGGED = "application/x-thaiyyal-step"
-const UNFOLDED_MAX = 8
+export const STEP_MIME_TYPE = "application/x-thaiyyal-step"
+const EXPANDED_STEPS_MAX = 8
 
 interface PaletteProps {
   types: StepType[]
@@ -27,29 +27,29 @@ function Palette({ types, onAdd, isPopover }: PaletteProps) {
   const list = useRef<HTMLDivElement>(null)
   const [text, setText] = useState("")
   const [moved, setMoved] = useState<number>()
-  const [isAwaited, setAwaited] = useState(false) // Enter came before the node's answer
+  const [isEnterPending, setEnterPending] = useState(false) // Enter came before the node's answer
   const isSearch = !!text.trim()
   const found = useMemo(() => search(types, text), [types, text])
-  const ways = useMemo(
+  const hints = useMemo(
     () =>
-      waysFor(
+      hintsFor(
         text,
         found.some((one) => one.package),
       ),
     [text, found],
   )
-  const place = moved ?? (isSearch ? 0 : -1)
-  const active: StepType | undefined = found[place]
+  const activeIndex = moved ?? (isSearch ? 0 : -1)
+  const active: StepType | undefined = found[activeIndex]
   // The steps of many packages would push all others out of sight. The arrows open each that they come to.
   const [opened, setOpened] = useState("")
   const packaged = types.filter((one) => one.package)
   const canFold = (group: string) =>
-    packaged.length > UNFOLDED_MAX && packaged.some((one) => one.group === group)
+    packaged.length > EXPANDED_STEPS_MAX && packaged.some((one) => one.group === group)
   const isOpen = (group: string) => !canFold(group) || group === opened || group === active?.group
   const type = (next: string) => {
     setText(next)
     setMoved(undefined)
-    setAwaited(false)
+    setEnterPending(false)
     list.current?.scrollTo(0, 0)
   }
   const add = (name: string) => {
@@ -57,21 +57,21 @@ function Palette({ types, onAdd, isPopover }: PaletteProps) {
     if (isSearch) type("")
   }
   useEffect(() => {
-    if (isAwaited && active) add(active.name)
+    if (isEnterPending && active) add(active.name)
   })
   useEffect(() => {
     if (moved !== undefined) list.current?.querySelector(".is-active")?.scrollIntoView({ block: "nearest" })
   }, [moved])
   const onKey = (event: KeyboardEvent) => {
     if (event.ctrlKey || event.metaKey || event.nativeEvent.isComposing) return
-    if (event.key === "ArrowDown") setMoved(Math.min(place + 1, found.length - 1))
-    else if (event.key === "ArrowUp") setMoved(Math.max(place - 1, 0))
-    else if (event.key === "Enter") active ? add(active.name) : setAwaited(isSearch && !types.length)
+    if (event.key === "ArrowDown") setMoved(Math.min(activeIndex + 1, found.length - 1))
+    else if (event.key === "ArrowUp") setMoved(Math.max(activeIndex - 1, 0))
+    else if (event.key === "Enter") active ? add(active.name) : setEnterPending(isSearch && !types.length)
     else return
     event.preventDefault()
   }
-  const offer = (one: StepType) => (
-    <Offer key={one.name} id={`${id}${one.name}`} type={one} isActive={one === active} onAdd={add} />
+  const renderItem = (one: StepType) => (
+    <PaletteItem key={one.name} id={`${id}${one.name}`} type={one} isActive={one === active} onAdd={add} />
   )
   const Frame = isPopover ? "div" : "aside"
   return (
@@ -103,19 +103,20 @@ function Palette({ types, onAdd, isPopover }: PaletteProps) {
         onKeyDown={(event) => event.target === event.currentTarget && onKey(event)}
       >
         <div role="status">
-          {ways.map(({ how, link }) => (
+          {hints.map(({ how, link }) => (
             <p key={how} className="other-way">
-              {coded(how)} {link && <a href={link.target}>{link.title}</a>}
+              {renderInlineCode(how)} {link && <a href={link.target}>{link.title}</a>}
             </p>
           ))}
-          {isSearch && types.length > 0 && !found.length && !ways.length && (
+          {isSearch && types.length > 0 && !found.length && !hints.length && (
             <p className="other-way">
-              No step is for that. {coded("`http` asks any service, and `expression` computes most values.")}
+              No step is for that.{" "}
+              {renderInlineCode("`http` asks any service, and `expression` computes most values.")}
             </p>
           )}
         </div>
         {isSearch
-          ? found.map(offer)
+          ? found.map(renderItem)
           : [...new Set(found.map(({ group }) => group))].map((group) => (
               <section key={group}>
                 <h2>
@@ -137,7 +138,7 @@ function Palette({ types, onAdd, isPopover }: PaletteProps) {
                     group
                   )}
                 </h2>
-                {isOpen(group) && found.filter((one) => one.group === group).map(offer)}
+                {isOpen(group) && found.filter((one) => one.group === group).map(renderItem)}
               </section>
             ))}
       </div>
@@ -145,14 +146,14 @@ function Palette({ types, onAdd, isPopover }: PaletteProps) {
   )
 }
 
-interface OfferProps {
+interface PaletteItemProps {
   id: string
   type: StepType
   isActive: boolean
   onAdd: (type: string) => void
 }
 
-function Offer({ id, type: { name, does }, isActive, onAdd }: OfferProps) {
+function PaletteItem({ id, type: { name, does }, isActive, onAdd }: PaletteItemProps) {
   const Icon = iconOf(name)
   return (
     <button
@@ -164,12 +165,12 @@ function Offer({ id, type: { name, does }, isActive, onAdd }: OfferProps) {
       aria-label={words(name)}
       aria-describedby={`${id}-does`}
       title={does.replaceAll("`", "")}
-      onDragStart={(event) => event.dataTransfer.setData(DRAGGED, name)}
+      onDragStart={(event) => event.dataTransfer.setData(STEP_MIME_TYPE, name)}
       onClick={() => onAdd(name)}
     >
       <Icon size={14} aria-hidden="true" />
       <span>{words(name)}</span>
-      <small id={`${id}-does`}>{coded(does)}</small>
+      <small id={`${id}-does`}>{renderInlineCode(does)}</small>
     </button>
   )
 }

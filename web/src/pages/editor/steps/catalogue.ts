@@ -3,7 +3,7 @@
 import type { Json, WorkflowNode } from "../../../api"
 import type { Schema } from "../fields/SchemaForm"
 
-interface Told {
+interface StepTypeDoc {
   does: string
   outside: string
   /** Null where the step's data names them. */
@@ -15,7 +15,7 @@ interface Told {
   returns?: string
 }
 
-export interface StepType extends Told {
+export interface StepType extends StepTypeDoc {
   name: string
   effect: string
   levels: number[]
@@ -28,11 +28,11 @@ export interface StepType extends Told {
   rank: number
   /** What people look for it by, the likeliest first. */
   words: string[]
-  level1?: Partial<Told>
+  level1?: Partial<StepTypeDoc>
 }
 
 /** Those that this level of the language has, as they are there, in the order to offer them in. */
-export const typesAt = (all: StepType[], level: number): StepType[] =>
+export const typesForLanguage = (all: StepType[], level: number): StepType[] =>
   all
     .filter(({ levels }) => levels.includes(level))
     .map((type) => (level === 1 ? { ...type, ...type.level1 } : type))
@@ -46,4 +46,4 @@ export const typeOfStep = (types: StepType[], { type, data }: WorkflowNode) =>
   typeNamed(types, type === "task" ? data?.step : type)
 
 /** The data of a new step: something that works, where the type has such a thing. */
-export const beginningOf = (types: StepType[], name: string) => typeNamed(types, name)?.begins ?? {}
+export const initialDataOf = (types: StepType[], name: string) => typeNamed(types, name)?.begins ?? {}

@@ -1,13 +1,13 @@
 /** The form of one step. That of a function in Python depends on which it is, and on whether an edge leads to it. */
 
 import type { WorkflowNode } from "../../../api"
-import { typesOf } from "../../../packages/described"
+import { typesOf } from "../../../packages/api"
 import type { Schema } from "../fields/SchemaForm"
 
 type Schemas = Record<string, Schema>
 
 /** The schema of the Python function that a step calls, under its own type or as a task. */
-export function functionOf(
+export function functionSchemaOf(
   schemas: Schemas,
   level: number,
   { type, data }: WorkflowNode,
@@ -18,18 +18,21 @@ export function functionOf(
 }
 
 export function schemaOfStep(schemas: Schemas, level: number, node: WorkflowNode, hasInput: boolean) {
-  const [own, called] = [schemas[`level${level}.${node.type}`], functionOf(schemas, level, node)]
-  if (own && node.type === "http" && level === 2) return withClient(own)
-  if (!called) return own
-  if (called === own) return withInput(called, hasInput, node.data)
+  const [own, functionSchema] = [
+    schemas[`level${level}.${node.type}`],
+    functionSchemaOf(schemas, level, node),
+  ]
+  if (own && node.type === "http" && level === 2) return withConnectionField(own)
+  if (!functionSchema) return own
+  if (functionSchema === own) return withInputParameter(functionSchema, hasInput, node.data)
   const args = node.data?.args
   if (typeof args === "string") return own // a template gives all of them
-  const { description: _, ...form } = withInput(called, hasInput, args)
+  const { description: _, ...form } = withInputParameter(functionSchema, hasInput, args)
   return { ...own, properties: { ...own.properties, args: { ...form, "x-takes": "template" as const } } }
 }
 
 /** Its `client` is a connection, and stands below its address. */
-function withClient(schema: Schema): Schema {
+function withConnectionField(schema: Schema): Schema {
   const { url, client, ...others } = schema.properties ?? {}
   const description = "A connection with the address and the login; the url is then a path below it."
   return {
@@ -43,11 +46,11 @@ function withClient(schema: Schema): Schema {
 }
 
 /** The first parameter is a field where no edge brings its value, or while something stands in it. */
-function withInput(schema: Schema, hasInput: boolean, given: unknown): Schema {
+function withInputParameter(schema: Schema, hasInput: boolean, given: unknown): Schema {
   const fields = Object.entries(schema.properties ?? {}).flatMap(([name, field]): [string, Schema][] => {
     const isGiven = !!given && Object.hasOwn(given, name)
     if (field["x-input"] && hasInput && !isGiven) return []
-    const told = [
+    const sentences = [
       field.description,
       field["x-file"] && "A file.",
       field["x-input"] && (hasInput ? "Not used: an edge brings it." : "Or let an edge bring it."),
@@ -62,7 +65,7 @@ function withInput(schema: Schema, hasInput: boolean, given: unknown): Schema {
         {
           ...field,
           ...(isMixed && { type: undefined, anyOf: undefined }),
-          description: told.filter(Boolean).join(" "),
+          description: sentences.filter(Boolean).join(" "),
         },
       ],
     ]

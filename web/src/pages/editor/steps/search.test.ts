@@ -1,8 +1,8 @@
 import { expect, test } from "vitest"
 import { isTypo, search } from "./search"
-import { waysFor } from "./ways"
+import { hintsFor } from "./searchHints"
 
-const THINGS = [
+const ITEMS = [
   { name: "http", words: ["api", "email"], does: "Sends a request." },
   { name: "condition", words: ["if", "branch"], does: "Goes one of two ways." },
   { name: "switch", words: ["case", "else if", "branch"], does: "Goes one of several ways." },
@@ -12,7 +12,7 @@ const THINGS = [
   { name: "parse", words: ["csv", "read"], does: "Reads a text or a file." },
   { name: "send_mail", words: ["python"], does: "", user: true },
 ]
-const names = (text: string) => search(THINGS, text).map(({ name }) => name)
+const names = (text: string) => search(ITEMS, text).map(({ name }) => name)
 
 test.each([
   ["if", ["condition"]],
@@ -28,11 +28,11 @@ test.each([
   ["(*", []],
 ])("%j finds %j", (text, found) => expect(names(text)).toEqual(found))
 
-test("without a text all are there, in their order", () => expect(search(THINGS, " ")).toBe(THINGS))
+test("without a text all are there, in their order", () => expect(search(ITEMS, " ")).toBe(ITEMS))
 
 test("a guess does not stand beside what is surely meant", () => {
-  const things = ["port", "sort"].map((name) => ({ name, words: [], does: "" }))
-  expect(search(things, "sort")).toEqual([things[1]])
+  const items = ["port", "sort"].map((name) => ({ name, words: [], does: "" }))
+  expect(search(items, "sort")).toEqual([items[1]])
 })
 
 test("a typo is one slip in a word of some length", () => {
@@ -41,10 +41,11 @@ test("a typo is one slip in a word of some length", () => {
 })
 
 test("what is no step is told how it is done", () => {
-  expect(waysFor("cron")[0].link?.target).toBe("#/schedules?new=1")
-  expect(waysFor("webhok")[0].how).toContain("web hook")
-  expect(waysFor("send a mail")[0].how).toContain("`http`")
-  for (const text of ["", "s", "sort", "filter", "set", "http", "for each"]) expect(waysFor(text)).toEqual([])
+  expect(hintsFor("cron")[0].link?.target).toBe("#/schedules?new=1")
+  expect(hintsFor("webhok")[0].how).toContain("web hook")
+  expect(hintsFor("send a mail")[0].how).toContain("`http`")
+  for (const text of ["", "s", "sort", "filter", "set", "http", "for each"])
+    expect(hintsFor(text)).toEqual([])
 })
 
 test("the package that is named goes before another's step of that name", () => {

@@ -3,13 +3,13 @@
 import { useEffect, useState } from "react"
 import type { Definition, Json } from "../../../api"
 import { useQuery } from "../../../live"
-import type { Told } from "../fields/completing"
+import type { FunctionDoc } from "../fields/completion"
 import { isObject } from "../fields/paths"
 import type { Schema } from "../fields/SchemaForm"
 import type { StepType } from "./catalogue"
 
 /** By package. Files of other tools may have anything under this key. */
-export const versionsIn = ({ packages }: Definition) =>
+export const packageVersionsOf = ({ packages }: Definition) =>
   (isObject(packages as Json) ? packages : {}) as Record<string, Json>
 
 /** The answer before stays until there is a new one, so that no form goes meanwhile. */
@@ -25,11 +25,11 @@ function useLatest<T>(path: string): T | undefined {
 }
 
 export function useCatalogue(definition: Definition) {
-  const pins = Object.entries(versionsIn(definition)).map(([name, version]) => `${name}==${version}`)
+  const pins = Object.entries(packageVersionsOf(definition)).map(([name, version]) => `${name}==${version}`)
   const packages = pins.filter((pin) => /^[\w.-]+==[\w.!+]+$/.test(pin)).join()
   const query = packages && `?${new URLSearchParams({ packages })}`
   return {
-    known: useLatest<{ step_types: StepType[]; functions: Told[] }>(`/v1/step-types${query}`),
+    known: useLatest<{ step_types: StepType[]; functions: FunctionDoc[] }>(`/v1/step-types${query}`),
     schema: useLatest<{ $defs: Record<string, Schema> }>(`/v1/schema/workflow.json${query}`),
   }
 }

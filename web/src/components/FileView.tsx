@@ -1,0 +1,63 @@
+/** A file where a value is shown: to be saved under its name, and pictures in place. */
+
+import { Download } from "lucide-react"
+import { useEffect, useMemo, useState } from "react"
+import { type FileInfo, fileInfoOf, save, SVG } from "../files"
+import { bytes } from "../format"
+import type { FileValue } from "../json"
+import { showToast } from "./basics"
+
+export function FileView({ file }: { file: FileValue }) {
+  const { $bytes, type, name } = file
+  return <FileInfoView held={useMemo(() => fileInfoOf(file), [$bytes, type, name])} />
+}
+
+export function FileInfoView({ held }: { held: FileInfo }) {
+  return (
+    <span className="file">
+      <SaveButton name={held.name} onSave={() => download(held)} />
+      <small>{[held.type, bytes(held.size)].filter(Boolean).join(", ")}</small>
+      {held.picture && <Picture held={held} type={held.picture} />}
+    </span>
+  )
+}
+
+function download(held: FileInfo) {
+  try {
+    save(held)
+  } catch {
+    showToast(`${held.name} was not saved: its base64 is broken.`, { bad: true })
+  }
+}
+
+export function SaveButton({ name, onSave }: { name: string; onSave: () => void }) {
+  return (
+    <button type="button" className="link" aria-label={`Download ${name}`} title="Download" onClick={onSave}>
+      <Download size={12} aria-hidden="true" /> {name}
+    </button>
+  )
+}
+
+/** As an <img>, which runs no script. Nor does an SVG elsewhere: once it is drawn, its address leads nowhere. */
+function Picture({ held, type }: { held: FileInfo; type: string }) {
+  const [url, setUrl] = useState<string>()
+  useEffect(() => {
+    try {
+      const made = URL.createObjectURL(new Blob([held.content()], { type }))
+      setUrl(made)
+      return () => URL.revokeObjectURL(made)
+    } catch {
+      return setUrl(undefined)
+    }
+  }, [held, type])
+  return (
+    url && (
+      <img
+        src={url}
+        alt={held.name}
+        onLoad={() => type === SVG && URL.revokeObjectURL(url)}
+        onError={() => setUrl(undefined)}
+      />
+    )
+  )
+}

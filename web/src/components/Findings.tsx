@@ -1,0 +1,67 @@
+/** What the node says about a definition, each with the step that it is about. */
+
+import { renderInlineCode } from "./basics"
+import type { ValidationIssue, ValidationResult } from "./useValidation"
+
+const SHOWN_MAX = 20
+
+type FindingLists = Partial<Pick<ValidationResult, "faults" | "obstacles" | "warnings">>
+
+/** What weighs most comes first. */
+const allOf = ({ faults = [], obstacles = [], warnings = [] }: FindingLists = {}) => [
+  ...[...faults, ...obstacles].map((one) => ({ ...one, look: "bad" })),
+  ...warnings.map((one) => ({ ...one, look: "wait" })),
+]
+
+/** With the name of its field, where the message does not say it. */
+function describeFinding({ step, path, message }: ValidationIssue) {
+  const place = step ? path.replace(/^data\.?/, "") : path
+  const lacksSubject = !!place && /^(is|has|must) /.test(message)
+  const namesField = !lacksSubject && message.includes(place.split(/[.[]/).at(-1)!)
+  return renderInlineCode(namesField ? message : `${place}: ${message}`)
+}
+
+interface FindingsProps {
+  verdict: FindingLists
+  onChoose: (step: string) => void
+}
+
+export function Findings({ verdict, onChoose }: FindingsProps) {
+  const all = allOf(verdict)
+  return (
+    <ul>
+      {all.slice(0, SHOWN_MAX).map((one, place) => (
+        <li key={place} className={one.look}>
+          {one.step && (
+            <button className="link strong" onClick={() => onChoose(one.step)}>
+              {one.step}
+            </button>
+          )}{" "}
+          {describeFinding(one)}
+        </li>
+      ))}
+      {all.length > SHOWN_MAX && <li>{all.length - SHOWN_MAX} more</li>}
+    </ul>
+  )
+}
+
+/** What is said of one step, beside its settings. */
+export function StepFindings({ verdict, step }: { verdict: FindingLists | undefined; step: string }) {
+  return allOf(verdict)
+    .filter((one) => one.step === step)
+    .map((one, place) => (
+      <p key={place} className={`note ${one.look}`}>
+        {describeFinding(one)}
+      </p>
+    ))
+}
+
+/** How each step is marked on the canvas. */
+export function stepMarkersOf(
+  verdict: FindingLists | undefined,
+): Map<string, { problem?: string; warning?: string }> {
+  const markers = new Map<string, { problem?: string; warning?: string }>()
+  for (const { step, message, look } of allOf(verdict).reverse())
+    markers.set(step, look === "bad" ? { problem: message } : { warning: message })
+  return markers
+}

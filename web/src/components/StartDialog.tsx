@@ -1,0 +1,173 @@
+/** Start a workflow: a form made of the inputs that it declares. */
+
+import { useState } from "react"
+import {
+  type Definition,
+  type Execution,
+  type Json,
+  type ProblemLocation,
+  post,
+  type Problem,
+  type Workflow,
+} from "../api"
+import { uploadFilesIfLarge } from "../files"
+import { pinOf } from "../releases/labels"
+import { PinField } from "../releases/PinField"
+import { useStartDefinition } from "../releases/useStartDefinition"
+import { Dialog, Collapsible } from "./basics"
+import { InputField, inputsOf, isUnfinished, JsonField, LanguageVersionContext } from "./fields/Fields"
+import { Form, useIdempotencyKey } from "./Form"
+import { go } from "../route"
+
+export type Values = Record<string, Json>
+
+interface InputFieldsProps {
+  definition: Definition
+  /** What is not declared stays as it is. */
+  values: Values
+  onChange: (values: Values) => void
+  /** Those of a refused start: `inputs.NAME` stands at its field, until that is changed. */
+  problems?: ProblemLocation[]
+  /** The values go into a definition, which has to hold its files itself. */
+  isDefinition?: boolean
+}
+
+/** The inputs of a workflow: a field for each that it declares, else one for all of them. */
+export function InputFields({ definition, values, onChange, problems, isDefinition }: InputFieldsProps) {
+  const declared = inputsOf(definition)
+  const [dismissed, setDismissed] = useState<ProblemLocation[]>([])
+  const [all, setAll] = useState<{ of: Values; shown: Json | undefined }>() // as it was typed, until it is an object
+  const putAll = (shown: Json | undefined) => {
+    const isObject = typeof shown === "object" && shown && !Array.isArray(shown) && !isUnfinished(shown)
+    const of = isObject ? (shown as Values) : {}
+    setAll({ of, shown })
+    onChange(of)
+  }
+  const isTyped = all && (all.of === values || !Object.keys({ ...all.of, ...values }).length)
+  return (
+    <LanguageVersionContext value={definition.language === 2 ? 2 : 1}>
+      {declared.map(([name, declaration]) => {
+        const problem = problems?.find((one) => one.path === `inputs.${name}` && !dismissed.includes(one))
+        return (
+          <InputField
+            key={name}
+            name={name}
+            declaration={declaration}
+            value={Object.hasOwn(values, name) ? values[name] : undefined}
+            problem={problem?.message}
+            isDefinition={isDefinition}
+            onChange={(value) => {
+              const { [name]: _, ...others } = values
+              if (problem) setDismissed([...dismissed, problem])
+              onChange(value === undefined ? others : { ...values, [name]: value })
+            }}
+          />
+        )
+      })}
+      {!declared.length && (
+        <JsonField
+          label="Inputs"
+          value={isTyped ? all.shown : Object.keys(values).length ? values : undefined}
+          onChange={putAll}
+          problem={isTyped && all.shown !== undefined && all.shown !== all.of ? NO_OBJECT : undefined}
+          placeholder="{}"
+          isStructure
+          isDefinition={isDefinition}
+          hint={`an object; steps see its fields as ${definition.language === 2 ? "inputs" : "context"}.<name>`}
+        />
+      )}
+    </LanguageVersionContext>
+  )
+}
+
+const NO_OBJECT = 'Inputs are an object with a name for each: {"amount": 5}'
+
+interface StartDialogProps {
+  /** The version that is shown, with its definition. */
+  workflow: Workflow
+  /** By which it was asked for. */
+  pin?: string
+  onClose: () => void
+}
+
+/** `customer:acme, region:eu`; throws for what is none. */
+function parseTags(text: string): Record<string, string> {
+  const pairs = text.split(",").map((tag) => tag.trim())
+  return Object.fromEntries(
+    pairs.filter(Boolean).map((pair) => {
+      const [, name, value] = /^([^:]+):(.+)$/.exec(pair) ?? []
+      if (!value) throw new Error(`The tag ${pair} has no value: write ${pair.replace(":", "")}:value.`)
+      return [name.trim(), value.trim()]
+    }),
+  )
+}
+
+export function StartDialog({ workflow, pin: shownBy = "", onClose }: StartDialogProps) {
+  const { id, version, live_version, newest_version, labels = [] } = workflow
+  // By its number, the live version would pass by a release, and a rollback since the page was drawn.
+  const [first] = useState(() =>
+    typeof pinOf(shownBy) === "string" ? shownBy : version === live_version ? "" : `${version}`,
+  )
+  const [pin, setPin] = useState(first)
+  const started = useStartDefinition(id, pinOf(pin))
+  const definition = started.data ?? workflow.workflow!
+  const [values, setValues] = useState<Values>({})
+  const [refused, setRefused] = useState<ProblemLocation[]>()
+  const [tags, setTags] = useState("")
+  const [priority, setPriority] = useState(5)
+  const keyOf = useIdempotencyKey()
+  const start = async () => {
+    const declared = new Map(inputsOf(definition)) // what was typed for another version has no field
+    const given = Object.entries(values).filter(([name]) => !declared.size || declared.has(name))
+    const body = {
+      workflow_id: id,
+      version: pinOf(pin),
+      inputs: await uploadFilesIfLarge(Object.fromEntries(given)),
+      priority,
+      tags: parseTags(tags),
+    }
+    const made = await post<Execution>("/v1/executions", { ...body, idempotency_key: keyOf(body) }).catch(
+      (problem: Problem) => {
+        setRefused(problem.places)
+        throw problem
+      },
+    )
+    go(["executions", made.id])
+    return "Started"
+  }
+  return (
+    <Dialog title={`Start ${id}`} onClose={onClose}>
+      <Form work={start} onDone={onClose}>
+        <InputFields definition={definition} values={values} onChange={setValues} problems={refused} />
+        {(newest_version !== 1 || labels.length > 1 || !!pin) && (
+          <PinField id={id} value={pin} onText={setPin} problem={started.error?.message} />
+        )}
+        <Collapsible title="Tags and priority">
+          <div className="field">
+            <label htmlFor="tags">Tags</label>
+            <input
+              id="tags"
+              placeholder="customer:acme, region:eu"
+              value={tags}
+              onChange={(event) => setTags(event.target.value)}
+            />
+          </div>
+          <div className="field">
+            <label htmlFor="priority">Priority, 9 first</label>
+            <input
+              id="priority"
+              type="number"
+              min={0}
+              max={9}
+              value={priority}
+              onChange={(event) => setPriority(Number(event.target.value))}
+            />
+          </div>
+        </Collapsible>
+        <footer>
+          <button className="primary">Start</button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}

@@ -1,0 +1,76 @@
+/** The fields that differ between two definitions, and the lines that differ between two texts. */
+
+import { brief } from "../../format"
+import { More } from "../basics"
+import type { DefinitionDiff } from "./definitionDiff"
+import { type DiffLine, lineDifference } from "./lineDiff"
+
+const CHANGES_MAX = 500
+
+export const ClassificationChanges = ({ marks }: Pick<DefinitionDiff, "marks">) =>
+  marks.length > 0 && (
+    <div
+      className={`note ${marks[0].letsGo ? "bad" : "wait"}`}
+      role="group"
+      aria-label="Changes of classes and subjects"
+    >
+      <strong>This changes what is masked, found and erased.</strong>
+      <ul>
+        {marks.slice(0, CHANGES_MAX).map(({ what, before, after, letsGo }) => (
+          <li key={what} className={letsGo ? "" : "wait"}>
+            {before === after
+              ? `${what} is none, and the step has changed`
+              : `${what}: ${before || "not given"} → ${after || "not given"}`}
+            {letsGo && <b>: everybody reads the value, and it is never erased</b>}
+          </li>
+        ))}
+      </ul>
+      <More left={marks.length - CHANGES_MAX} of="change" />
+    </div>
+  )
+
+export function Changes({ of: { changes, marks } }: { of: Pick<DefinitionDiff, "changes" | "marks"> }) {
+  return (
+    <>
+      <ClassificationChanges marks={marks} />
+      <table className="plain">
+        <tbody>
+          {changes.slice(0, CHANGES_MAX).map((change) => (
+            <tr key={`${change.step} ${change.field}`}>
+              <th scope="row">{change.step || "workflow"}</th>
+              <td className="mono">{change.field}</td>
+              <td className="mono before">{brief(change.before, 300)}</td>
+              <td className="mono after">{brief(change.after, 300)}</td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      <More left={changes.length - CHANGES_MAX} of="change" />
+    </>
+  )
+}
+
+const LINE_STYLES: Record<DiffLine["kind"], [sign: string, look: string, said: string]> = {
+  same: [" ", "", ""],
+  removed: ["-", "before", "removed: "],
+  added: ["+", "after", "added: "],
+}
+
+/** Each line with how it has changed; long parts that are the same are left out. */
+export function TextChanges({ before, after }: { before: string; after: string }) {
+  return (
+    <pre className="command lines" tabIndex={0} role="region" aria-label="Lines that would change">
+      {lineDifference(before, after).map((line, index) => {
+        if ("left" in line) return <i key={index}>{`… ${line.left} lines as before\n`}</i>
+        const [sign, className, screenReaderText] = LINE_STYLES[line.kind]
+        return (
+          <span key={index} className={className}>
+            <span aria-hidden="true">{sign} </span>
+            {screenReaderText && <span className="unseen">{screenReaderText}</span>}
+            {`${line.text}\n`}
+          </span>
+        )
+      })}
+    </pre>
+  )
+}

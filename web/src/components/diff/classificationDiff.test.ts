@@ -1,0 +1,33 @@
+import { expect, test } from "vitest"
+import type { Definition } from "../../api"
+import { diffClassification } from "./classificationDiff"
+
+const count = { id: "count", class: "none", data: { expression: "length(input)" } }
+const first: Definition = {
+  language: 2,
+  inputs: { iban: { class: ["payment", "personal"] } },
+  nodes: [count],
+}
+const describeChanges = (next: Definition) =>
+  diffClassification(first, { ...first, ...next }).map(({ what, after }) => `${what}: ${after}`)
+
+test("a new step that lets go comes first", () => {
+  expect(describeChanges({ inputs: {}, nodes: [count, { id: "all", class: "none" }] })).toEqual([
+    "class of step all: none",
+    "class of input iban: ",
+  ])
+})
+
+test("a step that lets go of something else is told, the order of classes is not", () => {
+  expect(describeChanges({ nodes: [{ ...count, data: { expression: "input" } }] })).toEqual([
+    "class of step count: none",
+  ])
+  expect(describeChanges({ edges: [{ source: "pay", target: "count" }] })).toEqual([
+    "class of step count: none",
+  ])
+  expect(describeChanges({ inputs: { iban: { class: ["personal", "payment"] } } })).toEqual([])
+})
+
+test("going to language 1 takes all marks away", () => {
+  expect(describeChanges({ language: 1 })).toHaveLength(2)
+})

@@ -1,0 +1,82 @@
+/** Fields whose values are named beforehand: one of them, or several. */
+
+import { useId } from "react"
+import type { Json } from "../../api"
+import { textOf } from "../../json"
+import { SelectField } from "./SimpleFields"
+
+interface ChoiceProps {
+  label: string
+  choices: Json[]
+  value: Json | undefined
+  onChange: (value: Json | undefined) => void
+  /** What holds while nothing is chosen. */
+  preset?: Json
+  hint?: string
+  problem?: string
+  required?: boolean
+}
+
+const choiceLabel = (choice: Json) => (choice === true ? "yes" : choice === false ? "no" : textOf(choice))
+const isSame = (one: Json) => (other: Json) => JSON.stringify(one) === JSON.stringify(other)
+
+export function SingleChoiceField({ choices, value, onChange, preset, ...others }: ChoiceProps) {
+  // the text "1" is not the number 1, and the empty text is not "nothing"
+  const isPlain = new Set(["", ...choices.map(textOf)]).size > choices.length
+  const keyOf = isPlain ? textOf : (choice: Json) => JSON.stringify(choice)
+  const nothing =
+    preset != null ? `default (${choiceLabel(preset)})` : others.required ? "choose…" : "not given"
+  return (
+    <SelectField
+      {...others}
+      value={value === undefined ? "" : keyOf(value)}
+      onText={(key) => onChange(choices.find((choice) => keyOf(choice) === key))}
+      options={[
+        ["", nothing],
+        ...choices.map((choice): [string, string] => [keyOf(choice), choiceLabel(choice)]),
+      ]}
+    />
+  )
+}
+
+export function MultiChoiceField({
+  label,
+  choices,
+  value,
+  onChange,
+  preset,
+  hint,
+  problem,
+  required,
+}: ChoiceProps) {
+  const id = useId()
+  const given = value ?? preset
+  const chosen = Array.isArray(given) ? given : []
+  const put = (choice: Json, isChosen: boolean) => {
+    const next = choices.filter((one) => (one === choice ? isChosen : chosen.some(isSame(one))))
+    onChange(next.length || preset != null ? next : undefined)
+  }
+  return (
+    <div className="field" role="group" aria-labelledby={id} aria-describedby={`${id}-hint`}>
+      <div className="head" id={id}>
+        {label}
+      </div>
+      <div className="some-of">
+        {choices.map((choice, index) => (
+          <label key={index}>
+            <input
+              type="checkbox"
+              checked={chosen.some(isSame(choice))}
+              required={required && !chosen.length && !index}
+              onChange={({ target }) => put(choice, target.checked)}
+            />
+            {choiceLabel(choice)}
+          </label>
+        ))}
+      </div>
+      <small id={`${id}-hint`} className={problem ? "bad" : ""}>
+        {problem || hint}
+      </small>
+    </div>
+  )
+}

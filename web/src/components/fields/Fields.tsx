@@ -1,0 +1,331 @@
+/** Fields of forms: a value in JSON, a number, and a field for each kind of declared input. */
+
+import { createContext, useContext, useEffect, useId, useRef, useState } from "react"
+import type { Definition, InputDeclaration, Json } from "../../api"
+import { brief } from "../../format"
+import { findRoundedInteger, fromJson, isLongNumber, isStored, textOf } from "../../json"
+import { SingleChoiceField, MultiChoiceField } from "./ChoiceFields"
+import "../fields.css"
+import { FileField } from "./FileField"
+import { DateTimeField } from "./DateTimeField"
+import { FileAbbreviator } from "./fileAbbreviator"
+import { TextField } from "./SimpleFields"
+import { TextArea } from "./TextArea"
+
+/** Text as a value; undefined while it is no JSON. */
+function tryParseJson(text: string): Json | undefined {
+  try {
+    return fromJson(text)
+  } catch {
+    return undefined
+  }
+}
+
+function jsonErrorOf(text: string): string {
+  try {
+    if (text.trim()) fromJson(text)
+    return ""
+  } catch (error) {
+    const [, line, column] = /line (\d+) column (\d+)/.exec((error as Error).message) ?? []
+    return `This is no JSON yet${line ? `: look at line ${line}, column ${column}` : ""}. Texts stand in double quotes.`
+  }
+}
+
+/** The language level of the workflow that gets the values: it says which numbers are kept whole. */
+export const LanguageVersionContext = createContext(2)
+
+const describeRounding = (changed: ReturnType<typeof findRoundedInteger>) =>
+  changed &&
+  `${changed[0]} has more digits than a number keeps: steps get ${changed[1]}. In double quotes it stays whole, as a text.`
+
+/** What somebody has begun to write in a definition, and is no JSON yet: it stays, and nothing is saved meanwhile. */
+export const isUnfinished = (value: Json | undefined): value is { $unfinished: string } =>
+  typeof value === "object" &&
+  value !== null &&
+  !Array.isArray(value) &&
+  typeof value.$unfinished === "string"
+
+/** What is no JSON, and was hardly meant to be: `20s`, `Dear Ann`, `{{ inputs.name }}`. */
+const isPlain = (text: string) => /^\s*(\{\{|[^\s{["])/.test(text) && tryParseJson(text) === undefined
+
+const toFieldText = (value: Json | undefined) =>
+  value === undefined
+    ? ""
+    : isUnfinished(value)
+      ? value.$unfinished
+      : typeof value === "string" && isPlain(value)
+        ? value
+        : JSON.stringify(value, null, 2)
+
+interface JsonFieldProps {
+  label: string
+  value: Json | undefined
+  /** Gets undefined when there is no text, and while it is no JSON. */
+  onChange: (value: Json | undefined) => void
+  hint?: string
+  problem?: string
+  refused?: string
+  rows?: number
+  required?: boolean
+  placeholder?: string
+  /** A definition holds its values itself, templates too, and what is unfinished. */
+  isDefinition?: boolean
+  /** Whether only an array or an object will do. */
+  isStructure?: boolean
+}
+
+/** JSON as text; a plain text needs no quotes. */
+export function JsonField(props: JsonFieldProps) {
+  const { value, onChange, isDefinition, isStructure, rows = 4, ...others } = props
+  const languageVersion = useContext(LanguageVersionContext)
+  const [files] = useState(() => new FileAbbreviator())
+  const [text, setText] = useState(() => toFieldText(files.shorten(value)))
+  const [lastValue, setLastValue] = useState(value)
+  if (value !== lastValue) {
+    setLastValue(value) // somebody else has changed it: an undo, another file
+    setText(toFieldText(files.shorten(value)))
+  }
+  const isText = (given: string) => isPlain(given) && (!isStructure || (isDefinition && given.includes("{{")))
+  const read = (given: string): Json | undefined => {
+    if (!given.trim()) return undefined
+    if (isText(given)) return given
+    const found = files.restore(tryParseJson(given))
+    return found === undefined && isDefinition ? { $unfinished: given } : found
+  }
+  const put = (next: string, stored?: Json) => {
+    const found = stored ?? read(next)
+    setText(next)
+    setLastValue(found)
+    onChange(found)
+  }
+  return (
+    <TextArea
+      {...others}
+      text={text}
+      onText={put}
+      rows={rows}
+      type="application/json"
+      isCode
+      hasFiles
+      onStored={isDefinition ? undefined : (stored) => put("", stored)}
+      takesBytes={!isStructure && languageVersion === 2}
+      problem={isText(text) ? others.problem : jsonErrorOf(text) || files.faultIn(text) || others.problem}
+      hint={isText(text) && !text.includes("{{") ? "taken as a text" : others.hint}
+      warning={describeRounding(findRoundedInteger(text, languageVersion))}
+    />
+  )
+}
+
+interface LinesFieldProps {
+  label: string
+  value: Json | undefined
+  onChange: (value: Json | undefined) => void
+  hint?: string
+  problem?: string
+  refused?: string
+  required?: boolean
+}
+
+export function linesOf(text: string): Json | undefined {
+  const lines = text.split(/\r?\n/).filter((line) => line.trim()) // files of Windows are dropped here, too
+  const isTemplate = lines.length === 1 && /^\s*\{\{.*\}\}\s*$/.test(text)
+  return isTemplate ? text : lines.length ? lines : undefined
+}
+
+/** A list of texts: one in each line, or a template for all of them. */
+export function LinesField({ value, onChange, hint, ...others }: LinesFieldProps) {
+  const shown = () => (Array.isArray(value) ? value.map(textOf).join("\n") : textOf(value))
+  const [text, setText] = useState(shown)
+  const [lastValue, setLastValue] = useState(value)
+  if (value !== lastValue) {
+    setLastValue(value)
+    setText(shown())
+  }
+  const put = (next: string) => {
+    const found = linesOf(next)
+    setText(next)
+    setLastValue(found)
+    onChange(found)
+  }
+  const told = [hint, "one in each line"].filter(Boolean).join("; ")
+  return <TextArea {...others} text={text} onText={put} rows={2} hint={told} />
+}
+
+/** A number as it was typed, with all its digits; a text that is none is given as it is. */
+export function numberOf(text: string): Json | undefined {
+  const found = text.trim()
+  if (!found) return undefined
+  const value = tryParseJson(found)
+  if (typeof value === "number" || isLongNumber(value)) return value
+  return Number.isFinite(Number(found)) ? Number(found) : text
+}
+
+interface NumberFieldProps {
+  id: string
+  value: Json | undefined
+  onChange: (value: Json | undefined) => void
+  hint?: string
+  problem?: string
+  required?: boolean
+  placeholder?: string
+  /** There a template may stand in its place. */
+  isDefinition?: boolean
+}
+
+/** No `type="number"`: browsers round it, turn it with the wheel, and give nothing for what they cannot read. */
+export function NumberInput({
+  id,
+  value,
+  onChange,
+  hint,
+  problem,
+  isDefinition,
+  ...others
+}: NumberFieldProps) {
+  const field = useRef<HTMLInputElement>(null)
+  const languageVersion = useContext(LanguageVersionContext)
+  const [text, setText] = useState(() => textOf(value))
+  const [lastValue, setLastValue] = useState(value)
+  if (value !== lastValue) {
+    setLastValue(value)
+    setText(textOf(value))
+  }
+  const isWrong = typeof numberOf(text) === "string" && !(isDefinition && text.includes("{{"))
+  const errorMessage = isWrong ? "This is no number. Decimals have a point: 4.5" : problem
+  const warning = describeRounding(findRoundedInteger(text, languageVersion))
+  useEffect(() => field.current?.setCustomValidity(isWrong ? errorMessage! : ""), [isWrong, errorMessage])
+  return (
+    <>
+      <input
+        {...others}
+        ref={field}
+        id={id}
+        inputMode="decimal"
+        autoComplete="off"
+        value={text}
+        aria-invalid={!!errorMessage}
+        aria-describedby={`${id}-hint`}
+        onChange={({ target }) => {
+          const next = numberOf(target.value)
+          setText(target.value)
+          setLastValue(next)
+          onChange(next)
+        }}
+      />
+      <small id={`${id}-hint`} className={errorMessage ? "bad" : warning ? "wait" : ""}>
+        {errorMessage || warning || hint}
+      </small>
+    </>
+  )
+}
+
+/** What a workflow declares. In YAML `amount:` alone is a null, and says nothing but the name. */
+export const inputsOf = ({ inputs }: Definition) =>
+  Object.entries(inputs ?? {}).map(([name, declaration]): [string, InputDeclaration] => [
+    name,
+    declaration ?? {},
+  ])
+
+interface InputFieldProps {
+  name: string
+  declaration: InputDeclaration
+  value: Json | undefined
+  onChange: (value: Json | undefined) => void
+  /** What the node has refused. It keeps no form from being sent again. */
+  problem?: string
+  isDefinition?: boolean
+  /** Whether a template may stand in the place of a value of any type. */
+  hasTemplates?: boolean
+}
+
+const isTemplate = (value: Json | undefined) => typeof value === "string" && value.includes("{{")
+
+/** Files may be written by anybody: what is no text is not shown. */
+const onlyText = (value: unknown) => (typeof value === "string" ? value : "")
+
+export const titleOf = ({ title, label }: InputDeclaration) => onlyText(title) || onlyText(label)
+
+/** A declared field, of a workflow's inputs or of a form: one that fits its type. Left empty, the default holds. */
+export function InputField(props: InputFieldProps) {
+  const { name, declaration, value, onChange, problem, isDefinition, hasTemplates } = props
+  const id = useId()
+  const { format, required, default: preset } = declaration
+  const type = format ? "string" : declaration.type
+  const choices =
+    Array.isArray(declaration.choices) && declaration.choices.length ? declaration.choices : null
+  const description = onlyText(declaration.description)
+  const hint = [
+    description,
+    preset !== undefined &&
+      `default ${typeof preset === "string" ? JSON.stringify(preset) : brief(preset, 200)}`,
+  ]
+    .filter(Boolean)
+    .join("; ")
+  const about = {
+    label: `${titleOf(declaration) || name}${required ? " *" : ""}`,
+    required: required && preset === undefined,
+    hint,
+  }
+  const field = { ...about, value, onChange, problem }
+  const text = {
+    ...about,
+    problem,
+    value: textOf(value),
+    onText: (next: string) => onChange(next || undefined),
+  }
+  const placeholder = textOf(preset)
+  const isDated = format === "date" || format === "datetime"
+  if (hasTemplates && type === "string" && (choices || isDated)) {
+    const example = format === "date" ? "2026-01-31" : isDated ? "2026-01-31T12:00:00+01:00" : ""
+    return <TextField {...text} options={choices?.map(textOf)} placeholder={placeholder || example} />
+  }
+  if ((choices || type === "boolean") && !isTemplate(value)) {
+    const Choice = type === "array" ? MultiChoiceField : SingleChoiceField
+    return <Choice {...field} choices={choices ?? [true, false]} preset={preset} hint={description} />
+  }
+  if (format === "date") return <TextField {...text} type="date" max="9999-12-31" />
+  if (format === "datetime") return <DateTimeField {...field} />
+  if (type === "string")
+    return (
+      <TextArea
+        {...about}
+        placeholder={placeholder}
+        text={onlyText(value)}
+        onText={text.onText}
+        onStored={isDefinition ? undefined : onChange}
+        storedAs={isStored(value) ? brief(value) : undefined}
+        refused={problem}
+        rows={format === "lines" ? 4 : 1}
+        hasFiles
+      />
+    )
+  if (type === "bytes" && !isTemplate(value)) return <FileField {...field} isDefinition={isDefinition} />
+  if (type === "number")
+    return (
+      <div className="field">
+        <label htmlFor={id}>{about.label}</label>
+        <NumberInput
+          id={id}
+          value={value}
+          onChange={onChange}
+          hint={hint}
+          problem={problem}
+          required={about.required}
+          placeholder={placeholder}
+          isDefinition={hasTemplates}
+        />
+      </div>
+    )
+  return (
+    <JsonField
+      {...about}
+      value={value}
+      onChange={onChange}
+      hint={hint || "a value in JSON"}
+      refused={problem}
+      rows={2}
+      isDefinition={isDefinition}
+      isStructure={type === "array" || type === "object"}
+    />
+  )
+}

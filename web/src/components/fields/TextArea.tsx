@@ -1,0 +1,181 @@
+/** A field for texts of any length: it grows with what is in it, and takes the text of a file, dropped or chosen. */
+
+import { FileUp, X } from "lucide-react"
+import { type ChangeEvent, type ReactNode, useEffect, useId, useRef, useState } from "react"
+import { type Json, upload } from "../../api"
+import { checkSize, fileToValue } from "../../files"
+import { bytes, count } from "../../format"
+import { renderInlineCode } from "../inlineCode"
+import { fileDropHandlers } from "./fileDrop"
+import { tryDecodeText, decodeText } from "../textDecoding"
+
+/** More characters than these are slow to type in: they go to the node's store, where the value may lie there. */
+const SHOWN_MAX = 200_000
+const ROWS_MAX = 14
+
+interface TextAreaProps {
+  label: string
+  text: string
+  onText: (text: string) => void
+  hint?: ReactNode
+  /** What is wrong with it. A form is not sent while there is something. */
+  problem?: string
+  /** What the node had against it. It may be sent again. */
+  refused?: string
+  /** What its writer should know all the same. */
+  warning?: ReactNode
+  type?: "text/plain" | "application/json"
+  /** Expressions and JSON, in letters of one width. */
+  isCode?: boolean
+  /** Usually one line: Enter sends the form, Shift Enter begins another line. */
+  isLine?: boolean
+  /** Whether files have a button; they can be dropped in any case. */
+  hasFiles?: boolean
+  /** Where big values may lie in the store: gets what stands for one, and undefined when it is taken away. */
+  onStored?: (value: Json | undefined) => void
+  /** What to call the value that lies there from the beginning. */
+  storedAs?: string
+  /** Whether that may be a file as it is, too: one that is no text. */
+  takesBytes?: boolean
+  rows?: number
+  required?: boolean
+  placeholder?: string
+}
+
+/** Browsers show and give every line end as \n. */
+const normalizeNewlines = (text: string) => text.replace(/\r\n?/g, "\n")
+
+export function TextArea(props: TextAreaProps) {
+  const { label, text, onText, problem, warning, onStored, type = "text/plain", rows = 1 } = props
+  const id = useId()
+  const area = useRef<HTMLTextAreaElement>(null)
+  const chooser = useRef<HTMLInputElement>(null)
+  const [stored, setStored] = useState(props.storedAs ?? "")
+  const [note, setNote] = useState("")
+  const [refusal, setRefusal] = useState("")
+  const [busy, setBusy] = useState("")
+  const errorMessage = busy || refusal || problem || props.refused
+  useEffect(() => area.current?.setCustomValidity(busy || problem || ""), [busy, problem, stored])
+
+  const put = (next: string) => {
+    setStored("")
+    onText(next)
+  }
+  const latest = useRef(onStored) // others are typed in while a file is on its way
+  latest.current = onStored
+  const loadFile = async (file: File) => {
+    setRefusal("")
+    setNote("")
+    try {
+      checkSize(file.size)
+      const content = new Uint8Array(await file.arrayBuffer())
+      const found = onStored && props.takesBytes ? tryDecodeText(content) : decodeText(content)
+      if (found && found.text.length <= SHOWN_MAX) put(found.text)
+      else if (!onStored)
+        throw new Error(
+          `it has ${count(found!.text.length)} characters, and this field takes ${count(SHOWN_MAX)}. Longer texts can be inputs of the workflow.`,
+        )
+      else {
+        setBusy(`${file.name} is on its way to the node…`)
+        const value = found
+          ? { ...(await upload(new Blob([found.text], { type }))) }
+          : await fileToValue(file)
+        latest.current?.(value)
+        setStored(`${file.name}, ${bytes(file.size)}`)
+      }
+      setNote(found?.note ?? "")
+    } catch (error) {
+      setRefusal(`${file.name} was not taken: ${(error as Error).message}`)
+    }
+    setBusy("")
+  }
+  const onChange = ({ target, nativeEvent }: ChangeEvent<HTMLTextAreaElement>) => {
+    let next = target.value
+    if (props.isLine && (nativeEvent as InputEvent).inputType === "insertFromPaste")
+      next = next.replace(/\n+$/, "")
+    setNote("")
+    setRefusal("")
+    onText(text.includes("\r\n") ? next.replaceAll("\n", "\r\n") : next)
+  }
+  return (
+    <div className="field takes-files" {...fileDropHandlers((file) => void loadFile(file))}>
+      <div className="head">
+        <label htmlFor={id} id={`${id}-label`}>
+          {label}
+        </label>
+        {props.hasFiles && (
+          <button
+            type="button"
+            className="link"
+            aria-describedby={`${id}-label`}
+            title="Or drop a file on the field"
+            onClick={() => chooser.current?.click()}
+          >
+            <FileUp size={12} aria-hidden="true" /> From a file
+          </button>
+        )}
+      </div>
+      <input
+        ref={chooser}
+        type="file"
+        hidden
+        onChange={({ target }) => {
+          if (target.files?.[0]) void loadFile(target.files[0])
+          target.value = ""
+        }}
+      />
+      {stored ? (
+        <div className="stored" role="group" aria-labelledby={`${id}-label`}>
+          <span>{stored}</span>
+          <button
+            type="button"
+            className="icon quiet"
+            aria-label={`Take ${stored} away`}
+            onClick={() => {
+              setStored("")
+              setNote("")
+              onStored?.(undefined)
+            }}
+          >
+            <X size={13} />
+          </button>
+        </div>
+      ) : (
+        <textarea
+          ref={area}
+          id={id}
+          className={props.isCode ? "code" : ""}
+          rows={Math.max(rows, Math.min(ROWS_MAX, normalizeNewlines(text).split("\n").length))}
+          style={{ "--rows": rows } as React.CSSProperties}
+          spellCheck={false}
+          value={normalizeNewlines(text)}
+          required={props.required}
+          placeholder={props.placeholder}
+          aria-invalid={!!errorMessage}
+          aria-describedby={`${id}-hint`}
+          onChange={onChange}
+          onPaste={(event) => {
+            const { value, selectionStart, selectionEnd } = event.currentTarget
+            const pasted = event.clipboardData.getData("text")
+            const whole = value.slice(0, selectionStart) + pasted + value.slice(selectionEnd)
+            if (!onStored || whole.length <= SHOWN_MAX) return
+            event.preventDefault()
+            void loadFile(new File([whole], "the pasted text"))
+          }}
+          onKeyDown={(event) => {
+            if (!props.isLine || event.key !== "Enter" || event.shiftKey) return
+            event.preventDefault()
+            event.currentTarget.form?.requestSubmit()
+          }}
+        />
+      )}
+      <small
+        id={`${id}-hint`}
+        className={errorMessage ? "bad" : note || warning ? "wait" : ""}
+        role={errorMessage || note ? "status" : undefined}
+      >
+        {(errorMessage && renderInlineCode(errorMessage)) || note || warning || props.hint}
+      </small>
+    </div>
+  )
+}

@@ -1,0 +1,193 @@
+/** What the node says about a definition, a moment after it was changed, by step and field. */
+
+import { useEffect, useMemo, useState } from "react"
+import { type Definition, type Json, type ProblemLocation, post, type Problem } from "../api"
+import { words } from "../format"
+import { fromJson } from "../json"
+import { onChange } from "../live"
+import { inputsOf, isUnfinished } from "./fields/Fields"
+
+export interface ValidationIssue {
+  step: string // empty: the workflow itself
+  /** The name in the step's `data`; of the workflow itself, the whole path. */
+  field: string
+  /** All that follows the step: `data.cases[1].when`, `policy.queue`; of the workflow itself `inputs.size.default`. */
+  path: string
+  message: string
+  /** Of the character at fault in the field's text: code points, from 0. */
+  position?: number
+}
+
+export interface ValidationResult {
+  /** It cannot be saved. */
+  faults: ValidationIssue[]
+  /** It is right, and this cluster would not run it at present. Each message ends with what to do. */
+  obstacles: ValidationIssue[]
+  warnings: ValidationIssue[]
+  /** False: it is about the definition as it was before the last change, or the node has not answered. */
+  isCurrent: boolean
+}
+
+/** `nodes[3].data.condition` -> the step at that place, and its field. */
+export function toValidationIssue(place: ProblemLocation, definition: Definition): ValidationIssue {
+  const found = locateIssue(place, definition)
+  const name = `'${found.step}' ` // it stands before the message already
+  const message = found.message.startsWith(name) ? found.message.slice(name.length) : found.message
+  return {
+    ...found,
+    message: place.advice ? `${message}. ${place.advice}` : message,
+    position: place.position ?? undefined,
+  }
+}
+
+function locateIssue({ path, message }: ProblemLocation, definition: Definition): ValidationIssue {
+  const [, node, rest] = /^nodes\[(\d+)\]\.?(.*)/s.exec(path) ?? []
+  if (node) {
+    const field = /^data\.(\w+)/.exec(rest)?.[1] ?? ""
+    return { step: definition.nodes?.[Number(node)]?.id ?? "", field, path: rest, message }
+  }
+  const edge = /^edges\[(\d+)\]/.exec(path)
+  if (!edge) return { step: "", field: path, path, message }
+  const step = definition.edges?.[Number(edge[1])]?.source ?? ""
+  return { step, field: "", path: "", message: `its edge: ${message}` }
+}
+
+const UNFINISHED = "is no JSON yet"
+
+/** Where in a value somebody is still writing. */
+function unfinishedAt(value: unknown, path: string): string[] {
+  if (isUnfinished(value as Json)) return [path]
+  if (typeof value !== "object" || value === null) return []
+  return Object.entries(value).flatMap(([key, part]) =>
+    unfinishedAt(part, Array.isArray(value) ? `${path}[${key}]` : `${path}.${key}`),
+  )
+}
+
+/** Fields that somebody is still writing: the node would take what stands there for an object. */
+export function unfinishedIn(definition: Definition): ValidationIssue[] {
+  const of = (step: string, path: string, what: string): ValidationIssue => {
+    const field = step ? (/^data\.(\w+)/.exec(path)?.[1] ?? "") : path
+    return { step, field, path, message: `${step && field ? words(field) : what} ${UNFINISHED}` }
+  }
+  return [
+    ...(definition.nodes ?? []).flatMap(({ id, data, policy }) => [
+      ...unfinishedAt(data, "data").map((path) => of(id, path, "its data")),
+      ...unfinishedAt(policy, "policy").map((path) => of(id, path, "a value of its policy")),
+    ]),
+    ...inputsOf(definition).flatMap(([name, declaration]) =>
+      unfinishedAt(declaration.default, `inputs.${name}.default`).map((path) =>
+        of("", path, `The default of ${name}`),
+      ),
+    ),
+    ...unfinishedAt(definition.policy, "policy").map((path) => of("", path, "A value of the policy")),
+  ]
+}
+
+const texts = new WeakMap<object, string>()
+
+/** A key changes one step: the text of the others is known. */
+function cachedJson(part: unknown, shaped: () => unknown): string {
+  if (typeof part !== "object" || part === null) return JSON.stringify(part)
+  if (!texts.has(part)) texts.set(part, JSON.stringify(shaped()))
+  return texts.get(part)!
+}
+
+/** Without what only the canvas reads: a step that is moved needs no new check. */
+function serializeForValidation({ _notes, nodes, edges, ...rest }: Definition): string {
+  const steps = nodes?.map((node) => cachedJson(node, () => ({ ...node, position: undefined })))
+  const members = [
+    JSON.stringify(rest).slice(1, -1),
+    steps && `"nodes":[${steps.join()}]`,
+    edges !== undefined && `"edges":${cachedJson(edges, () => edges)}`,
+  ]
+  return `{${members.filter(Boolean).join()}}`
+}
+
+const NO_ISSUES: ValidationIssue[] = []
+const DEBOUNCE_MS = 350
+const RETRY_MS = 2000
+/** What a node was started with, or has installed, is no change of the cluster's state: nobody tells of it. */
+const POLL_INTERVAL_MS = 20_000
+
+type IssueLists = Omit<ValidationResult, "isCurrent">
+
+async function validate(text: string, cluster: boolean): Promise<IssueLists & { isPassing?: boolean }> {
+  const workflow = fromJson(text) as Definition
+  const at = (places: ProblemLocation[] = []) => places.map((place) => toValidationIssue(place, workflow))
+  try {
+    const response = await post<Record<string, ProblemLocation[] | undefined>>("/v1/workflows:validate", {
+      workflow,
+      ...(cluster && { cluster }),
+    })
+    const warnings = [...at(response.warnings), ...at(response.unchecked)]
+    return { faults: at(response.problems), obstacles: at(response.obstacles), warnings }
+  } catch (error) {
+    const { message, places = [], isPassing } = error as Problem
+    const unchecked = at([{ path: "", message: `Not checked yet: ${message}` }])
+    if (isPassing) return { faults: [], obstacles: [], warnings: unchecked, isPassing }
+    return { faults: at(places.length ? places : [{ path: "", message }]), obstacles: [], warnings: [] }
+  }
+}
+
+/** With `cluster` also whether the cluster would run it at present, which is asked again when that changes. */
+export function useValidation(
+  definition: Definition | undefined,
+  cluster = false,
+): ValidationResult | undefined {
+  const [found, setFound] = useState<{ text?: string; lists: IssueLists }>()
+  const text = useMemo(() => definition && serializeForValidation(definition), [definition])
+  const unfinished = useMemo(
+    () => (text?.includes('"$unfinished"') ? unfinishedIn(fromJson(text) as Definition) : NO_ISSUES),
+    [text],
+  )
+  const isFinished = !unfinished.length
+  useEffect(() => {
+    if (!text || !isFinished) return
+    let isActive = true
+    let isDue = false
+    let cooldownUntil = Infinity // a check is under way, or about to begin
+    let last = ""
+    const schedule = (ms: number) => {
+      clearTimeout(timer)
+      timer = setTimeout(check, ms)
+    }
+    const check = async () => {
+      if (last && document.hidden) {
+        isDue = false // it is asked when somebody looks again
+        return schedule(POLL_INTERVAL_MS)
+      }
+      const startedAt = performance.now()
+      cooldownUntil = Infinity
+      isDue = false
+      const { isPassing, ...lists } = await validate(text, cluster)
+      if (!isActive) return
+      const serialized = JSON.stringify(lists)
+      if (serialized !== last) setFound({ text: isPassing ? undefined : text, lists })
+      last = serialized
+      // a busy cluster changes all the time, and a big drawing takes the node a while
+      const cooldown_ms = Math.max(RETRY_MS, 10 * (performance.now() - startedAt))
+      cooldownUntil = performance.now() + cooldown_ms
+      if (isPassing) schedule(RETRY_MS)
+      else if (cluster) schedule(isDue ? cooldown_ms : Math.max(cooldown_ms, POLL_INTERVAL_MS))
+    }
+    let timer = setTimeout(check, DEBOUNCE_MS)
+    const changed = () => {
+      if (!isDue && cooldownUntil < Infinity) schedule(cooldownUntil - performance.now())
+      isDue = true
+    }
+    const unsubscribe = cluster ? onChange(changed) : undefined
+    return () => {
+      isActive = false
+      clearTimeout(timer)
+      unsubscribe?.()
+    }
+  }, [text, isFinished, cluster])
+  const isCurrent = found?.text === text
+  return useMemo(
+    () =>
+      unfinished.length
+        ? { faults: unfinished, obstacles: [], warnings: [], isCurrent: true }
+        : found && { ...found.lists, isCurrent },
+    [unfinished, found, isCurrent],
+  )
+}

@@ -1,0 +1,136 @@
+/** Files with workflows: of the Thaiyyal editor, or written by hand in JSON or YAML. */
+
+import { type Definition, type Json, type ProblemLocation, post, readYaml } from "../api"
+import { fromJson, isLongNumber, textOf } from "../json"
+import { decodeText } from "./textDecoding"
+import { go } from "../route"
+import { type ValidationIssue, toValidationIssue } from "./useValidation"
+
+export const WORKFLOW_FILE_TYPES = ".json,.yaml,.yml,.py,application/json,application/yaml"
+
+interface ParsedWorkflow {
+  definition: Definition
+  /** What is odd about the text itself: the definition that came of it does not show it any more. */
+  doubts: ValidationIssue[]
+}
+
+/** The workflow in a file, to be drawn. */
+export async function readWorkflowFile(file: File): Promise<ParsedWorkflow> {
+  const { text, note } = decodeText(new Uint8Array(await file.arrayBuffer()))
+  const { definition, doubts } = await parseWorkflowText(text, file.name)
+  return { definition, doubts: note ? [{ step: "", field: "", path: "", message: note }, ...doubts] : doubts }
+}
+
+/** The workflow that a text is, to be drawn. `name`: where it comes from. */
+export async function parseWorkflowText(text: string, name: string): Promise<ParsedWorkflow> {
+  const { definition, doubts } = await read(text, name)
+  const deduplicated = withUniqueIds(definition)
+  return { ...deduplicated, doubts: [...deduplicated.doubts, ...doubts] }
+}
+
+/** Throws what is wrong with it; the node reads YAML, as its commands do. */
+async function read(text: string, name: string): Promise<ParsedWorkflow> {
+  if (/^\s*[{[]/.test(text)) return normalizeDefinition(fromJson(text))
+  const { workflow, problems, warnings } = await readYaml(text)
+  if (!workflow) throw new Error(problems[0].message)
+  const { definition, doubts } = normalizeDefinition(workflow)
+  const same = await post<{ warnings: ProblemLocation[] }>("/v1/workflows:validate", { workflow })
+  const known = new Set(same.warnings.map(({ path, message }) => `${path} ${message}`))
+  const own = warnings.filter(({ path, message }) => !known.has(`${path} ${message}`))
+  return {
+    definition,
+    doubts: [
+      ...doubts,
+      ...own.map(({ line, ...place }) =>
+        toValidationIssue({ ...place, message: `in line ${line} of ${name}: ${place.message}` }, definition),
+      ),
+    ],
+  }
+}
+
+const isList = (value: unknown): value is object[] =>
+  Array.isArray(value) && value.every((one) => typeof one === "object" && one !== null)
+
+/** Level 1 reads its keys in any letter case; the canvas knows one. */
+function normalizeKeyCase<T>(found: T, keys: string[]): T {
+  const names = new Map(keys.map((key) => [key.toLowerCase(), key]))
+  return Object.fromEntries(
+    Object.entries(found as object).map(([key, value]) => [names.get(key.toLowerCase()) ?? key, value]),
+  ) as T
+}
+
+/** `id: 1` and `sourceHandle: true` are soon written, and are drawn as the texts that were meant. */
+function coerceToStrings<T>(found: T, keys: string[], where: string, doubts: ValidationIssue[]): T {
+  return keys.reduce((one, key) => {
+    const value = (one as Record<string, Json | undefined>)[key]
+    if (value === undefined || value === null || typeof value === "string") return one
+    if (typeof value === "object" && !isLongNumber(value)) throw new Error(`\`${where}.${key}\` is no text`)
+    const message = `\`${where}.${key}\` has to be a text, and is "${textOf(value)}" here`
+    doubts.push({ step: "", field: "", path: "", message })
+    return { ...one, [key]: textOf(value) }
+  }, found)
+}
+
+const EDGE_KEYS = ["source", "target", "sourceHandle", "condition"]
+const NO_STEPS = "It has no `nodes`, so nothing runs: is it a workflow?"
+
+/** What the node takes as a workflow, in the form that is drawn. Throws for all else. */
+export function normalizeDefinition(found: unknown): ParsedWorkflow {
+  if (typeof found !== "object" || found === null || Array.isArray(found))
+    throw new Error("it is no object, as workflows are")
+  const isVersion1 = (found as Definition).language !== 2
+  const tidy = <T>(one: T, keys: string[]) => (isVersion1 ? normalizeKeyCase(one, keys) : one)
+  const definition = tidy(found as Definition, ["nodes", "edges", "language"])
+  const { nodes, edges } = definition
+  if (!isList(nodes ?? [])) throw new Error("its `nodes` are no list of steps")
+  if (!isList(edges ?? [])) throw new Error("its `edges` are no list of edges")
+  const doubts: ValidationIssue[] = nodes ? [] : [{ step: "", field: "", path: "", message: NO_STEPS }]
+  return {
+    definition: {
+      ...definition,
+      nodes: (nodes ?? []).map((node, at) =>
+        coerceToStrings(tidy(node, ["id", "type", "data"]), ["id", "type"], `nodes[${at}]`, doubts),
+      ),
+      edges: (edges ?? []).map((edge, at) =>
+        coerceToStrings(tidy(edge, EDGE_KEYS), EDGE_KEYS, `edges[${at}]`, doubts),
+      ),
+    },
+    doubts,
+  }
+}
+
+/** The canvas tells steps apart by their ids: of those with the same, or none, it would show one, and change all. */
+export function withUniqueIds(definition: Definition): ParsedWorkflow {
+  const known = new Set(definition.nodes!.map(({ id }) => id))
+  const seen = new Set<string>()
+  const doubts: ValidationIssue[] = []
+  const nodes = definition.nodes!.map((node) => {
+    let { id } = node
+    if (!id || seen.has(id)) {
+      const base = id || node.type || "step"
+      id = base
+      for (let number = 2; known.has(id); number++) id = `${base}_${number}`
+      known.add(id)
+      const why = node.id ? `another step is called ${node.id}, and edges lead to that one` : "it had no id"
+      doubts.push({ step: id, field: "", path: "", message: `is a new id: ${why}` })
+    }
+    seen.add(id)
+    return id === node.id ? node : { ...node, id }
+  })
+  return { definition: doubts.length ? { ...definition, nodes } : definition, doubts }
+}
+
+let pendingFile: File | undefined
+
+/** Shows a file in the editor, from any other page. */
+export function openInEditor(file: File) {
+  pendingFile = file
+  go(["editor"], { draft: "new" })
+}
+
+/** The file that another page has handed over, once. */
+export function takePendingFile(): File | undefined {
+  const file = pendingFile
+  pendingFile = undefined
+  return file
+}

@@ -1,0 +1,81 @@
+/** What the API says of connections, and what a form sends to it. */
+
+import { apiPath, post, type Problem } from "../api"
+import type { Schema, Values } from "../packages/api"
+
+export interface ConnectionType {
+  name: string
+  package: string | null
+  does: string
+  schema: Schema
+}
+
+export interface Connection {
+  name: string
+  type: string
+  /** `file`: a named client of the node's `--http-clients`. */
+  source: "cluster" | "file"
+  fields: Values
+  /** The names of those that are set. */
+  secrets: string[]
+  allowed: string[]
+  changed_at: string | null
+  used_by: { workflows: string[]; schedules: string[]; others: number }
+  last_error: { at: string; node: string; code: string; text: string } | null
+}
+
+export interface ConnectionTestResult {
+  node: string
+  ok: boolean
+  text: string
+  ms: number
+  /** The one to correct. */
+  field: string | null
+  /** The address that an admin would have to allow. */
+  allow: string | null
+}
+
+export const CONNECTIONS = (response: Record<string, unknown>) =>
+  (response.items as Connection[]).map((one) => ({ ...one, id: one.name }))
+
+/** From each node; with `unsaved` as it would be after that change. */
+export const testConnection = async (name: string, unsaved?: { type: string; fields: Values }) =>
+  (await post<{ nodes: ConnectionTestResult[] }>(apiPath("connections", name, "test"), unsaved)).nodes
+
+export const updateAllowlist = (name: string, change: { add?: string[]; remove?: string[] }) =>
+  post<Connection>(apiPath("connections", name, "allowed"), change)
+
+/** Only what differs is sent: what somebody else has changed meanwhile stays. */
+export function changesOf(before: Values, after: Values): Values {
+  const names = Object.keys({ ...before, ...after })
+  const changed = names.filter((name) => JSON.stringify(before[name]) !== JSON.stringify(after[name]))
+  return Object.fromEntries(changed.map((name) => [name, after[name] ?? null]))
+}
+
+/** By `name`, `type` and `fields.NAME`. */
+export type FieldErrors = ReadonlyMap<string, string>
+
+export const fieldErrorsOfTest = (nodes: ConnectionTestResult[] = []): FieldErrors =>
+  new Map(
+    nodes.filter(({ field, allow }) => field && !allow).map(({ field, text }) => [`fields.${field}`, text]),
+  )
+
+export const fieldErrorsOfProblem = ({ places = [] }: Problem): FieldErrors =>
+  new Map(places.map(({ path, message }) => [/^fields\.\w+/.exec(path)?.[0] ?? path, message]))
+
+/** Nodes that say the same are one line, with the time of the slowest; failures first. */
+export function groupTestResults(
+  nodes: ConnectionTestResult[],
+): (ConnectionTestResult & { nodes: string[] })[] {
+  const found = new Map<string, ConnectionTestResult & { nodes: string[] }>()
+  for (const one of nodes) {
+    const key = `${one.ok} ${one.text}`
+    const before = found.get(key)
+    found.set(key, {
+      ...one,
+      ms: Math.max(one.ms, before?.ms ?? 0),
+      nodes: [...(before?.nodes ?? []), one.node],
+    })
+  }
+  return [...found.values()].sort((a, b) => Number(a.ok) - Number(b.ok))
+}

@@ -1,0 +1,142 @@
+/** *Show*: opens the masks of one page, or of a part of it, until that is left. */
+
+import { Eye, EyeOff } from "lucide-react"
+import { createContext, type ReactNode, use, useCallback, useMemo, useState } from "react"
+import { Dialog } from "../components/basics"
+import { Form } from "../components/Form"
+import { TextField } from "../components/fields/SimpleFields"
+import { useSession } from "../session"
+import { classNamed, loadDataClasses, mayReveal, useDataClasses } from "./dataClasses"
+import { ClassTags } from "./Masked"
+import type { Mask } from "./masks"
+import { MaskedDataReader } from "./reader"
+
+/** As the audit log has it. */
+const REASON_MAX = 200
+
+const ReaderContext = createContext(new MaskedDataReader())
+const RevealContext = createContext({ masks: [] as Mask[], show: (_reason: string | undefined) => {} })
+
+/** That of the `Showing` around it; elsewhere one that opens nothing. */
+export const useReader = () => use(ReaderContext)
+
+/** Closes what *Show* has opened. */
+export function useHide() {
+  const { show } = use(RevealContext)
+  return () => show(undefined)
+}
+
+export function RevealScope({ children }: { children: ReactNode }) {
+  const { person } = useSession().who
+  const [outer, outerSeen] = [use(ReaderContext), use(RevealContext)]
+  const [given, setGiven] = useState<{ person: string; reason: string | undefined }>()
+  const [masks, setMasks] = useState<Mask[]>([])
+  const note = useCallback((found: Mask[]) => {
+    setMasks((before) => {
+      const all = new Map([...before, ...found].map((mask) => [mask.text, mask]))
+      return all.size > before.length ? [...all.values()] : before
+    })
+  }, [])
+  const reason = given?.person === person ? given.reason : undefined // the page stays when somebody else logs in
+  const reader = useMemo(() => new MaskedDataReader(reason, note), [reason, note])
+  const seen = useMemo(
+    () => ({ masks, show: (reason?: string) => setGiven({ person, reason }) }),
+    [masks, person],
+  )
+  return (
+    <ReaderContext value={outer.isOpen ? outer : reader}>
+      <RevealContext value={outer.isOpen ? outerSeen : seen}>{children}</RevealContext>
+    </ReaderContext>
+  )
+}
+
+/** There only where it would open something. `all`: what a list is of, for a button that opens the whole list. */
+export function ShowButton({ all }: { all?: string }) {
+  const { masks, show } = use(RevealContext)
+  const { isOpen, reason } = useReader()
+  const [isDialogOpen, setDialogOpen] = useState(false)
+  useDataClasses(masks.length > 0)
+  const classes = [...new Set(masks.filter(mayReveal).flatMap((mask) => mask.classes))].sort()
+  const isOwed = masks.some(({ why }) => why === "reason needed")
+  const isShown = isOpen && !(isOwed && !reason)
+  if (!classes.length && !isOpen) return null
+  const Icon = isShown ? EyeOff : Eye
+  const openDialog = () => {
+    void loadDataClasses({ isDue: true })
+    setDialogOpen(true)
+  }
+  return (
+    <>
+      <button
+        type="button"
+        title={`Values of the class ${classes.join(", ")}`}
+        onClick={() => (isShown ? show(undefined) : openDialog())}
+      >
+        <Icon size={14} aria-hidden="true" /> {isShown ? "Hide" : all ? "Show values…" : "Show…"}
+      </button>
+      {isDialogOpen && (
+        <ShowDialog all={all} classes={classes} isOwed={isOwed} onClose={() => setDialogOpen(false)} />
+      )}
+    </>
+  )
+}
+
+function ShowDialog({
+  all,
+  classes,
+  isOwed,
+  onClose,
+}: {
+  all: string | undefined
+  classes: string[]
+  isOwed: boolean
+  onClose: () => void
+}) {
+  const { show } = use(RevealContext)
+  const [reason, setReason] = useState("")
+  const work = async () => {
+    show(reason.trim())
+    onClose()
+    return ""
+  }
+  return (
+    <Dialog title="Show masked values" onClose={onClose}>
+      <Form work={work} onDone={onClose}>
+        <p>
+          You see <ClassTags classes={classes} /> here until you leave the page. It is recorded that you did
+          {all && `, for each of the ${all} in this list that has a mask`}.
+        </p>
+        <ReasonField classes={classes} isOwed={isOwed} reason={reason} onText={setReason} />
+        <footer>
+          <button className="primary">Show</button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}
+
+interface ReasonProps {
+  classes: string[]
+  /** The node has asked for one. */
+  isOwed?: boolean
+  reason: string
+  onText: (reason: string) => void
+}
+
+export function ReasonField({ classes, isOwed = false, reason, onText }: ReasonProps) {
+  useDataClasses()
+  const strict = classes.filter((name) => classNamed(name)?.needs_reason)
+  const need = strict.length ? `Needed for ${strict.join(", ")}` : isOwed ? "Needed" : ""
+  return (
+    <TextField
+      label="Reason"
+      value={reason}
+      onText={onText}
+      required={!!need}
+      pattern=".*\S.*"
+      maxLength={REASON_MAX}
+      placeholder="ticket 4711"
+      hint={`${need || "Optional"}. It is kept, so do not name the person.`}
+    />
+  )
+}

@@ -1,0 +1,177 @@
+/** May somebody, or a step, do something, and why? The question is part of the address: send it to somebody. */
+
+import { type SubmitEvent, useState } from "react"
+import { useQuery } from "../../live"
+import { useDataClasses } from "../../masks/dataClasses"
+import { Collapsible, ProblemNote } from "../../components/basics"
+import { CheckField, SelectField, TextField } from "../../components/fields/SimpleFields"
+import { formatTime } from "../../format"
+import { updateQueryParams, useRoute } from "../../route"
+import { nameOf, usePermission } from "../../session"
+import {
+  type ResourceKind,
+  PERMISSIONS,
+  explainResult,
+  explainStepResult,
+  type PermissionResult,
+  ROLE_OPTIONS,
+} from "./permissions"
+import { STEP_ACTIONS, StepCheckFields } from "./StepCheckFields"
+
+const FIELDS = [
+  "who",
+  "permission",
+  "workflow",
+  "secret",
+  "queue",
+  "class",
+  "role",
+  "groups",
+  "signers",
+  "intervention",
+  "step",
+  "thing",
+] as const
+type CheckParams = Partial<Record<(typeof FIELDS)[number], string>>
+
+const OPTIONS = [...PERMISSIONS, ...Object.entries(STEP_ACTIONS).map(([name, [title]]) => [name, title])].map(
+  ([name, title]): [string, string] => [name!, `${title} (${name})`],
+)
+const RESULT_STATUSES = { yes: "completed", held: "waiting", no: "failed" }
+const RESULT_LABELS = { yes: "Yes", held: "When others agree", no: "No" }
+
+export function PermissionCheck() {
+  const { query } = useRoute()
+  const isManager = usePermission("access:manage")
+  const urlParams: CheckParams = Object.fromEntries(
+    FIELDS.flatMap((name) => (query.get(name) ? [[name, query.get(name)!]] : [])),
+  )
+  const [asked, setAsked] = useState<CheckParams>({ permission: "workflows:write", ...urlParams })
+  const kinds = PERMISSIONS.find(([name]) => name === asked.permission)?.[2] ?? []
+  const classes = useDataClasses(kinds.includes("class"))
+  const isStepAction = Object.hasOwn(STEP_ACTIONS, asked.permission!)
+  const isWriteAction = asked.permission === "workflows:write"
+  const isOperateAction = asked.permission === "executions:operate"
+  const set = (name: keyof CheckParams) => (value: string) =>
+    setAsked((before) => ({ ...before, [name]: value }))
+  /** One thing can be asked about, not two. */
+  const setResource = (kind: ResourceKind) => (value: string) =>
+    setAsked((before) => ({ ...before, workflow: "", secret: "", queue: "", class: "", [kind]: value }))
+  const submit = (event: SubmitEvent) => {
+    event.preventDefault()
+    const userFields = ["who", "role", "groups", ...kinds, ...(isWriteAction ? ["signers"] : [])]
+    if (isOperateAction) userFields.push("intervention")
+    const isRelevant = (name: string) =>
+      ["permission", ...(isStepAction ? ["step", "thing"] : userFields)].includes(name)
+    updateQueryParams(
+      Object.fromEntries(
+        FIELDS.map((name) => [name, (isRelevant(name) && asked[name]?.trim()) || undefined]),
+      ),
+    )
+  }
+  return (
+    <div className="question">
+      <form onSubmit={submit}>
+        {isManager && !isStepAction && (
+          <TextField
+            label="May"
+            value={asked.who ?? ""}
+            onText={set("who")}
+            placeholder="I"
+            hint="A login such as ann, the name of an API token, or token: and its id."
+          />
+        )}
+        <SelectField
+          label={isStepAction ? "May" : isManager ? "do this" : "May I"}
+          value={asked.permission!}
+          onText={set("permission")}
+          options={OPTIONS}
+        />
+        {isStepAction && (
+          <StepCheckFields
+            action={asked.permission!}
+            step={asked.step ?? ""}
+            thing={asked.thing ?? ""}
+            set={set}
+          />
+        )}
+        {kinds.map((kind) => (
+          <TextField
+            key={kind}
+            label={`to this ${kind}`}
+            value={asked[kind] ?? ""}
+            onText={setResource(kind)}
+            {...(kind === "class" ? { options: classes, required: true } : { placeholder: "any" })}
+          />
+        ))}
+        {isWriteAction && (
+          <TextField
+            label="signed by"
+            value={asked.signers ?? ""}
+            onText={set("signers")}
+            placeholder="nobody"
+            hint="Names of signing keys, with commas between them."
+          />
+        )}
+        {isOperateAction && (
+          <CheckField
+            label="as a manual intervention"
+            value={asked.intervention === "1"}
+            onChange={(isOn) => set("intervention")(isOn ? "1" : "")}
+            hint="For example an edited input, a supplied result, a skip or a migration."
+          />
+        )}
+        {isManager && !isStepAction && (
+          <Collapsible title="Of somebody who logs in by an issuer" open={!!(asked.role || asked.groups)}>
+            <SelectField
+              label="Role"
+              value={asked.role ?? ""}
+              onText={set("role")}
+              options={[["", "none"], ...ROLE_OPTIONS]}
+            />
+            <TextField
+              label="Groups"
+              value={asked.groups ?? ""}
+              onText={set("groups")}
+              hint="With commas between them. The cluster knows them only while somebody is logged in."
+            />
+          </Collapsible>
+        )}
+        <footer>
+          <button className="primary">Ask</button>
+        </footer>
+      </form>
+      {urlParams.permission && <CheckResult asked={urlParams} />}
+    </div>
+  )
+}
+
+function CheckResult({ asked }: { asked: CheckParams }) {
+  const { data, error } = useQuery<PermissionResult>(`/v1/access/why?${new URLSearchParams(asked)}`)
+  if (!data) return <ProblemNote problem={error} />
+  return (
+    <section className="card" role="status" aria-label="Answer">
+      <span className={`status is-${RESULT_STATUSES[data.answer]}`}>
+        <i aria-hidden="true" />
+        {RESULT_LABELS[data.answer]}
+      </span>
+      <p>{asked.step ? explainStepResult(data) : explainResult(data)}</p>
+      {!asked.step && (
+        <p className="hint">
+          <span title={data.who}>{nameOf(data.who)}</span> has{" "}
+          {data.role ? `the role ${data.role}` : "no role"}.
+        </p>
+      )}
+      {data.notes?.map((note) => (
+        <p key={note} className="hint">
+          {note.replaceAll("`", "")}
+        </p>
+      ))}
+      {data.grants.map((grant) => (
+        <p key={grant.id} className="hint">
+          {grant.role} until {formatTime(grant.until)}: {grant.reason}
+        </p>
+      ))}
+    </section>
+  )
+}

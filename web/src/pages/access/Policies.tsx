@@ -1,0 +1,342 @@
+/** The rules as they were written, and the editor for them: what is wrong stands beside the text, with its line. */
+
+import { useEffect, useRef, useState } from "react"
+import { type Problem, post, send, ApprovalRequired } from "../../api"
+import { count, duration, formatTime, pluralize, describeOperation } from "../../format"
+import { useQuery } from "../../live"
+import { Collapsible, ProblemNote } from "../../components/basics"
+import { TextChanges } from "../../components/diff/Changes"
+import { Form } from "../../components/Form"
+import { TextArea } from "../../components/fields/TextArea"
+import { updateQueryParams, useRoute } from "../../route"
+import { nameOf, usePermission } from "../../session"
+import { StepPolicyImpact, type StepPolicyDryRun } from "./StepPolicyImpact"
+import { type LineProblem, lineProblems, lineRange } from "./permissions"
+
+interface PolicyDocument {
+  text: string
+  revision: number
+  changed_at: string | null
+  changed_by: string | null
+  rules: {
+    id: string
+    effect: "permit" | "forbid"
+    agree: string | null
+    urgent_s: number | null
+    of_steps: string[]
+  }[]
+  notes: string[]
+}
+
+function removalPrompt({ rules }: PolicyDocument): string {
+  const sandbox = rules.some(({ of_steps }) => of_steps.includes("connect"))
+    ? " Python steps then run without the sandbox, unless other rules name connect."
+    : ""
+  return `This removes every rule (${rules.length} in total).${sandbox} Continue?`
+}
+
+const SCOPES = {
+  tenant: { title: "of this tenant", path: "/v1/access/rules" },
+  all: { title: "of all tenants", path: "/v1/cluster/rules" },
+  roles: { title: "what the roles permit", path: "/v1/access/rules?built_in=1" },
+}
+type Scope = keyof typeof SCOPES
+
+export function Policies() {
+  const { query } = useRoute()
+  const isClusterAdmin = usePermission("cluster:admin")
+  const requestedScope = query.get("rules") as Scope
+  const scopes = (Object.keys(SCOPES) as Scope[]).filter((scope) => scope !== "all" || isClusterAdmin)
+  const scope = scopes.includes(requestedScope) ? requestedScope : "tenant"
+  const { data, error } = useQuery<PolicyDocument>(SCOPES[scope].path)
+  return (
+    <>
+      <div className="filters">
+        <div className="chips" role="group" aria-label="Which rules">
+          {scopes.map((one) => (
+            <button key={one} aria-pressed={one === scope} onClick={() => updateQueryParams({ rules: one })}>
+              {SCOPES[one].title}
+            </button>
+          ))}
+        </div>
+        {data?.changed_at && (
+          <small>
+            changed {formatTime(data.changed_at)} by {nameOf(data.changed_by ?? "")}
+          </small>
+        )}
+      </div>
+      <ProblemNote problem={error} />
+      {data &&
+        (scope === "roles" ? (
+          <pre className="command" tabIndex={0} role="region" aria-label="What the roles permit">
+            {data.text}
+          </pre>
+        ) : (
+          <PolicyEditor key={scope} scope={scope} latest={data} />
+        ))}
+    </>
+  )
+}
+
+interface Draft {
+  text: string
+  base: PolicyDocument
+}
+
+/** What was typed stays while one looks at another page. */
+const drafts = new Map<Scope, Draft>()
+addEventListener("beforeunload", (event) => drafts.size > 0 && event.preventDefault())
+
+function PolicyEditor({ scope, latest }: { scope: Scope; latest: PolicyDocument }) {
+  const [draft, setDraft] = useState(drafts.get(scope))
+  const [problems, setProblems] = useState<LineProblem[]>([])
+  const [trial, setTrial] = useState<PolicyDryRun>()
+  const box = useRef<HTMLDivElement>(null)
+  const text = draft?.text ?? latest.text
+  const isStale = !!draft && draft.base.revision !== latest.revision
+  useEffect(() => {
+    if (draft) drafts.set(scope, draft)
+    else drafts.delete(scope)
+  }, [scope, draft])
+  const write = (next: string) => {
+    setTrial(undefined)
+    const base = draft?.base ?? latest
+    setDraft(next === base.text && !isStale ? undefined : { text: next, base })
+  }
+  const discard = () => {
+    setDraft(undefined)
+    setProblems([])
+  }
+  const work = async (button: string) => {
+    setProblems([])
+    const body = { text, if_revision: (draft?.base ?? latest).revision }
+    try {
+      if (button === "try") {
+        const calls = await post<PolicyDryRun>("/v1/access/rules:plan", { text })
+        const steps = await post<StepPolicyDryRun>("/v1/access/reach:plan", { text }).catch(
+          (problem: Problem) => {
+            if (problem.status !== 409) throw problem // else some nodes are of an earlier release
+            return undefined
+          },
+        )
+        setTrial({ ...calls, steps })
+        return ""
+      }
+      const isEmpty = !text.replace(/\/\/.*/g, "").trim()
+      if (isEmpty && latest.rules.length && !window.confirm(removalPrompt(latest))) return ""
+      const saved = await send<PolicyDocument>("PUT", SCOPES[scope].path, body)
+      discard()
+      setTrial(undefined)
+      return saved.rules.length
+        ? `Saved: ${pluralize(saved.rules.length, "rule")}`
+        : "There are no rules any more"
+    } catch (error) {
+      const problem = error as Problem
+      if (problem instanceof ApprovalRequired) discard() // the request has the text
+      const found = lineProblems(problem.places)
+      if (found.some(({ line }) => line)) {
+        setProblems(found)
+        problem.message = `${pluralize(found.length, "problem")}, which stand beside the text.`
+        problem.places.length = 0
+      }
+      throw problem
+    }
+  }
+  const show = (line: number) => {
+    const area = box.current?.querySelector("textarea")
+    if (!area) return
+    area.focus()
+    area.setSelectionRange(...lineRange(area.value, line))
+    area.scrollTop = (area.scrollHeight * (line - 3)) / area.value.split("\n").length
+  }
+  return (
+    <Form work={work} onDone={() => {}}>
+      {isStale && (
+        <div className="note wait" role="status">
+          Somebody else has changed the rules since you began, and yours cannot take their place. Copy what
+          you need, and{" "}
+          <button type="button" className="link" onClick={discard}>
+            begin from theirs
+          </button>
+          .
+          <Collapsible title="What they have changed">
+            <TextChanges before={draft.base.text} after={latest.text} />
+          </Collapsible>
+        </div>
+      )}
+      <div className="rules" ref={box}>
+        <TextArea
+          label="Rules in Cedar"
+          text={text}
+          onText={write}
+          rows={16}
+          isCode
+          hasFiles
+          placeholder={EXAMPLE}
+          hint="Without rules the roles alone decide. A forbid beats every permit; with @agree it waits until others have agreed."
+        />
+        <aside aria-label={problems.length ? "Problems" : "Rules that count"}>
+          {problems.length ? (
+            <ul className="problems">
+              {problems.map(({ line, message }, place) => (
+                <li key={place} className="bad">
+                  {line > 0 && (
+                    <button type="button" className="link strong" onClick={() => show(line)}>
+                      line {line}
+                    </button>
+                  )}{" "}
+                  {message}
+                </li>
+              ))}
+            </ul>
+          ) : (
+            <>
+              <ActiveRules rules={latest.rules} />
+              <Notes notes={latest.notes} />
+            </>
+          )}
+        </aside>
+      </div>
+      <footer className="line">
+        <button className="primary" disabled={!draft || isStale}>
+          Save
+        </button>
+        {scope === "tenant" && (
+          <button value="try" disabled={!draft}>
+            Try them on the last 30 days
+          </button>
+        )}
+        {draft && (
+          <>
+            <button type="button" onClick={discard}>
+              Discard
+            </button>
+            <em>not saved</em>
+          </>
+        )}
+      </footer>
+      {trial && <DryRunResult trial={trial} />}
+      {trial && (
+        <Notes notes={trial.notes.filter((note) => !trial.steps || !note.startsWith(SANDBOX_NOTE_PREFIX))} />
+      )}
+      {trial?.steps && <StepPolicyImpact trial={trial.steps} />}
+    </Form>
+  )
+}
+
+const EXAMPLE = `@id("payouts") @agree("1 of finance")
+forbid (principal, action == Action::"workflows:write",
+  resource == Workflow::"payout");`
+
+/** What is tried for steps says that better. */
+const SANDBOX_NOTE_PREFIX = "Python steps run behind walls"
+
+interface PolicyDryRun {
+  steps?: StepPolicyDryRun
+  since: string
+  calls: number
+  without_groups: number
+  notes: string[]
+  changes: {
+    who: string
+    operation: string
+    thing: string
+    before: Outcome
+    after: Outcome
+    rules: string[]
+    count: number
+    last_at: string
+  }[]
+}
+type Outcome = "yes" | "no" | "held"
+const OUTCOME_LABELS = { yes: "permitted", no: "refused", held: "waits for others" }
+
+/** What would have been decided otherwise, had these rules been there. */
+function DryRunResult({
+  trial: { since, calls, without_groups: callersWithoutGroups, changes },
+}: {
+  trial: PolicyDryRun
+}) {
+  const changed = changes.reduce((sum, one) => sum + one.count, 0)
+  return (
+    <section className="scroll" aria-label="What these rules would have changed" role="status">
+      <p className="hint">
+        {changed ? count(changed) : "None"} of the {pluralize(calls, "call")} since {formatTime(since)} would
+        have ended otherwise. Allowed reads are not known.{" "}
+        {callersWithoutGroups > 0 &&
+          `The groups of ${pluralize(callersWithoutGroups, "caller")} are not known: judged as if in none.`}
+      </p>
+      {changes.length > 0 && (
+        <table className="plain">
+          <thead>
+            <tr>
+              <th>Who</th>
+              <th>What</th>
+              <th>As it was</th>
+              <th>With these rules</th>
+              <th>Rule</th>
+              <th>Times</th>
+            </tr>
+          </thead>
+          <tbody>
+            {changes.map((one) => (
+              <tr key={JSON.stringify([one.who, one.operation, one.thing, one.last_at])}>
+                <th scope="row" title={one.who}>
+                  {nameOf(one.who)}
+                </th>
+                <td>
+                  {describeOperation(one.operation)}, {one.thing}
+                </td>
+                <td>{OUTCOME_LABELS[one.before]}</td>
+                <td className="strong">{OUTCOME_LABELS[one.after]}</td>
+                <td>{one.rules.join(", ") || "–"}</td>
+                <td className="figure" title={`last ${formatTime(one.last_at)}`}>
+                  {count(one.count)}
+                </td>
+              </tr>
+            ))}
+          </tbody>
+        </table>
+      )}
+    </section>
+  )
+}
+
+/** What rules about steps mean beyond what each of them says. */
+function Notes({ notes }: Pick<PolicyDocument, "notes">) {
+  return notes.map((note) => (
+    <p key={note} className="hint">
+      {note.replaceAll("`", "")}
+    </p>
+  ))
+}
+
+/** Those that were saved, in a line each. */
+function ActiveRules({ rules }: Pick<PolicyDocument, "rules">) {
+  if (!rules.length) return <p className="hint">There are no rules yet.</p>
+  return (
+    <table className="plain">
+      <thead>
+        <tr>
+          <th>Rule</th>
+          <th>Effect</th>
+          <th>About</th>
+          <th>Unless agreed by</th>
+        </tr>
+      </thead>
+      <tbody>
+        {rules.map(({ id, effect, agree, urgent_s, of_steps }) => (
+          <tr key={id}>
+            <th scope="row">{id}</th>
+            <td>{effect}</td>
+            <td>{of_steps.length ? `steps: ${of_steps.join(", ")}` : "people"}</td>
+            <td>
+              {agree ?? "–"}
+              {urgent_s && <small> afterwards, within {duration(urgent_s * 1000)}, if urgent</small>}
+            </td>
+          </tr>
+        ))}
+      </tbody>
+    </table>
+  )
+}

@@ -1,0 +1,88 @@
+/** What rules that are tried would do to steps: what they lose of what they have used, and whether walls come. */
+
+import { count, formatTime, pluralize } from "../../format"
+import { More } from "../../components/basics"
+
+export interface StepPolicyDryRun {
+  changes: {
+    workflow: string
+    step: string | null
+    action: keyof typeof ACTION_LABELS
+    thing: string | null
+    after: "yes" | "no"
+    rules: string[]
+    count: number
+    last_at: string
+  }[]
+  unjudged: number
+  behind_walls: { before: boolean; after: boolean }
+  nodes_with_walls: number
+}
+
+const ACTION_LABELS = {
+  connect: "connect to",
+  secret: "read the secret",
+  use: "use the connection",
+  identity: "show its name to",
+  write: "write to",
+}
+const ROWS_MAX = 100
+
+function describeSandboxChange({
+  behind_walls: { before, after },
+  nodes_with_walls: nodes,
+}: StepPolicyDryRun): string {
+  if (!after) return before ? "Without a connect rule, Python steps reach all that their machine does." : ""
+  const first = before ? "" : "A first connect rule puts all Python steps of the tenant behind walls. "
+  if (!nodes) return `${first}No node has walls: Python steps would wait.`
+  return first && `${first}${pluralize(nodes, "node")} ${nodes === 1 ? "has" : "have"} them.`
+}
+
+export function StepPolicyImpact({ trial }: { trial: StepPolicyDryRun }) {
+  const { changes, unjudged } = trial
+  const lost = changes.filter(({ after }) => after === "no").length
+  const words = [
+    lost > 0 && `Steps would lose ${count(lost)} of the things that they have used.`,
+    unjudged > 0 && `Not judged: ${count(unjudged)} whose names are not kept.`,
+    describeSandboxChange(trial),
+  ].filter(Boolean)
+  if (!words.length && !changes.length) return null
+  return (
+    <section className="scroll" aria-label="What steps would lose or get" role="status" tabIndex={0}>
+      <p className="hint">{words.join(" ")}</p>
+      {changes.length > 0 && (
+        <table className="plain">
+          <thead>
+            <tr>
+              <th>Step</th>
+              <th>What</th>
+              <th>As it was</th>
+              <th>With these rules</th>
+              <th>Rule</th>
+              <th>Times</th>
+            </tr>
+          </thead>
+          <tbody>
+            {changes.slice(0, ROWS_MAX).map((one, place) => (
+              <tr key={place}>
+                <th scope="row">
+                  {one.workflow}/{one.step ?? "…"}
+                </th>
+                <td>
+                  {ACTION_LABELS[one.action]} {one.thing ?? "…"}
+                </td>
+                <td>{one.after === "yes" ? "refused" : "permitted"}</td>
+                <td className="strong">{one.after === "yes" ? "permitted" : "refused"}</td>
+                <td>{one.rules.join(", ") || "–"}</td>
+                <td className="figure" title={`last ${formatTime(one.last_at)}`}>
+                  {count(one.count)}
+                </td>
+              </tr>
+            ))}
+          </tbody>
+        </table>
+      )}
+      <More left={changes.length - ROWS_MAX} of="change" />
+    </section>
+  )
+}

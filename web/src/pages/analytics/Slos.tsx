@@ -1,0 +1,165 @@
+/** The goals: how much of its budget each has left, how fast that burns, and its last breach. */
+
+import { Pencil, Plus, Trash2 } from "lucide-react"
+import { useState } from "react"
+import { count, pluralize } from "../../format"
+import { renderInlineCode, Empty, Fact, StatusMark } from "../../components/basics"
+import { href, useRoute } from "../../route"
+import { IfPermitted, nameOf, usePermission } from "../../session"
+import { analyticsPath, useAnalyticsQuery, useAutoRefresh } from "./queries"
+import { ProportionBar } from "./Chart"
+import { minuteText, NO_VALUE, numberText, percentOf, periodText, shareText, spanText } from "./format"
+import { SloDialog } from "./SloDialog"
+import { AnalyticsResult, DeleteDialog, StatsTable } from "./components"
+import type { DataCompleteness, Slo } from "./types"
+import { ExecutionLink } from "./TimeBreakdown"
+
+const REFRESH_MS = 15_000 // as often as the voters look
+const STATES = ["burning", "missed", "met", "idle"]
+const MISS_LABELS = { failed: "failed", slow: "ended too late", late: "under way and too late" }
+
+const stateOf = ({ burning, standing }: Slo) =>
+  burning ? "burning" : !standing.executions ? "idle" : standing.budget_left < 0 ? "missed" : "met"
+
+export function Slos() {
+  const { query } = useRoute()
+  const request = useAnalyticsQuery<DataCompleteness & { items: Slo[] }>(
+    analyticsPath("goals", { limit: "500" }),
+  )
+  const { reload } = request
+  const [edited, setEdited] = useState<Slo | "new">()
+  const [deleting, setDeleting] = useState<string>()
+  const mayWrite = usePermission("workflows:write")
+  useAutoRefresh(request, REFRESH_MS)
+  return (
+    <>
+      <div className="top">
+        <p className="hint">A burn rate of 1 uses up the budget just in time.</p>
+        <IfPermitted may="workflows:write">
+          <button className="primary" onClick={() => setEdited("new")}>
+            <Plus size={14} aria-hidden="true" /> New goal
+          </button>
+        </IfPermitted>
+      </div>
+      <AnalyticsResult to={request}>
+        {({ items }) =>
+          items.length ? (
+            <div className="cards">
+              {items
+                .toSorted((one, other) => STATES.indexOf(stateOf(one)) - STATES.indexOf(stateOf(other)))
+                .map((goal) => (
+                  <SloCard
+                    key={goal.name}
+                    goal={goal}
+                    onEdit={() => setEdited(goal)}
+                    onDelete={() => setDeleting(goal.name)}
+                  />
+                ))}
+            </div>
+          ) : (
+            <Empty title="No goals yet">
+              A goal says which share of a workflow's executions complete, and how soon: 99 % within 60s.{" "}
+              {mayWrite ? "Set one with New goal." : "An author can set one."}
+            </Empty>
+          )
+        }
+      </AnalyticsResult>
+      {edited && (
+        <SloDialog
+          known={edited === "new" ? undefined : edited}
+          workflow={query.get("workflow") ?? ""}
+          taken={request.data?.items.map(({ name }) => name) ?? []}
+          onSaved={reload}
+          onClose={() => setEdited(undefined)}
+        />
+      )}
+      {deleting && (
+        <DeleteDialog
+          of="analytics/goals"
+          name={deleting}
+          onDone={reload}
+          onClose={() => setDeleting(undefined)}
+        >
+          The goal and its last breach are forgotten. The executions stay.
+        </DeleteDialog>
+      )}
+    </>
+  )
+}
+
+function SloCard({ goal, onEdit, onDelete }: { goal: Slo; onEdit: () => void; onDelete: () => void }) {
+  const { name, workflow, standing, breach } = goal
+  const state = stateOf(goal)
+  const misses = Object.entries(MISS_LABELS)
+    .map(([reason, words]) => [standing[reason as keyof typeof MISS_LABELS], words] as const)
+    .filter(([missed]) => missed)
+  return (
+    <article className={`card goal ${goal.burning ? "is-failed" : ""}`} aria-label={name}>
+      <header>
+        <h2>{name}</h2>
+        <StatusMark status={state} />
+        <IfPermitted may="workflows:write">
+          <button className="quiet" aria-label={`Delete ${name}`} onClick={onDelete}>
+            <Trash2 size={14} aria-hidden="true" />
+          </button>
+          <button aria-label={`Edit ${name}`} onClick={onEdit}>
+            <Pencil size={13} aria-hidden="true" /> Edit
+          </button>
+        </IfPermitted>
+      </header>
+      <p>
+        {percentOf(goal.share)} % of <a href={href(["analytics"], { tab: "time", workflow })}>{workflow}</a>{" "}
+        complete{goal.within_s ? ` within ${spanText(goal.within_s)}` : ""}, over {spanText(goal.over_s)}
+      </p>
+      <dl className="facts in-short">
+        <Fact name="Budget left">{standing.budget_left < 0 ? "spent" : shareText(standing.budget_left)}</Fact>
+        <Fact name="Met">{shareText(standing.share)}</Fact>
+      </dl>
+      <ProportionBar parts={[["of-ran", standing.budget_left]]} />
+      <p className="hint">
+        {standing.executions
+          ? `${count(standing.met)} of ${pluralize(standing.executions, "execution")} have met it`
+          : "No executions so far"}
+        {misses.map(([missed, words]) => `; ${count(missed)} ${words}`)}.
+      </p>
+      <StatsTable
+        label={`Burn rates of ${name}`}
+        head={["<Last", "Executions", "Missed", "Burn rate", "Threshold"]}
+      >
+        {standing.burns.flatMap(({ short, long, threshold, burning }) =>
+          [short, long].map(({ window, executions, missed, rate }) => (
+            <tr key={window}>
+              <th scope="row">
+                {window} {burning && <span className="bad">burns</span>}
+              </th>
+              <td>{count(executions)}</td>
+              <td>{count(missed)}</td>
+              <td className={burning ? "bad strong" : ""}>{executions ? numberText(rate) : NO_VALUE}</td>
+              <td>{numberText(threshold)}</td>
+            </tr>
+          )),
+        )}
+      </StatsTable>
+      {breach && (
+        <p className={breach.until ? "" : "bad"}>
+          {breach.until
+            ? `The last breach was ${periodText(breach)}.`
+            : `A breach goes on ${periodText(breach)}.`}{" "}
+          {breach.execution_id ? (
+            <>
+              Told by <ExecutionLink id={breach.execution_id} />
+            </>
+          ) : (
+            breach.problem && <>Not told: {renderInlineCode(breach.problem)}</>
+          )}
+        </p>
+      )}
+      <footer>
+        <small>
+          A breach starts {goal.notify ?? "nothing"}. Changed {minuteText(goal.changed_at)} UTC by{" "}
+          {nameOf(goal.changed_by)}.
+        </small>
+      </footer>
+    </article>
+  )
+}

@@ -1,0 +1,77 @@
+/** A comparison in sentences, as `analytics compare` has them: the answer, and where it comes from. */
+
+import { count } from "../../format"
+import { type Format, numberText, secondsText, formatSigned } from "./format"
+import type { ComparisonResponse, Difference, StepComparison } from "./types"
+
+const CAUSES_MAX = 5
+/** Of the greatest cause. With many executions the least change can be told, and would bury what matters. */
+const CAUSE_SHARE_MIN = 0.05
+
+export const isSignificant = ({ verdict }: Difference) => verdict === "higher" || verdict === "lower"
+
+export const formatComparison = (format: Format, { a, b }: Difference) => `${format(b)}, against ${format(a)}`
+
+export function headlineOf({ workflow, a, b, mean_s: mean }: ComparisonResponse): string {
+  const name = a.version === b.version ? workflow : `Version ${b.version} of ${workflow}`
+  if (mean.verdict === "too_few") return `${workflow}: ${mean.text}.`
+  if (!isSignificant(mean))
+    return `${name}: ${mean.text} in the mean, ${formatComparison(secondsText, mean)}.`
+  const percent: Format = (share) => `${count(Math.round(share! * 100) || 0)} %`
+  const part = mean.a ? ` (${formatSigned(percent, mean.difference! / mean.a)})` : ""
+  return `${name} is ${mean.verdict === "higher" ? "slower" : "faster"}: a mean of ${formatComparison(secondsText, mean)}${part}.`
+}
+
+/** More big orders are no slower version. */
+export const isCausedByMixOnly = ({ mean_s: mean, split }: ComparisonResponse) =>
+  isSignificant(mean) &&
+  split?.mix.verdict === mean.verdict &&
+  !isSignificant(split.slower) &&
+  Math.abs(split.mix.difference!) > Math.abs(mean.difference!) / 2
+
+/** What has changed the mean execution, by so many seconds; the greatest first. */
+export function causesOf({
+  mean_s: mean,
+  steps,
+  split,
+}: ComparisonResponse): { seconds: number; text: string }[] {
+  if (mean.verdict === "too_few" || !split) return []
+  const isAddedOrRemoved = (step: StepComparison) => !step.attempts_a || !step.attempts_b
+  const addedOrRemoved = steps
+    .filter(isAddedOrRemoved)
+    .map(({ step, attempts_a }) => `${step} is ${attempts_a ? "gone" : "new"}`)
+  const more =
+    addedOrRemoved.length > CAUSES_MAX ? ` and ${count(addedOrRemoved.length - CAUSES_MAX)} more` : ""
+  const causes = [
+    ...steps.filter((step) => !isAddedOrRemoved(step)).map((step) => causeOf(step, mean)),
+    { seconds: split.other_steps_s, text: addedOrRemoved.slice(0, CAUSES_MAX).join(", ") + more },
+    {
+      seconds: split.outside_steps_s,
+      text: isSignificant(mean) ? "outside of steps: executions wait as a whole" : "",
+    },
+  ]
+    .filter(({ text }) => text)
+    .sort((one, other) => Math.abs(other.seconds) - Math.abs(one.seconds))
+  const greatest = Math.max(Math.abs(mean.difference!), Math.abs(causes[0]?.seconds ?? 0))
+  return causes.slice(0, CAUSES_MAX).filter(({ seconds }) => Math.abs(seconds) > greatest * CAUSE_SHARE_MIN)
+}
+
+function causeOf(step: StepComparison, mean: Difference) {
+  const text = describeStepChange(step)
+  if (text || !isSignificant(mean)) return { seconds: step.slower_s + step.mix_s, text }
+  // It is as before, and one beside it is not.
+  const how = step.mix_s > 0 ? "more" : "less"
+  return { seconds: step.mix_s, text: `${step.step}: executions wait ${how} for it` }
+}
+
+function describeStepChange(step: StepComparison): string {
+  const { time_per_attempt_s: time, attempts_per_execution: frequency } = step
+  // Beside a loop with many more items, that each takes a little longer is not the news.
+  const isSpeedRelevant =
+    isSignificant(time) && Math.abs(step.slower_s) >= Math.abs(step.mix_s) * CAUSE_SHARE_MIN
+  const changes = [
+    isSpeedRelevant && `an attempt takes ${formatComparison(secondsText, time)}`,
+    isSignificant(frequency) && `attempts in an execution: ${formatComparison(numberText, frequency)}`,
+  ].filter(Boolean)
+  return changes.length ? `${step.step}: ${changes.join("; ")}` : ""
+}

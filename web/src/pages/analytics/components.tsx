@@ -1,0 +1,165 @@
+/** What several tabs of the page have. */
+
+import type { ReactNode } from "react"
+import { apiPath, send } from "../../api"
+import { ago, formatUtcTime, pluralize } from "../../format"
+import { useNow } from "../../live"
+import { Dialog, Empty, ProblemNote } from "../../components/basics"
+import { Form } from "../../components/Form"
+import { updateQueryParams } from "../../route"
+import type { AnalyticsQueryState } from "./queries"
+import { periodText } from "./format"
+import { NO_PERIOD, type AnalyticsScope } from "./scope"
+import type { DataCompleteness, WorkflowActivity } from "./types"
+
+export interface TabProps {
+  scope: AnalyticsScope
+  /** What the tables have of its workflow. */
+  known: WorkflowActivity | undefined
+}
+
+const STALE_MS = 60_000
+
+export function Freshness({ of: { complete_until } }: { of: DataCompleteness }) {
+  const now = useNow(10_000)
+  const isOld = now - Date.parse(complete_until) > STALE_MS
+  return (
+    <small className="freshness">
+      Complete until {formatUtcTime(complete_until).slice(0, 19)} UTC
+      {isOld && ` (${ago(complete_until, now)})`}
+    </small>
+  )
+}
+
+/** Warns that executions or values are missing from a result. */
+export const DataGapWarning = ({ of: { gaps, withheld = [] } }: { of: DataCompleteness }) =>
+  gaps.length + withheld.length > 0 && (
+    <ul className="note wait" aria-live="polite">
+      {gaps.map((gap, place) => (
+        <li key={place}>
+          <b>This result is incomplete.</b>{" "}
+          {`Executions that ended ${periodText(gap)} may be missing: ${gap.text}.`}
+        </li>
+      ))}
+      {withheld.map(({ text }) => (
+        <li key={text}>
+          <b>Values are withheld:</b> {text}.
+        </li>
+      ))}
+    </ul>
+  )
+
+/** An answer between its gaps and how fresh it is; or why there is none. */
+export function AnalyticsResult<T extends DataCompleteness>(props: {
+  to: AnalyticsQueryState<T>
+  children: (answer: T) => ReactNode
+}) {
+  const { data, error, isBusy } = props.to
+  return (
+    <>
+      <ProblemNote problem={error} />
+      {isBusy && !data && !error && <LoadingNote />}
+      {data && (
+        <div className="answered" aria-busy={isBusy}>
+          <DataGapWarning of={data} />
+          {props.children(data)}
+          <Freshness of={data} />
+        </div>
+      )}
+    </>
+  )
+}
+
+export const LoadingNote = () => (
+  <p className="hint asking-tables" role="status">
+    The tables are being asked…
+  </p>
+)
+
+export function NoExecutions({ scope: { workflow, version }, known }: TabProps) {
+  if (!known)
+    return (
+      <Empty title={`No execution of ${workflow} has ended`}>
+        Start one, or choose another workflow. Trials of the editor do not count.
+      </Empty>
+    )
+  return (
+    <Empty title={`No executions${version ? ` of version ${version}` : ""} in this period`}>
+      <p>
+        {workflow} has {pluralize(known.executions, "execution")} {periodText(known)}. Trials of the editor do
+        not count here.
+      </p>
+      <button
+        onClick={() =>
+          updateQueryParams({ ...NO_PERIOD, since: known.since.slice(0, 10), version: undefined })
+        }
+      >
+        Show all that time
+      </button>
+    </Empty>
+  )
+}
+
+interface StatsTableProps {
+  label: string
+  /** Columns of numbers stand flush right; a name that begins with `<` is of one with words. */
+  head: string[]
+  children: ReactNode
+}
+
+/** A table that scrolls sideways where the screen is too narrow for it. */
+export const StatsTable = ({ label, head, children }: StatsTableProps) => (
+  <div className="sideways" role="region" aria-label={label} tabIndex={0}>
+    <table className="plain in-figures">
+      <thead>
+        <tr>
+          {head.map((name, place) => (
+            <th key={place} scope="col" className={name.startsWith("<") ? "words" : ""}>
+              {name.replace(/^</, "")}
+            </th>
+          ))}
+        </tr>
+      </thead>
+      <tbody>{children}</tbody>
+    </table>
+  </div>
+)
+
+export const Card = ({ title, children }: { title: string; children: ReactNode }) => (
+  <section className="card">
+    <h2>{title}</h2>
+    {children}
+  </section>
+)
+
+interface DeleteProps {
+  of: `analytics/${"goals" | "queries" | "dashboards"}` | "cost/budgets"
+  name: string
+  onClose: () => void
+  onDone: () => void
+  children: ReactNode
+}
+
+export function DeleteDialog({ of, name, onClose, onDone, children }: DeleteProps) {
+  const work = async () => {
+    await send("DELETE", apiPath(...of.split("/"), name))
+    onDone()
+    return "Deleted"
+  }
+  return (
+    <Dialog title={`Delete ${name}`} onClose={onClose}>
+      <Form work={work} onDone={onClose}>
+        <p>{children}</p>
+        <footer>
+          <button className="danger">Delete it</button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}
+
+export const OverwriteWarning = ({ what }: { what: string }) => (
+  <p className="note wait" role="status">
+    There is a {what} of this name: saving replaces it.
+  </p>
+)

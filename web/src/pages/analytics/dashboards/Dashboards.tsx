@@ -1,0 +1,115 @@
+/** The saved dashboards, one at a time. The values of its parameters are in the address, as `$name`. */
+
+import { Pencil, Plus, Trash2 } from "lucide-react"
+import { useState } from "react"
+import { Empty, ProblemNote } from "../../../components/basics"
+import { updateQueryParams, useRoute } from "../../../route"
+import { IfPermitted, usePermission } from "../../../session"
+import { useDashboards, useSavedQueries } from "../queries"
+import { FilterInput, FilterSelect, FilterForm } from "../AnalyticsFilters"
+import { DashboardDialog } from "./DashboardDialog"
+import { PanelCard } from "./PanelCard"
+import { DeleteDialog } from "../components"
+import type { Dashboard, SavedQuery } from "../types"
+import { findParameterNames } from "../sql/syntax"
+
+export function Dashboards() {
+  const requestedName = useRoute().query.get("dashboard")
+  const { data: all, error, isBusy, reload } = useDashboards()
+  const queries = useSavedQueries()
+  const [dialog, setDialog] = useState<"new" | "edit" | "delete">()
+  const mayWrite = usePermission("workflows:write")
+  const shown = requestedName ? all?.find(({ name }) => name === requestedName) : all?.[0]
+  const show = (name?: string) => {
+    updateQueryParams({ dashboard: name })
+    reload()
+  }
+  const onClose = () => setDialog(undefined)
+  return (
+    <>
+      <div className="top">
+        <div>
+          {!!all?.length && (
+            <FilterSelect
+              label="Dashboard"
+              value={shown?.name ?? requestedName ?? ""}
+              options={all.map(({ name, title }) => [name, title])}
+              onPick={(dashboard) => updateQueryParams({ dashboard })}
+            />
+          )}
+        </div>
+        <IfPermitted may="workflows:write">
+          <div className="actions">
+            {shown && (
+              <>
+                <button
+                  className="quiet"
+                  aria-label={`Delete ${shown.name}`}
+                  onClick={() => setDialog("delete")}
+                >
+                  <Trash2 size={14} aria-hidden="true" />
+                </button>
+                <button onClick={() => setDialog("edit")}>
+                  <Pencil size={13} aria-hidden="true" /> Edit
+                </button>
+              </>
+            )}
+            <button className="primary" onClick={() => setDialog("new")}>
+              <Plus size={14} aria-hidden="true" /> New dashboard
+            </button>
+          </div>
+        </IfPermitted>
+      </div>
+      <ProblemNote problem={error ?? queries.error} />
+      {all && !shown && !isBusy && (
+        <Empty title={requestedName ? `There is no dashboard ${requestedName}` : "No dashboards yet"}>
+          A dashboard shows queries as tables, bars, lines and numbers.{" "}
+          {mayWrite ? "Make one with New dashboard." : "An author can make one."}
+        </Empty>
+      )}
+      {shown && queries.data && <Panels key={shown.name} dashboard={shown} queries={queries.data} />}
+      {(dialog === "new" || dialog === "edit") && (
+        <DashboardDialog
+          known={dialog === "edit" ? shown : undefined}
+          taken={all?.map(({ name }) => name) ?? []}
+          queries={queries.data ?? []}
+          onSaved={show}
+          onClose={onClose}
+        />
+      )}
+      {dialog === "delete" && shown && (
+        <DeleteDialog of="analytics/dashboards" name={shown.name} onDone={show} onClose={onClose}>
+          The saved queries that it shows stay.
+        </DeleteDialog>
+      )}
+    </>
+  )
+}
+
+function Panels({ dashboard: { panels }, queries }: { dashboard: Dashboard; queries: SavedQuery[] }) {
+  const { query } = useRoute()
+  const texts = panels.map((panel) => panel.sql ?? queries.find(({ name }) => name === panel.query)?.sql)
+  const names = [...new Set(texts.flatMap((sql) => findParameterNames(sql ?? "")))]
+  const valueOf = (name: string) => query.get(`$${name}`) ?? ""
+  if (!panels.length) return <Empty title="This dashboard has no panels" />
+  return (
+    <>
+      {names.length > 0 && (
+        <FilterForm
+          onSend={(...values) =>
+            updateQueryParams(Object.fromEntries(names.map((name, at) => [`$${name}`, values[at]])))
+          }
+        >
+          {names.map((name) => (
+            <FilterInput key={name} label={`$${name}`} defaultValue={valueOf(name)} />
+          ))}
+        </FilterForm>
+      )}
+      <div className="panels">
+        {panels.map((panel, place) => (
+          <PanelCard key={place} panel={panel} sql={texts[place]} valueOf={valueOf} />
+        ))}
+      </div>
+    </>
+  )
+}

@@ -1,0 +1,120 @@
+/** Paths on a graph: an edge is as thick as it was often taken, a step as warm as it is slow. Both have their number. */
+
+import { useMemo } from "react"
+import type { Definition } from "../../../api"
+import { count } from "../../../format"
+import { Canvas } from "../../../graph/Canvas"
+import { singleRowLayout, positionsOf } from "../../../graph/layout"
+import type { StepData } from "../../../graph/StepNode"
+import { secondsText, shareText } from "../format"
+import type { DirectlyFollows, PathsResponse, PathVariant } from "../types"
+import { pairCounterForVariant, pairCounterForPaths, estimateTraffic } from "./traffic"
+import { countDirectlyFollows, buildFollowsGraph, edgeKey } from "./variants"
+
+const EDGE_WIDTH_COUNT = 5
+const HEAT_MAX = 4
+const X_SCALE = 1.14 // room for the numbers on the edges
+const Y_SCALE = 1.3 // of lines: room for the edges that pass between two steps
+/** More are a tangle in which nothing is seen. */
+export const FOLLOWS_MAX = 40
+
+interface GraphProps {
+  found: PathsResponse
+  variant: PathVariant | undefined
+}
+
+const edgeWidthClass = (taken: number, most: number) =>
+  taken ? `traffic-${Math.ceil(Math.min(1, taken / most) * EDGE_WIDTH_COUNT)}` : "traffic-0"
+
+function scalePositions(definition: Definition, positions = positionsOf(definition), spread = 1): Definition {
+  const nodes = definition.nodes?.map((node) => {
+    const { x, y } = positions.get(node.id)!
+    return { ...node, position: { x: x * X_SCALE, y: y * spread } }
+  })
+  return { ...definition, nodes }
+}
+
+/** The time of a step is that of all paths, also where one is chosen. */
+function createStepStyler({ found, variant }: GraphProps): (step: string) => Partial<StepData> {
+  const steps = new Map(found.steps.map((step) => [step.step, step]))
+  const slowest = Math.max(...found.steps.map(({ mean_s }) => mean_s)) || 1
+  const chosen = variant && new Set(variant.steps)
+  return (id) => {
+    const step = steps.get(id)
+    if (!step)
+      return { status: "skipped", note: found.is_graph_whole ? "never taken" : "rarely or never taken" }
+    if (chosen && !chosen.has(id)) return { status: "skipped", note: "not on this path" }
+    const { executions, share } = variant ?? step
+    return {
+      heat: Math.round((step.mean_s / slowest) * HEAT_MAX),
+      value: `${count(executions)} · ${shareText(share)}`,
+      note: secondsText(step.mean_s),
+    }
+  }
+}
+
+export function DefinitionGraph({ definition, found, variant }: GraphProps & { definition: Definition }) {
+  const shown = useMemo(() => scalePositions(definition), [definition])
+  const traffic = useMemo(() => {
+    const failed = new Set(found.steps.filter(({ failures }) => failures).map(({ step }) => step))
+    return estimateTraffic(
+      shown,
+      variant ? pairCounterForVariant(variant) : pairCounterForPaths(found),
+      (step) => failed.has(step),
+    )
+  }, [shown, found, variant])
+  return (
+    <Canvas
+      definition={shown}
+      look={createStepStyler({ found, variant })}
+      edgeClass={(edge) => edgeWidthClass(traffic.get(edge)!.count, (variant ?? found).executions)}
+      edgeLabel={(edge) => {
+        const { count: taken, isBound } = traffic.get(edge)!
+        return taken ? `${isBound ? "≤ " : ""}${count(taken)}` : ""
+      }}
+    />
+  )
+}
+
+/** The most frequent of `follows`, and those of the chosen path. */
+export function DirectlyFollowsGraph({
+  follows,
+  found,
+  variant,
+}: GraphProps & { follows: DirectlyFollows[] }) {
+  const own = useMemo(() => variant && countDirectlyFollows([variant]), [variant])
+  const frequent = follows.slice(0, FOLLOWS_MAX)
+  const known = new Set(frequent.map(edgeKey))
+  const all = [...frequent, ...(own ?? []).filter((one) => !known.has(edgeKey(one)))]
+  const shape = all.map(edgeKey).join()
+  const { shown, steps, ends } = useMemo(() => {
+    const { definition, steps, drawn } = buildFollowsGraph(all)
+    const ends = new Map(definition.edges!.map((edge, place) => [edge, edgeKey(drawn[place])]))
+    return {
+      shown: scalePositions(definition, singleRowLayout(definition.nodes!, definition.edges!), Y_SCALE),
+      steps,
+      ends,
+    }
+  }, [shape])
+  const counts = new Map((own ?? follows).map((one) => [edgeKey(one), one.count]))
+  const most = Math.max(1, ...[...ends.values()].map((key) => counts.get(key) ?? 0))
+  const lookOf = createStepStyler({ found, variant })
+  const look = (id: string): Partial<StepData> => {
+    const step = steps.get(id)
+    if (step === undefined) return { value: count((variant ?? found).executions) }
+    const [own, again] = [lookOf(step), counts.get(edgeKey({ source: step, target: step }))]
+    return again ? { ...own, note: `${own.note}, ${count(again)} after itself` } : own
+  }
+  return (
+    <Canvas
+      key={shape}
+      definition={shown}
+      look={look}
+      edgeClass={(edge) => edgeWidthClass(counts.get(ends.get(edge)!) ?? 0, most)}
+      edgeLabel={(edge) => {
+        const taken = counts.get(ends.get(edge)!)
+        return taken ? count(taken) : ""
+      }}
+    />
+  )
+}

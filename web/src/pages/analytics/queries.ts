@@ -1,0 +1,114 @@
+/** Questions to the tables. One may take a core for seconds, so none is asked again because the cluster has changed. */
+
+import { createContext, useCallback, useContext, useEffect, useRef, useState } from "react"
+import { apiFetch, get, type Json, post, Problem } from "../../api"
+import { save } from "../../files"
+import { bytes } from "../../format"
+import { useVisible } from "../../live"
+import type { Dashboard, SavedQuery, SqlResponse } from "./types"
+import { createLimiter } from "./limiter"
+
+const RETRY_MS = 5000
+/** `queries_of_tenant_max`: a third would wait at the node, and be refused after 10 s. */
+const runLimited = createLimiter(2)
+
+/** How often somebody has asked for all that is shown once more. */
+export const RefreshContext = createContext(0)
+
+export interface AnalyticsQueryState<T> {
+  data?: T
+  error?: Problem
+  isBusy: boolean
+  reload: () => void
+}
+
+/** What `work` gives, which `key` stands for; null asks nothing. An answer stays while the same is asked again. */
+function useAsyncResult<T>(
+  key: string | null,
+  work: (signal: AbortSignal) => Promise<T>,
+): AnalyticsQueryState<T> {
+  const [reloadCount, setReloadCount] = useState(0)
+  const round = useContext(RefreshContext) + reloadCount
+  const [last, setLast] = useState<{ key: string; round: number; data?: T; error?: Problem }>()
+  const reload = useCallback(() => setReloadCount((before) => before + 1), [])
+  useEffect(() => {
+    if (key === null) return
+    const stop = new AbortController()
+    let timer: number | undefined
+    work(stop.signal).then(
+      (data) => stop.signal.aborted || setLast({ key, round, data }),
+      (error: Problem) => {
+        if (stop.signal.aborted) return
+        setLast((before) => ({ key, round, error, data: before?.key === key ? before.data : undefined }))
+        if ([0, 401, 429, 503].includes(error.status) && error.isPassing) timer = setTimeout(reload, RETRY_MS)
+      },
+    )
+    return () => {
+      stop.abort()
+      clearTimeout(timer)
+    }
+  }, [key, round])
+  const known = last?.key === key ? last : undefined
+  return { data: known?.data, error: known?.error, isBusy: key !== null && known?.round !== round, reload }
+}
+
+export type UrlParameters = Record<string, string | undefined>
+
+/** What is empty is left out. */
+export function withQueryString(path: string, parameters: UrlParameters = {}): string {
+  const given = Object.entries(parameters).filter((entry): entry is [string, string] => !!entry[1])
+  return given.length ? `${path}?${new URLSearchParams(given)}` : path
+}
+
+export const analyticsPath = (route: string, parameters?: UrlParameters) =>
+  withQueryString(`/v1/analytics/${route}`, parameters)
+
+export const useAnalyticsQuery = <T>(path: string | null) =>
+  useAsyncResult(path, (signal) => runLimited(() => get<T>(path!, signal), signal))
+
+/** Asks again so long after each answer, while somebody looks. */
+export function useAutoRefresh({ isBusy, reload }: AnalyticsQueryState<unknown>, after_ms: number) {
+  const isVisible = useVisible()
+  useEffect(() => {
+    if (!isVisible || isBusy) return
+    const timer = setTimeout(reload, after_ms)
+    return () => clearTimeout(timer)
+  }, [isVisible, isBusy, reload, after_ms])
+}
+
+/** Saves an answer as the file that it names, unless its dialog is closed before. `command` would do the same. */
+export function useDownload(command: string) {
+  const stop = useRef<AbortController>(undefined)
+  useEffect(() => () => stop.current?.abort(), [])
+  return async (path: string) => {
+    stop.current = new AbortController()
+    const response = await apiFetch(path, { signal: stop.current.signal })
+    const file = await response.blob().catch(() => {
+      const advice = `Try it again, or use \`${command}\`.`
+      throw new Problem(0, "page", "The export broke off, and nothing was saved.", advice)
+    })
+    const name = /filename="(.+)"/.exec(response.headers.get("Content-Disposition") ?? "")?.[1] ?? "export"
+    save({ name, content: () => file })
+    return { text: `Saved as ${name}, ${bytes(file.size)}`, headers: response.headers }
+  }
+}
+
+type Params = Record<string, Json>
+
+export const runSql = (sql: string, params: Params, signal: AbortSignal) =>
+  runLimited(() => post<SqlResponse>(analyticsPath("sql"), { sql, params }, { signal }), signal)
+
+export const useSql = (sql: string | undefined, params: Params) =>
+  useAsyncResult(sql === undefined ? null : JSON.stringify([sql, params]), (signal) =>
+    runSql(sql!, params, signal),
+  )
+
+/** One page holds all that a tenant may have. */
+const useSavedItems = <T>(route: string) =>
+  useAsyncResult(
+    route,
+    async (signal) => (await get<{ items: T[] }>(analyticsPath(route, { limit: "500" }), signal)).items,
+  )
+
+export const useSavedQueries = () => useSavedItems<SavedQuery>("queries")
+export const useDashboards = () => useSavedItems<Dashboard>("dashboards")

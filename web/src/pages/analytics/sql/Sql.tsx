@@ -1,0 +1,268 @@
+/** One SELECT, its parameters and its rows; beside them the tables, and the saved queries. */
+
+import { Play, Save, Square, Trash2 } from "lucide-react"
+import { useContext, useEffect, useRef, useState } from "react"
+import { apiPath, type Problem, send } from "../../../api"
+import { pluralize } from "../../../format"
+import { useQuery } from "../../../live"
+import { Dialog, Empty, ProblemNote } from "../../../components/basics"
+import { Form } from "../../../components/Form"
+import { TextField } from "../../../components/fields/SimpleFields"
+import { href, updateQueryParams, useRoute } from "../../../route"
+import { IfPermitted } from "../../../session"
+import type { Suggestion } from "../../workflows/optimizer/types"
+import { analyticsPath, RefreshContext, runSql, useSavedQueries } from "../queries"
+import { FilterInput, FilterSelect } from "../AnalyticsFilters"
+import { LoadingNote, DeleteDialog, Freshness, DataGapWarning, OverwriteWarning } from "../components"
+import { ResultTable } from "../ResultTable"
+import { NAME_VALIDATION, type SavedQuery, type SqlResponse, type TableSchema } from "../types"
+import { SqlField, type SqlFieldHandle } from "./SqlField"
+import { findParameterNames, buildParams } from "./syntax"
+import { TableBrowser } from "./TableBrowser"
+
+const EXAMPLE = `select workflow, step, count(*) n, median(queued_s) queued, quantile_cont(ran_s, 0.95) p95
+from steps where ended_at > now() - interval 7 day
+group by all order by p95 desc`
+
+/** What is typed may name people, so it is in neither address nor storage. It stays while other pages are looked at.
+ * `from`: the saved query that was loaded last. */
+let currentDraft = { text: EXAMPLE, values: new Map<string, string>(), from: "" }
+
+export default function Sql() {
+  const { query } = useRoute()
+  const chosen = query.get("query") ?? ""
+  const [draft, setDraft] = useState(currentDraft)
+  const put = (changes: Partial<typeof currentDraft>) =>
+    setDraft((currentDraft = { ...currentDraft, ...changes }))
+  const [dialog, setDialog] = useState<"save" | "delete">()
+  const field = useRef<SqlFieldHandle>(null)
+  const tables =
+    useQuery<{ tables: TableSchema[] }>(analyticsPath("tables"), { live: false }).data?.tables ?? []
+  const queries = useSavedQueries()
+  const saved = queries.data?.find(({ name }) => name === chosen)
+  const savedText = saved?.sql.replace(/\r\n?/g, "\n")
+  useEffect(() => {
+    if (savedText !== undefined && currentDraft.from !== chosen) put({ text: savedText, from: chosen })
+  }, [chosen, savedText])
+  const { outcome, isBusy, run, stop } = useRun()
+  const [workflow, number] = [query.get("workflow"), query.get("suggestion")]
+  const suggestion = useQuery<Suggestion>(
+    workflow && number ? apiPath("workflows", workflow, "suggestions", number) : null,
+    { live: false },
+  )
+  const evidence = suggestion.data?.evidence.sql
+  useEffect(() => {
+    if (!evidence) return
+    put({ text: evidence, from: "" })
+    run()
+  }, [evidence])
+  const names = findParameterNames(draft.text)
+  const choose = (name: string) => {
+    put({ from: "" })
+    updateQueryParams({ query: name, suggestion: undefined })
+  }
+  return (
+    <div className="sql">
+      <div className="querying">
+        <div className="filters">
+          {!!queries.data?.length && (
+            <FilterSelect
+              label="Saved query"
+              value={chosen}
+              options={[["", "None"], ...queries.data.map(({ name }): [string, string] => [name, name])]}
+              onPick={choose}
+            />
+          )}
+          <IfPermitted may="workflows:write">
+            <button disabled={!draft.text.trim()} onClick={() => setDialog("save")}>
+              <Save size={13} aria-hidden="true" /> Save…
+            </button>
+            {saved && (
+              <button className="quiet" aria-label={`Delete ${chosen}`} onClick={() => setDialog("delete")}>
+                <Trash2 size={14} aria-hidden="true" />
+              </button>
+            )}
+          </IfPermitted>
+          {saved && draft.from === chosen && savedText !== draft.text && <span className="tag">changed</span>}
+          {saved?.about && <span className="hint">{saved.about}</span>}
+          {evidence === draft.text && (
+            <span className="hint">
+              The evidence for{" "}
+              <a href={href(["workflows", workflow!], { tab: "suggestions", suggestion: number })}>
+                suggestion {number} of {workflow}
+              </a>
+            </span>
+          )}
+          {chosen && !saved && queries.data && !queries.isBusy && (
+            <span className="bad">There is no saved query {chosen}.</span>
+          )}
+        </div>
+        {/* 403: a rule may permit the rows of single workflows, and not the saved queries. */}
+        {queries.error?.status !== 403 && <ProblemNote problem={queries.error} />}
+        <ProblemNote problem={suggestion.error} />
+        <form
+          onSubmit={(event) => {
+            event.preventDefault()
+            run()
+          }}
+          onKeyDown={(event) => {
+            if (event.key !== "Enter" || !(event.ctrlKey || event.metaKey)) return
+            event.preventDefault()
+            run()
+          }}
+        >
+          <SqlField ref={field} text={draft.text} onText={(text) => put({ text })} tables={tables} />
+          <div className="filters">
+            <button className="primary" disabled={!draft.text.trim()}>
+              <Play size={14} aria-hidden="true" /> Run
+            </button>
+            {isBusy ? (
+              <button type="button" onClick={stop}>
+                <Square size={12} aria-hidden="true" /> Stop
+              </button>
+            ) : (
+              <kbd>Ctrl Enter</kbd>
+            )}
+            {names.map((name) => (
+              <FilterInput
+                key={name}
+                label={`$${name}`}
+                value={draft.values.get(name) ?? ""}
+                onChange={({ target }) => put({ values: new Map(draft.values).set(name, target.value) })}
+              />
+            ))}
+            {names.length > 0 && <small>A text, or JSON: 7 is a number, "7" a text.</small>}
+          </div>
+        </form>
+        <Outcome outcome={outcome} isBusy={isBusy} />
+      </div>
+      <TableBrowser tables={tables} onChoose={(name) => field.current?.insert(name)} />
+      {dialog === "save" && (
+        <SaveDialog
+          sql={draft.text}
+          known={saved}
+          all={queries.data ?? []}
+          onSaved={(name) => {
+            put({ from: name })
+            updateQueryParams({ query: name })
+            queries.reload()
+          }}
+          onClose={() => setDialog(undefined)}
+        />
+      )}
+      {dialog === "delete" && (
+        <DeleteDialog
+          of="analytics/queries"
+          name={chosen}
+          onDone={() => {
+            choose("")
+            queries.reload()
+          }}
+          onClose={() => setDialog(undefined)}
+        >
+          Only one that no dashboard shows can be deleted. A step that runs it fails from then on.
+        </DeleteDialog>
+      )}
+    </div>
+  )
+}
+
+interface RunOutcome {
+  number: number
+  answer?: SqlResponse
+  problem?: Problem
+}
+
+/** Runs what stands in the field, in the place of what is under way. */
+function useRun() {
+  const [outcome, setOutcome] = useState<RunOutcome>()
+  const [isBusy, setBusy] = useState(false)
+  const inFlight = useRef<AbortController>(undefined)
+  const stop = () => {
+    inFlight.current?.abort()
+    setBusy(false)
+  }
+  const run = () => {
+    const { text, values } = currentDraft
+    if (!text.trim()) return
+    stop()
+    const { signal } = (inFlight.current = new AbortController())
+    const end = (how: Omit<RunOutcome, "number">) => {
+      if (signal.aborted) return
+      setOutcome((before) => ({ ...how, number: (before?.number ?? 0) + 1 }))
+      setBusy(false)
+    }
+    setBusy(true)
+    const params = buildParams(text, (name) => values.get(name) ?? "")
+    runSql(text, params, signal).then(
+      (answer) => end({ answer }),
+      (problem: Problem) => end({ problem }),
+    )
+  }
+  const refreshCount = useContext(RefreshContext)
+  useEffect(() => {
+    if (outcome) run()
+  }, [refreshCount])
+  useEffect(() => () => inFlight.current?.abort(), [])
+  return { outcome, isBusy, run, stop }
+}
+
+function Outcome({ outcome, isBusy }: { outcome: RunOutcome | undefined; isBusy: boolean }) {
+  if (!outcome)
+    return isBusy ? (
+      <LoadingNote />
+    ) : (
+      <Empty title="One SELECT, in the dialect of DuckDB">
+        Of the tables executions, steps and waits. <kbd>Ctrl Space</kbd> offers their columns, and{" "}
+        <code>$name</code> is a parameter.
+      </Empty>
+    )
+  const { number, answer, problem } = outcome
+  return (
+    <div className="answered" aria-busy={isBusy}>
+      <ProblemNote problem={problem} />
+      {answer && (
+        <>
+          <DataGapWarning of={answer} />
+          <ResultTable key={number} label="Rows" of={answer} />
+          <p className="line" role="status">
+            <small>{pluralize(answer.rows.length, "row")}</small> <Freshness of={answer} />
+          </p>
+        </>
+      )}
+    </div>
+  )
+}
+
+interface SaveProps {
+  sql: string
+  known: SavedQuery | undefined
+  all: SavedQuery[]
+  onSaved: (name: string) => void
+  onClose: () => void
+}
+
+function SaveDialog({ sql, known, all, onSaved, onClose }: SaveProps) {
+  const [name, setName] = useState(known?.name ?? "")
+  const [about, setAbout] = useState(known?.about ?? "")
+  const work = async () => {
+    await send("PUT", apiPath("analytics", "queries", name), { sql, about })
+    onSaved(name)
+    return "Saved"
+  }
+  return (
+    <Dialog title="Save the query" onClose={onClose}>
+      <Form work={work} onDone={onClose}>
+        <p>
+          All who read the executions of this tenant see its text. The values of parameters are not saved.
+        </p>
+        <TextField label="Name" required {...NAME_VALIDATION} value={name} onText={setName} />
+        <TextField label="What it is for" maxLength={2000} value={about} onText={setAbout} />
+        {name !== known?.name && all.some((one) => one.name === name) && <OverwriteWarning what="query" />}
+        <footer>
+          <button className="primary">Save</button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}

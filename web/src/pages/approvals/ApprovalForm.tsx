@@ -1,0 +1,109 @@
+/** The fields of a question, and a button for each way in which it may go. */
+
+import { useRef, useState } from "react"
+import { flushSync } from "react-dom"
+import { apiPath, type Json, post, type Problem } from "../../api"
+import { uploadFilesIfLarge } from "../../files"
+import { ProblemNote, showToast } from "../../components/basics"
+import { InputField } from "../../components/fields/Fields"
+import { useIdempotencyKey } from "../../components/Form"
+import {
+  buildResponse,
+  type ApprovalChoice,
+  choicesOf,
+  errorsByField,
+  fieldsOf,
+  type ApprovalDetails,
+  confirmationMessage,
+} from "./approvals"
+
+const NONE: ReadonlyMap<string, string> = new Map()
+
+/** No button is that of the form: Enter in a field would decide. */
+export function ApprovalForm({ question, onDone }: { question: ApprovalDetails; onDone: () => void }) {
+  const [fields, choices] = [fieldsOf(question), choicesOf(question)]
+  const [values, setValues] = useState<Record<string, Json | undefined>>({})
+  const [fieldErrors, setFieldErrors] = useState(NONE)
+  const [problem, setProblem] = useState<Problem>()
+  const [isBusy, setBusy] = useState(false)
+  const form = useRef<HTMLFormElement>(null)
+  const keyOf = useIdempotencyKey()
+
+  const send = async (choice: ApprovalChoice) => {
+    const { execution, signal, step, path } = question
+    const payload = await uploadFilesIfLarge(buildResponse(values, choice))
+    await post(apiPath("executions", execution, "signals", signal), {
+      payload,
+      step,
+      path,
+      key: keyOf(payload),
+    })
+  }
+  const showError = (error: Problem) => {
+    const found = errorsByField(fields, error.places ?? [])
+    flushSync(() => {
+      setBusy(false)
+      setFieldErrors(found)
+      if (!found.size || found.size < error.places.length) setProblem(error)
+    })
+    const first = form.current?.querySelector<HTMLElement>('[aria-invalid="true"], .note')
+    first?.focus({ preventScroll: true })
+    first?.scrollIntoView({ block: "center" })
+  }
+  const choose = async (choice: ApprovalChoice) => {
+    if (isBusy) return
+    flushSync(() => {
+      setFieldErrors(NONE) // they were said of another choice, maybe
+      setProblem(undefined)
+    })
+    if (!form.current?.reportValidity()) return
+    setBusy(true)
+    try {
+      await send(choice)
+    } catch (error) {
+      return showError(error as Problem)
+    }
+    showToast(confirmationMessage(question, choice))
+    onDone()
+  }
+  return (
+    <form
+      ref={form}
+      aria-label="Your answer"
+      aria-busy={isBusy}
+      onSubmit={(event) => event.preventDefault()}
+      onKeyDown={({ key, ctrlKey, metaKey }) => {
+        const primaryChoice = choices.find(({ look }) => look === "primary")
+        if (key === "Enter" && (ctrlKey || metaKey) && primaryChoice) void choose(primaryChoice)
+      }}
+    >
+      {fields.map(({ name, ...declaration }) => (
+        <InputField
+          key={name}
+          name={name}
+          declaration={declaration}
+          value={Object.hasOwn(values, name) ? values[name] : undefined}
+          problem={fieldErrors.get(name)}
+          onChange={(value) => {
+            setValues((before) => ({ ...before, [name]: value }))
+            setFieldErrors((before) => new Map([...before].filter(([other]) => other !== name)))
+          }}
+        />
+      ))}
+      <ProblemNote problem={problem} />
+      <footer className="choices">
+        {choices.map((choice) => (
+          <button
+            key={choice.port}
+            type="button"
+            className={choice.look}
+            aria-disabled={isBusy}
+            onClick={() => void choose(choice)}
+          >
+            {choice.label}
+          </button>
+        ))}
+      </footer>
+    </form>
+  )
+}

@@ -1,0 +1,220 @@
+/** One question of an execution: what it is about, the form to answer it, and what has become of it. */
+
+import { useEffect, useRef } from "react"
+import { apiPath, type Execution } from "../../api"
+import { ago, formatUtcTime, formatTime } from "../../format"
+import { isStored } from "../../json"
+import { useNow, useQuery } from "../../live"
+import { Masked } from "../../masks/Masked"
+import { ShowButton, RevealScope, useReader } from "../../masks/RevealScope"
+import { renderInlineCode, Empty, ExecutionId, Fact, ProblemNote, StatusMark } from "../../components/basics"
+import { PayloadUrlContext } from "../../components/JsonView"
+import { go, href, useRoute } from "../../route"
+import { nameOf } from "../../session"
+import { ApprovalForm } from "./ApprovalForm"
+import { refreshApprovals, usePendingApprovals } from "./pendingApprovals"
+import { RequestStatusBadge } from "./indicators"
+import {
+  fieldsOf,
+  headingOf,
+  formatLoopItem,
+  formatTimeLeft,
+  type ApprovalDetails,
+  verdictOf,
+} from "./approvals"
+import { approvalId, approvalRoute } from "./changeRequests"
+import { ReviewValues } from "./ReviewValues"
+import { Discussion } from "./Discussion"
+import "./question.css"
+
+interface ApprovalPageProps {
+  execution: string
+  step: string
+}
+
+export function ApprovalPage(props: ApprovalPageProps) {
+  return (
+    <RevealScope key={useRoute().query.get("path")}>
+      <ApprovalContent {...props} />
+    </RevealScope>
+  )
+}
+
+function ApprovalContent({ execution, step }: ApprovalPageProps) {
+  const { query } = useRoute()
+  const path = query.get("path")
+  const url = apiPath("executions", execution, "questions", step)
+  const { data, error, reload } = useQuery<ApprovalDetails>(
+    path ? `${url}?${new URLSearchParams({ path })}` : url,
+    { gap_ms: 1000, by: useReader().get },
+  )
+  if (!data || error?.status === 404)
+    return error?.status === 404 ? (
+      <Empty title={data ? "This question waits for you no more" : "There is no such question"}>
+        {renderInlineCode(error.message)}. <a href={href(["decisions"])}>All decisions</a>
+      </Empty>
+    ) : (
+      <ProblemNote problem={error} />
+    )
+  const isOpen = data.status === "waiting"
+  const storedAt = (name: string) =>
+    `${url}/payloads/${encodeURIComponent(name)}?${new URLSearchParams({ format: "plain", ...(path && { path }) })}`
+  const changed = () => {
+    reload()
+    void refreshApprovals()
+  }
+  const handleSubmitted = () => {
+    changed()
+    const from = query.get("from")
+    if (from === "execution") go(["executions", data.execution])
+    else if (from?.startsWith("#/editor")) location.hash = from
+  }
+  return (
+    <PayloadUrlContext value={storedAt}>
+      <div className="page asking" key={path}>
+        <Heading question={data} />
+        <ProblemNote problem={error} />
+        <Facts question={data} />
+        {!isOpen && <Outcome question={data} />}
+        {typeof data.text === "string" && data.text && (
+          <p className="prose">
+            <Masked text={data.text} />
+          </p>
+        )}
+        {isStored(data.text) && <ReviewValues values={[{ name: "Text", value: data.text }]} />}
+        <ReviewValues values={data.show} label="What it is about" />
+        <Discussion question={data} onChange={changed} />
+        {isOpen && <ApproverResponses question={data} />}
+        {!isOpen ? (
+          <NextApprovalLinks question={data} />
+        ) : data.may_answer ? (
+          <ApprovalForm question={data} onDone={handleSubmitted} />
+        ) : (
+          <p className="note">You cannot answer it: {renderInlineCode(data.why_not ?? "others decide")}.</p>
+        )}
+      </div>
+    </PayloadUrlContext>
+  )
+}
+
+/** Whoever works by keys, or listens, goes on from here when the page has come and when its form has gone. */
+function Heading({ question }: { question: ApprovalDetails }) {
+  const { status, may_answer: mayAnswer } = question
+  const heading = useRef<HTMLHeadingElement>(null)
+  useEffect(() => heading.current?.focus(), [status, mayAnswer])
+  return (
+    <header>
+      <div className="line">
+        <a className="crumb" href={href(["decisions"])}>
+          Decisions
+        </a>
+        {status === "waiting" && (
+          <RequestStatusBadge status="waiting" text={mayAnswer ? "waits for you" : "waiting"} />
+        )}
+        {status === "decided" && <RequestStatusBadge status="done" text="decided" />}
+        {status === "timed_out" && <RequestStatusBadge status="expired" text="time is over" />}
+        {status === "ended" && <RequestStatusBadge status="withdrawn" text="over" />}
+        <ShowButton />
+      </div>
+      <h1 ref={heading} tabIndex={-1}>
+        <Masked text={headingOf(question)} />
+      </h1>
+    </header>
+  )
+}
+
+function Facts({ question }: { question: ApprovalDetails }) {
+  const { execution, workflow_id: workflow, step, path, since, until, approvers, needed, status } = question
+  const now = useNow(5000)
+  const who = needed > 1 ? `${needed} ${approvers.length ? `of ${approvers.join(", ")}` : "people"}` : ""
+  return (
+    <dl className="facts">
+      {since && (
+        <Fact name="Asked">
+          <span title={formatUtcTime(since)}>{ago(since, now)}</span>
+        </Fact>
+      )}
+      {until && status === "waiting" && (
+        <Fact name="Waits until">
+          <span title={formatUtcTime(until)}>
+            {formatTime(until)} <em>{formatTimeLeft(until, now)}</em>
+          </span>
+        </Fact>
+      )}
+      {(who || !!approvers.length) && <Fact name="Who decides">{who || approvers.join(" or ")}</Fact>}
+      <Fact name="Execution">
+        {workflow} <ExecutionId id={execution} href={href(["executions", execution], { step })} />
+        <em>{formatLoopItem(path)}</em>
+      </Fact>
+    </dl>
+  )
+}
+
+/** Who has said what. */
+function ApproverResponses({ question }: { question: ApprovalDetails }) {
+  const fields = fieldsOf(question)
+  return question.decisions.map(({ by, at: time, answer }, place) => (
+    <section key={place} className="card" aria-label={`Answer of ${nameOf(by)}`}>
+      <header>
+        <h2 title={by}>
+          {nameOf(by)} {verdictOf(answer)}
+        </h2>
+        {time && <small title={formatUtcTime(time)}>{formatTime(time)}</small>}
+      </header>
+      <ReviewValues
+        values={fields.flatMap(({ name, title = name }) =>
+          (answer[name] ?? "") === "" ? [] : [{ name: title, value: answer[name] }],
+        )}
+      />
+    </section>
+  ))
+}
+
+const STATUS_NOTES = {
+  waiting: "",
+  decided: "",
+  timed_out: "Nobody decided in time.",
+  ended: "It waits for no answer any more.",
+}
+
+/** Who has decided what, and how its execution stands. */
+function Outcome({ question }: { question: ApprovalDetails }) {
+  const { data: execution } = useQuery<Execution>(apiPath("executions", question.execution), { gap_ms: 1000 })
+  return (
+    <>
+      <ApproverResponses question={question} />
+      <p className="line" role="status">
+        {STATUS_NOTES[question.status]}
+        {execution && (
+          <>
+            <a href={href(["executions", execution.id], { step: question.step })}>Its execution</a>
+            <StatusMark status={execution.status} />
+            {execution.error && (
+              <em>
+                <Masked text={execution.error.message} />
+              </em>
+            )}
+          </>
+        )}
+      </p>
+    </>
+  )
+}
+
+/** To what else waits: first that which has for the longest time. */
+function NextApprovalLinks({ question }: { question: ApprovalDetails }) {
+  const own = approvalId({ ...question, execution_id: question.execution })
+  const next = usePendingApprovals()?.approvals.findLast((one) => approvalId(one) !== own)
+  return (
+    <footer className="choices">
+      <a className="button" href={href(["decisions"])}>
+        All decisions
+      </a>
+      {next && (
+        <a className="button primary" href={href(...approvalRoute(next))}>
+          Next question
+        </a>
+      )}
+    </footer>
+  )
+}

@@ -1,0 +1,374 @@
+/** One change that others have to agree to: what it would do, who has agreed, and the buttons to decide. */
+
+import { Check, X } from "lucide-react"
+import { useMemo, useState } from "react"
+import { apiPath, type Definition, type Json, post } from "../../api"
+import { brief, formatUtcTime, formatTime, pluralize } from "../../format"
+import { Canvas } from "../../graph/Canvas"
+import { useQuery } from "../../live"
+import { Masked } from "../../masks/Masked"
+import { ShowButton, useReader } from "../../masks/RevealScope"
+import { savedRequestBody } from "../../components/tokenRequests"
+import { Dialog, Empty, ExecutionId, Fact, Collapsible, ProblemNote } from "../../components/basics"
+import { Changes, TextChanges } from "../../components/diff/Changes"
+import {
+  diffDefinitions,
+  edgeKey,
+  diffFields,
+  diffStepStyle,
+  summarizeDiff,
+} from "../../components/diff/definitionDiff"
+import { Form } from "../../components/Form"
+import { JsonView } from "../../components/JsonView"
+import { TextArea } from "../../components/fields/TextArea"
+import { href } from "../../route"
+import { nameOf, useSession } from "../../session"
+import { refreshApprovals } from "./pendingApprovals"
+import { RequestStatusBadge } from "./indicators"
+import {
+  previewChange,
+  executionOf,
+  needsResubmit,
+  type LabelMove,
+  type ChangeRequest,
+  describeActionResult,
+  titleOf,
+  type RequestAction,
+} from "./changeRequests"
+
+export function ChangeRequestPage({ id }: { id: string }) {
+  const {
+    data: request,
+    error,
+    reload,
+  } = useQuery<ChangeRequest>(apiPath("decisions", id), { by: useReader().get })
+  const { who } = useSession()
+  const [verb, setVerb] = useState<RequestAction>()
+  if (!request)
+    return error?.status === 404 ? (
+      <Empty title={`There is no request ${id}`}>
+        <a href={href(["decisions"])}>All decisions</a>
+      </Empty>
+    ) : (
+      <ProblemNote problem={error} />
+    )
+  const isWaiting = request.status === "waiting"
+  const workflow = /^workflow (.+)$/.exec(request.thing)?.[1]
+  const isOwn = nameOf(request.by) === nameOf(who.subject)
+  const execution = executionOf(request)
+  return (
+    <div className="page">
+      <header className="top">
+        <div>
+          <a className="crumb" href={href(["decisions"])}>
+            Decisions
+          </a>
+          <h1>{titleOf(request)}</h1>
+          <RequestStatusBadge status={request.status} />
+        </div>
+        {isWaiting && (
+          <div className="actions">
+            <ShowButton />
+            {isOwn && !request.urgent && <button onClick={() => setVerb("urgent")}>It is urgent…</button>}
+            {isOwn && <button onClick={() => setVerb("withdraw")}>Withdraw…</button>}
+            {request.may_agree && (
+              <>
+                <button className="danger" onClick={() => setVerb("refuse")}>
+                  <X size={14} aria-hidden="true" /> Refuse…
+                </button>
+                <button className="primary" onClick={() => setVerb("agree")}>
+                  <Check size={14} aria-hidden="true" /> Agree…
+                </button>
+              </>
+            )}
+          </div>
+        )}
+      </header>
+      <ProblemNote problem={error} />
+      <ResubmitNote request={request} />
+      {request.urgent && !needsResubmit(request) && (
+        <p className="note bad">
+          It was done before anybody had agreed: “{request.urgent}”.
+          {isWaiting && " It still needs the agreement."}
+        </p>
+      )}
+      {isWaiting && !request.may_agree && !isOwn && request.why_not && (
+        <p className="note">You cannot agree: {request.why_not}.</p>
+      )}
+      <dl className="facts">
+        <Fact name="Request">{request.id}</Fact>
+        <Fact name="Asked for by">
+          <span title={request.by}>{nameOf(request.by)}</span>
+        </Fact>
+        <Fact name="Asked">{formatTime(request.at)}</Fact>
+        {workflow && (
+          <Fact name="Workflow">
+            <a href={href(["workflows", workflow])}>{workflow}</a>
+          </Fact>
+        )}
+        {execution && (
+          <Fact name="Execution">
+            <ExecutionId id={execution} href={href(["executions", execution])} />
+          </Fact>
+        )}
+        {isWaiting && (
+          <Fact name={request.urgent ? "Agreement due" : "Waits until"}>{formatTime(request.until)}</Fact>
+        )}
+        {request.ended_at && <Fact name="Over since">{formatTime(request.ended_at)}</Fact>}
+        {request.outcome && <Fact name="Outcome">{request.outcome}</Fact>}
+      </dl>
+      <ApproverTable request={request} />
+      <ProposedChanges request={request} />
+      {verb && (
+        <DecideDialog
+          request={request}
+          verb={verb}
+          onDone={() => {
+            reload()
+            void refreshApprovals()
+          }}
+          onClose={() => setVerb(undefined)}
+        />
+      )}
+    </div>
+  )
+}
+
+/** Pages whose form makes a token, by the path of its call. */
+const TOKEN_PAGES: Record<string, string> = { "/v1/access/tokens": "access", "/v1/cluster/tokens": "cluster" }
+
+/** What is left to do for a call that the cluster does not carry out. */
+function ResubmitNote({ request }: { request: ChangeRequest }) {
+  const { who } = useSession()
+  const isOwn = request.by === who.subject
+  const form = TOKEN_PAGES[request.request?.path ?? ""]
+  if (needsResubmit(request))
+    return (
+      <p className="note wait to-send" role="status">
+        <span>
+          <strong>{request.urgent ? "It may go first" : "All have agreed"}, and it is not done yet.</strong>{" "}
+          {isOwn ? "Send" : `${nameOf(request.by)} has to send`} the same call again, within a day: it goes
+          through once.
+        </span>
+        {isOwn && form && !!savedRequestBody(request.id) && (
+          <a className="button primary" href={href([form], { again: request.id })}>
+            Send it again…
+          </a>
+        )}
+      </p>
+    )
+  if (!request.send_again || request.status !== "waiting" || request.urgent) return null
+  return (
+    <p className="note">
+      The cluster does not carry out this call by itself. Once all have agreed,{" "}
+      {isOwn ? "you send" : `${nameOf(request.by)} sends`} the same call again.
+    </p>
+  )
+}
+
+function ApproverTable({ request }: { request: ChangeRequest }) {
+  const { asked, agreed, waits_for: missing, status } = request
+  return (
+    <section aria-label="Agreements" className="scroll">
+      <table className="plain">
+        <tbody>
+          {agreed.map(({ by, comment, at: time }, place) => (
+            <tr key={place}>
+              <td>
+                <RequestStatusBadge status="done" text="agreed" />
+              </td>
+              <th scope="row" title={by}>
+                {nameOf(by)}
+              </th>
+              <td>{comment}</td>
+              <td title={formatUtcTime(time)}>{formatTime(time)}</td>
+            </tr>
+          ))}
+          {[...new Set(missing)].map((whom) => (
+            <tr key={whom}>
+              <td>
+                <RequestStatusBadge status={status === "waiting" ? "waiting" : "withdrawn"} text="missing" />
+              </td>
+              <th scope="row">{whom}</th>
+              <td colSpan={2} className="hint">
+                {asked
+                  .filter(({ who }) => whom.endsWith(` of ${who}`))
+                  .map(({ rule }) => `rule ${rule}`)
+                  .join(", ")}
+              </td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </section>
+  )
+}
+
+function ProposedChanges({ request }: { request: ChangeRequest }) {
+  // Each answer is another object, and a graph that is drawn anew forgets where one looked.
+  const text = JSON.stringify([request.request, request.before])
+  const content = useMemo(() => previewChange(request), [text])
+  const { method, path, body } = request.request ?? { method: "", path: "", body: null }
+  return (
+    <>
+      {content.kind === "workflow" && content.signers && <p>Signed by {content.signers.join(" and ")}</p>}
+      {content.kind === "workflow" && <WorkflowChanges {...content} />}
+      {request.move && request.status === "waiting" && (
+        <LabelChanges move={request.move} isMade={Boolean(request.urgent)} />
+      )}
+      {content.kind === "text" && (
+        <section aria-label="Changes">
+          <h3>What would change</h3>
+          <TextChanges before={content.before} after={content.after} />
+        </section>
+      )}
+      {content.kind === "fields" && <FieldChanges {...content} />}
+      {content.kind === "gone" && (
+        <Collapsible title="What would be gone" open>
+          <JsonView value={content.before} name="what there is" />
+        </Collapsible>
+      )}
+      <Collapsible title="The call, as it was sent" open={content.kind === "other"}>
+        <p className="mono sent">
+          {method} {path}
+        </p>
+        {body !== null && <JsonView value={body} name="body" open={3} />}
+      </Collapsible>
+      {request.answer && (
+        <Collapsible title={`What it answered: ${request.answer.status}`}>
+          <JsonView value={request.answer.body} name="answer" />
+        </Collapsible>
+      )}
+    </>
+  )
+}
+
+function FieldChanges({ before, after }: { before: Json; after: Json }) {
+  const changes = diffFields(before, after, "", "", new Set())
+  return (
+    <section aria-label="Changes" className="scroll fields-changed">
+      <h3>What would change: {changes.length ? pluralize(changes.length, "field") : "nothing"}</h3>
+      {!!changes.length && (
+        <table className="plain">
+          <thead>
+            <tr>
+              <th scope="col">Field</th>
+              <th scope="col">Now</th>
+              <th scope="col">Then</th>
+            </tr>
+          </thead>
+          <tbody>
+            {changes.map((change) => (
+              <tr key={change.field}>
+                <th scope="row" className="mono">
+                  {change.field}
+                </th>
+                <td className="mono before">
+                  {change.before === undefined ? (
+                    <em>not set</em>
+                  ) : (
+                    <Masked text={brief(change.before, 1000)} />
+                  )}
+                </td>
+                <td className="mono after">
+                  {change.after === undefined ? (
+                    <em>not set</em>
+                  ) : (
+                    <Masked text={brief(change.after, 1000)} />
+                  )}
+                </td>
+              </tr>
+            ))}
+          </tbody>
+        </table>
+      )}
+    </section>
+  )
+}
+
+function LabelChanges({ move, isMade }: { move: LabelMove; isMade: boolean }) {
+  const { label, from_version: from, to_version: to } = move
+  const [before, after] = useMemo(() => [move.before ?? {}, move.after], [from, to])
+  return (
+    <>
+      <p>
+        <b>{label}</b> {isMade ? `was ${to ? "moved" : "removed"}` : `would ${to ? "move" : "be removed"}`}
+        {from && ` from version ${from}`}
+        {to && ` to version ${to}`}.
+      </p>
+      {after && <WorkflowChanges before={before} after={after} />}
+    </>
+  )
+}
+
+function WorkflowChanges({ before, after }: { before: Definition; after: Definition }) {
+  const changed = useMemo(() => diffDefinitions(before, after), [before, after])
+  return (
+    <section aria-label="Changes">
+      <h3>What would change: {summarizeDiff(changed)}</h3>
+      <Changes of={changed} />
+      <div className="canvas compared">
+        <Canvas
+          definition={changed.union}
+          chosen={undefined}
+          onChoose={() => {}}
+          look={(step) => diffStepStyle(changed, step)}
+          edgeClass={(edge) => changed.edges.get(edgeKey(edge)) ?? ""}
+        />
+      </div>
+    </section>
+  )
+}
+
+const ACTION_TEXTS: Record<RequestAction, { title: string; about: string; button: string }> = {
+  agree: {
+    title: "Agree to",
+    about: "When nobody else is missing, it is done at once, as the one who asked for it.",
+    button: "Agree",
+  },
+  refuse: { title: "Refuse", about: "It is not done. Who asked for it sees your comment.", button: "Refuse" },
+  urgent: {
+    title: "Do it at once",
+    about:
+      "Some rules let what is urgent go first. The agreement is due within a day then, and every admin sees that it is missing.",
+    button: "Do it at once",
+  },
+  withdraw: { title: "Withdraw", about: "It is not done, and nobody is asked any more.", button: "Withdraw" },
+}
+
+const RESUBMIT_HINT = "When nobody else is missing, whoever asked for it may send it again, once."
+
+interface DecideProps {
+  request: ChangeRequest
+  verb: RequestAction
+  onDone: () => void
+  onClose: () => void
+}
+
+function DecideDialog({ request, verb, onDone, onClose }: DecideProps) {
+  const { title, about, button } = ACTION_TEXTS[verb]
+  const [comment, setComment] = useState("")
+  const decide = async () => {
+    const body = verb === "urgent" ? { reason: comment } : { comment }
+    const next = await post<ChangeRequest>(apiPath("decisions", request.id, verb), body)
+    onDone()
+    return describeActionResult(verb, request, next)
+  }
+  return (
+    <Dialog title={`${title}: ${titleOf(request)}`} onClose={onClose}>
+      <Form work={decide} onDone={onClose}>
+        <p>{verb === "agree" && request.send_again ? RESUBMIT_HINT : about}</p>
+        <TextArea
+          label={verb === "urgent" ? "Why it cannot wait" : "Comment"}
+          text={comment}
+          onText={setComment}
+          rows={2}
+          required={verb === "urgent"}
+        />
+        <footer>
+          <button className={verb === "agree" ? "primary" : "danger"}>{button}</button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}

@@ -1,0 +1,151 @@
+/** What has been said about a question, and the ways to say more: ask back, reply, hand it on. */
+
+import { useState } from "react"
+import { apiPath, post } from "../../api"
+import { count, formatUtcTime, formatTime } from "../../format"
+import { Masked } from "../../masks/Masked"
+import { Dialog } from "../../components/basics"
+import { Form } from "../../components/Form"
+import { TextArea } from "../../components/fields/TextArea"
+import { nameOf } from "../../session"
+import type { ApprovalDetails, DiscussionEntry } from "./approvals"
+
+/** As the node has them. */
+const TEXT_MAX = 2000
+const NAME_MAX = 300
+
+const ACTIONS = {
+  "ask-back": {
+    title: "Ask back",
+    about: "Whoever started it finds your question under Decisions. You can answer meanwhile.",
+    label: "Your question",
+    done: "Asked",
+  },
+  "hand-on": {
+    title: "Hand on",
+    about: "Somebody else decides in your place, and finds it under Decisions.",
+    label: "Why",
+    done: "Handed on",
+  },
+  reply: {
+    title: "Reply",
+    about: "Everybody who sees the question sees your reply.",
+    label: "Your reply",
+    done: "Replied",
+  },
+}
+type DiscussionAction = keyof typeof ACTIONS
+
+function describeEntry({ kind, by, to }: DiscussionEntry): string {
+  const who = nameOf(by ?? "")
+  if (kind === "asked_back") return `${who} asked back`
+  if (kind === "replied") return `${who} replied`
+  if (kind === "handed_on") return `${who} handed it on to ${to}`
+  return kind === "escalated" ? `It went to ${to}, too` : "A reminder went out"
+}
+
+export function Discussion({ question, onChange }: { question: ApprovalDetails; onChange: () => void }) {
+  const { talk, status, may_answer: mayAnswer, may_reply: mayReply } = question
+  const [way, setWay] = useState<DiscussionAction>()
+  const actions: DiscussionAction[] = [
+    ...(mayReply ? (["reply"] as const) : []),
+    ...(mayAnswer ? (["ask-back", "hand-on"] as const) : []),
+  ]
+  return (
+    <>
+      {!!talk.length && (
+        <ol className="talk" aria-label="What was said">
+          {talk.map((entry, place) => (
+            <li key={place}>
+              <span className={entry.text ? "strong" : "hint"}>{describeEntry(entry)}</span>{" "}
+              <small title={formatUtcTime(entry.at)}>{formatTime(entry.at)}</small>
+              {entry.text && (
+                <p className="prose">
+                  <Masked text={entry.text} />
+                </p>
+              )}
+            </li>
+          ))}
+        </ol>
+      )}
+      {status === "waiting" && !!actions.length && (
+        <div className="actions">
+          {actions.map((one) => (
+            <button key={one} className={one === "reply" ? "primary" : ""} onClick={() => setWay(one)}>
+              {ACTIONS[one].title}…
+            </button>
+          ))}
+        </div>
+      )}
+      {way && (
+        <DiscussionDialog question={question} way={way} onDone={onChange} onClose={() => setWay(undefined)} />
+      )}
+    </>
+  )
+}
+
+interface DiscussionDialogProps {
+  question: ApprovalDetails
+  way: DiscussionAction
+  onDone: () => void
+  onClose: () => void
+}
+
+function DiscussionDialog({ question, way, onDone, onClose }: DiscussionDialogProps) {
+  const { title, about, label, done } = ACTIONS[way]
+  const [text, setText] = useState("")
+  const [to, setTo] = useState("")
+  const isDelegation = way === "hand-on"
+  const length = [...text].length
+  const send = async () => {
+    const { execution, step, path } = question
+    await post(apiPath("executions", execution, "questions", step, way), {
+      text,
+      path,
+      ...(isDelegation && { to: to.trim() }),
+    })
+    onDone()
+    return done
+  }
+  return (
+    <Dialog title={title} onClose={onClose}>
+      <div className="talking">
+        <Form work={send} onDone={onClose}>
+          <p>
+            {way === "reply"
+              ? (question.talk.findLast(({ kind }) => kind === "asked_back")?.text ?? about)
+              : about}
+          </p>
+          {isDelegation && (
+            <div className="field">
+              <label htmlFor="to">To</label>
+              <input
+                id="to"
+                required
+                maxLength={NAME_MAX}
+                autoCapitalize="none"
+                aria-describedby="to-hint"
+                value={to}
+                onChange={({ target }) => setTo(target.value)}
+              />
+              <small id="to-hint">a login, such as ann, or a group, such as group:finance</small>
+            </div>
+          )}
+          <TextArea
+            label={label}
+            text={text}
+            onText={setText}
+            rows={3}
+            required={!isDelegation}
+            problem={
+              length > TEXT_MAX ? `It has ${count(length)} characters, and may have ${count(TEXT_MAX)}.` : ""
+            }
+          />
+          <footer>
+            <button className="primary">{title}</button>
+          </footer>
+        </Form>
+      </div>
+    </Dialog>
+  )
+}

@@ -1,0 +1,185 @@
+/** What waits for a decision: changes that others have to agree to, and approvals of executions. */
+
+import { Scale } from "lucide-react"
+import { useMemo, useSyncExternalStore } from "react"
+import type { Page } from ".."
+import { joinApprovers } from "../../api"
+import { ago, formatTime, pluralize } from "../../format"
+import { useNow, useQuery } from "../../live"
+import { Masked } from "../../masks/Masked"
+import { ShowButton, RevealScope, useReader } from "../../masks/RevealScope"
+import { Empty, ProblemNote } from "../../components/basics"
+import { Count, Table } from "../../components/Table"
+import { go, href, updateQueryParams, useRoute } from "../../route"
+import { nameOf, useSession } from "../../session"
+import { RequestStatusBadge, UnapprovedChangeAlarm, WaitingCount } from "./indicators"
+import { ApprovalPage } from "./ApprovalPage"
+import { headingOf, formatLoopItem, formatTimeLeft } from "./approvals"
+import { ChangeRequestPage } from "./ChangeRequestPage"
+import {
+  type ApprovalsResponse,
+  isApproval,
+  needsResubmit,
+  approvalRoute,
+  type ApprovalRow,
+  rowsOf,
+  titleOf,
+  waitsFor,
+} from "./changeRequests"
+import "./page.css"
+
+export const page: Page = {
+  place: 42,
+  route: "decisions",
+  title: "Decisions",
+  key: "i",
+  icon: Scale,
+  may: "look",
+  Count: WaitingCount,
+  Alarm: UnapprovedChangeAlarm,
+}
+
+export default function Content({ id }: { id?: string }) {
+  const step = useRoute().parts[2]
+  if (id && step) return <ApprovalPage execution={id} step={step} />
+  return <RevealScope key={id}>{id ? <ChangeRequestPage id={id} /> : <ApprovalList />}</RevealScope>
+}
+
+const idOf = ({ id }: ApprovalRow) => id
+const rowRoute = (row: ApprovalRow): Parameters<typeof href> =>
+  isApproval(row) ? approvalRoute(row) : [["decisions", row.id]]
+
+const NARROW = "(max-width: 760px)"
+function onResize(changed: () => void) {
+  addEventListener("resize", changed)
+  return () => removeEventListener("resize", changed)
+}
+
+/** With who has agreed already. */
+function describePending(row: ApprovalRow): string {
+  if (isApproval(row) && row.may_reply) return "your reply"
+  if (!isApproval(row) && needsResubmit(row)) return `${nameOf(row.by)} sends it again`
+  if (!isApproval(row) && row.status !== "waiting") return "–"
+  const missing = isApproval(row) ? pluralize(row.missing, "decision") : joinApprovers(row.waits_for)
+  const agreed = new Set(row.agreed.map((one) => nameOf(typeof one === "string" ? one : one.by)))
+  return agreed.size ? `${missing}; ${[...agreed].join(", ")} agreed` : missing
+}
+
+function ApprovalList() {
+  const { query } = useRoute()
+  const { who } = useSession()
+  const [whose, isAll] = [query.get("whose") ?? "", query.get("all") === "1"]
+  const { data, error } = useQuery<ApprovalsResponse>(`/v1/decisions${isAll ? "?all=1" : ""}`, {
+    gap_ms: 3000,
+    by: useReader().get,
+  })
+  const now = useNow(5000)
+  const isNarrow = useSyncExternalStore(onResize, () => matchMedia(NARROW).matches)
+  const rows = useMemo(() => {
+    const isMine = (row: ApprovalRow) => !isApproval(row) && nameOf(row.by) === nameOf(who.subject)
+    return (data ? rowsOf(data, who.subject) : []).filter(
+      (row) => !whose || (whose === "me" ? waitsFor(who.subject, row) : isMine(row)),
+    )
+  }, [data, whose, who.subject])
+  const chips = [
+    ["me", "wait for me"],
+    ["mine", "asked for by me"],
+  ]
+  return (
+    <div className="page fixed">
+      <header className="top">
+        <h1>Decisions</h1>
+        <ShowButton all="questions" />
+      </header>
+      <div className="filters">
+        <div className="chips" role="group" aria-label="Which">
+          {chips.map(([name, title]) => (
+            <button
+              key={name}
+              aria-pressed={whose === name}
+              onClick={() => updateQueryParams({ whose: whose === name ? undefined : name })}
+            >
+              {title}
+            </button>
+          ))}
+        </div>
+        <label>
+          <input
+            type="checkbox"
+            checked={isAll}
+            onChange={({ target }) => updateQueryParams({ all: target.checked ? "1" : undefined })}
+          />{" "}
+          also what is over
+        </label>
+      </div>
+      <ProblemNote problem={error} />
+      {data && !rows.length ? (
+        <Empty title={whose || isAll ? "Nothing fits" : "Nothing waits for a decision"}>
+          {whose ? (
+            <a href={href(["decisions"])}>Show all that wait</a>
+          ) : (
+            "Questions of executions wait here for you, and changes that others have to agree to, as rules of access say."
+          )}
+        </Empty>
+      ) : (
+        <Table
+          label="Decisions"
+          className="requests"
+          rows={rows}
+          id={idOf}
+          rowHeight={isNarrow ? 76 : undefined}
+          onOpen={(row) => go(...rowRoute(row))}
+          head={
+            <>
+              <span role="columnheader">State</span>
+              <span role="columnheader">What</span>
+              <span role="columnheader">Asked for by</span>
+              <span role="columnheader">Still missing</span>
+              <span role="columnheader">Asked</span>
+              <span role="columnheader">Ends</span>
+            </>
+          }
+          cells={(row) => (
+            <>
+              <span role="gridcell">
+                {waitsFor(who.subject, row) ? (
+                  <RequestStatusBadge
+                    status="waiting"
+                    text={isApproval(row) && row.may_reply ? "asked back" : "waits for you"}
+                  />
+                ) : (
+                  !isApproval(row) && <RequestStatusBadge status={row.status} />
+                )}
+              </span>
+              <span role="gridcell">
+                <a className="strong" href={href(...rowRoute(row))}>
+                  {isApproval(row) ? <Masked text={headingOf(row)} /> : titleOf(row)}
+                </a>{" "}
+                {isApproval(row) && (
+                  <em>{[row.workflow_id, formatLoopItem(row.path)].filter(Boolean).join(", ")}</em>
+                )}
+                {!isApproval(row) && row.urgent && <span className="bad">done at once</span>}
+              </span>
+              <span role="gridcell" title={isApproval(row) ? undefined : row.by}>
+                {isApproval(row) ? "–" : nameOf(row.by)}
+              </span>
+              <span role="gridcell" title={describePending(row)}>
+                {describePending(row)}
+              </span>
+              <span role="gridcell">{ago(row.at, now)}</span>
+              <span role="gridcell" title={formatTime(row.until)}>
+                {row.until && (isApproval(row) || row.status === "waiting") && (
+                  <>
+                    {isNarrow && "ends "}
+                    {formatTimeLeft(row.until, now)}
+                  </>
+                )}
+              </span>
+            </>
+          )}
+        />
+      )}
+      <Count of="decision" rows={rows.length} hasMore={false} first="newest" />
+    </div>
+  )
+}

@@ -1,0 +1,52 @@
+import { expect, test } from "vitest"
+import {
+  buildResponse,
+  choicesOf,
+  errorsByField,
+  fieldsOf,
+  formatLoopItem,
+  formatTimeLeft,
+  type ApprovalDetails,
+  confirmationMessage,
+} from "./approvals"
+
+const plain = { form: [], choices: null }
+
+test("a question without choices is approved or rejected, and has a comment", () => {
+  const [reject, approve] = choicesOf(plain)
+  expect(buildResponse({ comment: "no" }, reject)).toEqual({ approved: false, comment: "no" })
+  expect(buildResponse({ comment: undefined }, approve)).toStrictEqual({ approved: true })
+  expect(fieldsOf(plain).map(({ title }) => title)).toEqual(["Comment"])
+})
+
+test("a field says for which buttons it is needed", () => {
+  const form = [{ name: "comment", description: "for the customer", required_when: ["store_credit", "no"] }]
+  const fields = fieldsOf({ form, choices: ["yes", "store_credit", "no"] })
+  expect(fields.map(({ description }) => description)).toEqual([
+    "for the customer; needed for Store credit and No",
+  ])
+})
+
+test("only what is said of a field stands at one", () => {
+  const places = [
+    { path: "comment", message: "is required for rejected" },
+    { path: "payload", message: "cannot be read" },
+  ]
+  expect([...errorsByField(fieldsOf(plain), places)]).toEqual([["comment", "This is required for rejected."]])
+})
+
+test("whoever is one of several is told that it is not decided yet", () => {
+  const approval = { needed: 3, decisions: [{}] } as unknown as ApprovalDetails
+  const [reject, approve] = choicesOf(plain)
+  const [voucher] = choicesOf({ choices: ["voucher"] })
+  expect(confirmationMessage(approval, approve)).toBe("Your approval is counted; 1 more is needed")
+  expect(confirmationMessage(approval, reject)).toBe("Rejected")
+  expect(confirmationMessage(approval, voucher)).toBe("You chose Voucher")
+})
+
+test("the time that is left is told in minutes, and items from one", () => {
+  const now = Date.parse("2026-12-24T12:00:00Z")
+  expect(formatTimeLeft("2026-12-26T15:00:30Z", now)).toBe("in 2 d 3 h")
+  expect(formatTimeLeft("2026-12-24T11:59:00Z", now)).toBe("any moment")
+  expect([formatLoopItem([]), formatLoopItem([0, 2])]).toEqual(["", "item 1.3"])
+})

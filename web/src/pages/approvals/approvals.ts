@@ -1,0 +1,120 @@
+/** What an approval asks, and what is made of its answers. Pure. */
+
+import type { InputDeclaration, Json, ProblemLocation } from "../../api"
+import { duration, ms, words } from "../../format"
+import { isClass } from "../../masks/dataClasses"
+import { isMask } from "../../masks/masks"
+
+export type ApprovalField = InputDeclaration & { name: string; required_when?: string | string[] }
+
+export interface DiscussionEntry {
+  kind: "asked_back" | "replied" | "handed_on" | "escalated" | "reminded"
+  by: string | null
+  to: string | null
+  text: string | null
+  at: string
+}
+
+export interface ApprovalDetails {
+  execution: string
+  workflow_id: string
+  step: string
+  path: number[]
+  signal: string
+  status: "waiting" | "decided" | "timed_out" | "ended"
+  title: string | null
+  /** A long one lies in the node's store. */
+  text: Json
+  show: { name: string; value: Json }[]
+  form: ApprovalField[]
+  choices: string[] | null
+  since: string
+  until: string | null
+  approvers: string[]
+  needed: number
+  decisions: { by: string; at: string; answer: Record<string, Json> }[]
+  may_answer: boolean
+  why_not: string | null
+  may_reply: boolean
+  talk: DiscussionEntry[]
+}
+
+/** One of the buttons below a question. */
+export interface ApprovalChoice {
+  port: string
+  label: string
+  /** What the answer says of it. */
+  says: Record<string, Json>
+  look: "" | "primary" | "danger"
+}
+
+export const headingOf = ({ title, step }: { title?: string | null; step: string }) =>
+  title && isMask(title, isClass) ? `approval ${step} ${title}` : title || `approval ${step}`
+
+export const toLabel = (name: string) => words(name).replace(/^./, (first) => first.toUpperCase())
+
+/** Named choices look alike: none of them is advised. */
+export const choicesOf = ({ choices }: Pick<ApprovalDetails, "choices">): ApprovalChoice[] =>
+  choices
+    ? choices.map((port) => ({ port, label: toLabel(port), says: { choice: port }, look: "" }))
+    : [
+        { port: "rejected", label: "Reject", says: { approved: false }, look: "danger" },
+        { port: "approved", label: "Approve", says: { approved: true }, look: "primary" },
+      ]
+
+/** Those of its form, and a comment, which every answer may have. */
+export function fieldsOf(approval: Pick<ApprovalDetails, "form" | "choices">): ApprovalField[] {
+  const comment: ApprovalField = { name: "comment", type: "string", format: "lines" }
+  const form = approval.form.some(({ name }) => name === "comment")
+    ? approval.form
+    : [...approval.form, comment]
+  return form.map((field) => {
+    const ports = [field.required_when ?? []].flat()
+    const labels = choicesOf(approval).flatMap(({ port, label }) => (ports.includes(port) ? [label] : []))
+    const needed = labels.length ? `needed for ${labels.join(" and ")}` : ""
+    return {
+      ...field,
+      title: field.title || field.label || toLabel(field.name),
+      description: [field.description, needed].filter(Boolean).join("; "),
+    }
+  })
+}
+
+/** What is left empty is left out: then its default holds. */
+export const buildResponse = (values: Record<string, Json | undefined>, { says }: ApprovalChoice): Json =>
+  ({
+    ...Object.fromEntries(Object.entries(values).filter(([, value]) => value !== undefined)),
+    ...says,
+  }) as Json
+
+/** What the node has said of these fields, as sentences. */
+export function errorsByField(fields: ApprovalField[], places: ProblemLocation[]): Map<string, string> {
+  const known = places.filter(({ path }) => fields.some(({ name }) => name === path))
+  return new Map(known.map(({ path, message }) => [path, `This ${message}.`]))
+}
+
+/** `approved`, `rejected`, `chose Voucher` */
+export const verdictOf = ({ choice, approved }: Record<string, Json>) =>
+  typeof choice === "string" ? `chose ${toLabel(choice)}` : approved ? "approved" : "rejected"
+
+/** To whoever has answered; `question` is as it stood before. */
+export function confirmationMessage(
+  { needed, decisions }: ApprovalDetails,
+  { port, label, says }: ApprovalChoice,
+): string {
+  const left = needed - decisions.length - 1
+  if (left > 0 && says.approved)
+    return `Your approval is counted; ${left} more ${left === 1 ? "is" : "are"} needed`
+  if ("choice" in says) return `You chose ${label}`
+  return toLabel(port)
+}
+
+/** `in 2 d 3 h`; minutes are exact enough. */
+export function formatTimeLeft(until: string, now: number): string {
+  const minutes = Math.floor((ms(until) - now) / 60_000)
+  return minutes < 1 ? "any moment" : `in ${duration(minutes * 60_000)}`
+}
+
+/** Items of loops as people count them: `item 3`, `item 1.2`. */
+export const formatLoopItem = (path: number[] = []) =>
+  path.length ? `item ${path.map((at) => at + 1).join(".")}` : ""

@@ -1,0 +1,66 @@
+/** How a request stands, how many wait for whoever looks, and what was done without an agreement. */
+
+import { joinApprovers } from "../../api"
+import { count, formatTime, pluralize } from "../../format"
+import { href } from "../../route"
+import { nameOf, usePermission, useSession } from "../../session"
+import { usePendingApprovals } from "./pendingApprovals"
+import { isUnapprovedUrgent, type ChangeRequestStatus, titleOf, countPending } from "./changeRequests"
+
+const STATUS_CLASSES: Record<ChangeRequestStatus, string> = {
+  waiting: "waiting",
+  agreed: "running",
+  done: "completed",
+  refused: "failed",
+  withdrawn: "cancelled",
+  expired: "cancelled",
+  void: "failed",
+}
+
+export const RequestStatusBadge = ({
+  status,
+  text = status,
+}: {
+  status: ChangeRequestStatus
+  text?: string
+}) => (
+  <span className={`status is-${STATUS_CLASSES[status]}`}>
+    <i aria-hidden="true" />
+    {text}
+  </span>
+)
+
+/** Beside the title of the page, in the navigation. */
+export function WaitingCount() {
+  const latest = usePendingApprovals()
+  const { who } = useSession()
+  const waiting = latest && countPending(latest, who.subject)
+  if (!waiting) return null
+  return (
+    <b className="waiting" title={`${pluralize(waiting, "decision")} for you`}>
+      {count(waiting)}
+      <span className="unseen"> for you</span>
+    </b>
+  )
+}
+
+/** Above every page of those who manage access. */
+export function UnapprovedChangeAlarm() {
+  return usePermission("access:manage") ? <Alarm /> : null
+}
+
+function Alarm() {
+  const found = usePendingApprovals()?.decisions.filter(isUnapprovedUrgent) ?? []
+  if (!found.length) return null
+  const [first] = found
+  return (
+    <p className="alarm" role="alert">
+      <span>
+        <strong>Done without an agreement:</strong> {titleOf(first)}, by {nameOf(first.by)}: “{first.urgent}”.
+        It still needs that of {joinApprovers(first.waits_for)}, until {formatTime(first.until)}.
+      </span>{" "}
+      <a href={href(["decisions", first.id])}>Request {first.id}</a>
+      {found.length > 1 && <a href={href(["decisions"])}>{count(found.length - 1)} more</a>}
+    </p>
+  )
+}

@@ -1,0 +1,89 @@
+/** One record, with its proof. */
+
+import { Download } from "lucide-react"
+import { apiFetch, apiPath } from "../../api"
+import { save } from "../../files"
+import { formatUtcTime, describeOperation } from "../../format"
+import { useQuery } from "../../live"
+import { runWithToast, Dialog, Fact, ProblemNote } from "../../components/basics"
+import { href, updateQueryParams } from "../../route"
+import type { AuditStatus } from "./Archive"
+import { Outcome, Target } from "./Records"
+import type { AuditSearchResult } from "./search"
+
+export function RecordDialog({ number, status }: { number: number; status: AuditStatus | undefined }) {
+  const { data, error } = useQuery<AuditSearchResult>(`/v1/audit?limit=1&cursor=${number + 1}`, {
+    live: false,
+  })
+  const record = data?.records.find((one) => one.number === number)
+  const isGone = status?.gone.some(([first, last]) => first <= number && number <= last)
+  const name = `proof-${number}.json`
+  const download = async () => {
+    const proof = await (await apiFetch(apiPath("audit", "records", `${number}`, "proof"))).arrayBuffer()
+    save({ name, content: () => new Uint8Array(proof) })
+  }
+  return (
+    <Dialog title={`Record ${number}`} onClose={() => updateQueryParams({ record: "" })}>
+      <ProblemNote problem={error} />
+      {data && !record && (
+        <p>
+          {isGone
+            ? "It is gone: no voter has it any more, and no archive."
+            : "There is none that you may see."}
+        </p>
+      )}
+      {record && (
+        <>
+          <dl className="facts audit-record">
+            <Fact name="Time">{formatUtcTime(record.at)}</Fact>
+            <Fact name="Outcome">
+              <Outcome outcome={record.outcome} />
+            </Fact>
+            <Fact name="Who">
+              <a href={href(["audit"], { who: record.who })} title="All records of this caller">
+                {record.who}
+              </a>
+            </Fact>
+            <Fact name="Action">
+              <a href={href(["audit"], { action: record.action })} title="All records of this action">
+                {describeOperation(record.action)}
+              </a>
+            </Fact>
+            {record.target && (
+              <Fact name="What">
+                <Target target={record.target} />
+              </Fact>
+            )}
+            {Object.entries({
+              About: record.about,
+              Tenant: record.tenant,
+              Role: record.role,
+              "Logged in by": record.how,
+              From: record.from,
+              Node: record.node,
+              Request: record.request,
+              "Equal calls": record.count,
+            }).map(
+              ([title, value]) =>
+                !!value && (
+                  <Fact key={title} name={title}>
+                    {value}
+                  </Fact>
+                ),
+            )}
+          </dl>
+          <p>
+            Its proof shows that it is in the log, and tells nothing of other records.{" "}
+            {status && number > status.outside_record && "No outside time covers it so far. "}
+            Anybody can check it: <code>thaiyyal-node audit verify {name}</code>
+          </p>
+          <footer>
+            <button className="primary" onClick={() => void runWithToast("", download)}>
+              <Download size={14} aria-hidden="true" /> Download the proof
+            </button>
+          </footer>
+        </>
+      )}
+    </Dialog>
+  )
+}

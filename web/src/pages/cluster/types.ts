@@ -1,0 +1,96 @@
+/** What the node says of members and regions, and words for it. */
+
+import type { EtaRange } from "../../api"
+
+export interface Member {
+  id: string
+  address: string
+  api_address: string
+  role: "voter" | "worker"
+  vote: "leader" | "voter" | "learner" | "standby" | "none"
+  status: string
+  gossip: string
+  draining: boolean
+  drained: boolean
+  expected_empty?: EtaRange | null
+  version: string
+  slots: number
+  running: number | null
+  queues: string[] | null
+  labels: Record<string, string>
+  joined_at: string
+  lag_entries: number | null
+  rtt_ms: number | null
+  detail: string
+  paused: boolean
+  paused_by: string
+  paused_reason: string
+  certificate_expires_at?: string | null
+  has_walls?: boolean | null
+  why_no_walls?: string
+  /** To steps with `resources`: `cpu` in processors, `memory` in bytes, and what is counted. */
+  offered?: Record<string, number> | null
+  reserved?: Record<string, number> | null
+  limits?: "kernel" | "watched" | null
+  why_watched?: string
+  region?: string
+  witness?: boolean
+}
+
+export interface Drain {
+  since: string | null
+  by: string
+  drained: boolean
+  detail: string
+}
+
+export interface Region {
+  /** Empty: the nodes that name none. */
+  name: string
+  status: "up" | "partly_up" | "down" | "silent"
+  nodes: number
+  nodes_up: number
+  voters: number | null
+  voters_up: number | null
+  witnesses: number | null
+  leads: boolean
+  home: boolean
+  tasks_per_s: number | null
+  round_trips: { to: string; ms: number }[]
+  drain: Drain | null
+}
+
+export interface Drill {
+  number: number
+  region: string
+  for_s: number
+  by: string
+  phase: "preparing" | "silent" | "returning" | "ended"
+  asked_at: string
+  until: string | null
+  outcome: string | null
+  pause_s: number | null
+  not_as_before: string[]
+  detail: string
+}
+
+export interface Regions {
+  regions: Region[]
+  leader_id: string | null
+  survives_any_loss: boolean | null
+  fatal: string[]
+  verdict: string
+  missing: string[]
+  warnings: string[]
+  plans: string[]
+  commit_ms: number | null
+  /** Newest first. */
+  drills: Drill[]
+  answered_in: string
+}
+
+export const regionName = (name: string) => name || "no region"
+
+export const milliseconds = (value: number) => `${value.toFixed(value < 9.95 ? 1 : 0)} ms`
+
+export const runningDrill = ({ drills }: Regions) => drills.find(({ phase }) => phase !== "ended")

@@ -1,0 +1,151 @@
+/** The lines of a report as a table. They are shown as the node has rounded them, so they add up to its total. */
+
+import { count } from "../../format"
+import { ExecutionId } from "../../components/basics"
+import { href, updateQueryParams, useRoute } from "../../route"
+import { useSession } from "../../session"
+import { ProportionBar } from "../analytics/Chart"
+import { shareText } from "../analytics/format"
+import { StatsTable } from "../analytics/components"
+import { decimalPlaces, moneyText, fractionOf, sumText } from "./money"
+import type { CostLine, CostReport } from "./types"
+
+const LINES_MAX = "1000"
+const UNNAMED = "unnamed"
+const LINE_HINTS: Partial<Record<CostLine["what"], string>> = {
+  idle: "(what no step has occupied of the nodes)",
+  not_in_tables: "(above all, executions that have not ended)",
+}
+
+/** The same for a workflow's lines of all days. */
+export const seriesKey = ({ what, tenant, workflow_id }: CostLine) =>
+  what === "used" ? JSON.stringify([tenant, workflow_id]) : what
+
+/** `drawn`: the keys of the workflows that have a colour. */
+export const colorClassOf = (line: CostLine, drawn: string[]) =>
+  `cost-${line.what === "idle" ? "idle" : drawn.includes(seriesKey(line)) ? drawn.indexOf(seriesKey(line)) : "rest"}`
+
+export function lineLabel(line: CostLine): string {
+  switch (line.what) {
+    case "used":
+      return line.execution_id ?? line.step ?? line.tag ?? ((line.workflow_id ?? line.tenant) || UNNAMED)
+    case "rest":
+      return `${count(line.count ?? 0)} more`
+    case "untagged":
+      return "without this tag"
+    case "not_in_tables":
+      return "not in the tables"
+    case "idle":
+      return "idle"
+  }
+}
+
+export function CostTable({
+  report,
+  drawn,
+  isOfSeveral,
+}: {
+  report: CostReport
+  drawn: string[]
+  isOfSeveral: boolean
+}) {
+  const { query } = useRoute()
+  const { lines, total, currency } = report
+  const [way, tag] = report.by.split(/:(.*)/s)
+  const hasWorkflow = way === "step" || way === "execution"
+  const hasTenant = isOfSeveral && (hasWorkflow || way === "workflow")
+  const name = tag ? `Tag ${tag}` : way.replace(/^./, (first) => first.toUpperCase())
+  const extraColumns = [...(hasWorkflow ? ["<Workflow"] : []), ...(hasTenant ? ["<Tenant"] : [])]
+  return (
+    <>
+      <StatsTable label={`Cost by ${way}`} head={[`<${name}`, ...extraColumns, `${currency}`, "Share"]}>
+        {lines.map((line, place) => {
+          const [share, tone] = [fractionOf(line.amount, total.amount), colorClassOf(line, drawn)]
+          return (
+            <tr key={place}>
+              <th scope="row" colSpan={line.what === "used" ? 1 : 1 + extraColumns.length}>
+                {way === "workflow" && <i className={`swatch ${tone}`} />} <LineName line={line} way={way} />
+              </th>
+              {line.what === "used" && hasWorkflow && (
+                <td className="words">{line.workflow_id || UNNAMED}</td>
+              )}
+              {line.what === "used" && hasTenant && <td className="words">{line.tenant}</td>}
+              <td>{moneyText(line.rounded)}</td>
+              <td className="drawn">
+                <span className="shared">
+                  <ProportionBar
+                    parts={[[line.what === "used" && !line.workflow_id ? "of-all" : tone, share ?? 0]]}
+                  />
+                  {shareText(share)}
+                </span>
+              </td>
+            </tr>
+          )
+        })}
+        <tr className="total">
+          <th scope="row" colSpan={1 + extraColumns.length}>
+            Total
+          </th>
+          <td>{moneyText(total.rounded)}</td>
+          <td />
+        </tr>
+      </StatsTable>
+      {lines.some(({ what }) => what === "rest") && query.get("limit") !== LINES_MAX && (
+        <button className="more" onClick={() => updateQueryParams({ limit: LINES_MAX })}>
+          Show up to {count(+LINES_MAX)} lines
+        </button>
+      )}
+    </>
+  )
+}
+
+/** A tenant leads to its workflows, a workflow to its steps, and an execution of the present tenant to its page. */
+function LineName({ line, way }: { line: CostLine; way: string }) {
+  const { query } = useRoute()
+  const { who } = useSession()
+  const { what, tenant, workflow_id: workflow, execution_id: id } = line
+  if (what !== "used")
+    return (
+      <>
+        <em>{lineLabel(line)}</em> <small>{LINE_HINTS[what]}</small>
+      </>
+    )
+  if (id) return <ExecutionId id={id} href={tenant === who.tenant ? href(["executions", id]) : undefined} />
+  const by = way === "tenant" ? "workflow" : way === "workflow" && workflow ? "step" : ""
+  const below = { ...Object.fromEntries(query), tenant: who.everywhere ? tenant : "", workflow, by }
+  return by ? <a href={href(["cost"], below)}>{lineLabel(line)}</a> : lineLabel(line)
+}
+
+/** The latest first; used and idle side by side. */
+export function DailyCostTable({ report: { lines, total, currency } }: { report: CostReport }) {
+  const parts = total.idle === null ? [] : ["used", "idle"]
+  const sum = (some: CostLine[]) =>
+    sumText(
+      some.map(({ rounded }) => rounded),
+      decimalPlaces(total.rounded),
+    )
+  const cells = (some: CostLine[]) =>
+    parts.map((part) => <td key={part}>{sum(some.filter(({ what }) => what === part))}</td>)
+  return (
+    <StatsTable
+      label="Cost by day"
+      head={["<Day (UTC)", ...(parts.length ? ["Used", "Idle"] : []), `${currency}`]}
+    >
+      {[...new Set(lines.map(({ day }) => day))].reverse().map((day) => {
+        const ofDay = lines.filter((line) => line.day === day)
+        return (
+          <tr key={day}>
+            <th scope="row">{day}</th>
+            {cells(ofDay)}
+            <td>{sum(ofDay)}</td>
+          </tr>
+        )
+      })}
+      <tr className="total">
+        <th scope="row">Total</th>
+        {cells(lines)}
+        <td>{moneyText(total.rounded)}</td>
+      </tr>
+    </StatsTable>
+  )
+}

@@ -1,0 +1,36 @@
+/** The bill of what the page is about, as a file. */
+
+import { Dialog } from "../../components/basics"
+import { Form } from "../../components/Form"
+import { useSession } from "../../session"
+import { useDownload } from "../analytics/queries"
+import { costPath, type CostScope } from "./scope"
+
+function describePeriod({ last = "30d", month, since, until }: CostScope): string {
+  if (month) return `in ${month}`
+  if (since) return `from ${since} to ${until ?? "today"}`
+  return last === "1d"
+    ? `on ${until ?? "this day"}`
+    : `in the ${parseInt(last)} days up to ${until ?? "today"}`
+}
+
+export function ExportDialog({ scope, onClose }: { scope: CostScope; onClose: () => void }) {
+  const { who } = useSession()
+  const download = useDownload("thaiyyal-node cost export")
+  const tenant = scope.tenant ?? (who.everywhere ? undefined : who.tenant)
+  const tenantLabel = tenant ? `tenant ${tenant}` : "all tenants"
+  return (
+    <Dialog title="Export the bill" onClose={onClose}>
+      <Form work={async () => (await download(costPath("export", { ...scope }))).text} onDone={onClose}>
+        <p>
+          The cost of {scope.workflow && `${scope.workflow} of `}
+          {tenantLabel} {describePeriod(scope)} (UTC), as CSV by FOCUS 1.0: a row for each day, workflow and
+          thing that is paid for.
+        </p>
+        <footer>
+          <button className="primary">Download</button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}

@@ -1,0 +1,27 @@
+/** Below the canvas: whether it runs, and what is wrong. */
+
+import { Findings } from "../../components/Findings"
+import type { ValidationResult } from "../../components/useValidation"
+import { useEditor } from "./editorContext"
+
+function summarizeValidation(verdict: ValidationResult | undefined): [look: string, text: string] {
+  if (!verdict?.isCurrent) return ["is-pending", "Checking…"]
+  if (verdict.faults.length) return ["is-failed", "To be mended:"]
+  if (verdict.obstacles.length) return ["is-waiting", "It would not run here at present:"]
+  return ["is-completed", verdict.warnings.length ? "It runs, but look at this:" : "It runs"]
+}
+
+export function ValidationBar() {
+  const { verdict, choose, drawing } = useEditor()
+  const isEmpty = !drawing.steps.length && !verdict?.faults.length
+  const [look, text] = isEmpty ? ["is-pending", "No steps yet"] : summarizeValidation(verdict)
+  return (
+    <div className="verdict" role="status" aria-busy={!verdict?.isCurrent} tabIndex={0}>
+      <span className={`status ${look}`}>
+        <i aria-hidden="true" />
+        {text}
+      </span>
+      {verdict && <Findings verdict={verdict} onChoose={choose} />}
+    </div>
+  )
+}

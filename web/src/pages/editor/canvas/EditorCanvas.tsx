@@ -1,0 +1,105 @@
+/** The canvas that is drawn on. */
+
+import { useReactFlow } from "@xyflow/react"
+import { ChevronsDown, ChevronsUp, Plus } from "lucide-react"
+import { useEffect, useMemo, useRef, useState } from "react"
+import { HEIGHT, WIDTH } from "../../../graph/layout"
+import type { StepRunDisplay } from "../../../graph/StepNode"
+import { stepMarkersOf } from "../../../components/Findings"
+import type { EditorState } from "../editorContext"
+import { ExampleList } from "../steps/ExampleList"
+import { STEP_MIME_TYPE, StepPalette } from "../steps/StepPalette"
+import { highlightEdgeAt, Flow } from "./Flow"
+import { pointBelow, Popover } from "./Popover"
+import { rendersIdentically, type FlowElements, buildFlowElements } from "./flowElements"
+import { useAutoPan } from "./useAutoPan"
+import { useCanvasShortcuts } from "./useCanvasShortcuts"
+import type { CanvasActions } from "./useCanvasActions"
+import "./canvas.css"
+
+interface EditorCanvasProps {
+  editing: EditorState
+  steps: CanvasActions
+  /** What the last run says of a step. Another function only when that has changed. */
+  look: (step: string) => StepRunDisplay | undefined
+}
+
+const NO_ELEMENTS: FlowElements = { nodes: [], edges: [] }
+
+export function EditorCanvas({ editing, steps, look }: EditorCanvasProps) {
+  const { drawing, types, verdict } = editing
+  const { canvas, offered } = steps
+  const { screenToFlowPosition } = useReactFlow()
+  const [isCompact, setCompact] = useState(false) // on a phone: the panel has most of the room
+  const issues = useMemo(() => stepMarkersOf(verdict), [verdict])
+  const last = useRef(NO_ELEMENTS)
+  const drawn = useRef(drawing)
+  const displayed = rendersIdentically(drawing, drawn.current) ? drawn.current : drawing
+  useEffect(() => void (drawn.current = displayed), [displayed])
+  const elements = useMemo(
+    () => buildFlowElements(displayed, look, issues, last.current),
+    [displayed, look, issues],
+  )
+  useEffect(() => void (last.current = elements), [elements])
+  const isByHand = useAutoPan(canvas, elements.nodes, steps.fits)
+  const onKeyDown = useCanvasShortcuts(editing, steps)
+  const latest = useRef({ editing, steps })
+  latest.current = { editing, steps }
+  return (
+    <div
+      className={isCompact ? "canvas low" : "canvas"}
+      ref={canvas}
+      onDragOver={(event) => {
+        event.preventDefault()
+        if (event.dataTransfer.types.includes(STEP_MIME_TYPE))
+          highlightEdgeAt({ x: event.clientX, y: event.clientY })
+      }}
+      onDragLeave={() => highlightEdgeAt(undefined)}
+      onDrop={(event) => {
+        event.preventDefault()
+        const type = event.dataTransfer.getData(STEP_MIME_TYPE)
+        const into = highlightEdgeAt({ x: event.clientX, y: event.clientY })
+        highlightEdgeAt(undefined)
+        const { x, y } = screenToFlowPosition({ x: event.clientX, y: event.clientY })
+        if (type) steps.add(type, { into, at: { x: x - WIDTH / 2, y: y - HEIGHT / 2 } })
+        else if (event.dataTransfer.files[0]) void steps.open(event.dataTransfer.files[0])
+      }}
+    >
+      <div className="adding">
+        <button
+          title="Add a step (+)"
+          onClick={({ currentTarget }) => steps.offer({}, pointBelow(currentTarget))}
+        >
+          <Plus size={14} aria-hidden="true" /> Add a step
+        </button>
+        {steps.isGathering && (
+          <button onClick={() => steps.setGathering(false)}>Stop choosing several</button>
+        )}
+      </div>
+      <div className="flow" onKeyDown={onKeyDown}>
+        <Flow nodes={elements.nodes} edges={elements.edges} latest={latest} isByHand={isByHand} />
+      </div>
+      <button
+        className="icon room"
+        aria-label={isCompact ? "More room for the canvas" : "More room for the panel"}
+        onClick={() => setCompact(!isCompact)}
+      >
+        {isCompact ? <ChevronsDown size={16} /> : <ChevronsUp size={16} />}
+      </button>
+      {!elements.nodes.length && (
+        <div className="invitation">
+          <p>
+            Add a step, or drag one here. A file can be dropped here too: any workflow in JSON or YAML, or one
+            of n8n, Node-RED, Step Functions, Serverless Workflow or Airflow.
+          </p>
+          <ExampleList />
+        </div>
+      )}
+      {offered && (
+        <Popover label="Add a step" at={offered.at} onClose={steps.withdraw}>
+          <StepPalette isPopover types={types} onAdd={(type) => steps.add(type, offered.where)} />
+        </Popover>
+      )}
+    </div>
+  )
+}

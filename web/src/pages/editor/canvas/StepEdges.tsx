@@ -1,0 +1,153 @@
+/** The edges of a step, in its panel: followed, made and removed without dragging. */
+
+import { BetweenVerticalStart, Link2, Plus, X } from "lucide-react"
+import { useState } from "react"
+import { allPortsOf, drawnPortOf, DEFAULT_PORT, type Point } from "../../../graph/layout"
+import { More } from "../../../components/basics"
+import { labelOf } from "../drawing"
+import { useEditor } from "../editorContext"
+import { invalidTargets, withEdge, outgoingEdges, type Port } from "./graphEdits"
+import { focusCanvas } from "./focus"
+import { pointBelow, Popover } from "./Popover"
+import type { CanvasActions } from "./useCanvasActions"
+
+const LISTED_MAX = 30
+
+export function StepEdges({ step, steps }: { step: string; steps: CanvasActions }) {
+  const { drawing, level, change, choose } = useEditor()
+  const [connecting, setConnecting] = useState<{ port: string; at: Point }>()
+  const { node } = drawing.steps.find(({ id }) => id === step)!.data
+  const outgoing = outgoingEdges(drawing, step)
+  const sources = [...new Set(drawing.edges.flatMap(({ source, target }) => (target === step ? source : [])))]
+  const link = (id: string) => (
+    <button
+      className="link"
+      onClick={() => {
+        choose(id)
+        focusCanvas()
+      }}
+    >
+      {id}
+    </button>
+  )
+  const ports = allPortsOf(node, outgoing, level)
+  return (
+    <section className="leads" aria-label="Leads to">
+      <h3>Leads to</h3>
+      {ports.map((port) => {
+        const edges = outgoing.filter((edge) => drawnPortOf(edge, node, level) === port)
+        const name = port === DEFAULT_PORT ? step : port
+        return (
+          <div key={port} className="way">
+            <span className="hint">{port || (ports.length > 2 ? "always" : "next")}</span>
+            <ul>
+              {edges.slice(0, LISTED_MAX).map(({ id, target }) => (
+                <li key={id}>
+                  {link(target)}
+                  <button
+                    className="icon quiet"
+                    aria-label={`Put a step between ${name} and ${target}`}
+                    title="Put a step between"
+                    onClick={({ currentTarget }) => steps.offer({ into: id }, pointBelow(currentTarget))}
+                  >
+                    <BetweenVerticalStart size={13} />
+                  </button>
+                  <button
+                    className="icon quiet"
+                    aria-label={`Remove the edge from ${name} to ${target}`}
+                    title="Remove the edge"
+                    onClick={({ currentTarget }) => {
+                      currentTarget.closest(".way")!.querySelector<HTMLElement>(":scope > button")!.focus()
+                      change("", (before) => ({
+                        ...before,
+                        edges: before.edges.filter((one) => one.id !== id),
+                      }))
+                    }}
+                  >
+                    <X size={13} />
+                  </button>
+                </li>
+              ))}
+              {edges.length > LISTED_MAX && <li className="hint">and {edges.length - LISTED_MAX} more</li>}
+            </ul>
+            <button
+              className="quiet"
+              aria-label={`Add a step behind ${name}`}
+              onClick={({ currentTarget }) =>
+                steps.offer({ behind: { step, port } }, pointBelow(currentTarget))
+              }
+            >
+              <Plus size={13} aria-hidden="true" /> Add
+            </button>
+            <button
+              className="quiet"
+              aria-label={`Join ${name} to a step`}
+              onClick={({ currentTarget }) => setConnecting({ port, at: pointBelow(currentTarget) })}
+            >
+              <Link2 size={13} aria-hidden="true" /> Join
+            </button>
+          </div>
+        )
+      })}
+      {sources.length > 0 && (
+        <>
+          <h3>Comes from</h3>
+          <ul className="line">
+            {sources.slice(0, LISTED_MAX).map((id) => (
+              <li key={id}>{link(id)}</li>
+            ))}
+          </ul>
+          <More left={sources.length - LISTED_MAX} of="step" />
+        </>
+      )}
+      {connecting && (
+        <Popover label="Join to a step" at={connecting.at} onClose={() => setConnecting(undefined)}>
+          <TargetPicker from={{ step, port: connecting.port }} onDone={() => setConnecting(undefined)} />
+        </Popover>
+      )}
+    </section>
+  )
+}
+
+function TargetPicker({ from, onDone }: { from: Port; onDone: () => void }) {
+  const { drawing, change } = useEditor()
+  const [text, setText] = useState("")
+  const [invalid, query] = [invalidTargets(drawing, from), text.trim().toLowerCase()]
+  const candidates = drawing.steps.map(({ data }) => data.node).filter(({ id }) => !invalid.has(id))
+  const found = candidates
+    .filter((node) => `${node.id} ${labelOf(node)}`.toLowerCase().includes(query))
+    .sort((a, b) => Number(b.id.toLowerCase() === query) - Number(a.id.toLowerCase() === query))
+  const connect = (target: string) => {
+    change("", (before) => withEdge(before, from, target))
+    onDone()
+  }
+  return (
+    <div className="menu">
+      <input
+        type="search"
+        aria-label="Find a step"
+        placeholder="Find a step"
+        value={text}
+        onChange={({ target }) => setText(target.value)}
+        onKeyDown={(event) => {
+          if (event.key !== "Enter" || !found.length) return
+          event.preventDefault() // or it would press the button that gets the focus back
+          connect(found[0].id)
+        }}
+      />
+      {found.slice(0, LISTED_MAX).map((node) => (
+        <button key={node.id} className="quiet" onClick={() => connect(node.id)}>
+          {node.id} {labelOf(node) !== node.id && <em>{labelOf(node)}</em>}
+        </button>
+      ))}
+      <More left={found.length - LISTED_MAX} of="step" />
+      {!found.length && (
+        <p>
+          {candidates.length
+            ? "No step is called so."
+            : "All other steps come before it, or are joined already."}
+        </p>
+      )}
+    </div>
+  )
+}

@@ -1,0 +1,111 @@
+/** The buttons above the canvas: back, forth, and one menu for all else. */
+
+import {
+  ClipboardPaste,
+  Copy,
+  CopyPlus,
+  Download,
+  FolderOpen,
+  Image,
+  LayoutGrid,
+  ListChecks,
+  Redo2,
+  Scissors,
+  SquareDashed,
+  StickyNote,
+  Undo2,
+} from "lucide-react"
+import { useRef } from "react"
+import { WORKFLOW_FILE_TYPES } from "../../../components/workflowFiles"
+import { useEditor } from "../editorContext"
+import { pinnedValues } from "../test-runs/samples"
+import { withSelection, fullSelection, describeSelection } from "./selection"
+import { type MenuItem, Menu } from "./Menu"
+import { notesOf } from "./notes"
+import { extractFragment } from "./fragments"
+import { exportSvg } from "./svgExport"
+import { useClipboard } from "./useClipboard"
+import type { CanvasActions } from "./useCanvasActions"
+
+export function Toolbar({ steps }: { steps: CanvasActions }) {
+  const { story, drawing, definition, setDrawing, undo, redo } = useEditor()
+  const file = useRef<HTMLInputElement>(null)
+  const { copyBy, pasteBy } = useClipboard({
+    taken: () => {
+      const fragment = extractFragment(drawing)
+      const what = describeSelection(fragment.nodes!.length, notesOf(fragment).length)
+      const pins = Object.keys(pinnedValues(fragment, "results")).length
+      return what ? { text: JSON.stringify(fragment, null, 2), what, pins } : undefined
+    },
+    remove: steps.removeSteps,
+    paste: (text) => void steps.paste(text),
+  })
+  const title = `${story.base?.id ?? definition.name ?? "workflow"}`
+  const download = (text: string, type: string, extension: string) => {
+    const link = document.createElement("a")
+    link.href = URL.createObjectURL(new Blob([text], { type }))
+    link.download = `${title.replace(/[^a-z0-9]+/gi, "_").toLowerCase()}_workflow.${extension}`
+    link.click()
+    URL.revokeObjectURL(link.href)
+  }
+  const isOff = !drawing.steps.some(({ selected }) => selected) && !drawing.chosenNotes?.length
+  const groups: MenuItem[][] = [
+    [
+      { title: "Copy", icon: Copy, keys: "Ctrl C", isOff, run: (button) => void copyBy(button) },
+      { title: "Cut", icon: Scissors, keys: "Ctrl X", isOff, run: (button) => void copyBy(button, true) },
+      { title: "Paste", icon: ClipboardPaste, keys: "Ctrl V", run: () => void pasteBy() },
+      { title: "Duplicate", icon: CopyPlus, keys: "Ctrl D", isOff, run: steps.duplicate },
+    ],
+    [
+      {
+        title: "Choose all",
+        icon: SquareDashed,
+        keys: "Ctrl A",
+        run: () => setDrawing((before) => withSelection(before, fullSelection(before))),
+      },
+      {
+        title: "Choose several",
+        icon: ListChecks,
+        isOn: steps.isGathering,
+        run: () => steps.setGathering(!steps.isGathering),
+      },
+      { title: "Add a note", icon: StickyNote, run: steps.addNote },
+      { title: "Tidy up", icon: LayoutGrid, isOff: !drawing.steps.length, run: steps.tidy },
+    ],
+    [
+      { title: "Open a file…", icon: FolderOpen, run: () => file.current?.click() },
+      {
+        title: "Download as a file",
+        icon: Download,
+        run: () => download(JSON.stringify(definition, null, 2), "application/json", "json"),
+      },
+      {
+        title: "Download as a picture",
+        icon: Image,
+        run: () => download(exportSvg(drawing, title), "image/svg+xml", "svg"),
+      },
+    ],
+  ]
+  return (
+    <>
+      <button className="icon quiet" aria-label="Undo" title="Undo (Ctrl Z)" onClick={undo}>
+        <Undo2 size={15} />
+      </button>
+      <button className="icon quiet" aria-label="Redo" title="Redo (Ctrl Y)" onClick={redo}>
+        <Redo2 size={15} />
+      </button>
+      <Menu label="More" groups={groups} />
+      <input
+        ref={file}
+        type="file"
+        accept={WORKFLOW_FILE_TYPES}
+        aria-label="A workflow as JSON or YAML"
+        hidden
+        onChange={({ target }) => {
+          if (target.files?.[0]) void steps.open(target.files[0])
+          target.value = ""
+        }}
+      />
+    </>
+  )
+}

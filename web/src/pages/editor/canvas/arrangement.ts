@@ -1,0 +1,86 @@
+/** Steps and notes get other places: moved, in a line, or at even distances. */
+
+import { boundingBox, type Box, GAP, type Point } from "../../../graph/layout"
+import { type Drawing, withPositions } from "../drawing"
+import { stepBoxes, boxOfNote } from "./boxes"
+import { selectionOf } from "./selection"
+import { foldedBodies } from "./loopFolding"
+import { notesOf, withNotes } from "./notes"
+
+export interface ItemPositions {
+  steps: Map<string, Point>
+  notes: Map<string, Point>
+}
+
+const roundPoint = ({ x, y }: Point) => ({ x: Math.round(x), y: Math.round(y) })
+
+/** What is folded into a loop goes with it. */
+export function moveItemsTo(drawing: Drawing, { steps, notes }: ItemPositions): Drawing {
+  const positions = new Map([...steps].map(([id, at]) => [id, roundPoint(at)]))
+  const before = new Map(drawing.steps.map(({ id, position }) => [id, position]))
+  for (const [loop, body] of foldedBodies(drawing)) {
+    const [from, to] = [before.get(loop)!, steps.get(loop)]
+    if (!to) continue
+    for (const [id, { x, y }] of before)
+      if (body.has(id)) positions.set(id, roundPoint({ x: x + to.x - from.x, y: y + to.y - from.y }))
+  }
+  return withNotes(withPositions(drawing, positions), (note) =>
+    notes.has(note.id) ? { ...note, position: roundPoint(notes.get(note.id)!) } : note,
+  )
+}
+
+/** The chosen steps and notes where `arrange` puts their boxes. */
+function arrangeSelection(drawing: Drawing, arrange: (boxes: Box[]) => Point[]): Drawing {
+  const { steps, notes } = selectionOf(drawing)
+  const boxByStep = stepBoxes(drawing)
+  const boxByNote = new Map(notesOf(drawing.rest).map((note) => [note.id, boxOfNote(note)]))
+  const positions = arrange([
+    ...steps.map((id) => boxByStep.get(id)!),
+    ...notes.map((id) => boxByNote.get(id)!),
+  ])
+  return moveItemsTo(drawing, {
+    steps: new Map(steps.map((id, index) => [id, positions[index]])),
+    notes: new Map(notes.map((id, index) => [id, positions[steps.length + index]])),
+  })
+}
+
+export const moveSelectionBy = (drawing: Drawing, by: Point) =>
+  arrangeSelection(drawing, (boxes) => boxes.map(({ x, y }) => ({ x: x + by.x, y: y + by.y })))
+
+type Axis = "x" | "y"
+
+const LENGTH = { x: "width", y: "height" } as const
+
+/** One after the other along an axis, as they stand: `at` says where, from the box and the end of the one before. */
+function placeSequentially(
+  boxes: Box[],
+  axis: Axis,
+  at: (box: Box, end: number | undefined) => number,
+): Point[] {
+  const positions = new Map<Box, Point>()
+  let end: number | undefined
+  for (const box of boxes.toSorted((a, b) => a[axis] - b[axis])) {
+    const start = at(box, end)
+    positions.set(box, { ...box, [axis]: start })
+    end = start + box[LENGTH[axis]]
+  }
+  return boxes.map((box) => positions.get(box)!)
+}
+
+/** In a row (along x) or a column, with the first of them; none comes to lie on another. */
+export const alignSelection = (drawing: Drawing, axis: Axis) =>
+  arrangeSelection(drawing, (boxes) => {
+    const first = boxes.reduce((a, b) => (b[axis] < a[axis] ? b : a))
+    const lined = boxes.map((box) =>
+      axis === "x" ? { ...box, y: first.y + (first.height - box.height) / 2 } : { ...box, x: first.x },
+    )
+    return placeSequentially(lined, axis, (box, end) => Math.max(box[axis], (end ?? -Infinity) + GAP[axis]))
+  })
+
+/** With the same room between each and the next. */
+export const distributeSelection = (drawing: Drawing, axis: Axis) =>
+  arrangeSelection(drawing, (boxes) => {
+    const free = boxes.reduce((left, box) => left - box[LENGTH[axis]], boundingBox(boxes)[LENGTH[axis]])
+    const gap = Math.max(GAP[axis], free / (boxes.length - 1))
+    return placeSequentially(boxes, axis, (box, end) => (end === undefined ? box[axis] : end + gap))
+  })

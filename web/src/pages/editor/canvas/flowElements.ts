@@ -1,0 +1,154 @@
+/** A drawing as React Flow takes it. What looks as before is the same object as before, and is not drawn again. */
+
+import type { Edge } from "@xyflow/react"
+import { edgeStatusClass } from "../../../graph/FlowEdge"
+import {
+  bodyPortOf,
+  groupBySource,
+  drawnPortOf,
+  ERROR_PORT,
+  languageVersionOf,
+  portsInOrder,
+  portsOf,
+} from "../../../graph/layout"
+import {
+  isShallowEqual,
+  type StepRunDisplay,
+  stepGeometry,
+  type StepData,
+  type StepNodeType,
+} from "../../../graph/StepNode"
+import { type Drawing, type DrawnStep, labelOf } from "../drawing"
+import { foldedBodies, hiddenSteps } from "./loopFolding"
+import type { NoteNodeType } from "./nodes"
+import { type Note, notesOf } from "./notes"
+
+export type FlowNode = StepNodeType | NoteNodeType
+
+export interface FlowElements {
+  nodes: FlowNode[]
+  edges: Edge[]
+}
+
+/** Among the ids of steps, which the editor takes without spaces around them. */
+export const NOTE_ID_PREFIX = " note "
+
+type StepIssues = Map<string, Partial<StepData>>
+
+/** Whether only that of steps is different which the canvas does not show, as after most keys in a field. */
+export function rendersIdentically(one: Drawing, other: Drawing): boolean {
+  const isRestAlike =
+    one.edges === other.edges && one.rest === other.rest && one.chosenNotes === other.chosenNotes
+  if (!isRestAlike || one.steps.length !== other.steps.length) return false
+  const level = languageVersionOf(one.rest)
+  const appearanceOf = ({ data: { node }, ...others }: DrawnStep) =>
+    JSON.stringify([others, node.type, labelOf(node), portsOf(node, [], level)])
+  return one.steps.every(
+    (step, index) => step === other.steps[index] || appearanceOf(step) === appearanceOf(other.steps[index]),
+  )
+}
+
+export function buildFlowElements(
+  drawing: Drawing,
+  look: (step: string) => StepRunDisplay | undefined,
+  issues: StepIssues,
+  before: FlowElements,
+): FlowElements {
+  const level = languageVersionOf(drawing.rest)
+  const [outgoing, folds, hidden] = [
+    groupBySource(drawing.edges),
+    foldedBodies(drawing),
+    hiddenSteps(drawing),
+  ]
+  const byId = new Map(drawing.steps.map((step) => [step.id, step]))
+  const looks = new Map(drawing.steps.map(({ id }) => [id, look(id)]))
+  const previousNodes = new Map(before.nodes.map((node) => [node.id, node]))
+  const visible = drawing.steps.filter(({ id }) => !hidden.has(id))
+  const first =
+    visible.find(({ selected }) => selected) ?? (drawing.chosenNotes?.length ? undefined : visible[0])
+
+  const steps = visible.map(({ id, position, selected = false, data: { node } }): FlowNode => {
+    const last = previousNodes.get(id) as StepNodeType | undefined
+    const edges = outgoing.get(id) ?? []
+    const ports = portsInOrder(node, edges, level, (other) => byId.get(other)?.position)
+    const hasErrorPort = level === 2 && !ports.includes(ERROR_PORT)
+    const bodyPort = bodyPortOf(node, level)
+    const body = [...(folds.get(id) ?? [])]
+    const inBody = body.find((other) => issues.get(other)?.problem)
+    const next: StepData = {
+      type: `${node.type ?? ""}`,
+      label: labelOf(node),
+      ports: last && isShallowEqual(last.data.ports, ports) ? last.data.ports : ports,
+      hasErrorPort,
+      isErrorJoined: hasErrorPort && edges.some(({ sourceHandle }) => sourceHandle === ERROR_PORT),
+      isEditable: true,
+      hasBody: !!bodyPort && edges.some(({ sourceHandle }) => sourceHandle === bodyPort),
+      folded: body.length,
+      ...looks.get(id),
+      ...(inBody === undefined ? {} : { problem: `${inBody}: ${issues.get(inBody)!.problem}` }),
+      ...issues.get(id),
+    }
+    const data = last && isShallowEqual(last.data, next) ? last.data : next
+    const focusable = id === first?.id // Tab comes to one step; arrows go on from there
+    if (
+      last?.data === data &&
+      last.position === position &&
+      last.selected === selected &&
+      last.focusable === focusable
+    )
+      return last
+    const domAttributes = { tabIndex: focusable ? 0 : -1 }
+    const ariaLabel = `Step ${data.label}`
+    return {
+      id,
+      type: "step",
+      position,
+      selected,
+      focusable,
+      domAttributes,
+      ariaLabel,
+      ariaRole: "group",
+      data,
+      ...stepGeometry(data),
+    }
+  })
+
+  const notes = notesOf(drawing.rest).map((note: Note, index): FlowNode => {
+    const { id, position, width, height } = note
+    const last = previousNodes.get(NOTE_ID_PREFIX + id) as NoteNodeType | undefined
+    const selected = !!drawing.chosenNotes?.includes(id)
+    const focusable = selected || (!visible.length && !index)
+    if (last?.data.note === note && last.selected === selected && last.focusable === focusable) return last
+    return {
+      id: NOTE_ID_PREFIX + id,
+      type: "note",
+      position,
+      width,
+      height,
+      measured: { width, height },
+      handles: [],
+      zIndex: -1,
+      selected,
+      focusable,
+      domAttributes: { tabIndex: focusable ? 0 : -1 },
+      ariaLabel: "Note",
+      ariaRole: "group",
+      data: { note },
+    }
+  })
+
+  const previousEdges = new Map(before.edges.map((edge) => [edge.id, edge]))
+  const edges = drawing.edges.flatMap((edge) => {
+    const { id, source, target, selected = false } = edge
+    const from = byId.get(source)
+    if (!from || hidden.has(source) || hidden.has(target)) return []
+    const sourceHandle = drawnPortOf(edge, from.data.node, level) || null
+    const className = edgeStatusClass(edge.sourceHandle, looks.get(source), looks.get(target))
+    const [next, last] = [{ id, source, target, sourceHandle, selected, className }, previousEdges.get(id)]
+    return last && isShallowEqual(last, next) ? last : next
+  })
+
+  const reuseIfEqual = <T>(next: T[], last: T[]) =>
+    next.length === last.length && next.every((one, index) => one === last[index]) ? last : next
+  return { nodes: reuseIfEqual([...notes, ...steps], before.nodes), edges: reuseIfEqual(edges, before.edges) }
+}

@@ -1,0 +1,45 @@
+/** The body of a loop, out of sight. The definition is the same. */
+
+import { bodyPortOf, groupBySource, languageVersionOf } from "../../../graph/layout"
+import type { Drawing, DrawnEdge, DrawnStep } from "../drawing"
+
+/** These steps, and all that `next` leads to from them. */
+export function reachableFrom(first: string[], next: (step: string) => string[]): Set<string> {
+  const found = new Set(first)
+  for (const id of found) for (const other of next(id)) found.add(other)
+  return found
+}
+
+export function loopBodyOf(loop: DrawnStep, outgoing: Map<string, DrawnEdge[]>, level: number): Set<string> {
+  const port = bodyPortOf(loop.data.node, level)
+  const first = port ? (outgoing.get(loop.id) ?? []).filter(({ sourceHandle }) => sourceHandle === port) : []
+  const targets = (edges: DrawnEdge[] = []) =>
+    edges.map(({ target }) => target).filter((id) => id !== loop.id)
+  return reachableFrom(targets(first), (id) => targets(outgoing.get(id)))
+}
+
+/** The bodies of the folded loops. */
+export function foldedBodies({ steps, edges, rest }: Drawing): Map<string, Set<string>> {
+  const loops = steps.filter(({ isFolded }) => isFolded)
+  if (!loops.length) return new Map()
+  const outgoing = groupBySource(edges)
+  const folds = new Map(loops.map((loop) => [loop.id, loopBodyOf(loop, outgoing, languageVersionOf(rest))]))
+  // Loops on a cycle would hide each other, and nothing be left to unfold.
+  const isOnCycle = (loop: string, body: Set<string>) => [...body].some((id) => folds.get(id)?.has(loop))
+  return new Map([...folds].filter(([loop, body]) => !isOnCycle(loop, body)))
+}
+
+export const hiddenSteps = (drawing: Drawing) =>
+  new Set([...foldedBodies(drawing).values()].flatMap((body) => [...body]))
+
+export const withFold = (drawing: Drawing, loop: string, isFolded: boolean): Drawing => ({
+  ...drawing,
+  steps: drawing.steps.map((step) => (step.id === loop ? { ...step, isFolded } : step)),
+})
+
+/** The loops around a step are unfolded. */
+export const revealStep = (drawing: Drawing, step: string) =>
+  [...foldedBodies(drawing)].reduce(
+    (next, [loop, body]) => (body.has(step) ? withFold(next, loop, false) : next),
+    drawing,
+  )

@@ -1,0 +1,95 @@
+/** What is chosen on the canvas, and which step comes next for who goes by keys. */
+
+import { pluralize } from "../../../format"
+import type { Drawing } from "../drawing"
+import { foldedBodies, hiddenSteps, revealStep } from "./loopFolding"
+import { notesOf } from "./notes"
+
+export interface CanvasSelection {
+  steps?: string[]
+  edges?: string[]
+  notes?: string[]
+}
+
+export const selectionOf = ({
+  steps,
+  edges,
+  rest,
+  chosenNotes = [],
+}: Drawing): Required<CanvasSelection> => ({
+  steps: steps.filter(({ selected }) => selected).map(({ id }) => id),
+  edges: edges.filter(({ selected }) => selected).map(({ id }) => id),
+  notes: chosenNotes.length ? notesOf(rest).flatMap(({ id }) => (chosenNotes.includes(id) ? id : [])) : [],
+})
+
+/** These and nothing else. What stays as it was is the same object, and is not drawn again. */
+export function withSelection(
+  drawing: Drawing,
+  { steps = [], edges = [], notes = [] }: CanvasSelection,
+): Drawing {
+  const applySelection = <T extends { id: string; selected?: boolean }>(all: T[], ids: string[]) => {
+    const selectedIds = new Set(ids)
+    const isRight = ({ id, selected }: T) => !!selected === selectedIds.has(id)
+    return all.every(isRight)
+      ? all
+      : all.map((one) => (isRight(one) ? one : { ...one, selected: !one.selected }))
+  }
+  const next = {
+    ...drawing,
+    steps: applySelection(drawing.steps, steps),
+    edges: applySelection(drawing.edges, edges),
+    chosenNotes: notes,
+  }
+  return steps.length === 1 ? revealStep(next, steps[0]) : next
+}
+
+/** The chosen steps, and what is folded into them: it is moved, copied and removed with its loop. */
+export function selectedStepsWithBodies(drawing: Drawing): Set<string> {
+  const ids = new Set(selectionOf(drawing).steps)
+  for (const [loop, body] of foldedBodies(drawing)) if (ids.has(loop)) for (const id of body) ids.add(id)
+  return ids
+}
+
+export function fullSelection(drawing: Drawing): CanvasSelection {
+  const hidden = hiddenSteps(drawing)
+  return {
+    steps: drawing.steps.map(({ id }) => id).filter((id) => !hidden.has(id)),
+    notes: notesOf(drawing.rest).map(({ id }) => id),
+  }
+}
+
+export interface CanvasItem {
+  kind: "steps" | "notes"
+  id: string
+}
+
+export type ArrowKey = "ArrowLeft" | "ArrowRight" | "ArrowUp" | "ArrowDown"
+
+/** Right and left follow the edges; down and up go through all that is drawn, column by column. */
+export function adjacentItem(
+  drawing: Drawing,
+  from: CanvasItem | undefined,
+  arrow: ArrowKey,
+): CanvasItem | undefined {
+  const hidden = hiddenSteps(drawing)
+  const all = [
+    ...drawing.steps.flatMap(({ id, position }) =>
+      hidden.has(id) ? [] : { kind: "steps" as const, id, position },
+    ),
+    ...notesOf(drawing.rest).map(({ id, position }) => ({ kind: "notes" as const, id, position })),
+  ].sort((a, b) => a.position.x - b.position.x || a.position.y - b.position.y)
+  const index = all.findIndex(({ kind, id }) => kind === from?.kind && id === from.id)
+  if (!from || index < 0) return all[0]
+  if (arrow === "ArrowDown" || arrow === "ArrowUp") return all[index + (arrow === "ArrowDown" ? 1 : -1)]
+  const [here, there] =
+    arrow === "ArrowRight" ? (["source", "target"] as const) : (["target", "source"] as const)
+  const connected = new Set(drawing.edges.filter((edge) => edge[here] === from.id).map((edge) => edge[there]))
+  const distance = ({ position }: (typeof all)[number]) => Math.abs(position.y - all[index].position.y)
+  return all
+    .filter(({ kind, id }) => kind === "steps" && connected.has(id))
+    .sort((a, b) => distance(a) - distance(b))[0]
+}
+
+/** `2 steps and 1 note` */
+export const describeSelection = (steps: number, notes: number) =>
+  [steps && pluralize(steps, "step"), notes && pluralize(notes, "note")].filter(Boolean).join(" and ")

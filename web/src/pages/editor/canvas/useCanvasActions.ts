@@ -1,0 +1,178 @@
+/** What is done with steps and notes on the canvas: add, remove, rename, paste, tidy up, open a file. */
+
+import { useReactFlow } from "@xyflow/react"
+import { useCallback, useEffect, useRef, useState } from "react"
+import type { Definition, Problem } from "../../../api"
+import { type Box, findFreePosition, autoLayout, type Point } from "../../../graph/layout"
+import { showToast } from "../../../components/basics"
+import { takePendingFile, readWorkflowFile, parseWorkflowText } from "../../../components/workflowFiles"
+import { tryDecodeText } from "../../../components/textDecoding"
+import type { ValidationIssue } from "../../../components/useValidation"
+import { definitionOf, drawingOf, withPositions } from "../drawing"
+import type { EditorState } from "../editorContext"
+import { importFile, isForeign } from "../importers/foreignFormats"
+import { useImport } from "../importers/useImport"
+import { initialDataOf } from "../steps/catalogue"
+import { normalizeForCanvas } from "../editHistory"
+import { type InsertionPoint, withNewStep, withoutSelection } from "./graphEdits"
+import { occupiedBoxes } from "./boxes"
+import { selectionOf, withSelection } from "./selection"
+import { focusFirstField } from "./focus"
+import { DEFAULT_NOTE_SIZE, NOTES_MAX, notesOf, withNewNotes } from "./notes"
+import { looksLikeWorkflow, resolveIdConflicts, extractFragment, withFragment } from "./fragments"
+import { pointBelow } from "./Popover"
+import { hasSameSteps, renameSteps, withRenamedLabel, withRenamedSteps } from "./stepRenames"
+
+export type CanvasActions = ReturnType<typeof useCanvasActions>
+
+const TOO_MANY_NOTES = `A drawing has ${NOTES_MAX} notes at most: remove one, or write into one that is there.`
+
+export function useCanvasActions({ drawing, definition, level, types, change }: EditorState) {
+  const { screenToFlowPosition } = useReactFlow()
+  const canvas = useRef<HTMLDivElement>(null)
+  const present = useRef(drawing)
+  present.current = drawing
+  /** The palette, at a place of the window, and where the step belongs that is taken from it. */
+  const [offered, setOffered] = useState<{ where: InsertionPoint; at: Point }>()
+  /** Each click chooses one more: for fingers, which have no Ctrl. */
+  const [isGathering, setGathering] = useState(false)
+  const [fits, setFits] = useState(0)
+  const showAll = () => setFits((before) => before + 1)
+  const lastImport = useImport(definition)
+
+  const visibleArea = (): Box => {
+    const { left, right, top, bottom } = canvas.current!.getBoundingClientRect()
+    const [start, end] = [
+      screenToFlowPosition({ x: left, y: top }),
+      screenToFlowPosition({ x: right, y: bottom }),
+    ]
+    return { ...start, width: end.x - start.x, height: end.y - start.y }
+  }
+  const middle = (): Point => {
+    const { x, y, width, height } = visibleArea()
+    return { x: x + width / 2, y: y + height / 2 }
+  }
+  /** The same function while one types: the palette is not drawn again for each key. */
+  const add = useCallback(
+    (type: string, where: InsertionPoint = {}) => {
+      const [data, at] = [initialDataOf(types, type), middle()]
+      setOffered(undefined)
+      change("", (before) => withNewStep(before, type, data, where, at))
+      focusFirstField()
+    },
+    [types, change, screenToFlowPosition],
+  )
+  const offer = (where: InsertionPoint, at?: Point) => {
+    const selectedNode = canvas.current!.querySelector(".react-flow__node.selected")
+    setOffered({ where, at: at ?? pointBelow(selectedNode ?? canvas.current!.querySelector(".adding")!) })
+  }
+  const addNote = () => {
+    if (notesOf(drawing.rest).length >= NOTES_MAX) return showToast(TOO_MANY_NOTES, { bad: true })
+    const { x, y } = middle()
+    change("", (before) => {
+      const preferred = {
+        ...DEFAULT_NOTE_SIZE,
+        x: x - DEFAULT_NOTE_SIZE.width / 2,
+        y: y - DEFAULT_NOTE_SIZE.height / 2,
+      }
+      const position = findFreePosition(preferred, occupiedBoxes(before))
+      const next = withNewNotes(before, [{ id: "note", text: "", position, ...DEFAULT_NOTE_SIZE }])
+      return withSelection(next, { notes: next.chosenNotes })
+    })
+    focusFirstField()
+  }
+  const removeSteps = () => {
+    if (Object.values(selectionOf(present.current)).some((ids) => ids.length)) change("", withoutSelection)
+  }
+  const rename = async (id: string, to: string): Promise<boolean> => {
+    const names = { [id]: to }
+    try {
+      for (;;) {
+        const sent = present.current
+        const { definition: next, doubts } = await renameSteps(definitionOf(sent), names)
+        if (!hasSameSteps(present.current, sent)) continue // somebody types on
+        change("", (before) => withRenamedSteps(before, next, names), doubts)
+        return true
+      }
+    } catch (error) {
+      const { message, advice } = error as Problem
+      showToast(`${id} keeps its id: ${message} ${advice ?? ""}`, { bad: true })
+      return false
+    }
+  }
+  /** Throws what the node has against the new ids. */
+  const insert = async (fragment: Definition, doubts: ValidationIssue[]) => {
+    if (notesOf(present.current.rest).length + notesOf(fragment).length > NOTES_MAX)
+      throw new Error(TOO_MANY_NOTES)
+    for (;;) {
+      const names = resolveIdConflicts(present.current, fragment)
+      if (!Object.keys(names).length) break
+      const next = await renameSteps(fragment, names) // meanwhile somebody may have drawn on
+      fragment = {
+        ...next.definition,
+        nodes: next.definition.nodes!.map((node) => withRenamedLabel(node, names)),
+      }
+      doubts = [...doubts, ...next.doubts]
+    }
+    const [isFirst, view] = [!present.current.steps.length, visibleArea()]
+    change("", (before) => withFragment(before, fragment, view), doubts)
+    if (isFirst) showAll()
+    else if (fragment.nodes!.length && (fragment.language ?? 1) !== level)
+      showToast(
+        `They are written in language ${fragment.language ?? 1}, and this workflow in ${level}: see what is marked.`,
+      )
+  }
+  const paste = async (text: string) => {
+    if (!looksLikeWorkflow(text)) {
+      showToast("There are no steps on the clipboard. Copy some here, or the text of a workflow.")
+      return
+    }
+    try {
+      const { definition, doubts } = await parseWorkflowText(text, "the pasted text")
+      await insert(definition, doubts)
+    } catch (error) {
+      showToast(`Nothing was pasted: ${(error as Error).message}`, { bad: true })
+    }
+  }
+  const duplicate = () => {
+    const fragment = extractFragment(drawing)
+    if (!fragment.nodes!.length && !fragment._notes) return
+    insert(fragment, []).catch((error: Error) =>
+      showToast(`Nothing was duplicated: ${error.message}`, { bad: true }),
+    )
+  }
+  const tidy = () => {
+    const { nodes, edges } = definitionOf(drawing)
+    const positions = autoLayout(nodes!, edges!, level)
+    change("", (before) => withPositions(before, positions))
+    showAll()
+  }
+  /** The main workflow of another engine's file. */
+  const convertFile = async (file: File) => {
+    const found = await importFile(file)
+    lastImport.keep({ ...found, name: file.name })
+    return { definition: normalizeForCanvas(Object.values(found.workflows)[0]), doubts: [] }
+  }
+  const open = async (chosenFile: File) => {
+    try {
+      const text = tryDecodeText(new Uint8Array(await chosenFile.arrayBuffer()))?.text
+      const opened = await (text && isForeign(text, chosenFile.name) ? convertFile : readWorkflowFile)(
+        chosenFile,
+      )
+      const drawn = drawingOf(opened.definition)
+      change("", () => drawn, opened.doubts)
+      showAll()
+    } catch (error) {
+      showToast(`${chosenFile.name} was not opened: ${(error as Error).message}`, { bad: true })
+    }
+  }
+  useEffect(() => {
+    const file = takePendingFile()
+    if (file) void open(file)
+  }, [])
+  const withdraw = () => setOffered(undefined)
+  return {
+    ...{ canvas, fits, offered, offer, withdraw, isGathering, setGathering, lastImport },
+    ...{ add, addNote, removeSteps, rename, paste, duplicate, tidy, open, showAll },
+  }
+}

@@ -1,0 +1,131 @@
+/** Beside the title: that the drawing is not saved, where its draft is kept, and who else has one. */
+
+import { Cloud, HardDrive, TriangleAlert, Users } from "lucide-react"
+import { memo, useState, useSyncExternalStore } from "react"
+import type { DraftListing } from "../../../drafts/draftSync"
+import { useDrafts } from "../../../drafts/userDrafts"
+import { DiscardDialog, DraftList } from "../../../drafts/DraftList"
+import { pluralize } from "../../../format"
+import { useQuery } from "../../../live"
+import { Dialog } from "../../../components/basics"
+import { href } from "../../../route"
+import { nameOf } from "../../../session"
+import type { DraftSession, ExternalDraftChange } from "./draftSession"
+import { NEW_DRAFT } from "./draftLookup"
+import { OtherDraftsDialog } from "./OtherDraftsDialog"
+import "./drafts.css"
+
+const OTHERS_GAP_MS = 3000
+
+const EXTERNAL_CHANGE_MESSAGES: Record<ExternalDraftChange, string> = {
+  split: "This draft was also changed in another tab or at another machine. Both are kept, as two drafts.",
+  ended:
+    "This draft was saved or discarded in another tab or at another machine. A change here begins a new one.",
+}
+
+interface StorageStatus {
+  icon: typeof Cloud
+  brief: string
+  sentence: string
+  /** What somebody should know without asking. */
+  trouble?: string
+}
+
+function describeStorage({ id, desk: { shelf, courier } }: DraftSession): StorageStatus {
+  const [isLocal, isUploaded, uploadError] = [shelf.isStored(id), shelf.isSent(id), courier.trouble(id)]
+  const localWarning = "This browser does not keep the draft: its storage is full, or forbidden."
+  const clusterWarning = uploadError && `The cluster does not have the draft: ${uploadError}`
+  if (isUploaded)
+    return {
+      icon: Cloud,
+      brief: "kept at the cluster",
+      sentence: `The draft is kept at the cluster${isLocal ? " and in this browser" : ""}: you find it on every machine.`,
+      trouble: isLocal ? undefined : `${localWarning} The cluster gets each change after some seconds.`,
+    }
+  if (isLocal)
+    return {
+      icon: HardDrive,
+      brief: "kept in this browser",
+      sentence: `The draft is kept in this browser${courier.isOn && !uploadError ? ", and at the cluster in a moment" : ""}.`,
+      trouble: clusterWarning,
+    }
+  return {
+    icon: TriangleAlert,
+    brief: "in this tab alone",
+    sentence: "The last changes are in this tab alone.",
+    trouble:
+      courier.isOn && !uploadError
+        ? `${localWarning} The cluster gets each change after some seconds.`
+        : `${localWarning} ${clusterWarning ?? ""} Download it before you close this tab.`,
+  }
+}
+
+/** It is not drawn anew with each move on the canvas. */
+export const DraftStatus = memo(function DraftNote({ keeper }: { keeper: DraftSession }) {
+  useSyncExternalStore(keeper.subscribe, () => `${keeper.id} ${keeper.isDraft} ${keeper.surprise}`)
+  const { desk, isDraft, surprise, story } = keeper
+  const id = story.base?.id
+  const [dialog, setDialog] = useState<"drafts" | "others" | "discard">()
+  const close = () => setDialog(undefined)
+  const mine = useDrafts(desk).filter((one) => one.id !== keeper.id && one.workflow_id === (id ?? null))
+  const { data } = useQuery<DraftListing>(
+    id && desk.courier.isOn ? `/v1/drafts?${new URLSearchParams({ workflow: id })}` : null,
+    { gap_ms: OTHERS_GAP_MS },
+  )
+  const others = data?.drafts.filter((one) => !one.mine) ?? []
+  const names = [...new Set(others.map(({ by }) => nameOf(by)))]
+  const where = isDraft ? describeStorage(keeper) : undefined
+  const trouble = [surprise && EXTERNAL_CHANGE_MESSAGES[surprise], where?.trouble].filter(Boolean).join(" ")
+  return (
+    <>
+      {where && (
+        <span className="draft-note">
+          <em>not saved</em>
+          <button className="link where" title={where.sentence} onClick={() => setDialog("drafts")}>
+            <where.icon size={13} aria-hidden="true" /> {where.brief}
+          </button>
+          <button className="link" onClick={() => setDialog("discard")}>
+            discard
+          </button>
+        </span>
+      )}
+      {mine.length > 0 && (
+        <button className="link" onClick={() => setDialog("drafts")}>
+          {pluralize(mine.length, isDraft ? "other draft" : "draft")}
+        </button>
+      )}
+      {names.length > 0 && (
+        <button className="link draft-others" onClick={() => setDialog("others")}>
+          <Users size={13} aria-hidden="true" /> {names.slice(0, 2).join(", ")}
+          {names.length > 2 && ` and ${names.length - 2} more`}{" "}
+          {names.length > 1 ? "have drafts" : "has a draft"}
+        </button>
+      )}
+      <small className="draft-trouble wait" aria-live="polite">
+        {trouble}
+      </small>
+      {dialog === "drafts" && (
+        <Dialog title={id ? `Your drafts of ${id}` : "Your drafts of new workflows"} onClose={close}>
+          {where && (
+            <p>
+              {where.sentence} {where.trouble} It stays until you save or discard it, or for 30 days after its
+              last change.
+            </p>
+          )}
+          {mine.length > 0 && <DraftList desk={desk} drafts={mine} />}
+          {isDraft && (
+            <footer>
+              <a className="button" href={href(id ? ["editor", id] : ["editor"], { draft: NEW_DRAFT })}>
+                Keep it, and begin another
+              </a>
+            </footer>
+          )}
+        </Dialog>
+      )}
+      {dialog === "others" && id && <OtherDraftsDialog id={id} drafts={others} onClose={close} />}
+      {dialog === "discard" && (
+        <DiscardDialog title={id ?? "this new workflow"} onDiscard={() => keeper.end()} onClose={close} />
+      )}
+    </>
+  )
+})

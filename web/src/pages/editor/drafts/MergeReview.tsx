@@ -1,0 +1,208 @@
+/** Somebody has saved a newer version: what each side has changed, and the choice where they touch. */
+
+import { useEffect, useMemo, useState } from "react"
+import { apiPath, type Definition, get, type Json, type Problem, type Workflow } from "../../../api"
+import { brief, formatTime, pluralize } from "../../../format"
+import { ProblemNote } from "../../../components/basics"
+import { diffDefinitions } from "../../../components/diff/definitionDiff"
+import { everLive, type Labels, versionUrl } from "../../../releases/labels"
+import { renameSteps } from "../canvas/stepRenames"
+import { definitionAt, normalizeForCanvas, UNDO_STEPS_MAX, type EditHistory } from "../editHistory"
+import { ChangeSummary } from "./ChangeSummary"
+import { isSameVersion } from "./savePlan"
+import {
+  type MergeConflict,
+  areEquivalent,
+  mergeDefinitions,
+  renamesForMerge,
+  findSavedSnapshot,
+  type MergeSide,
+} from "./merge"
+
+const CONFLICTS_SHOWN_MAX = 50 // more are shown when these are answered
+const VERSIONS_SEARCHED_MAX = 20 // of the newest versions, for a save of this draft
+
+interface MergeInputs {
+  newest: Workflow
+  base: Definition
+  /** Then `base` is empty: all is new on both sides. */
+  isRemade: boolean
+  /** With the `names` that its new steps have got. */
+  mine: Definition
+  names: Record<string, string>
+}
+
+async function loadMergeInputs(
+  history: EditHistory,
+  definition: Definition,
+  newest: Workflow,
+): Promise<MergeInputs> {
+  const theirs = normalizeForCanvas(newest.workflow)
+  const common = await findMergeBase(history, newest)
+  const base = common ?? {}
+  const names = renamesForMerge(base, definition, theirs)
+  const mine = Object.keys(names).length ? (await renameSteps(definition, names)).definition : definition
+  return { newest: { ...newest, workflow: theirs }, base, isRemade: !common, mine, names }
+}
+
+/** What both have gone on from. Of a workflow that was deleted and made again there is no such thing. */
+async function findMergeBase({ base, past }: EditHistory, newest: Workflow): Promise<Definition | undefined> {
+  const { id, version, hash } = base!
+  if (newest.hash === hash) return normalizeForCanvas(newest.workflow)
+  const fetchVersion = async (number: number) =>
+    number === newest.version
+      ? newest
+      : get<Workflow>(versionUrl(id, number)).catch((problem: Problem) => {
+          if (problem.status !== 404) throw problem // numbers have gaps
+          return undefined
+        })
+  const baseVersion = version <= newest.version ? await fetchVersion(version) : undefined
+  if (!baseVersion) return undefined
+  const snapshots = past.map(definitionAt)
+  let common = normalizeForCanvas(baseVersion.workflow)
+  if (!isSameVersion(baseVersion, base!)) {
+    // It was redrawn, and only the draft may still have it as it was.
+    const isHistoryComplete = past.length < UNDO_STEPS_MAX && past[0]?.base?.hash === hash
+    const original = base!.workflow
+      ? normalizeForCanvas(base!.workflow)
+      : isHistoryComplete
+        ? snapshots[0]
+        : common
+    if (!areEquivalent(original, common)) return undefined
+    common = findSavedSnapshot(common, snapshots) ?? original
+  }
+  // A later one may be a save of this draft, that others had to agree to.
+  for (
+    let number = newest.version;
+    number > Math.max(version, newest.version - VERSIONS_SEARCHED_MAX);
+    number--
+  ) {
+    const later = await fetchVersion(number)
+    const sent = later && findSavedSnapshot(normalizeForCanvas(later.workflow), snapshots)
+    if (sent) return sent
+  }
+  // Theirs may have passed by a version that was held or turned back: they have not removed what that has added.
+  const liveVersions = await get<Labels>(apiPath("workflows", id, "labels")).then(
+    everLive,
+    (problem: Problem) => {
+      if (problem.status !== 409) throw problem // some members know no labels yet
+      return [version]
+    },
+  )
+  const earlier = Math.max(0, ...liveVersions.filter((number) => number < version))
+  const mayBeBypassed =
+    version < newest.version && (baseVersion.turned_back || !liveVersions.includes(version))
+  const other = mayBeBypassed && earlier ? await fetchVersion(earlier) : undefined
+  if (!other) return common
+  const distance = (from: Definition) => {
+    const { changes, steps, edges } = diffDefinitions(from, normalizeForCanvas(newest.workflow))
+    return changes.length + steps.size + edges.size
+  }
+  return distance(common) < distance(normalizeForCanvas(other.workflow))
+    ? common
+    : normalizeForCanvas(other.workflow)
+}
+
+/** `newest`: undefined where there is nothing to merge. */
+export function useMerge(history: EditHistory, definition: Definition, newest: Workflow | undefined) {
+  const [found, setFound] = useState<{ sides?: MergeInputs; problem?: Problem }>({})
+  const [chosen, setChosen] = useState<Record<string, MergeSide>>({})
+  useEffect(() => {
+    let isCancelled = false
+    setFound({})
+    setChosen({})
+    if (newest)
+      loadMergeInputs(history, definition, newest).then(
+        (sides) => isCancelled || setFound({ sides }),
+        (problem: Problem) => isCancelled || setFound({ problem }),
+      )
+    return () => void (isCancelled = true)
+  }, [definition, newest?.hash, newest?.version])
+  const sides = newest && found.sides && isSameVersion(newest, found.sides.newest) ? found.sides : undefined
+  const merge = useMemo(
+    () => sides && mergeDefinitions(sides.base, sides.mine, sides.newest.workflow!, chosen),
+    [sides, chosen],
+  )
+  const open = merge?.clashes.filter(({ key }) => !chosen[key]) ?? []
+  const choose = (key: string, side: MergeSide) => setChosen((before) => ({ ...before, [key]: side }))
+  /** `done`: the merged workflow, once all is chosen. */
+  return {
+    sides,
+    isRedrawn: newest?.version === history.base?.version && !sides?.isRemade,
+    problem: found.problem,
+    merge,
+    chosen,
+    open,
+    choose,
+    done: open.length ? undefined : merge?.definition,
+  }
+}
+
+export function MergeReview({ of, newest }: { of: ReturnType<typeof useMerge>; newest: Workflow }) {
+  const { sides, isRedrawn, problem, merge, chosen, open, choose } = of
+  const theirs = `Version ${newest.version}`
+  const later = new Set(open.slice(CONFLICTS_SHOWN_MAX))
+  return (
+    <>
+      <p className="note wait" role="status">
+        {isRedrawn ? (
+          `${theirs} was redrawn since you began.`
+        ) : (
+          <>
+            {sides?.isRemade
+              ? `${newest.id} was deleted and made again since you began: its version ${newest.version}`
+              : `${theirs} is newer than the one that you have changed: it`}{" "}
+            was saved at {formatTime(newest.created_at)}
+            {newest.description && ` (“${brief(newest.description, 200)}”)`}.
+          </>
+        )}{" "}
+        {merge &&
+          (merge.clashes.length
+            ? `Both are merged, but for ${pluralize(merge.clashes.length, "place")} where you choose.`
+            : !sides?.isRemade && "Your changes and theirs do not touch: both are saved.")}
+        {sides?.isRemade &&
+          " The merge has all steps of both, and those that differ twice: look at it first."}
+      </p>
+      <ProblemNote problem={problem} />
+      {sides && (
+        <>
+          <div className="draft-sides">
+            <ChangeSummary title={`${theirs} has`} before={sides.base} after={sides.newest.workflow!} />
+            <ChangeSummary title="Your draft has" before={sides.base} after={sides.mine} />
+          </div>
+          {Object.entries(sides.names).map(([id, free]) => (
+            <p key={id}>
+              Both have a new step <code>{id}</code>: yours is called <code>{free}</code>.
+            </p>
+          ))}
+        </>
+      )}
+      {merge?.clashes
+        .filter((clash) => !later.has(clash))
+        .map((clash) => (
+          <fieldset key={clash.key} className="draft-clash">
+            <legend>
+              {clash.step || "workflow"} <span className="mono">{clash.field}</span>
+            </legend>
+            {(["theirs", "mine"] as const).map((side) => (
+              <label key={side}>
+                <input
+                  type="radio"
+                  name={clash.key}
+                  checked={chosen[clash.key] === side}
+                  onChange={() => choose(clash.key, side)}
+                />
+                <span>{side === "mine" ? "Yours" : theirs}:</span>{" "}
+                <ConflictOption clash={clash} side={side} />
+              </label>
+            ))}
+          </fieldset>
+        ))}
+    </>
+  )
+}
+
+function ConflictOption({ clash, side }: { clash: MergeConflict; side: MergeSide }) {
+  if (!clash.field) return clash[side] ? "keep the step" : "remove the step"
+  return clash[side] === undefined ? "remove it" : <code>{brief(clash[side] as Json, 2000) || '""'}</code>
+}

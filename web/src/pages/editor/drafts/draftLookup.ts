@@ -1,0 +1,110 @@
+/** Which draft the editor goes on with, and the address that leads back to it. */
+
+import { useCallback, useEffect, useState } from "react"
+import { Problem } from "../../../api"
+import type { DraftListing } from "../../../drafts/draftSync"
+import { type DraftServices, mergeDraftLists } from "../../../drafts/userDrafts"
+import type { LocalDraft, DraftSummary } from "../../../drafts/localDraftStore"
+import { normalizeDefinition } from "../../../components/workflowFiles"
+import { href, useRoute } from "../../../route"
+
+/** In the place of a draft's id: none is gone on with. */
+export const NEW_DRAFT = "new"
+const CLUSTER_WAIT_MS = 3000 // for the cluster, before the browser's copy is taken
+const RETRY_MS = 2000
+const SOURCE_PARAMS = ["version", "execution", "example", "draft"]
+
+const sourceKey = (query: URLSearchParams) => JSON.stringify(SOURCE_PARAMS.map((name) => query.get(name)))
+
+/** The query that the editor was opened with; `visit` is another one when it is opened anew. `name` writes a draft into
+ * the address, and opens nothing. */
+export function useEditorUrl() {
+  const { query } = useRoute()
+  const [opened, setOpened] = useState({ seen: sourceKey(query), query, visit: 0 })
+  if (opened.seen !== sourceKey(query)) setOpened({ seen: sourceKey(query), query, visit: opened.visit + 1 })
+  const name = useCallback((draft: string) => {
+    const [path, text] = location.hash.slice(2).split("?")
+    const [parts, next] = [path.split("/").map(decodeURIComponent), new URLSearchParams(text)]
+    if (parts[0] !== "editor" || next.get("draft") === draft) return
+    next.set("draft", draft)
+    next.delete("example") // it would run at each reload
+    history.replaceState(history.state, "", href(parts, next))
+    setOpened((before) => ({ ...before, seen: sourceKey(next) }))
+  }, [])
+  return { query: opened.query, visit: opened.visit, name }
+}
+
+export interface DraftCriteria {
+  draft: string | null
+  workflow_id: string | undefined
+  version: string | null
+  /** What it begins as, where that is no registered workflow. */
+  origin: string | undefined
+}
+
+/** Without an id: the last one of a workflow from any machine, of anything else from this browser. */
+function selectDraft(
+  { shelf }: DraftServices,
+  listing: DraftListing | undefined,
+  criteria: DraftCriteria,
+): DraftSummary | undefined {
+  const { draft, workflow_id = null, version, origin } = criteria
+  return (draft || workflow_id ? mergeDraftLists(shelf, listing) : shelf.heads()).find(
+    (one) =>
+      one.workflow_id === workflow_id &&
+      (draft
+        ? one.id === draft
+        : workflow_id
+          ? !version || `${one.version}` === version
+          : one.origin === origin),
+  )
+}
+
+async function loadDraft(services: DraftServices, criteria: DraftCriteria): Promise<LocalDraft | undefined> {
+  const { shelf, courier } = services
+  if (
+    criteria.draft === NEW_DRAFT ||
+    (!criteria.draft && !criteria.workflow_id && !selectDraft(services, undefined, criteria))
+  )
+    return
+  let listing: DraftListing | undefined
+  if (courier.isOn) {
+    const reconciled = courier.list().then((found) => courier.agree((listing = found)))
+    const isRemoteOnly = criteria.draft && !shelf.head(criteria.draft)
+    const timeout = new Promise((resolve) => setTimeout(resolve, CLUSTER_WAIT_MS))
+    await (isRemoteOnly ? reconciled : Promise.race([reconciled.catch(() => {}), timeout]))
+  }
+  const head = selectDraft(services, listing, criteria)
+  if (head && !shelf.head(head.id)) await courier.fetch(head.id)
+  const copy = head && shelf.copy(head.id)
+  try {
+    if (copy) normalizeDefinition(JSON.parse(copy.workflow)) // programs may write drafts, too
+  } catch (error) {
+    const message = `The draft ${head!.id} cannot be drawn: ${(error as Error).message}.`
+    throw new Problem(422, "draft_invalid", message, "The page Workflows lists it, and can discard it.")
+  }
+  return copy
+}
+
+/** Nothing while it is looked for; then its `copy`, if there is such a draft. */
+export function useDraftLookup(
+  services: DraftServices,
+  criteria: DraftCriteria,
+): { copy?: LocalDraft; problem?: Problem } | undefined {
+  const [found, setFound] = useState<{ copy?: LocalDraft; problem?: Problem }>()
+  useEffect(() => {
+    let isCancelled = false
+    const load = async () => {
+      const next = await loadDraft(services, criteria).then(
+        (copy) => ({ copy }),
+        (problem: Problem) => ({ problem }),
+      )
+      if (isCancelled) return
+      setFound(next)
+      if ("problem" in next && next.problem.isPassing) setTimeout(() => isCancelled || void load(), RETRY_MS)
+    }
+    void load()
+    return () => void (isCancelled = true)
+  }, [services, JSON.stringify(criteria)])
+  return found
+}

@@ -1,0 +1,252 @@
+import { afterEach, beforeEach, expect, test, vi } from "vitest"
+import { Problem } from "../../../api"
+import { type DraftApiCall, DraftSync } from "../../../drafts/draftSync"
+import { LocalDraftStore } from "../../../drafts/localDraftStore"
+import { drawnStep } from "../drawing"
+import { createHistory, recordChange, redoChange, undoChange } from "../editHistory"
+import { DraftSession } from "./draftSession"
+
+beforeEach(() => void vi.useFakeTimers())
+afterEach(() => void vi.useRealTimers())
+
+const advanceTime = (ms: number) => vi.advanceTimersByTimeAsync(ms)
+
+/** By the rules of the node's routes. */
+class FakeCluster {
+  rows = new Map<string, { revision: string; [field: string]: unknown } | null>()
+  puts = 0
+  trouble?: "away" | "answers are lost" | "full"
+
+  call = (async (method, path, body) => {
+    if (this.trouble === "away") throw new Problem(0, "unreachable", "")
+    const [, id, revisions] = /^\/v1\/drafts\/?(\w*)(?:\?revisions=(.*))?$/.exec(path)!
+    const rows = [...this.rows]
+    if (!id)
+      return {
+        drafts: rows.flatMap(([, row]) => row ?? []),
+        discarded: rows.flatMap(([id, row]) => (row ? [] : id)),
+      }
+    const known = this.rows.get(id)
+    if (method === "GET") return known
+    const sent = body ? JSON.parse(body) : { replaces: revisions.split(",") }
+    if (body) this.puts++
+    if (body && this.trouble === "full") throw new Problem(429, "overloaded", "you have 100 drafts")
+    if (known !== undefined && !sent.replaces.includes(known?.revision))
+      throw new Problem(409, "conflict", "")
+    this.rows.set(id, body ? { ...sent, id, mine: true, changed_at: new Date().toISOString() } : null)
+    if (this.trouble === "answers are lost") throw new Problem(0, "unreachable", "")
+    return this.rows.get(id)
+  }) as DraftApiCall
+
+  /** The ids of the steps of each draft. */
+  get drawn() {
+    const drafts = [...this.rows.values()].flatMap((row) =>
+      row ? [row.workflow as { nodes: { id: string }[] }] : [],
+    )
+    return drafts.map(({ nodes }) => nodes.map(({ id }) => id).join("")).sort()
+  }
+}
+
+class FakeBrowser {
+  private readonly items = new Map<string, string>()
+  private readonly shelves: LocalDraftStore[] = []
+
+  constructor(
+    private readonly cluster: FakeCluster,
+    public room = 5_000_000,
+  ) {}
+
+  get used() {
+    return [...this.items.values()].join("").length
+  }
+
+  /** A new tab, with this draft. */
+  async open(id?: string, owner = "ann") {
+    const { items } = this
+    const storage = {
+      get length() {
+        return items.size
+      },
+      key: (place: number) => [...items.keys()][place],
+      getItem: (key: string) => items.get(key) ?? null,
+      removeItem: (key: string) => items.delete(key),
+      setItem: (key: string, text: string) => {
+        if (this.used - (items.get(key)?.length ?? 0) + text.length > this.room) throw new Error("full")
+        items.set(key, text)
+        for (const other of this.shelves) if (other !== shelf) setTimeout(() => other.hear(key, text), 1)
+      },
+    } as unknown as Storage
+    const shelf: LocalDraftStore = new LocalDraftStore(owner, () => storage)
+    this.shelves.push(shelf)
+    const courier = Object.assign(new DraftSync(shelf, this.cluster.call), { isOn: true })
+    if (id && !shelf.head(id) && this.cluster.rows.get(id)) await courier.fetch(id)
+    const start = {
+      copy: id ? shelf.copy(id) : undefined,
+      first: () => createHistory(undefined),
+      latest: undefined,
+    }
+    const session = new DraftSession({ shelf, courier }, start)
+    shelf.listen(session.hear)
+    return session
+  }
+}
+
+const addStep = (session: DraftSession, id: string, text = "") =>
+  session.update((history) => {
+    const step = drawnStep({ id, data: { text } }, { x: 0, y: 0 })
+    return recordChange(history, "", { ...history.present, steps: [...history.present.steps, step] })
+  })
+const stepIds = ({ story: history }: DraftSession) => history.present.steps.map(({ id }) => id).join("")
+const reconcile = async ({ desk: { courier } }: DraftSession) => courier.agree(await courier.list())
+
+async function setUpDraft(ids: string) {
+  const cluster = new FakeCluster()
+  const browser = new FakeBrowser(cluster)
+  const tab = await browser.open()
+  for (const id of ids) addStep(tab, id)
+  await advanceTime(3000)
+  return { cluster, browser, tab }
+}
+
+test("the way back and forth is there after a reload and on another machine, and for nobody else", async () => {
+  const { cluster, browser, tab } = await setUpDraft("abc")
+  tab.update(undoChange)
+  await advanceTime(3000)
+  for (const where of [browser, new FakeBrowser(cluster)]) {
+    const again = await where.open(tab.id)
+    expect(again.story.present.steps.map(({ position }) => position.x)).toEqual([0, 0])
+    const seen = [redoChange, undoChange, undoChange, undoChange].map(
+      (action) => (again.update(action), stepIds(again)),
+    )
+    expect(seen).toEqual(["abc", "ab", "a", ""])
+  }
+  expect((await browser.open(undefined, "bob")).desk.shelf.heads()).toEqual([])
+})
+
+test("who draws for a minute sends a few times, and who only chooses steps not at all", async () => {
+  const { cluster, tab } = await setUpDraft("")
+  const choose = () => tab.update((history) => ({ ...history, present: { ...history.present } }))
+  choose()
+  await advanceTime(20_000)
+  expect(tab.isDraft).toBe(false)
+  for (let count = 0; count < 120; count++) await (addStep(tab, `s${count}`), advanceTime(500))
+  await advanceTime(20_000)
+  const { puts } = cluster
+  expect(puts).toBeGreaterThan(3)
+  expect(puts).toBeLessThan(9)
+  choose()
+  await reconcile(tab)
+  await advanceTime(20_000)
+  expect(cluster.puts).toBe(puts)
+})
+
+test("a hundred steps back of a big drawing take little more than the drawing", async () => {
+  const { browser, tab } = await setUpDraft("")
+  for (let count = 0; count < 500; count++) addStep(tab, `s${count}`)
+  tab.store()
+  const copy = tab.desk.shelf.copy(tab.id)!
+  expect(copy.past).toHaveLength(100)
+  expect(browser.used).toBeLessThan(copy.workflow.length * 1.3)
+})
+
+test("a tab follows another, and two that change a draft at once make two", async () => {
+  const { cluster, browser, tab } = await setUpDraft("a")
+  const other = await browser.open(tab.id)
+  addStep(other, "b")
+  await advanceTime(3000)
+  expect([stepIds(tab), tab.id]).toEqual(["ab", other.id])
+  addStep(tab, "x")
+  addStep(other, "y")
+  await advanceTime(3000)
+  expect([stepIds(tab), stepIds(other), other.surprise]).toEqual(["abx", "aby", "split"])
+  expect(cluster.drawn).toEqual(["abx", "aby"])
+})
+
+test("a machine follows another, and two that have changed a draft make two", async () => {
+  const { cluster, tab } = await setUpDraft("a")
+  const other = await new FakeBrowser(cluster).open(tab.id)
+  addStep(other, "b")
+  await advanceTime(3000)
+  await reconcile(tab)
+  expect(stepIds(tab)).toBe("ab")
+  cluster.trouble = "away"
+  addStep(tab, "x")
+  addStep(other, "y")
+  await advanceTime(60_000)
+  cluster.trouble = undefined
+  await advanceTime(10_000)
+  expect(cluster.drawn).toEqual(["abx", "aby"])
+  expect(tab.id).not.toBe(other.id)
+})
+
+test("answers that are lost make no second draft", async () => {
+  const { cluster, tab } = await setUpDraft("a")
+  cluster.trouble = "answers are lost"
+  for (const id of "bc") await (addStep(tab, id), advanceTime(5000))
+  cluster.trouble = undefined
+  addStep(tab, "d")
+  await advanceTime(10_000)
+  expect(cluster.drawn).toEqual(["abcd"])
+})
+
+test("a discard reaches the cluster later, and other machines, but not what they have drawn since", async () => {
+  const { cluster, tab } = await setUpDraft("a")
+  const [idle, busy] = [
+    await new FakeBrowser(cluster).open(tab.id),
+    await new FakeBrowser(cluster).open(tab.id),
+  ]
+  cluster.trouble = "away"
+  tab.end()
+  await advanceTime(1000)
+  cluster.trouble = undefined
+  await reconcile(tab)
+  expect([stepIds(tab), cluster.drawn]).toEqual(["", []])
+  await reconcile(idle)
+  expect([idle.desk.shelf.heads(), idle.surprise]).toEqual([[], "ended"])
+  addStep(busy, "b")
+  await advanceTime(10_000)
+  expect(cluster.drawn).toEqual(["ab"])
+})
+
+test("a cluster that was restored gets again what it had confirmed", async () => {
+  const { cluster, tab } = await setUpDraft("a")
+  for (const backup of [new Map(cluster.rows), new Map()]) {
+    addStep(tab, "b" + backup.size)
+    await advanceTime(3000)
+    cluster.rows = backup
+    await reconcile(tab)
+    await advanceTime(3000)
+    expect(cluster.drawn).toEqual([stepIds(tab)])
+  }
+  expect(stepIds(tab)).toBe("ab1b0")
+})
+
+test("a full storage drops only what the cluster has, and then says so", async () => {
+  const { cluster, browser, tab } = await setUpDraft("")
+  browser.room = 25_000
+  addStep(tab, "a", "x".repeat(10_000))
+  await advanceTime(3000)
+  cluster.trouble = "away"
+  const others = [await browser.open(), await browser.open(), await browser.open()]
+  for (const other of others) (addStep(other, "b", "x".repeat(10_000)), other.store())
+  expect(others.map(({ id, desk }) => desk.shelf.isStored(id))).toEqual([true, true, false])
+  expect(tab.desk.shelf.head(tab.id)).toBeUndefined()
+  cluster.trouble = undefined
+  addStep(tab, "c")
+  await advanceTime(10_000)
+  expect(cluster.drawn).toEqual(["ac", "b", "b", "b"])
+})
+
+test("past the cluster's bounds it is said, and seldom tried again", async () => {
+  const { cluster, tab } = await setUpDraft("")
+  const { courier } = tab.desk
+  cluster.trouble = "full"
+  addStep(tab, "a")
+  await advanceTime(3_600_000)
+  expect([courier.trouble(tab.id), cluster.puts]).toEqual(["you have 100 drafts.", 7])
+  const other = await new FakeBrowser(cluster).open()
+  addStep(other, "big", "ä".repeat(600_000))
+  await advanceTime(3000)
+  expect(other.desk.courier.trouble(other.id)).toContain("up to 1 MiB")
+  expect([other.desk.shelf.isStored(other.id), cluster.puts]).toEqual([true, 7])
+})

@@ -1,0 +1,85 @@
+/** A story as the texts of a draft, and back. Each step of the way is what differs from its neighbour. Pure. */
+
+import type { Definition, Workflow } from "../../../api"
+import type { LocalDraft } from "../../../drafts/localDraftStore"
+import { fromJson } from "../../../json"
+import { normalizeDefinition } from "../../../components/workflowFiles"
+import {
+  definitionAt,
+  type HistoryEntry,
+  restoreDrawing,
+  UNDO_STEPS_MAX,
+  type EditHistory,
+} from "../editHistory"
+import { type Patch, applyPatch, createPatch } from "./patch"
+
+interface StoredEntry {
+  version?: number
+  hash?: string
+  patch?: Patch
+}
+
+/** Only the step beside the present is another one after a change. */
+const textCache = new WeakMap<HistoryEntry, { from: Definition; text: string }>()
+
+function serializeEntries(entries: HistoryEntry[], present: Definition): string[] {
+  return entries.toReversed().map((entry, depth, all) => {
+    const from = depth ? definitionAt(all[depth - 1]) : present
+    if (textCache.get(entry)?.from !== from) {
+      const stored: StoredEntry = {
+        version: entry.base?.version,
+        hash: entry.base?.hash,
+        patch: createPatch(from, definitionAt(entry)),
+      }
+      textCache.set(entry, { from, text: JSON.stringify(stored) })
+    }
+    return textCache.get(entry)!.text
+  })
+}
+
+/** `present`: the definition of the story's drawing. */
+export const serializeHistory = ({ past, future }: EditHistory, present: Definition) => ({
+  past: serializeEntries(past, present),
+  future: serializeEntries(future, present),
+})
+
+/** `known`: some version of its workflow, unless that is deleted. Throws where it is no workflow. */
+export function deserializeHistory(
+  { head, workflow, past, future }: LocalDraft,
+  known: Workflow | undefined,
+): EditHistory {
+  const baseOf = (version: number | null | undefined, hash = ""): Workflow | undefined => {
+    if (!head.workflow_id || !version) return undefined
+    if (known?.version === version && (!hash || known.hash === hash)) return known
+    const { name = "", created_at = "" } = known ?? {}
+    return { id: head.workflow_id, version, name, description: "", hash, created_at, steps_total: 0 }
+  }
+  const present = fromJson(workflow) as Definition
+  const parseEntries = (texts: string[]) => {
+    const entries: HistoryEntry[] = []
+    try {
+      for (const text of texts.slice(0, UNDO_STEPS_MAX)) {
+        const { version, hash, patch } = fromJson(text) as StoredEntry
+        const from = entries[0]?.definition ?? present
+        const entry = {
+          base: version ? baseOf(version, hash) : baseOf(head.version, head.hash),
+          definition: applyPatch(from, patch) as Definition,
+        }
+        if (patch && !("fields" in patch)) normalizeDefinition(entry.definition)
+        textCache.set(entry, { from, text })
+        entries.unshift(entry)
+      }
+    } catch {
+      // Programs may write drafts, too: the way ends where it cannot be read.
+    }
+    return entries
+  }
+  const base = baseOf(head.version, head.hash)
+  return {
+    base,
+    present: restoreDrawing(present),
+    past: parseEntries(past),
+    future: parseEntries(future),
+    name: "",
+  }
+}

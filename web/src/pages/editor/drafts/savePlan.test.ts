@@ -1,0 +1,49 @@
+import { expect, test } from "vitest"
+import type { Workflow } from "../../../api"
+import { planSave, describeSave } from "./savePlan"
+
+const makeVersion = (version: number, more = {}) => ({ version, hash: `h${version}`, ...more }) as Workflow
+const mergedWith = (base: number, current: Workflow, newest = current, takes?: boolean) =>
+  planSave(makeVersion(base), { current, newest }, takes).theirs?.version
+
+test("what has gone live or was redrawn meanwhile is merged", () => {
+  expect(mergedWith(3, makeVersion(3))).toBeUndefined()
+  expect(mergedWith(3, makeVersion(7))).toBe(7)
+  expect(mergedWith(3, makeVersion(3, { hash: "redrawn" }))).toBe(3)
+})
+
+test("a held version is merged by choice, one in its release unless one declines, a turned-back one never", () => {
+  expect(mergedWith(3, makeVersion(3), makeVersion(4))).toBeUndefined()
+  expect(mergedWith(3, makeVersion(3), makeVersion(4), true)).toBe(4)
+  expect(mergedWith(3, makeVersion(3, { releasing_version: 4 }), makeVersion(4))).toBe(4)
+  expect(mergedWith(3, makeVersion(3, { releasing_version: 4 }), makeVersion(4), false)).toBeUndefined()
+  expect(mergedWith(3, makeVersion(3), makeVersion(4, { turned_back: true }), true)).toBeUndefined()
+})
+
+test("a draft of a held version is not merged with the older live one", () => {
+  expect(mergedWith(4, makeVersion(3), makeVersion(4))).toBeUndefined()
+  expect(mergedWith(4, makeVersion(3), makeVersion(5))).toBe(5)
+  expect(mergedWith(4, makeVersion(3), makeVersion(5), false)).toBeUndefined()
+})
+
+test("after an older version was registered again, a save goes behind that", () => {
+  for (const base of [3, 4]) {
+    const { behind, theirs, aside } = planSave(makeVersion(base), {
+      current: makeVersion(3),
+      newest: makeVersion(4),
+      isLeft: true,
+    })
+    expect([behind.version, theirs, aside]).toEqual([3, undefined, undefined])
+  }
+})
+
+test("a save says what is live after it", () => {
+  const before = makeVersion(3, { live_version: 3, newest_version: 5 })
+  const message = (version: number, live_version: number, turned_back = false) =>
+    describeSave(makeVersion(version, { live_version, turned_back }), before, version !== live_version)
+  expect(message(6, 6)).toBe("Saved as version 6")
+  expect(message(6, 3)).toBe("Saved as version 6, and held: version 3 stays live")
+  expect(message(3, 3)).toContain("stays version 3")
+  expect(message(1, 1)).toBe("This is the same as version 1, which is live now")
+  expect(message(4, 3, true)).toContain("turned back; version 3 stays live")
+})

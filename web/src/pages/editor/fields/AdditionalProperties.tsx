@@ -1,0 +1,57 @@
+/** What an object has beside the fields of its schema. */
+
+import type { Json } from "../../../api"
+import { brief } from "../../../format"
+import { renderInlineCode } from "../../../components/inlineCode"
+import { isObject } from "./paths"
+import type { Schema } from "./SchemaForm"
+import { type FieldError, remainingErrors } from "./fieldValues"
+import { ValueField } from "./ValueField"
+
+type Values = Record<string, Json>
+
+interface AdditionalPropertiesProps {
+  schema: Schema
+  value: Values
+  onChange: (value: Values) => void
+  flaws: FieldError[]
+}
+
+/** Where they are refused, as after a change of type, they can be removed. */
+export function AdditionalProperties({ schema, value, onChange, flaws }: AdditionalPropertiesProps) {
+  if (schema["x-others"]) return <AdditionalPropertyRows {...{ schema, value, onChange, flaws }} />
+  const isOther = (name: string) => !Object.hasOwn(schema.properties ?? {}, name) && !/^(_|label$)/.test(name)
+  const entries = Object.entries(value)
+  const others = entries.filter(([name]) => isOther(name))
+  if (schema.additionalProperties !== false) return null
+  return others.map(([name, part]) => (
+    <p key={name} className="note other">
+      <span>
+        There is no field <code>{brief(name)}</code> here. It has <code>{brief(part) || '""'}</code>
+      </span>
+      <button onClick={() => onChange(Object.fromEntries(entries.filter(([one]) => one !== name)))}>
+        Remove <span className="unseen">{name}</span>
+      </button>
+    </p>
+  ))
+}
+
+/** Rows of a name and a value. */
+function AdditionalPropertyRows({ schema, value, onChange, flaws }: AdditionalPropertiesProps) {
+  const named = Object.keys(schema.properties ?? {})
+  const entries = Object.entries(value)
+  const added = entries.filter(([name]) => !named.includes(name))
+  const own = Object.fromEntries(entries.filter(([name]) => named.includes(name)))
+  return (
+    <ValueField
+      label={schema["x-others"] ?? ""}
+      field="policy"
+      hint={renderInlineCode((schema.additionalProperties as Schema).description ?? "")}
+      only="object"
+      hasTemplates={false}
+      flaws={flaws.filter((flaw) => added.some(([name]) => !remainingErrors([flaw], [[name]]).length))}
+      value={added.length ? Object.fromEntries(added) : undefined}
+      onChange={(next) => onChange({ ...own, ...(isObject(next) ? next : {}) })}
+    />
+  )
+}

@@ -1,0 +1,287 @@
+/** What may follow at a place of an expression. No grammar: names, dots and brackets are followed through real values. */
+
+import type { Json } from "../../../api"
+import { brief, pluralize } from "../../../format"
+import { isFile, isStored } from "../../../json"
+import { isName, isObject, type Variables, childOf, childrenOf, quoteKey } from "./paths"
+import { placeholderType } from "./resultPlaceholders"
+
+export interface FunctionDoc {
+  name: string
+  /** What stands between its parentheses: `text, from, to?` */
+  arguments: string
+  gives: string
+}
+
+/** What an expression can name. */
+export interface CompletionScope {
+  level: number
+  /** A name without a value is offered all the same. */
+  names: Variables
+  /** Keys of `node`, `inputs`, `secrets` … that are known without a value. */
+  keys: Record<string, string[]>
+  functions: FunctionDoc[]
+  /** Those that can be written `x.f()`. */
+  methods: FunctionDoc[]
+}
+
+export interface CompletionItem {
+  label: string
+  /** A glimpse of the value, or what the function gives. */
+  detail: string
+  info?: string
+  kind: "value" | "function"
+  /** Stands in the place of what is typed from `from` on. */
+  insert: string
+  from: number
+}
+
+const COMPLETIONS_MAX = 200
+
+export interface Token {
+  kind: "number" | "text" | "name" | "sign"
+  text: string
+  from: number
+}
+
+const TOKEN_KINDS = ["number", "text", "name", "sign"] as const
+const tokenPattern = (more: string) =>
+  new RegExp(
+    String.raw`(\d[\d_]*(?:\.\d+)?(?:[eE][+-]?\d+)?)|("(?:[^"\\]|\\.)*"?|'(?:[^'\\]|\\.)*'?)|` +
+      String.raw`([\p{L}_$][\p{L}\d_$${more}]*)|(=>|\?\.|\S)`,
+    "gsu",
+  )
+const TOKEN = tokenPattern("")
+const LANGUAGE_1_TOKEN = tokenPattern("\\-") // at level 1 a dash belongs to the name
+
+export const tokenize = (text: string, level = 2): Token[] =>
+  [...text.matchAll(level === 1 ? LANGUAGE_1_TOKEN : TOKEN)].map((found) => ({
+    kind: TOKEN_KINDS[found.slice(1).findIndex((group) => group !== undefined)],
+    text: found[0],
+    from: found.index,
+  }))
+
+export function previewValue(value: Json | undefined, width = 40): string {
+  if (value === undefined) return ""
+  const kind = placeholderType(value)
+  if (kind) return kind
+  if (typeof value === "string") return brief(JSON.stringify(value.slice(0, width)), width)
+  if (Array.isArray(value)) return `[${pluralize(value.length, "item")}]`
+  if (!isObject(value) || isFile(value) || isStored(value)) return brief(value, width)
+  return `{${brief(Object.keys(value).slice(0, width).join(", "), width)}}`
+}
+
+/** Where a chain of names has led. `root`: it is one name so far. */
+interface ResolvedChain {
+  value?: Json
+  root?: string
+}
+
+/** An open bracket: of a call, which works on `subject`; of an index into `subject`; or another. */
+interface OpenBracket {
+  call?: string
+  isIndex?: boolean
+  subject?: ResolvedChain
+  /** The place of its token. */
+  at: number
+  parameters: Map<string, Json | undefined>
+}
+
+const ELEMENT_PRESERVING_FUNCTIONS = new Set(["filter", "sort", "unique", "reverse", "slice"])
+const ELEMENT_RETURNING_FUNCTIONS = new Set(["first", "last", "find"])
+const NAMESPACES = new Set(["node", "secrets", "inputs", "variables", "context", "execution", "loop"])
+const isDot = (token: Token | undefined) => token?.text === "." || token?.text === "?."
+
+function keyOf(inside: Token[]): string | number | undefined {
+  const written = inside.map(({ text }) => text).join("")
+  if (/^-?\d+$/.test(written)) return Number(written)
+  if (inside.length === 1 && inside[0].kind === "text") return written.slice(1, -1).replace(/\\(.)/g, "$1")
+  return undefined
+}
+
+/** Goes through the tokens, and says where the last chain has led and which brackets are open. */
+function resolveTokens(
+  tokens: Token[],
+  names: Variables,
+): { reached: ResolvedChain | undefined; open: OpenBracket[] } {
+  const open: OpenBracket[] = []
+  let reached: ResolvedChain | undefined
+  let receiver: ResolvedChain | undefined
+  for (const [at, { kind, text }] of tokens.entries()) {
+    const before = tokens[at - 1]
+    const inner = open.at(-1)
+    if (kind === "name") {
+      receiver = isDot(before) ? (reached ?? {}) : undefined
+      const bound = open.findLast(({ parameters }) => parameters.has(text))
+      if (receiver) reached = { value: childOf(receiver.value, text) }
+      else if (bound) reached = { value: bound.parameters.get(text) }
+      else if (Object.hasOwn(names, text)) reached = { value: names[text], root: text }
+      else reached = { value: childOf(names.input, text) }
+    } else if (kind !== "sign") reached = {}
+    else if ("([{".includes(text)) {
+      const call = text === "(" && before?.kind === "name" ? before.text : undefined
+      const isIndex = text === "[" && !!reached
+      open.push({ call, isIndex, subject: call ? receiver : reached, at, parameters: new Map() })
+      reached = undefined
+    } else if (")]}".includes(text)) {
+      open.pop()
+      const subject = (inner?.subject ?? reached)?.value
+      const key = inner?.isIndex ? keyOf(tokens.slice(inner.at + 1, at)) : undefined
+      if (inner?.isIndex) reached = { value: childOf(subject, key ?? 0) }
+      else if (ELEMENT_PRESERVING_FUNCTIONS.has(inner?.call ?? "")) reached = { value: subject }
+      else
+        reached = {
+          value: ELEMENT_RETURNING_FUNCTIONS.has(inner?.call ?? "") ? childOf(subject, 0) : undefined,
+        }
+    } else if (!isDot(tokens[at])) {
+      if (text === "," && inner?.call) inner.subject ??= reached
+      if (text === "=>" && inner) {
+        const start =
+          before?.text === ")" ? tokens.slice(0, at).findLastIndex((one) => one.text === "(") : at - 1
+        const named = tokens.slice(start, at).filter((one) => one.kind === "name")
+        const element = inner.call === "reduce" ? 1 : 0
+        for (const [index, one] of named.entries())
+          inner.parameters.set(one.text, index === element ? childOf(inner.subject?.value, 0) : undefined)
+      }
+      reached = undefined
+    }
+  }
+  return { reached, open }
+}
+
+function fieldsOf({ value, root }: ResolvedChain, scope: CompletionScope): [string, Json | undefined][] {
+  const found = new Map<string, Json | undefined>()
+  if (!Array.isArray(value)) for (const [key, part] of childrenOf(value)) found.set(String(key), part)
+  for (const key of (root && scope.keys[root]) || []) if (!found.has(key)) found.set(key, undefined)
+  return [...found]
+}
+
+/** What begins so comes first; of values also what has it inside. */
+function rankMatches(items: CompletionItem[], typed: string): CompletionItem[] {
+  const word = typed.toLowerCase()
+  const rank = ({ label, kind }: CompletionItem) => {
+    if (label === typed) return 0
+    if (label.toLowerCase().startsWith(word)) return kind === "value" ? 1 : 2
+    return kind === "value" && word.length > 1 && label.toLowerCase().includes(word) ? 3 : -1
+  }
+  return [0, 1, 2, 3].flatMap((one) => items.filter((item) => rank(item) === one)).slice(0, COMPLETIONS_MAX)
+}
+
+/** `text` is an expression up to the cursor. Unless `isAsked`, something has to be begun. */
+export function completionsFor(
+  text: string,
+  scope: CompletionScope,
+  { isAsked = false, quote = '"' } = {},
+): CompletionItem[] {
+  const { level, names } = scope
+  const tokens = tokenize(text, level)
+  const last = tokens.at(-1)
+  const touches = !!last && last.from + last.text.length === text.length
+  const value = (label: string, part: Json | undefined, from: number, insert = label): CompletionItem => ({
+    label,
+    detail: previewValue(part),
+    kind: "value",
+    insert,
+    from,
+  })
+  const functionItem =
+    (from: number) =>
+    (told: FunctionDoc): CompletionItem => ({
+      label: told.name,
+      detail: told.gives,
+      info: `${told.name}(${told.arguments}): ${told.gives}`,
+      kind: "function",
+      insert: told.name + (told.arguments ? "(" : "()"),
+      from,
+    })
+
+  const isInText = touches && last.kind === "text" && !/^(["'])(?:[^\\]|\\.)*\1$/s.test(last.text)
+  const typed = touches && (last.kind === "name" || isInText) ? tokens.pop()! : undefined
+  const from = typed?.from ?? text.length
+  const before = tokens.at(-1)
+  const { reached, open } = resolveTokens(tokens, names)
+  const inner = open.at(-1)
+
+  if (before?.text === "[" && inner?.isIndex && (isInText || !typed) && level === 2) {
+    if (inner.subject!.root === "secrets") return []
+    const items = fieldsOf(inner.subject!, scope).map(([key, part]) =>
+      value(key, part, from, `${quoteKey(key, typed?.text[0] ?? quote)}]`),
+    )
+    return rankMatches(items, typed?.text.slice(1) ?? "")
+  }
+  if (isInText) return []
+  const word = typed?.text ?? ""
+
+  if (isDot(before)) {
+    if (!reached) return []
+    const dot = before!.from
+    const offers = fieldsOf(reached, scope).map(([key, part]) =>
+      level === 1 || isName(key)
+        ? value(key, part, from)
+        : value(key, part, dot, `[${quoteKey(key, quote)}]`),
+    )
+    if (Array.isArray(reached.value) && reached.value.length)
+      offers.push(value("[0]", reached.value[0], level === 1 ? from : dot))
+    const isOnlyFields =
+      NAMESPACES.has(reached.root ?? "") ||
+      (!word && !isAsked && (isObject(reached.value) || reached.value === undefined))
+    const methods = scope.methods.map(functionItem(from)).map((item, index) => {
+      const isAlone = /^\w+$/.test(scope.methods[index].arguments)
+      return isAlone ? { ...item, insert: `${item.insert})` } : item
+    })
+    return rankMatches(isOnlyFields ? offers : [...offers, ...methods], word)
+  }
+
+  const isWord = before?.kind === "name" && ["and", "or", "not", "in"].includes(before.text)
+  if ((reached && !isWord) || (!word && !isAsked)) return [] // behind a value comes a sign
+  const roots = new Map([...open.flatMap(({ parameters }) => [...parameters]), ...Object.entries(names)])
+  for (const [key, part] of isObject(names.input) ? childrenOf(names.input) : [])
+    if (isName(String(key)) && !roots.has(String(key))) roots.set(String(key), part)
+  if (word) for (const one of ["true", "false", "null"]) roots.set(one, undefined)
+  const offers = [...roots].map(([name, part]) => value(name, part, from))
+  return rankMatches([...offers, ...scope.functions.map(functionItem(from))], word)
+}
+
+const parseFunctionDocs = (rows: string[]): FunctionDoc[] =>
+  rows.map((row) => {
+    const [name, given, gives] = row.split("|")
+    return { name, arguments: given, gives }
+  })
+
+/** Those of the original engine, which will get no others. */
+export const LANGUAGE_1_BUILTINS = {
+  functions: parseFunctionDocs([
+    "sum|numbers, …|sum of an array or of the arguments",
+    "avg|numbers, …|average of an array or of the arguments",
+    "min|numbers, …|smallest of an array or of the arguments",
+    "max|numbers, …|largest of an array or of the arguments",
+    "round|number|nearest whole number",
+    "floor|number|next whole number below",
+    "ceil|number|next whole number above",
+    "abs|number|without its sign",
+    "sqrt|number|square root",
+    "pow|a, b|a to the power of b",
+    "map|array, expression|an expression of item for each element",
+    "sort|array|sorted",
+    "reverse|array|back to front",
+    "unique|array|first of each",
+    "flatten|array|nested arrays opened",
+    "slice|array, a, b?|elements from a to, without, b",
+    "sample|array, count|some of the elements",
+    "zip|arrays, …|first elements together, second elements together, …",
+  ]),
+  methods: parseFunctionDocs([
+    "toUpperCase|text|text in capitals",
+    "toLowerCase|text|text in small letters",
+    "trim|text|text without white space at its ends",
+    "reverse|array|back to front",
+    "first|array|first element",
+    "last|array|last element",
+    "includes|whole, part|whether it has a part or element",
+    "startsWith|text, start|whether a text starts so",
+    "endsWith|text, end|whether a text ends so",
+    "replace|text, old, new|every occurrence of a text replaced",
+    "split|text, separator|parts of a text between separators",
+    "join|array, separator|elements as one text, with a separator",
+  ]),
+}

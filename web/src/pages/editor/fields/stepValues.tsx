@@ -1,0 +1,240 @@
+/** What the chosen step sees, as the node tells it, for all of its fields; and the value that a text has there. */
+
+import { createContext, type ReactNode, use, useEffect, useMemo, useRef, useState } from "react"
+import { type Json, post, type Problem, type WorkflowNode } from "../../../api"
+import { useQuery } from "../../../live"
+import type { Drawing } from "../drawing"
+import { useEditor } from "../editorContext"
+import { type StepType, typeOfStep } from "../steps/catalogue"
+import { type CompletionScope, LANGUAGE_1_BUILTINS } from "./completion"
+import { ARRAY_STEPS, elementVariables, type Variables, type Path } from "./paths"
+import { placeholderFor } from "./resultPlaceholders"
+
+const DEBOUNCE_MS = 150
+const RETRY_MS = 2000
+/** Questions under way: a form of fifty rows leaves connections for the rest of the page. */
+const CONCURRENT_REQUESTS_MAX = 3
+
+export interface StepScope {
+  names: Variables
+  /** The steps whose results are its inputs. */
+  from: string[]
+  missing: string[]
+  cut: boolean
+}
+
+export interface EvaluationResult {
+  value?: Json
+  cut?: boolean
+  error?: { message: string; position: number | null; missing: boolean }
+}
+
+export interface StepValuesState {
+  step: string
+  look: StepScope | undefined
+  /** Why there is none. */
+  refusal: string
+  isArrayStep: boolean
+  known: CompletionScope
+  /** For the fields that are evaluated for each element. */
+  knownAtElement: CompletionScope
+  /** Another one whenever a text may have another value. */
+  evaluate: (text: string, kind: string, field: string) => Promise<EvaluationResult>
+  /** What joins the tree of values and the fields: the field that had the focus last, and the tree itself. */
+  hands: { field?: { put: (path: Path) => void; focus: () => void }; focusTree?: () => void }
+}
+
+const ValuesContext = createContext<StepValuesState | null>(null)
+
+/** Null in a form that is no step's. */
+export const useStepValues = () => use(ValuesContext)
+
+/** The same array for as long as its elements are the same. */
+function useStableArray<T>(next: T[]): T[] {
+  const stored = useRef(next)
+  if (stored.current.length !== next.length || next.some((one, index) => one !== stored.current[index]))
+    stored.current = next
+  return stored.current
+}
+
+/** A step cannot read itself, nor what runs after it. */
+function readableSteps({ steps, edges }: Drawing, id: string): string[] {
+  const targets = new Map<string, string[]>()
+  for (const { source, target } of edges) targets.set(source, [...(targets.get(source) ?? []), target])
+  const downstream = new Set([id])
+  for (const one of downstream) for (const target of targets.get(one) ?? []) downstream.add(target)
+  return steps.map((step) => step.id).filter((one) => !downstream.has(one))
+}
+
+/** Of steps that have no value yet, the fields that their types promise. */
+function withPlaceholders(
+  look: StepScope,
+  { steps, edges }: Drawing,
+  step: string,
+  types: StepType[],
+): StepScope {
+  const missing = new Set(look.missing)
+  const placeholders = new Map(
+    steps.flatMap(({ id, data }) => {
+      const result = missing.has(id) ? typeOfStep(types, data.node)?.result : undefined
+      return result && (result.items ?? result).properties ? [[id, placeholderFor(result)] as const] : []
+    }),
+  )
+  if (!placeholders.size) return look
+  const edge = edges.find(({ target }) => target === step)
+  const input = edge && !edge.sourceHandle && !("input" in look.names) && placeholders.get(edge.source)
+  const node = { ...(look.names.node as object), ...Object.fromEntries(placeholders) }
+  const names = { ...look.names, node }
+  return input ? { ...look, names: { ...names, input }, from: [edge.source] } : { ...look, names }
+}
+
+export function StepValuesProvider({ node, children }: { node: WorkflowNode; children: ReactNode }) {
+  const { drawing, definition, level, source, types, functions } = useEditor()
+  const step = node.id
+  // What is typed in this step, and where steps stand, changes nothing of what it sees.
+  const dependencies = useStableArray<unknown>([
+    step,
+    node.type,
+    JSON.stringify(source),
+    drawing.rest,
+    ...drawing.steps.map(({ id, data }) => id !== step && data.node),
+    ...drawing.edges.flatMap((edge) => [edge.source, edge.target, edge.sourceHandle]),
+  ])
+  const request = useRef({})
+  request.current = { workflow: definition, step, execution: source.execution, item: source.item }
+
+  const [loaded, setLoaded] = useState<{ look?: StepScope; refusal: string }>({ refusal: "" })
+  const isFirst = useRef(true)
+  useEffect(() => {
+    let isCurrent = true
+    const load = async () => {
+      try {
+        const look = await post<StepScope>("/v1/trials:look", request.current)
+        if (isCurrent) setLoaded({ look, refusal: "" })
+      } catch (error) {
+        if (!isCurrent) return
+        const { message, isPassing } = error as Problem
+        setLoaded(({ look }) => ({ look: isPassing ? look : undefined, refusal: message }))
+        if (isPassing) timer = setTimeout(load, RETRY_MS)
+      }
+    }
+    let timer = setTimeout(load, isFirst.current ? 0 : DEBOUNCE_MS)
+    isFirst.current = false
+    return () => {
+      isCurrent = false
+      clearTimeout(timer)
+    }
+  }, [dependencies])
+
+  const isOwn = types.some((type) => type.name === node.type && "schema" in type)
+  const readsSecrets = level === 2 && (node.type === "http" || node.type === "task" || isOwn)
+  const { data: stored } = useQuery<{ secrets: { name: string }[] }>(readsSecrets ? "/v1/secrets" : null, {
+    live: false,
+  })
+  const [hands] = useState<StepValuesState["hands"]>({})
+  const evaluate = useMemo(
+    (): StepValuesState["evaluate"] => (text, kind, field) =>
+      post("/v1/trials:evaluate", { ...request.current, text, kind, field }),
+    [dependencies],
+  )
+
+  const values = useMemo((): StepValuesState => {
+    const look = loaded.look && withPlaceholders(loaded.look, drawing, step, types)
+    const given = look?.names ?? {}
+    const roots =
+      level === 1
+        ? ["input", "item", "node", "variables", "context"]
+        : ["input", "inputs", "node", "item", "variables", "context", "execution"]
+    if (level === 2) roots.push(...["index", "loop"].filter(() => "loop" in given || isInLoop(drawing, step)))
+    if (readsSecrets) roots.push("secrets")
+    const names: Variables = Object.fromEntries(roots.map((name) => [name, given[name]]))
+    const declared = Object.keys(drawing.rest.inputs ?? {})
+    const keys = {
+      node: readableSteps(drawing, step),
+      inputs: declared,
+      context: declared,
+      variables: drawing.steps.flatMap(({ data: { node: one } }) =>
+        one.type === "variable" && typeof one.data?.var_name === "string" ? [one.data.var_name] : [],
+      ),
+      secrets: stored?.secrets.map(({ name }) => name) ?? [],
+      loop: ["item", "index", "outer"],
+      execution: ["id"],
+    }
+    const methods = functions.filter((doc) => doc.arguments)
+    const known = { level, names, keys, ...(level === 1 ? LANGUAGE_1_BUILTINS : { functions, methods }) }
+    const { index, items, ...others } = elementVariables(names)
+    const own = { index, items, ...(node.type === "reduce" && { accumulator: undefined }) }
+    const knownAtElement =
+      level === 1
+        ? { ...known, names: others, keys: { ...keys, variables: [...keys.variables, ...Object.keys(own)] } }
+        : { ...known, names: { ...others, ...own } }
+    const isArrayStep = ARRAY_STEPS.has(node.type ?? "")
+    return {
+      step,
+      look,
+      refusal: loaded.refusal,
+      isArrayStep,
+      known,
+      knownAtElement,
+      evaluate,
+      hands,
+    }
+  }, [dependencies, loaded, stored, types, functions, readsSecrets, evaluate])
+  return <ValuesContext value={values}>{children}</ValuesContext>
+}
+
+/** Whether the port of a body leads to it. */
+function isInLoop({ edges }: Drawing, id: string): boolean {
+  const into = new Map<string, typeof edges>()
+  for (const edge of edges) into.set(edge.target, [...(into.get(edge.target) ?? []), edge])
+  const upstream = new Set([id])
+  for (const one of upstream)
+    for (const { source, sourceHandle } of into.get(one) ?? []) {
+      if (sourceHandle === "item" || sourceHandle === "body") return true
+      upstream.add(source)
+    }
+  return false
+}
+
+let activeRequests = 0
+const waiting: (() => void)[] = []
+
+async function withRequestSlot(work: () => Promise<void>) {
+  if (activeRequests < CONCURRENT_REQUESTS_MAX) activeRequests++
+  else await new Promise<void>((go) => waiting.push(go))
+  try {
+    await work()
+  } finally {
+    const next = waiting.pop() // the newest is what somebody types in
+    if (next) next()
+    else activeRequests--
+  }
+}
+
+/** The value of a text, a moment after it was typed. Until then that of the text before, as `text` says. */
+export function useEvaluation(text: string | undefined, kind: string, field: string) {
+  const evaluate = useStepValues()?.evaluate
+  const [found, setFound] = useState<EvaluationResult & { text: string }>()
+  useEffect(() => {
+    if (text === undefined || !evaluate) return setFound(undefined)
+    let isCurrent = true
+    const load = () =>
+      withRequestSlot(async () => {
+        try {
+          const response = isCurrent && (await evaluate(text, kind, field))
+          if (response && isCurrent) setFound({ ...response, text })
+        } catch (error) {
+          if (!isCurrent) return
+          const { message, isPassing } = error as Problem
+          setFound({ error: { message: `no value: ${message}`, position: null, missing: true }, text })
+          if (isPassing) timer = setTimeout(load, RETRY_MS)
+        }
+      })
+    let timer = setTimeout(load, DEBOUNCE_MS)
+    return () => {
+      isCurrent = false
+      clearTimeout(timer)
+    }
+  }, [text, kind, field, evaluate])
+  return text === undefined ? undefined : found
+}

@@ -1,0 +1,153 @@
+/** Below the canvas: what has become of each construct of an imported file, and what is left to do. */
+
+import { ChevronDown, ChevronUp, Download, X } from "lucide-react"
+import { useState } from "react"
+import { save } from "../../../files"
+import { count } from "../../../format"
+import { renderInlineCode, More } from "../../../components/basics"
+import { zipOf } from "../../../components/zip"
+import { href } from "../../../route"
+import { withSelection } from "../canvas/selection"
+import type { CanvasActions } from "../canvas/useCanvasActions"
+import { drawingOf } from "../drawing"
+import { useEditor } from "../editorContext"
+import { normalizeForCanvas } from "../editHistory"
+import type { Construct } from "./foreignFormats"
+import "./report.css"
+
+const ROWS_MAX = 500
+
+const ENGINE_NAMES: Record<string, string> = {
+  serverless: "Serverless Workflow",
+  states: "Amazon States Language",
+  node_red: "Node-RED",
+  airflow: "Airflow",
+}
+const PAGE_BY_KIND: Record<string, string> = {
+  package: "packages",
+  connection: "connections",
+  schedule: "schedules",
+  trigger: "schedules",
+}
+const VERDICTS: [Construct["verdict"], look: string, words: string][] = [
+  ["not_carried_over", "is-failed", "not carried over"],
+  ["different", "is-waiting", "different"],
+  ["same", "is-completed", "the same"],
+]
+
+export function ImportReport({ steps: { lastImport, showAll } }: { steps: CanvasActions }) {
+  const { definition, change, choose } = useEditor()
+  const [isOpen, setOpen] = useState(true)
+  const { found, drawn, keep } = lastImport
+  if (!found) return null
+  const workflows = drawn ? { ...found.workflows, [drawn]: definition } : found.workflows
+  const [ids, files] = [Object.keys(workflows), Object.keys(found.files)]
+  const showWorkflow = (id: string, step?: string) => {
+    if (id === drawn) return step && choose(step)
+    const next = drawingOf(normalizeForCanvas(workflows[id]))
+    keep({ ...found, workflows })
+    change("", () => (step ? withSelection(next, { steps: [step] }) : next))
+    showAll()
+  }
+  const download = () => {
+    const texts = ids.map((id) => [`${id}.json`, `${JSON.stringify(workflows[id], null, 2)}\n`])
+    const all = { ...Object.fromEntries(texts), ...found.files }
+    save({ name: `${ids[0]}.zip`, content: () => zipOf(all) })
+  }
+  const groups = VERDICTS.map(([verdict, look, words]) => ({
+    ...{ look, words },
+    constructs: found.constructs.filter((one) => one.verdict === verdict),
+  })).filter(({ constructs }) => constructs.length)
+  const rows = groups.flatMap(({ constructs, ...group }) => constructs.map((one) => ({ ...one, ...group })))
+  return (
+    <section className="import-report" aria-label="Report of the import">
+      <header>
+        <h2 title={found.name}>Imported from {ENGINE_NAMES[found.engine] ?? found.engine}</h2>
+        <div className="line" role="status">
+          {groups.map(({ look, words, constructs }) => (
+            <span key={words} className={`status ${look}`}>
+              <i aria-hidden="true" />
+              {count(constructs.length)} {words}
+            </span>
+          ))}
+        </div>
+        <div className="actions">
+          <button
+            className="icon quiet"
+            aria-label={isOpen ? "Fold the report" : "Show the report"}
+            onClick={() => setOpen(!isOpen)}
+          >
+            {isOpen ? <ChevronDown size={16} /> : <ChevronUp size={16} />}
+          </button>
+          <button className="icon quiet" aria-label="Close the report" onClick={() => keep(undefined)}>
+            <X size={15} />
+          </button>
+        </div>
+      </header>
+      {isOpen && (
+        <div className="pane" tabIndex={0} role="group" aria-label="Constructs">
+          {(ids.length + files.length > 1 || !drawn) && (
+            <div className="line">
+              <select
+                aria-label="Workflow of the import"
+                value={drawn ?? ""}
+                onChange={({ target }) => showWorkflow(target.value)}
+              >
+                {!drawn && <option value="">choose…</option>}
+                {ids.map((id) => (
+                  <option key={id}>{id}</option>
+                ))}
+              </select>
+              <button onClick={download}>
+                <Download size={13} aria-hidden="true" /> Download all
+              </button>
+              <small>
+                {ids.length > 1 && `${ids.length} workflows, each saved by itself. `}
+                {files.length > 0 && `Further files: ${files.join(", ")}`}
+              </small>
+            </div>
+          )}
+          <table className="plain">
+            <tbody>
+              {found.to_make.slice(0, ROWS_MAX).map(({ kind, name, about, type }) => (
+                <tr key={`${kind} ${name}`}>
+                  <td className="wait">to be made</td>
+                  <th scope="row">
+                    {PAGE_BY_KIND[kind] ? <a href={href([PAGE_BY_KIND[kind]])}>{name}</a> : name}{" "}
+                    <small>{[kind, type].filter(Boolean).join(" to ")}</small>
+                  </th>
+                  <td>{renderInlineCode(about)}</td>
+                </tr>
+              ))}
+              {rows.slice(0, ROWS_MAX).map(({ name, kind, how, workflow, steps, look, words }, index) => (
+                <tr key={index}>
+                  <td>
+                    <span className={`status ${look}`}>
+                      <i aria-hidden="true" />
+                      {words}
+                    </span>
+                  </td>
+                  <th scope="row">
+                    {steps?.length ? (
+                      <button className="link" onClick={() => showWorkflow(workflow || ids[0], steps[0])}>
+                        {name || steps[0]}
+                      </button>
+                    ) : (
+                      name
+                    )}{" "}
+                    <small>
+                      {kind}
+                      {workflow && workflow !== drawn && `, in ${workflow}`}
+                    </small>
+                  </th>
+                  <td>{renderInlineCode(how ?? "")}</td>
+                </tr>
+              ))}
+            </tbody>
+          </table>
+          <More left={rows.length - ROWS_MAX} of="construct" />
+        </div>
+      )}
+    </section>
+  )
+}

@@ -1,0 +1,12 @@
+/** What an imported step was in its file. */
+
+import type { Json, WorkflowNode } from "../../../api"
+import { Collapsible } from "../../../components/basics"
+import { JsonView } from "../../../components/JsonView"
+
+export const ImportedSource = ({ node: { _source, type } }: { node: WorkflowNode }) =>
+  _source !== undefined && (
+    <Collapsible title="The original" open={type === "fail"}>
+      <JsonView value={_source as Json} name="The original" open={3} />
+    </Collapsible>
+  )

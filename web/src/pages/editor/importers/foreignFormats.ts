@@ -1,0 +1,48 @@
+/** Files of other engines: which are such, and what the node makes of one. */
+
+import { apiFetch, type Definition } from "../../../api"
+import { fromJson } from "../../../json"
+
+export interface Construct {
+  name: string
+  kind: string
+  verdict: "same" | "different" | "not_carried_over"
+  how?: string
+  workflow?: string
+  steps?: string[]
+}
+
+export interface ImportResult {
+  engine: string
+  /** By their ids, the main one first. */
+  workflows: Record<string, Definition>
+  constructs: Construct[]
+  to_make: { kind: string; name: string; about: string; type?: string }[]
+  files: Record<string, string>
+}
+
+const NATIVE_KEY = /^(nodes|edges|language|workflow_id|inputs)$/i
+const NATIVE_YAML_LINE =
+  /^[ \t]*["']?(nodes|edges)["']?[ \t]*:|^["']?(language|workflow_id|inputs)["']?[ \t]*:/im
+const FOREIGN_YAML_LINE = /^["']?(document|do|States|connections)["']?[ \t]*:/m
+
+/** What is no JSON, and was meant to be, counts as ours: it is told what is wrong with it. n8n has `nodes` too. */
+export function isForeign(text: string, name: string): boolean {
+  if (/\.py$/i.test(name)) return true
+  if (!/^\s*[{[]/.test(text)) return FOREIGN_YAML_LINE.test(text) || !NATIVE_YAML_LINE.test(text)
+  try {
+    const found = JSON.parse(text) as object
+    const keys = Object.keys(found)
+    if (Array.isArray(found) || (keys.includes("connections") && !keys.includes("edges"))) return true
+    return keys.length > 0 && !keys.some((key) => NATIVE_KEY.test(key))
+  } catch {
+    return false
+  }
+}
+
+/** Throws what the node has against it. */
+export async function importFile(file: File): Promise<ImportResult> {
+  const init = { method: "POST", headers: { "Content-Type": "application/octet-stream" }, body: file }
+  const response = await apiFetch(`/v1/imports?${new URLSearchParams({ name: file.name })}`, init)
+  return fromJson(await response.text()) as unknown as ImportResult
+}

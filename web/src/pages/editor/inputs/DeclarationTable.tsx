@@ -1,0 +1,231 @@
+/** The table of declared fields: the inputs of a workflow, or the questions of a form. */
+
+import { ChevronRight, Plus } from "lucide-react"
+import { use, useId, useState } from "react"
+import type { InputDeclaration } from "../../../api"
+import { brief, count, pluralize } from "../../../format"
+import { inputsOf, LanguageVersionContext, titleOf } from "../../../components/fields/Fields"
+import { namesOf } from "../../../components/diff/classificationDiff"
+import "./declarations.css"
+import {
+  updateDeclaration,
+  type DeclaredFields,
+  freeName,
+  INPUTS_MAX,
+  INPUT_KINDS,
+  kindOf,
+  withKind,
+} from "./declarations"
+import { DeclarationDetails } from "./DeclarationDetails"
+
+/** What became of a name; without `next` its field was removed. */
+export type FieldRename = { name: string; next?: string }
+
+interface DeclarationTableProps {
+  value: DeclaredFields | undefined
+  onChange: (value: DeclaredFields | undefined, rename?: FieldRename) => void
+  /** Of the step whose form it is: a question may be required for some of them. */
+  ports?: string[]
+  /** Each `path` begins with a field's name: `size.default`. */
+  problems?: { path: string; message: string }[]
+}
+
+const FORM_FIELDS_MAX = 50
+
+export function DeclarationTable({ value, onChange, ports, problems = [] }: DeclarationTableProps) {
+  const id = useId()
+  const level = use(LanguageVersionContext)
+  const [open, setOpen] = useState<number>()
+  const [added, setAdded] = useState<string>()
+  const rows = inputsOf({ inputs: value })
+  const [noun, rowsMax] = ports ? ["question", FORM_FIELDS_MAX] : ["input", INPUTS_MAX]
+  const put = (next: typeof rows, rename?: FieldRename) =>
+    onChange(next.length ? Object.fromEntries(next) : undefined, rename)
+  const add = () => {
+    const name = freeName(value ?? {}, noun)
+    put([...rows, [name, { type: "string" }]])
+    setAdded(name)
+    setOpen(rows.length)
+  }
+  return (
+    <div className="declarations">
+      {rows.length > 0 && (
+        <table aria-label={ports ? "Questions" : "Inputs"}>
+          <thead>
+            <tr>
+              <th>
+                <span className="unseen">More</span>
+              </th>
+              <th>Name</th>
+              <th>Type</th>
+              <th>Required</th>
+            </tr>
+          </thead>
+          {rows.map(([name, declaration], index) => {
+            const set = (next: InputDeclaration) => put(rows.with(index, [name, next]))
+            const own = problems.flatMap(({ path, message }) =>
+              `${path}.`.startsWith(`${name}.`) ? [{ key: path.slice(name.length + 1), message }] : [],
+            )
+            const kind = kindOf(declaration)
+            const words = INPUT_KINDS.filter((one) => one.level <= level).map(({ word }) => word)
+            const isOpen = open === index
+            const toggle = () => setOpen(isOpen ? undefined : index)
+            const summary = own.length ? `${own[0].key} ${own[0].message}` : summaryOf(declaration)
+            return (
+              <tbody key={index} className={isOpen ? "opened" : ""}>
+                <tr>
+                  <td>
+                    <button
+                      type="button"
+                      className="icon quiet"
+                      aria-label={`More of ${name}`}
+                      title="Title, text, default, choices"
+                      aria-expanded={isOpen}
+                      onClick={toggle}
+                    >
+                      <ChevronRight size={14} />
+                    </button>
+                  </td>
+                  <td>
+                    <NameInput
+                      label={`Name of the ${noun}`}
+                      name={name}
+                      isNew={name === added}
+                      isTaken={(next) => Object.hasOwn(value ?? {}, next)}
+                      onRename={(next) => put(rows.with(index, [next, declaration]), { name, next })}
+                    />
+                  </td>
+                  <td>
+                    <select
+                      aria-label={`Type of ${name}`}
+                      value={kind}
+                      onChange={({ target }) => set(withKind(declaration, target.value))}
+                    >
+                      {!words.includes(kind) && <option disabled>{kind}</option>}
+                      {words.map((word) => (
+                        <option key={word}>{word}</option>
+                      ))}
+                    </select>
+                  </td>
+                  <td>
+                    <input
+                      type="checkbox"
+                      aria-label={`${name} is required`}
+                      checked={!!declaration.required}
+                      onChange={({ target }) =>
+                        set(
+                          updateDeclaration(declaration, {
+                            required: target.checked || undefined,
+                            required_when: undefined,
+                          }),
+                        )
+                      }
+                    />
+                  </td>
+                </tr>
+                {(isOpen || summary) && (
+                  <tr>
+                    <td />
+                    <td colSpan={3}>
+                      {isOpen ? (
+                        <DeclarationDetails
+                          name={name}
+                          declaration={declaration}
+                          onChange={set}
+                          ports={ports}
+                          problems={own}
+                          mayMove={(by) => index + by in rows}
+                          onMove={(by) => {
+                            put(rows.with(index, rows[index + by]).with(index + by, rows[index]))
+                            setAdded(undefined)
+                            setOpen(index + by)
+                          }}
+                          onRemove={() => {
+                            put(rows.toSpliced(index, 1), { name })
+                            setOpen(undefined)
+                            document.getElementById(id)?.focus()
+                          }}
+                        />
+                      ) : (
+                        <small className={own.length ? "bad" : "summary"} onClick={toggle}>
+                          {summary}
+                        </small>
+                      )}
+                    </td>
+                  </tr>
+                )}
+              </tbody>
+            )
+          })}
+        </table>
+      )}
+      <button type="button" id={id} onClick={add} disabled={rows.length >= rowsMax}>
+        <Plus size={13} aria-hidden="true" /> Add {ports ? "a question" : "an input"}
+      </button>{" "}
+      {rows.length >= rowsMax && (
+        <small role="status">
+          There may be {count(rowsMax)} {noun}s.
+        </small>
+      )}
+    </div>
+  )
+}
+
+function summaryOf(declaration: InputDeclaration): string {
+  const { description, default: preset, choices, required_when } = declaration
+  return [
+    titleOf(declaration) || (typeof description === "string" && description),
+    declaration.class && `class ${namesOf(declaration.class).join(", ")}`,
+    preset !== undefined && `default ${brief(preset, 30)}`,
+    Array.isArray(choices) && pluralize(choices.length, "choice"),
+    required_when && `required when ${[required_when].flat().join(" or ")}`,
+  ]
+    .filter(Boolean)
+    .join(" · ")
+}
+
+interface NameProps {
+  label: string
+  name: string
+  isNew: boolean
+  isTaken: (name: string) => boolean
+  onRename: (name: string) => void
+}
+
+/** Taken when it is left: on the way to a new name there may be one that another field has. */
+function NameInput({ label, name, isNew, isTaken, onRename }: NameProps) {
+  const id = useId()
+  const [typed, setTyped] = useState<string>()
+  const newName = typed?.trim() ?? name
+  const fault =
+    newName === name ? "" : !newName ? "It needs a name." : isTaken(newName) ? "Another has this name." : ""
+  const commit = () => {
+    if (newName !== name && !fault) onRename(newName)
+    setTyped(undefined)
+  }
+  return (
+    <>
+      <input
+        aria-label={label}
+        autoFocus={isNew}
+        autoComplete="off"
+        autoCapitalize="off"
+        spellCheck={false}
+        value={typed ?? name}
+        aria-invalid={!!fault}
+        aria-describedby={fault ? id : undefined}
+        onFocus={({ target }) => isNew && target.select()}
+        onChange={({ target }) => setTyped(target.value)}
+        onKeyDown={({ key }) =>
+          key === "Enter" && !fault ? commit() : key === "Escape" && setTyped(undefined)
+        }
+        onBlur={commit}
+      />
+      {fault && (
+        <small id={id} className="bad">
+          {fault}
+        </small>
+      )}
+    </>
+  )
+}

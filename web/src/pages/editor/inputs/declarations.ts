@@ -1,0 +1,112 @@
+/** Declared fields in people's words, and what changing one means for the rest of it. */
+
+import type { Definition, InputDeclaration, Json } from "../../../api"
+import { count } from "../../../format"
+import { textOf } from "../../../json"
+import { numberOf } from "../../../components/fields/Fields"
+
+export type DeclaredFields = Record<string, InputDeclaration>
+
+/** As the node has them (node/language/inputs.py). */
+export const INPUTS_MAX = 1000
+export const CHOICES_MAX = 1000
+export const TITLE_MAX = 200
+
+export const INPUT_KINDS: { word: string; type: string; format?: string; level: number }[] = [
+  { word: "text", type: "string", level: 1 },
+  { word: "several lines", type: "string", format: "lines", level: 2 },
+  { word: "number", type: "number", level: 1 },
+  { word: "yes or no", type: "boolean", level: 1 },
+  { word: "date", type: "string", format: "date", level: 2 },
+  { word: "date and time", type: "string", format: "datetime", level: 2 },
+  { word: "file", type: "bytes", level: 2 },
+  { word: "list", type: "array", level: 1 },
+  { word: "object", type: "object", level: 1 },
+  { word: "anything", type: "any", level: 1 },
+]
+
+/** What no word fits is shown as it was written. */
+export function kindOf({ type, format }: InputDeclaration): string {
+  const effectiveType = type ?? (format ? "string" : "any")
+  const found = INPUT_KINDS.find(
+    (kind) => kind.type === effectiveType && kind.format === (format ?? undefined),
+  )
+  return found?.word ?? [textOf(effectiveType), textOf(format ?? undefined)].join(" ").trim()
+}
+
+export const takesChoices = (declaration: InputDeclaration) =>
+  ["text", "number", "list", "anything"].includes(kindOf(declaration))
+
+/** Keys without a value go: at level 1 one that it does not know is enough for all inputs to be passed over. */
+export const updateDeclaration = (
+  declaration: InputDeclaration,
+  changes: InputDeclaration,
+): InputDeclaration =>
+  Object.fromEntries(
+    Object.entries({ ...declaration, ...changes }).filter(([, value]) => value !== undefined),
+  )
+
+/** Its default and its choices stay where they fit the new kind. */
+export function withKind(declaration: InputDeclaration, word: string): InputDeclaration {
+  const { type, format } = INPUT_KINDS.find((kind) => kind.word === word)!
+  const fits = (value: Json | undefined) =>
+    type === "any" ||
+    (type === "array"
+      ? Array.isArray(value)
+      : typeof value === type && type !== "object" && !format?.startsWith("date"))
+  const { choices, default: preset } = declaration
+  const retainsChoices =
+    takesChoices({ type, format }) && Array.isArray(choices) && (type === "array" || choices.every(fits))
+  return updateDeclaration(declaration, {
+    type,
+    format,
+    choices: retainsChoices ? choices : undefined,
+    default: fits(preset) ? preset : undefined,
+  })
+}
+
+/** One in each line; those of a number are numbers, and those that were numbers stay so. */
+export function parseChoices(text: string, { type, choices }: InputDeclaration): Json[] | undefined {
+  const numbers = new Set(
+    Array.isArray(choices) ? choices.filter((one) => typeof one !== "string").map(textOf) : [],
+  )
+  const lines = text.split(/\r?\n/).flatMap((line) => line.trim() || [])
+  const isNumber = (line: string) => type === "number" || numbers.has(line)
+  return lines.length ? lines.map((line) => (isNumber(line) ? numberOf(line)! : line)) : undefined
+}
+
+export const titleLengthError = (text: string) =>
+  [...text].length > TITLE_MAX
+    ? `This has ${count([...text].length)} characters, and may have ${TITLE_MAX}.`
+    : ""
+
+export function choicesError({ type, choices }: InputDeclaration): string {
+  if (!Array.isArray(choices)) return ""
+  if (choices.length > CHOICES_MAX)
+    return `These are ${count(choices.length)} choices, and there may be ${count(CHOICES_MAX)}.`
+  const seen = new Set<string>()
+  for (const choice of choices) {
+    const written = JSON.stringify(choice)
+    if (seen.has(written)) return `${textOf(choice)} is there twice.`
+    if (type === "number" && typeof choice === "string") return `${choice} is no number.`
+    if (titleLengthError(textOf(choice))) return `A choice may have ${TITLE_MAX} characters.`
+    seen.add(written)
+  }
+  return ""
+}
+
+export function freeName(declared: DeclaredFields, stem: string): string {
+  let number = 1
+  while (Object.hasOwn(declared, `${stem}_${number}`)) number++
+  return `${stem}_${number}`
+}
+
+/** The value that is pinned for an input under its new name; without one it goes. */
+export function renamePinnedInput(rest: Definition, name: string, next?: string): Definition {
+  const samples = rest._samples as { inputs?: Record<string, Json> } | undefined
+  if (!samples?.inputs || !Object.hasOwn(samples.inputs, name)) return rest
+  const entries = Object.entries(samples.inputs).flatMap(([key, value]) =>
+    key === name ? (next ? [[next, value]] : []) : key === next ? [] : [[key, value]],
+  )
+  return { ...rest, _samples: { ...samples, inputs: Object.fromEntries(entries) } }
+}

@@ -1,0 +1,54 @@
+/** When an input gets another name, expressions follow: the node reads those, as it runs them. */
+
+import { type Definition, type ProblemLocation, post, type Problem } from "../../../api"
+import { toValidationIssue } from "../../../components/useValidation"
+import { withStep } from "../drawing"
+import { useEditor } from "../editorContext"
+
+interface RenameResponse {
+  workflow: Definition
+  left: ProblemLocation[]
+}
+
+const isSame = (one: unknown, other: unknown) => JSON.stringify(one) === JSON.stringify(other)
+
+/** Gives what to call when the table has taken the new name, under the name of that change. */
+export function useInputRename() {
+  const { definition, change } = useEditor()
+  return async (changeName: string, name: string, next: string) => {
+    const { language, nodes, policy, subject } = definition
+    let response: RenameResponse
+    try {
+      response = await post<RenameResponse>("/v1/workflows:rename-steps", {
+        workflow: { language, nodes, policy, subject },
+        inputs: { [name]: next },
+      })
+    } catch (error) {
+      const message = `Expressions that read ${name} do not read ${next}: ${(error as Problem).message}`
+      return change(changeName, (before) => before, [toValidationIssue({ path: "", message }, definition)])
+    }
+    const { workflow, left } = response
+    const touched = (workflow.nodes ?? []).flatMap((node, place) =>
+      isSame(node, nodes![place]) ? [] : [{ sent: nodes![place], node }],
+    )
+    const keys = ["policy", "subject"].filter((key) => !isSame(workflow[key], definition[key]))
+    if (!touched.length && !left.length && !keys.length) return
+    change(
+      changeName,
+      (before) => {
+        const rest = keys
+          .filter((key) => isSame(before.rest[key], definition[key]))
+          .reduce((others, key) => ({ ...others, [key]: workflow[key] }), before.rest)
+        return touched.reduce(
+          (drawing, { sent, node }) => {
+            const current = drawing.steps.find(({ id }) => id === node.id)?.data.node
+            if (!current || current.data !== sent.data || current.policy !== sent.policy) return drawing // what was typed since stays
+            return withStep(drawing, { ...current, data: node.data, policy: node.policy })
+          },
+          { ...before, rest },
+        )
+      },
+      left.map((place) => toValidationIssue(place, workflow)),
+    )
+  }
+}

@@ -1,0 +1,120 @@
+/** In a step's panel: what its type is for, what it may do to the outside, and an example. */
+
+import type { Json, WorkflowNode } from "../../../api"
+import { portsOf } from "../../../graph/layout"
+import { describeSchemaType } from "../../../packages/api"
+import { renderInlineCode, Collapsible, showToast } from "../../../components/basics"
+import { useEditor } from "../editorContext"
+import { type StepType, typeNamed } from "./catalogue"
+import { StepPackageVersion } from "./PackageVersions"
+import "./steps.css"
+
+interface StepTypeHelpProps {
+  node: WorkflowNode
+  onChange: (node: WorkflowNode) => void
+}
+
+export function StepTypeHelp({ node, onChange }: StepTypeHelpProps) {
+  const { types, level } = useEditor()
+  const own = typeNamed(types, node.type)
+  if (!own) return null
+  const called = own.name === "task" ? typeNamed(types, node.data?.step) : undefined
+  const type = called?.user ? called : own
+  const ports =
+    own.ports?.length === 0 ? [] : portsOf(node, [], level).filter((port) => port && port !== "error")
+  const hasSideEffects = !type.outside.startsWith("Nothing")
+  const canApplyExample = !type.user && own.name !== "task" && Object.keys(type.example).length > 0
+  const applyExample = () => {
+    const preserved = Object.entries(node.data ?? {}).filter(
+      ([name]) => name === "label" || name.startsWith("_"),
+    )
+    onChange({ ...node, data: { ...Object.fromEntries(preserved), ...type.example } })
+    showToast(`${node.id} has the fields of the example. Ctrl Z brings yours back.`)
+  }
+  return (
+    <section className="about-type" aria-label={`About ${own.name}`}>
+      <p>{renderInlineCode(type.does)}</p>
+      {hasSideEffects && (
+        <p className="hint">
+          <b>Outside:</b> {renderInlineCode(type.outside)}
+        </p>
+      )}
+      {type.package && <StepPackageVersion name={type.package} version={type.version!} />}
+      <Collapsible title={type.outcome ? "Example and ports" : "Result and ports"}>
+        <dl>
+          <Example type={type} />
+          <dt>Ports</dt>
+          <dd>
+            {ports.length
+              ? renderInlineCode(ports.map((port) => `\`${port}\``).join(", "))
+              : "One, for its result"}
+            {level === 2 && renderInlineCode("; `error` when it fails")}
+          </dd>
+          {!hasSideEffects && (
+            <>
+              <dt>Outside</dt>
+              <dd>{type.outside}</dd>
+            </>
+          )}
+        </dl>
+        {canApplyExample && <button onClick={applyExample}>Use this example</button>}
+      </Collapsible>
+    </section>
+  )
+}
+
+function Example({ type: { example, outcome, returns, result } }: { type: StepType }) {
+  if (!outcome)
+    return (
+      <>
+        <dt>Gives</dt>
+        <dd>{renderInlineCode(returns || "What the function returns.")}</dd>
+        {Object.entries(result?.properties ?? {}).map(([name, field]) => (
+          <dd key={name}>
+            <code>{name}</code> <em>{describeSchemaType(field)}</em>{" "}
+            {renderInlineCode(field.description ?? "")}
+          </dd>
+        ))}
+      </>
+    )
+  const { given, when, gives, has_more } = outcome
+  const fields = Object.entries(example)
+  return (
+    <>
+      {given.length > 0 && <dt>Gets</dt>}
+      {given.map((value, index) => (
+        <dd key={index}>
+          <code>{inlineJson(value)}</code>
+        </dd>
+      ))}
+      {fields.length > 0 && <dt>Fields</dt>}
+      {fields.map(([name, value]) => (
+        <dd key={name}>
+          {name.replaceAll("_", " ")}: <code>{typeof value === "string" ? value : inlineJson(value)}</code>
+        </dd>
+      ))}
+      {when && (
+        <>
+          <dt>Then</dt>
+          <dd>{renderInlineCode(when)}</dd>
+        </>
+      )}
+      {gives !== null && (
+        <>
+          <dt>Gives</dt>
+          <dd>
+            <code>{has_more ? inlineJson(gives).replace(/}$/, ", …}") : inlineJson(gives)}</code>
+          </dd>
+        </>
+      )}
+    </>
+  )
+}
+
+/** JSON in one line, with spaces at which it may break. */
+function inlineJson(value: Json): string {
+  if (Array.isArray(value)) return `[${value.map(inlineJson).join(", ")}]`
+  if (value === null || typeof value !== "object") return JSON.stringify(value)
+  const fields = Object.entries(value).map(([name, inner]) => `"${name}": ${inlineJson(inner)}`)
+  return `{${fields.join(", ")}}`
+}

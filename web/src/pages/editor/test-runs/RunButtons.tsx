@@ -1,0 +1,54 @@
+/** *Run*, above the canvas, and its key. */
+
+import { Play, TextCursorInput } from "lucide-react"
+import { useEffect, useRef } from "react"
+import { showToast } from "../../../components/basics"
+import { useEditor } from "../editorContext"
+import { useRun } from "./useRunController"
+
+/** `atOnce`: an example, which runs when it is opened. */
+export function RunButtons({ atOnce }: { atOnce: boolean }) {
+  const { drawing, verdict } = useEditor()
+  const { start, isStarting, setAsking, source } = useRun()
+  const isEmpty = !drawing.steps.length
+  const run = () => (isEmpty ? showToast("There is no step to run yet.") : void start({ kind: "run" }))
+  useEffect(() => {
+    const onKey = (event: KeyboardEvent) => {
+      const isRunShortcut = event.key === "Enter" && (event.ctrlKey || event.metaKey)
+      if (!isRunShortcut || document.querySelector("dialog[open]")) return
+      event.preventDefault()
+      event.stopPropagation()
+      run()
+    }
+    addEventListener("keydown", onKey, true) // before a field takes it for a new line
+    return () => removeEventListener("keydown", onKey, true)
+  })
+  const hasRun = useRef(!!source.execution)
+  useEffect(() => {
+    if (!atOnce || hasRun.current) return
+    hasRun.current = true
+    run()
+  })
+  const isDisabled = isEmpty || !!verdict?.faults.length
+  return (
+    <span className="run-buttons">
+      <button
+        onClick={run}
+        disabled={isDisabled}
+        aria-busy={isStarting}
+        title="Run the drawing as it is (Ctrl Enter)"
+      >
+        <Play size={14} aria-hidden="true" /> Run
+      </button>
+      <button
+        className="icon"
+        aria-label="Run with other inputs"
+        title="Run with other inputs"
+        disabled={isDisabled}
+        onClick={() => setAsking({ about: "inputs", wish: { kind: "run" } })}
+      >
+        <TextCursorInput size={14} />
+      </button>
+    </span>
+  )
+}

@@ -1,0 +1,272 @@
+/** What is asked before something is started: inputs, whether a write is sent, values that are missing. */
+
+import { useEffect, useState } from "react"
+import { ENDED, type ProblemLocation, type Problem, type ExecutionSummary } from "../../../api"
+import { formatUtcTime, formatTime, shortId } from "../../../format"
+import { sendable } from "../../../json"
+import { useQuery } from "../../../live"
+import { renderInlineCode, Dialog, ProblemNote, StatusMark } from "../../../components/basics"
+import { JsonField } from "../../../components/fields/Fields"
+import { Form } from "../../../components/Form"
+import { InputFields } from "../../../components/StartDialog"
+import { useEditor } from "../editorContext"
+import { hasRunAny } from "./outcomes"
+import { pinnedValues, pinPrivacyError, pinSizeError, withPinned, withPinnedResult } from "./samples"
+import { useRun, type RunRequest } from "./useRunController"
+
+export function RunDialogs() {
+  const { asking, setAsking, start } = useRun()
+  // After a pin the wish is started anew, once the drawing has it.
+  const [pendingRequest, setPendingRequest] = useState<RunRequest>()
+  useEffect(() => {
+    if (!pendingRequest) return
+    setPendingRequest(undefined)
+    void start(pendingRequest)
+  })
+  const close = () => setAsking((present) => (present === asking ? undefined : present))
+  switch (asking?.about) {
+    case "inputs":
+      return <InputsDialog wish={asking.wish} onClose={close} />
+    case "writes":
+      return <ConfirmWritesDialog {...asking} onClose={close} />
+    case "values":
+      return <MissingValuesDialog {...asking} onClose={close} />
+    case "source":
+      return <SourceDialog onClose={close} />
+    case "pin":
+      return <PinDialog step={asking.step} onPinned={() => setPendingRequest(asking.then)} onClose={close} />
+  }
+}
+
+interface RunDialogProps {
+  wish: RunRequest
+  onClose: () => void
+}
+
+function InputsDialog({ wish, onClose }: RunDialogProps) {
+  const { definition, change } = useEditor()
+  const { inputs, masked, foreign, begin, setAsking } = useRun()
+  const [given, setGiven] = useState(inputs)
+  const [inputErrors, setInputErrors] = useState<ProblemLocation[]>()
+  const wasPinned = Object.keys(pinnedValues(definition, "inputs")).length > 0
+  const [isPinned, setPinned] = useState(wasPinned)
+  const pinError = isPinned ? pinSizeError(given) : ""
+  const work = async () => {
+    if (pinError) return ""
+    if (isPinned || wasPinned)
+      change("inputs", (before) => ({
+        ...before,
+        rest: withPinned(before.rest, "inputs", isPinned ? given : {}),
+      }))
+    await begin({ ...wish, inputs: given }).catch((problem: Problem) => {
+      setInputErrors(problem.places)
+      throw problem
+    })
+    return ""
+  }
+  return (
+    <Dialog title="Inputs of this run" onClose={onClose}>
+      <Form work={work} onDone={onClose}>
+        {foreign && wish.kind === "run" && (
+          <p className="note wait">
+            These are the inputs of execution {shortId(foreign)}, which was started elsewhere. What steps
+            write is sent for real, once more.
+          </p>
+        )}
+        {masked.length > 0 && <p className="note">Masked inputs are not filled in: {masked.join(", ")}.</p>}
+        <InputFields definition={definition} values={given} onChange={setGiven} problems={inputErrors} />
+        <div className="field">
+          <label>
+            <input type="checkbox" checked={isPinned} onChange={({ target }) => setPinned(target.checked)} />{" "}
+            Pin them
+          </label>
+          <small className={pinError ? "bad" : ""}>
+            {pinError ||
+              "Pinned values are saved with the drawing, unmasked. Others are taken from the last run."}
+          </small>
+        </div>
+        <footer>
+          <button type="button" className="quiet" onClick={() => setAsking({ about: "source" })}>
+            Values of another run…
+          </button>
+          <button className="primary">{wish.kind === "run" ? "Run" : "Go on"}</button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}
+
+function ConfirmWritesDialog({ wish, steps, onClose }: RunDialogProps & { steps: ProblemLocation[] }) {
+  const { started, setAsking, runs, whole } = useRun()
+  const paths = steps.map(({ path }) => path)
+  const isAgain = wish.kind === "correct" && hasRunAny(runs, paths)
+  const send = async () => {
+    await started(wish, paths)
+    onClose()
+    return ""
+  }
+  return (
+    <Dialog title={isAgain ? "Send it again?" : "Send it for real?"} onClose={onClose}>
+      <Form work={send} onDone={onClose}>
+        <p>This may change something outside, which cannot be taken back here. Nothing has been sent yet.</p>
+        {wish.kind === "correct" && whole && !ENDED.has(whole.execution.status) && (
+          <p className="note wait">
+            The run before has not ended, and may send the same. Cancel it first if it should not.
+          </p>
+        )}
+        {wish.kind === "correct" && !isAgain && whole && ENDED.has(whole.execution.status) && (
+          <p className="note wait">An earlier run may have sent the same, also by a step of another name.</p>
+        )}
+        <ul className="asked">
+          {steps.map(({ path, message }) => (
+            <li key={path}>
+              <span>
+                <b>{path}</b> {renderInlineCode(message)}
+              </span>
+              <button
+                type="button"
+                aria-label={`Give ${path} its answer instead`}
+                onClick={() => setAsking({ about: "pin", step: path, then: wish })}
+              >
+                Give its answer instead…
+              </button>
+            </li>
+          ))}
+        </ul>
+        <footer>
+          <button type="button" onClick={onClose}>
+            Send nothing
+          </button>
+          <button className="danger">Send it</button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}
+
+function MissingValuesDialog({ wish, steps, onClose }: RunDialogProps & { steps: ProblemLocation[] }) {
+  const { definition } = useEditor()
+  const { begin, setAsking } = useRun()
+  const isStep = (id: string) => definition.nodes?.some((node) => node.id === id)
+  const runBefore = async () => {
+    if (wish.kind !== "run") await begin({ ...wish, kind: "up to" })
+    return ""
+  }
+  return (
+    <Dialog title="It needs values that are not there yet" onClose={onClose}>
+      <Form work={runBefore} onDone={onClose}>
+        <ul className="asked">
+          {steps.map(({ path, message }) => (
+            <li key={path}>
+              <span>
+                <b>{path}</b> {renderInlineCode(message)}
+              </span>
+              <button
+                type="button"
+                aria-label={`Type the value of ${path}`}
+                onClick={() =>
+                  setAsking(
+                    isStep(path) ? { about: "pin", step: path, then: wish } : { about: "inputs", wish },
+                  )
+                }
+              >
+                Type it…
+              </button>
+            </li>
+          ))}
+        </ul>
+        <footer>
+          <button type="button" className="quiet" onClick={() => setAsking({ about: "source" })}>
+            Values of another run…
+          </button>
+          <button className="primary">Run up to here</button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}
+
+function PinDialog({ step, onPinned, onClose }: { step: string; onPinned: () => void; onClose: () => void }) {
+  const { definition, change } = useEditor()
+  const { outcomes } = useRun()
+  const [value, setValue] = useState(() => {
+    const [results, outcome] = [pinnedValues(definition, "results"), outcomes.get(step)]
+    const last = outcome && !pinPrivacyError(outcome) ? outcome.value : undefined
+    return Object.hasOwn(results, step) ? results[step] : last === undefined ? undefined : sendable(last)
+  })
+  const pinError = pinSizeError(value)
+  const pin = async () => {
+    if (pinError || value === undefined) return ""
+    change("", (before) => ({ ...before, rest: withPinnedResult(before.rest, step, value) }))
+    onPinned()
+    return `${step} is pinned`
+  }
+  return (
+    <Dialog title={`The result of ${step}`} onClose={onClose}>
+      <Form work={pin} onDone={onClose}>
+        <JsonField
+          label="Result"
+          value={value}
+          onChange={setValue}
+          rows={8}
+          required
+          problem={pinError}
+          hint="In the editor the step gives this instead of running. It is saved with the drawing; executions that are started elsewhere pass it over."
+        />
+        <footer>
+          <button className="primary">Pin it</button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}
+
+const EXECUTIONS_SHOWN_MAX = 20
+
+function SourceDialog({ onClose }: { onClose: () => void }) {
+  const { story, definition } = useEditor()
+  const { take, source } = useRun()
+  const [text, setText] = useState(story.base?.id ?? definition.workflow_id ?? "")
+  const query = new URLSearchParams({
+    limit: `${EXECUTIONS_SHOWN_MAX * 5}`,
+    ...(text.trim() && { text: text.trim() }),
+  })
+  const { data, error } = useQuery<{ executions: ExecutionSummary[] }>(`/v1/executions?${query}`, {
+    live: false,
+  })
+  const found = data?.executions
+    .filter(({ tags }) => (tags.trial ?? "*") === "*")
+    .slice(0, EXECUTIONS_SHOWN_MAX)
+  const hasPins = Object.keys(definition._samples ?? {}).length > 0
+  return (
+    <Dialog title="Values of another run" onClose={onClose}>
+      <div className="field">
+        <label htmlFor="run-search">Find an execution</label>
+        <input id="run-search" type="search" value={text} onChange={({ target }) => setText(target.value)} />
+        <small>
+          By a part of its id, workflow, tags or error.{hasPins && " Pinned values go before its own."}
+        </small>
+      </div>
+      <ProblemNote problem={error} />
+      <ul className="offered" aria-label="Executions">
+        {found?.map(({ id, workflow_id, status, created_at }) => (
+          <li key={id}>
+            <button
+              className="quiet"
+              aria-current={source.execution?.includes(id)}
+              onClick={() => {
+                take(id)
+                onClose()
+              }}
+            >
+              <span className="mono">{shortId(id)}</span> <b>{workflow_id || "unnamed"}</b>
+              <StatusMark status={status} />
+              <time title={formatUtcTime(created_at)}>{formatTime(created_at)}</time>
+            </button>
+          </li>
+        ))}
+      </ul>
+      {found?.length === 0 && <p className="hint">None of the latest executions has that.</p>}
+    </Dialog>
+  )
+}

@@ -1,0 +1,110 @@
+/** Below the canvas: how the last run stands, why it waits or has failed, and its result. */
+
+import { Square } from "lucide-react"
+import { useEffect } from "react"
+import { apiPath, ENDED, type Execution } from "../../../api"
+import { brief, executionDuration, pluralize } from "../../../format"
+import { useQuery } from "../../../live"
+import { Masked } from "../../../masks/Masked"
+import { ShowButton } from "../../../masks/RevealScope"
+import { ExecutionId, Collapsible, StatusMark } from "../../../components/basics"
+import { JsonView } from "../../../components/JsonView"
+import { href } from "../../../route"
+import { IfPermitted } from "../../../session"
+import { Diagnosis } from "../../executions/Diagnosis"
+import { useEditor } from "../editorContext"
+import { testedStep } from "./outcomes"
+import { useRun } from "./useRunController"
+
+export function RunStatusBar() {
+  const { choose, story } = useEditor()
+  const { runs, isLive, stop, earlier, setAsking } = useRun()
+  const [run] = runs
+  const otherRunButton = (
+    <button className="quiet" onClick={() => setAsking({ about: "source" })}>
+      Values of another run…
+    </button>
+  )
+  if (!run)
+    return (
+      story.base && (
+        <section className="run-line" aria-label="Last run">
+          <p className="line">
+            <span className="hint">Not run here yet</span>
+            <span className="end">{otherRunButton}</span>
+          </p>
+        </section>
+      )
+    )
+  const { execution, tried } = run
+  const { id, status, finished_at, final_output, tags } = execution
+  const step = testedStep(run)
+  const pinnedCount = step ? 0 : (tried?.given.length ?? 0)
+  return (
+    <section className="run-line" aria-label="Last run">
+      <p className="line" role="status">
+        <b>{step ? `Trial of ${step}` : tags.corrects ? "Corrected run" : "Run"}</b>
+        <StatusMark status={status} />
+        {finished_at && <span className="hint">{executionDuration(execution, 0)}</span>}
+        {pinnedCount > 0 && (
+          <span className="hint" title={tried!.given.join(", ")}>
+            {pluralize(pinnedCount, "step")} did not run:{" "}
+            {pinnedCount === 1 ? "its result was" : "their results were"} {tags.corrects ? "kept" : "pinned"}
+          </span>
+        )}
+        <ExecutionId id={id} href={href(["executions", id])} />
+        <span className="end">
+          <ShowButton />
+          {isLive && (
+            <IfPermitted may="executions:operate">
+              <button onClick={() => void stop()}>
+                <Square size={12} aria-hidden="true" /> Cancel
+              </button>
+            </IfPermitted>
+          )}
+          {otherRunButton}
+        </span>
+      </p>
+      <Diagnosis execution={execution} onChoose={choose} />
+      {earlier.map((one) => (
+        <EarlierRun key={one} id={one} />
+      ))}
+      {status === "completed" && !step && (
+        <Collapsible
+          title={
+            <>
+              Result{" "}
+              <code>
+                <Masked text={brief(final_output, 200)} />
+              </code>
+            </>
+          }
+        >
+          <JsonView value={final_output} name="result of the run" />
+        </Collapsible>
+      )}
+    </section>
+  )
+}
+
+/** A run that the canvas shows no longer, until it ends. */
+function EarlierRun({ id }: { id: string }) {
+  const { stop, forget } = useRun()
+  const { data } = useQuery<Execution>(apiPath("executions", id), { gap_ms: 1000 })
+  const hasEnded = !!data && ENDED.has(data.status)
+  useEffect(() => {
+    if (hasEnded) forget(id)
+  }, [hasEnded, id, forget])
+  if (!data || hasEnded) return null
+  return (
+    <p className="line">
+      <span className="hint">An earlier run from here has not ended:</span>
+      <ExecutionId id={id} href={href(["executions", id])} />
+      <IfPermitted may="executions:operate">
+        <button className="link" onClick={() => void stop([id])}>
+          Cancel that
+        </button>
+      </IfPermitted>
+    </p>
+  )
+}

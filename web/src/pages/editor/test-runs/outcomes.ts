@@ -1,0 +1,230 @@
+/** What the last run, and the trials after it, say of each step; and which of that still fits the drawing. Pure. */
+
+import {
+  type Definition,
+  ENDED,
+  type Execution,
+  type Json,
+  type Step,
+  type StepError,
+  type StepStatus,
+  type WorkflowNode,
+} from "../../../api"
+import { isLongNumber } from "../../../json"
+
+/** What `GET /v1/trials/{id}` adds to the execution of a trial. */
+export interface TestRunDetails {
+  results: Record<string, Json>
+  /** Steps that did not run: they were given their result. */
+  given: string[]
+}
+
+export interface Run {
+  execution: Execution
+  /** The drawing as it was then. */
+  drawn: Definition
+  inputs: Record<string, Json>
+  tried?: TestRunDetails
+  /** Its results may be marked values that *Show* has opened. Its inputs never are. */
+  isOpened?: boolean
+  /** The execution whose inputs it has, if that was started elsewhere: itself, or one that it corrects. */
+  foreign?: string
+}
+
+export interface StepOutcome {
+  status: StepStatus
+  value?: Json
+  error?: StepError
+  took?: number
+  attempt: number
+  waitsFor: string
+  /** In a loop: rounds that have ended, and all. */
+  rounds?: [done: number, all: number]
+  isGiven: boolean
+  run: Run
+}
+
+const STATUS_PRIORITY: StepStatus[] = [
+  "failed",
+  "outcome_unknown",
+  "running",
+  "waiting",
+  "queued",
+  "cancelled",
+  "completed",
+  "skipped",
+  "pending",
+]
+const FINISHED_STATUSES: ReadonlySet<StepStatus> = new Set(["completed", "failed", "skipped"])
+
+function groupBy<T>(all: T[], keyOf: (one: T) => string): Map<string, T[]> {
+  const groups = new Map<string, T[]>()
+  for (const one of all) groups.get(keyOf(one))?.push(one) ?? groups.set(keyOf(one), [one])
+  return groups
+}
+
+const durationMs = ({ started_at, finished_at, usage }: Step) =>
+  started_at && finished_at
+    ? Date.parse(finished_at) - Date.parse(started_at) || (usage?.wall_s ?? 0) * 1000
+    : 0
+
+/** Of one step, or of all its rounds. */
+function outcomeOf(run: Run, id: string, iterations: Step[]): StepOutcome {
+  const dominant = iterations.reduce((one, other) =>
+    STATUS_PRIORITY.indexOf(other.status) < STATUS_PRIORITY.indexOf(one.status) ? other : one,
+  )
+  const { tried, execution } = run
+  const results = tried && Object.hasOwn(tried.results, id) ? tried.results : execution.node_results
+  const isGiven = !!tried?.given.includes(id)
+  return {
+    status: dominant.status,
+    value: Object.hasOwn(results, id) ? results[id] : undefined,
+    error: dominant.status === "completed" ? undefined : (dominant.error ?? undefined),
+    took: isGiven ? undefined : iterations.reduce((sum, iteration) => sum + durationMs(iteration), 0),
+    attempt: iterations.reduce((most, { attempt }) => Math.max(most, attempt), 0),
+    waitsFor: dominant.status === "waiting" ? (dominant.waits_for ?? "") : "",
+    rounds:
+      iterations.length > 1
+        ? [iterations.filter(({ status }) => FINISHED_STATUSES.has(status)).length, iterations.length]
+        : undefined,
+    isGiven,
+    run,
+  }
+}
+
+/** The step that a trial is of; none for a run of the whole drawing. */
+export const testedStep = ({ execution: { tags }, tried }: Run) =>
+  !tried || tags.trial === "*" ? undefined : tags.trial
+
+const hasStarted = ({ status, attempt }: Step) => attempt > 0 || !["pending", "skipped"].includes(status)
+
+/** Steps that these runs have come to, with the bodies of such loops: not every round is told. */
+function startedSteps(runs: Run[]): Set<string> {
+  const found = new Set<string>()
+  for (const { execution, drawn } of runs) {
+    const started = new Set(execution.steps?.filter(hasStarted).map(({ id }) => id))
+    const outgoing = groupBy(drawn.edges ?? [], ({ source }) => source)
+    const entries = drawn.edges?.filter(
+      ({ source, sourceHandle }) => started.has(source) && ["item", "body"].includes(sourceHandle ?? ""),
+    )
+    const bodies = new Set(entries?.map(({ target }) => target))
+    for (const step of bodies) for (const { target } of outgoing.get(step) ?? []) bodies.add(target)
+    for (const { id } of drawn.nodes ?? []) if (started.has(id) || bodies.has(id)) found.add(id)
+  }
+  return found
+}
+
+/** Whether one of these steps has run there. */
+export const hasRunAny = (runs: Run[], steps: string[]) => {
+  const started = startedSteps(runs)
+  return steps.some((step) => started.has(step))
+}
+
+/** Whether it is certain that a correction would be the first to send what these steps write. It is not where a step
+ * that has run is gone, for it may have another name by now; nor where other executions may have sent it. */
+export function isFirstToSend(runs: Run[], definition: Definition, steps: string[]): boolean {
+  const fullRun = runs.find((run) => !testedStep(run))
+  if (!fullRun || fullRun.foreign || fullRun.execution.tags.corrects || !ENDED.has(fullRun.execution.status))
+    return false
+  const drawn = new Set(definition.nodes?.map(({ id }) => id))
+  return [...startedSteps(runs)].every((step) => drawn.has(step) && !steps.includes(step))
+}
+
+/** `runs`: the newest first. A trial of one step says nothing of those that it has only given their results. */
+export function outcomesOf(runs: Run[], item: number): Map<string, StepOutcome> {
+  const found = new Map<string, StepOutcome>()
+  for (const run of runs.toReversed()) {
+    const drawn = new Set(run.drawn.nodes?.map(({ id }) => id))
+    for (const [id, iterations] of groupBy(run.execution.steps ?? [], ({ id }) => id)) {
+      const outcome = outcomeOf(run, id, iterations)
+      if (drawn.has(id) && !(outcome.isGiven && testedStep(run))) found.set(id, outcome)
+    }
+    for (const [id, value] of loopBodyResults(run, item)) {
+      const outcome = found.get(id)
+      if (outcome?.run === run && outcome.value === undefined) outcome.value = value
+    }
+  }
+  return found
+}
+
+/** Results of rounds are not kept, but for those that a loop collects: of the step in which its body ends. */
+function* loopBodyResults({ drawn, execution }: Run, item: number): Generator<[string, Json]> {
+  const outgoing = groupBy(drawn.edges ?? [], ({ source }) => source)
+  for (const { id, type } of drawn.nodes ?? []) {
+    const results = type === "for_each" && (execution.node_results[id] as { results?: Json[] })?.results
+    if (!Array.isArray(results) || item >= results.length) continue
+    const body = new Set(
+      outgoing.get(id)?.flatMap((edge) => (edge.sourceHandle === "item" ? edge.target : [])),
+    )
+    for (const step of body) for (const { target } of outgoing.get(step) ?? []) body.add(target)
+    const ends = [...body].filter((step) => !outgoing.has(step))
+    if (ends.length === 1) yield [ends[0], results[item]]
+  }
+}
+
+/** The same text for the same value, in whatever order its fields were written. */
+const canonicalJson = (value: unknown) =>
+  JSON.stringify(value, (_key, part: Json) =>
+    typeof part === "object" && part !== null && !Array.isArray(part) && !isLongNumber(part)
+      ? Object.fromEntries(Object.entries(part).sort(([one], [other]) => (one < other ? -1 : 1)))
+      : part,
+  )
+
+const settingsCache = new WeakMap<object, string>()
+
+/** What decides a step's result. Remembered by its data, which stay the same object while they are unchanged. */
+function settingsOf({ type, data }: WorkflowNode): string {
+  if (!data) return `${type} {}`
+  if (!settingsCache.has(data)) settingsCache.set(data, canonicalJson({ ...data, label: undefined }))
+  return `${type} ${settingsCache.get(data)}`
+}
+
+const fingerprintCache = new WeakMap<Definition, Map<string, string>>()
+
+/** Of each step: its settings, and what leads to it. */
+function stepFingerprints(definition: Definition): Map<string, string> {
+  let found = fingerprintCache.get(definition)
+  if (!found) {
+    const incoming = groupBy(definition.edges ?? [], ({ target }) => target)
+    const sources = (id: string) =>
+      incoming
+        .get(id)
+        ?.map(({ source, sourceHandle, condition }) => [source, sourceHandle ?? condition ?? ""])
+    found = new Map(definition.nodes?.map((node) => [node.id, `${settingsOf(node)} ${sources(node.id)}`]))
+    fingerprintCache.set(definition, found)
+  }
+  return found
+}
+
+/** Steps that have been changed since they ran, and those behind them that have not run since. */
+export function findStaleSteps(definition: Definition, outcomes: Map<string, StepOutcome>): Set<string> {
+  if (!outcomes.size) return new Set()
+  const present = stepFingerprints(definition)
+  const stale = new Set(
+    [...outcomes].flatMap(([id, { run }]) =>
+      stepFingerprints(run.drawn).get(id) === present.get(id) ? [] : id,
+    ),
+  )
+  const edges = definition.edges ?? []
+  const ranAt = (id: string) => outcomes.get(id)?.run.execution.id ?? "" // ids are sorted by time
+  for (const { source, target } of edges)
+    if (outcomes.has(target) && ranAt(source) > ranAt(target)) stale.add(target)
+  const outgoing = groupBy(edges, ({ source }) => source)
+  for (const id of stale)
+    for (const { target } of outgoing.get(id) ?? []) if (outcomes.has(target)) stale.add(target)
+  return stale
+}
+
+/** Whether a step stands in the body of a `for_each`. */
+export function isInLoop({ nodes, edges }: Definition, step: string): boolean {
+  const loops = new Set(nodes?.flatMap(({ id, type }) => (type === "for_each" ? id : [])))
+  if (!loops.size) return false
+  const incoming = groupBy(edges ?? [], ({ target }) => target)
+  const upstream = new Set([step])
+  for (const id of upstream)
+    for (const { source, sourceHandle } of incoming.get(id) ?? []) {
+      if (sourceHandle === "item" && loops.has(source)) return true
+      upstream.add(source)
+    }
+  return false
+}

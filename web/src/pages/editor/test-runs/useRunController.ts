@@ -1,0 +1,224 @@
+/** Run, try and correct without leaving the editor: what is started, what is asked before, and what came of it. */
+
+import { createContext, use, useCallback, useMemo, useRef, useState } from "react"
+import {
+  apiPath,
+  type Definition,
+  ENDED,
+  type Execution,
+  type ProblemLocation,
+  post,
+  Problem,
+} from "../../../api"
+import { uploadFilesIfLarge } from "../../../files"
+import { brief } from "../../../format"
+import { portTaken } from "../../../graph/FlowEdge"
+import type { StepData } from "../../../graph/StepNode"
+import { sendable } from "../../../json"
+import { hasMasks } from "../../../masks/dataClasses"
+import { useHide, useReader } from "../../../masks/RevealScope"
+import { runWithToast } from "../../../components/basics"
+import { inputsOf } from "../../../components/fields/Fields"
+import { useIdempotencyKey } from "../../../components/Form"
+import type { SampleSource } from "../editorContext"
+import { isFirstToSend, outcomesOf, findStaleSteps, testedStep } from "./outcomes"
+import { pinnedValues, type SampleValues } from "./samples"
+import { useRuns } from "./useRuns"
+
+/** What somebody wants started. `step` is tried alone, or with all that leads to it, or corrected. */
+export type RunRequest =
+  | { kind: "run"; inputs?: SampleValues }
+  | { kind: "try" | "up to" | "correct"; step: string; inputs?: SampleValues }
+
+/** What has to be said before it is. */
+export type RunPrompt =
+  | { about: "inputs"; wish: RunRequest }
+  | { about: "writes" | "values"; wish: RunRequest; steps: ProblemLocation[] }
+  | { about: "source" }
+  | { about: "pin"; step: string; then?: RunRequest }
+
+export type RunController = ReturnType<typeof useRunController>
+export const RunContext = createContext<RunController | null>(null)
+export const useRun = () => use(RunContext)!
+
+const EARLIER_RUNS_MAX = 3
+
+/** Whether steps read inputs that nothing declares: of a web hook, for one. */
+const readsInputs = ({ language, nodes }: Definition) =>
+  language === 2 && /\binputs\s*[.[?}]/.test(JSON.stringify(nodes?.map(({ data }) => data)))
+
+/** `draftOf`: the workflow whose rights the steps have, if one may save it. */
+export function useRunController(draft: string, definition: Definition, first?: string, draftOf?: string) {
+  const reader = useReader()
+  const hide = useHide()
+  const { ids, runs, take, addTrial } = useRuns(draft, first, reader)
+  /** The inputs last sent from here: marked ones come back as masks, and nobody should type them for each run. */
+  const [typed, setTyped] = useState<SampleValues>({})
+  /** Runs from here that had not ended when the next began: their questions still stand in Decisions. */
+  const [earlier, setEarlier] = useState<string[]>([])
+  const [item, setItem] = useState(0)
+  const [asking, setAsking] = useState<RunPrompt>()
+  const [isStarting, setStarting] = useState(false)
+  const isRequestPending = useRef(false) // a second click may come before the first one is drawn
+  const starts = useRef(0)
+  const keyOf = useIdempotencyKey()
+
+  const outcomes = useMemo(() => outcomesOf(runs, item), [runs, item])
+  const staleIds = JSON.stringify([...findStaleSteps(definition, outcomes)])
+  const stale = useMemo(() => new Set<string>(JSON.parse(staleIds)), [staleIds])
+  const results = pinnedValues(definition, "results")
+  const whole = runs.find((run) => !testedStep(run))
+  const progress = runs.map(({ execution }) => `${execution.status} ${execution.steps_done}`).join()
+  const source = useMemo(
+    (): SampleSource => ({ execution: ids.length ? ids : undefined, item, progress }),
+    [ids, item, progress],
+  )
+
+  const last = Object.entries(sendable(runs[0]?.inputs ?? {}) as SampleValues)
+  const usable = last.flatMap(([name, value]) =>
+    !hasMasks(value) ? [[name, value]] : Object.hasOwn(typed, name) ? [[name, typed[name]]] : [],
+  )
+  /** Those that are pinned, and for the others those of the last run. */
+  const inputs: SampleValues = { ...Object.fromEntries(usable), ...pinnedValues(definition, "inputs") }
+  /** Inputs of the last run that only the node has. */
+  const masked = last.map(([name]) => name).filter((name) => !Object.hasOwn(inputs, name))
+  /** Of a run that was started elsewhere: they may be a real order, which nobody runs again without a look. */
+  const foreign = whole?.foreign
+  const declared = inputsOf(definition)
+  const lacksInputs = declared.length
+    ? declared.some(
+        ([name, { required, default: preset }]) =>
+          required && preset === undefined && !(name in inputs) && !masked.includes(name),
+      )
+    : !runs.length && !Object.keys(inputs).length && readsInputs(definition)
+
+  /** Throws what the node refuses. `send`: steps that may write. */
+  const started = async (wish: RunRequest, send: string[] = []): Promise<void> => {
+    const isFullRun = wish.kind === "run" || wish.kind === "correct"
+    const given = wish.inputs ?? (wish.kind === "run" ? inputs : undefined)
+    const common = {
+      workflow: definition,
+      draft_of: draftOf,
+      ...(given && { inputs: await uploadFilesIfLarge(given) }),
+    }
+    const [path, body] =
+      wish.kind === "run" && !Object.keys(results).length
+        ? ["/v1/executions", { ...common, tags: { from: "editor" } }]
+        : [
+            "/v1/trials",
+            {
+              ...common,
+              send,
+              ...(isFullRun ? { to_end: true } : { up_to: wish.kind === "up to", item }),
+              ...(wish.kind !== "run" && { step: wish.step, execution: source.execution }),
+            },
+          ]
+    const { id } = await post<Execution>(
+      path,
+      { ...body, idempotency_key: keyOf([body, starts.current]) },
+      { reason: reader.reason },
+    )
+    if (given) setTyped(given)
+    starts.current++
+    if (!isFullRun) return addTrial(id, wish.step, wish.kind === "up to")
+    const own = live.filter((run) => !run.foreign).map(({ execution }) => execution.id)
+    setEarlier((before) => [...new Set([...before, ...own])].slice(-EARLIER_RUNS_MAX))
+    take(id)
+  }
+
+  /** A run sends what it has; a correction asks unless nothing of it can have been sent before, a trial always. */
+  const needsConfirmation = (wish: RunRequest, steps: string[]) =>
+    wish.kind === "correct" ? !isFirstToSend(runs, definition, steps) : wish.kind !== "run"
+
+  /** Starts it, or asks what has to be said before. Throws what else the node refuses. */
+  const begin = async (wish: RunRequest) => {
+    const needsInputs =
+      wish.kind === "run" ? lacksInputs || foreign || masked.length > 0 : wish.kind !== "try" && lacksInputs
+    if (needsInputs && !wish.inputs) return setAsking({ about: "inputs", wish })
+    try {
+      await started(wish)
+      setAsking(undefined)
+    } catch (error) {
+      if (!(error instanceof Problem)) throw error
+      const { code, places: steps } = error
+      if (error.status === 403 && error.message.includes("reason needed]"))
+        throw new Error("This takes a value whose class needs a reason: give it by Show, below the canvas.")
+      const paths = steps.map(({ path }) => path)
+      const isOfInputs = steps.every(({ path }) => /^inputs\b/.test(path))
+      const wantsInputs = code === "inputs_invalid" || (code === "values_missing" && isOfInputs)
+      if (wantsInputs && !wish.inputs) setAsking({ about: "inputs", wish })
+      else if (code === "values_missing" && !wantsInputs) setAsking({ about: "values", wish, steps })
+      else if (code !== "would_write") throw error
+      else if (needsConfirmation(wish, paths)) setAsking({ about: "writes", wish, steps })
+      else {
+        await started(wish, paths)
+        setAsking(undefined)
+      }
+    }
+  }
+  const start = async (wish: RunRequest) => {
+    if (isRequestPending.current) return
+    isRequestPending.current = true
+    setStarting(true)
+    await runWithToast("", () => begin(wish))
+    isRequestPending.current = false
+    setStarting(false)
+  }
+  const live = runs.filter(({ execution }) => !ENDED.has(execution.status))
+  const stop = (executionIds = live.map(({ execution }) => execution.id)) =>
+    runWithToast("Cancelling", () =>
+      Promise.all(
+        executionIds.map((id) => post(apiPath("executions", id, "cancel"), { reason: "from the editor" })),
+      ),
+    )
+  const forget = useCallback((id: string) => setEarlier((before) => before.filter((one) => one !== id)), [])
+
+  const looks = useMemo(() => {
+    const found = new Map<string, Partial<StepData>>()
+    for (const [id, { status, took, attempt, rounds, waitsFor, value, error }] of outcomes)
+      found.set(id, {
+        status,
+        took,
+        attempt,
+        note: waitsFor === `signal approval:${id}` ? "waits for an answer" : waitsFor,
+        runs: rounds?.join("/"),
+        value: value === undefined ? undefined : brief(value),
+        error: error?.message.replace(/^(error executing node \S+|\w+\.\S+): /, ""), // where, the canvas says itself
+        port: portTaken(value),
+        isStale: stale.has(id),
+      })
+    for (const [id, value] of Object.entries(results))
+      found.set(id, { ...found.get(id), value: brief(value), isPinned: true })
+    return found
+  }, [outcomes, stale, results])
+  const look = useCallback((step: string) => looks.get(step), [looks])
+
+  return {
+    runs,
+    whole,
+    outcomes,
+    stale,
+    source,
+    look,
+    item,
+    setItem,
+    take: (id: string) => {
+      hide()
+      setTyped({})
+      take(id)
+    },
+    inputs,
+    masked,
+    foreign,
+    isStarting,
+    isLive: live.length > 0,
+    start,
+    begin,
+    started,
+    stop,
+    earlier: earlier.filter((id) => !ids.includes(id)),
+    forget,
+    asking,
+    setAsking,
+  }
+}

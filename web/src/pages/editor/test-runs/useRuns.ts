@@ -1,0 +1,162 @@
+/** The executions whose values stand beside the steps, each followed until it has ended. */
+
+import { useCallback, useEffect, useMemo, useRef, useState } from "react"
+import { apiPath, type Definition, ENDED, type Execution, get, type Json, type Problem } from "../../../api"
+import { onChange } from "../../../live"
+import type { MaskedDataReader } from "../../../masks/reader"
+import { type Run, type TestRunDetails, testedStep } from "./outcomes"
+import { sourceOfTestRun } from "./testRunSource"
+
+/** As many as the node looks through for a value. */
+const RUNS_MAX = 10
+const RERUN_CHAIN_MAX = 20
+const POLL_WAIT_S = 0.4
+const RETRY_MS = 2000
+const STORAGE_KEY = "thaiyyal.runs"
+const DRAFTS_MAX = 100
+
+/** By draft, the last one last. Ids only: who may not read an execution learns nothing by them. */
+function loadRunIds(): [string, string[]][] {
+  try {
+    return JSON.parse(localStorage.getItem(STORAGE_KEY) ?? "[]")
+  } catch {
+    return []
+  }
+}
+
+function saveRunIds(draft: string, ids: string[]) {
+  const others = loadRunIds().filter(([key]) => key !== draft)
+  try {
+    localStorage.setItem(STORAGE_KEY, JSON.stringify([...others.slice(-DRAFTS_MAX), [draft, ids]]))
+  } catch {
+    // then a reload begins without values
+  }
+}
+
+function nextChange(signal: AbortSignal) {
+  return new Promise<void>((resolve) => {
+    const done = () => {
+      unsubscribe()
+      signal.removeEventListener("abort", done)
+      resolve()
+    }
+    const unsubscribe = onChange(done)
+    signal.addEventListener("abort", done)
+  })
+}
+
+/** See `Run.foreign`. Where the first of a row of corrections is not found, it may have been started elsewhere. */
+async function findExternalOrigin(execution: Execution, isTestRun: boolean, signal: AbortSignal) {
+  let first = execution
+  for (let depth = 0; isTestRun && first.tags.trial && first.tags.corrects; depth++) {
+    const id = first.tags.corrects
+    if (depth === RERUN_CHAIN_MAX) return id
+    try {
+      first = await get<Execution>(apiPath("executions", id), signal)
+    } catch (error) {
+      if (signal.aborted || (error as Problem).isPassing) throw error
+      return id
+    }
+  }
+  const isOwn = first.tags.from === "editor" || (first === execution ? isTestRun : first.tags.trial === "*")
+  return isOwn && !first.origin ? undefined : first.id
+}
+
+/** Tells of it whenever it may have got further; of undefined, if it is not there for this login. */
+async function watchRun(
+  id: string,
+  reader: MaskedDataReader,
+  signal: AbortSignal,
+  onUpdate: (run: Run | undefined) => void,
+) {
+  let submitted: { workflow: Definition; inputs: Record<string, Json> | null } | undefined
+  let drawn: Definition | undefined
+  let from: { foreign?: string } | undefined
+  for (let wait_s = 0; !signal.aborted;) {
+    try {
+      submitted ??= await reader.masked<NonNullable<typeof submitted>>(
+        apiPath("executions", id, "definition"),
+        signal,
+      )
+      const execution = await reader.get<Execution>(
+        `${apiPath("executions", id)}?steps=1&wait_s=${wait_s}`,
+        signal,
+      )
+      drawn ??= sourceOfTestRun(submitted.workflow, execution.tags) ?? submitted.workflow
+      const tried =
+        drawn !== submitted.workflow
+          ? await reader.get<TestRunDetails>(apiPath("trials", id), signal)
+          : undefined
+      from ??= { foreign: await findExternalOrigin(execution, !!tried, signal) }
+      const inputs = Object.entries(submitted.inputs ?? {}).filter(
+        ([name]) => !(tried && name.startsWith("$given:")),
+      )
+      if (signal.aborted) return
+      onUpdate({
+        isOpened: reader.isOpen,
+        execution,
+        drawn,
+        inputs: Object.fromEntries(inputs),
+        tried,
+        ...from,
+      })
+      if (ENDED.has(execution.status)) return
+      const isIdle = execution.status === "waiting" || execution.status === "paused"
+      if (isIdle) await nextChange(signal)
+      wait_s = isIdle ? 0 : POLL_WAIT_S
+    } catch (error) {
+      if (signal.aborted) return
+      if (!(error as Problem).isPassing) return onUpdate(undefined)
+      await new Promise((resolve) => setTimeout(resolve, RETRY_MS))
+    }
+  }
+}
+
+/** `first`: the execution that the editor was opened with. */
+export function useRuns(draft: string, first: string | undefined, reader: MaskedDataReader) {
+  const [ids, setIds] = useState(() => new Map(loadRunIds()).get(draft) ?? (first ? [first] : []))
+  const [runsById, setRunsById] = useState<Record<string, Run>>({})
+  const watchers = useRef(new Map<string, AbortController>())
+  useEffect(() => {
+    if (ids.length) saveRunIds(draft, ids)
+  }, [draft, ids])
+  useEffect(() => {
+    for (const [id, stop] of watchers.current)
+      if (!ids.includes(id)) {
+        stop.abort()
+        watchers.current.delete(id)
+        setRunsById(({ [id]: _, ...others }) => others)
+      }
+    for (const id of ids.filter((one) => !watchers.current.has(one))) {
+      const stop = new AbortController()
+      watchers.current.set(id, stop)
+      void watchRun(id, reader, stop.signal, (run) =>
+        run
+          ? setRunsById((before) => ({ ...before, [id]: run }))
+          : setIds((before) => before.filter((one) => one !== id)),
+      )
+    }
+  }, [ids, reader])
+  useEffect(() => {
+    const all = watchers.current
+    return () => {
+      for (const stop of all.values()) stop.abort()
+      all.clear()
+    }
+  }, [reader])
+
+  const runs = useMemo(() => ids.flatMap((id) => runsById[id] ?? []), [ids, runsById])
+  /** All values come from this one. */
+  const take = useCallback((id: string) => setIds([id]), [])
+  /** Its values go before the others. The run of the whole drawing stays, an earlier trial of this step need not. */
+  const addTrial = (id: string, step: string, isUpTo: boolean) =>
+    setIds((before) => {
+      const isOutdated = (one: string) =>
+        runsById[one] &&
+        testedStep(runsById[one]) === step &&
+        (isUpTo || Object.keys(runsById[one].tried!.results).length < 2)
+      const all = [id, ...before.filter((one) => one !== id && !isOutdated(one))]
+      return all.length > RUNS_MAX ? all.toSpliced(-2, 1) : all
+    })
+  return { ids, runs, take, addTrial }
+}

@@ -1,0 +1,64 @@
+/** What the access rules have refused to a step, by which rule, and what would change it. */
+
+import { formatUtcTime, formatTime } from "../../format"
+import { CopyButton, More } from "../../components/basics"
+import { href } from "../../route"
+import { IfPermitted } from "../../session"
+
+export interface AccessDenial {
+  step: string
+  attempt: number
+  time: string
+  text: string
+  action: string
+  thing: string
+  rules: string[]
+  to_change: string
+}
+
+const SHOWN_MAX = 20
+
+/** The node's sentence without the step's name, for where that stands before it. */
+export const describeDenial = ({ text }: AccessDenial) => text.replace(/^step .*? (?=may not )/s, "")
+
+export function AccessDenials({ refusals }: { refusals: AccessDenial[] }) {
+  if (!refusals.length) return null
+  return (
+    <section aria-label="What it was refused">
+      <ol className="failures">
+        {refusals.slice(0, SHOWN_MAX).map((refusal) => (
+          <li key={refusal.text}>
+            <time title={formatUtcTime(refusal.time)}>{formatTime(refusal.time)}</time> attempt{" "}
+            {refusal.attempt}, refused
+            <p>It {describeDenial(refusal)}</p>
+            <Remedy refusal={refusal} />
+          </li>
+        ))}
+      </ol>
+      <More left={refusals.length - SHOWN_MAX} of="refusal" />
+    </section>
+  )
+}
+
+function Remedy({ refusal: { to_change, rules } }: { refusal: AccessDenial }) {
+  const [, words, rule] = /^(add .*?): (permit \(.*)$/s.exec(to_change) ?? []
+  const toRules = (
+    <IfPermitted may="access:manage">
+      <a className="button" href={href(["access"], { tab: "rules" })}>
+        See the rules
+      </a>
+    </IfPermitted>
+  )
+  if (rules.length) return <div className="line">A forbid beats every permit. {toRules}</div>
+  if (!rule) return <div>{to_change}</div>
+  return (
+    <>
+      <div>To permit it, {words}:</div>
+      <div className="remedy">
+        <code>{rule}</code>
+        <CopyButton text={rule} label="Copy the rule" />
+      </div>
+      {toRules}
+    </>
+  )
+}

@@ -1,0 +1,334 @@
+/** Why an execution does not go on, in words, with the button that changes it. */
+
+import { CircleHelp } from "lucide-react"
+import { useCallback, useState } from "react"
+import { apiPath, ENDED, type Execution, get, type Json, post, type Write } from "../../api"
+import { usePolling, useQuery } from "../../live"
+import { Masked } from "../../masks/Masked"
+import { useReader } from "../../masks/RevealScope"
+import { runWithToast, Linked } from "../../components/basics"
+import { go, href } from "../../route"
+import { IfPermitted, useSession } from "../../session"
+import { ContinueButton, describeBreakpoint } from "./ContinueButton"
+import { type AccessDenial, describeDenial } from "./AccessDenials"
+import { keyOf } from "./replay"
+import { SignalDialog, type SignalTarget } from "./SignalDialog"
+import { InDoubtItems } from "./Writes"
+
+export interface WaitReason {
+  step: string
+  path: number[]
+  code: string
+  text: string
+  to_change: string
+  detail: Record<string, Json>
+  since: string | null
+  until: string | null
+}
+
+export interface DiagnosisResponse {
+  text: string
+  to_change: string
+  reasons: WaitReason[]
+  more: number
+  refused?: AccessDenial[] // not of nodes of an earlier release
+  writes?: Write[] // Release 0.22.0 omits this field and the next.
+  more_writes?: boolean
+}
+
+/** A step becomes unusually long, and the expected end moves, without any event. */
+export const DIAGNOSIS_POLL_MS = 5000
+const MAY_OVERRUN_CODES = new Set(["running", "signal", "child"])
+
+/** Also of one that has ended: its steps may have been refused something. With masks, unless `by` opens them. */
+export function useDiagnosis(id: string, by = get) {
+  const { data, reload } = useQuery<DiagnosisResponse>(apiPath("executions", id, "why"), { gap_ms: 1000, by })
+  usePolling(
+    reload,
+    DIAGNOSIS_POLL_MS,
+    !!data?.reasons.some(({ code, detail }) => MAY_OVERRUN_CODES.has(code) && !detail.longer_than),
+  )
+  return data
+}
+
+/** The seconds until a retry: they stand in one text with its error. */
+const COUNTDOWN = /(?<=is due at [\d :-]{19} UTC), in [\w.]+(?=")/g
+
+/** The node appends this sentence for clients that do not list the writes. */
+const IN_DOUBT_SENTENCE = /\. The write .* in doubt and may have taken effect\.$/
+
+const UPSTREAM_WAIT_CODES = new Set(["steps_before", "join"]) // these wait for others, whose own reason says more
+const CONNECTION_ERROR_CODES = new Set(["connection_failed", "connection_missing"])
+/** What holds an execution as a whole has no code. */
+const BY_BUDGET = /^the budgets? /
+export const isBreakpointReason = ({ code }: WaitReason) => code === "breakpoint"
+const runsAsUsual = ({ code, detail }: WaitReason) => code === "running" && !detail.longer_than
+const SHOWN_MAX = 4
+
+interface DiagnosisProps {
+  execution: Execution
+  onChoose: (step: string, path?: number[]) => void
+}
+
+export function Diagnosis({ execution, onChoose }: DiagnosisProps) {
+  const [signalTarget, setSignalTarget] = useState<SignalTarget>() // here, so that it stays open when the reason has gone
+  return (
+    <>
+      <Reasons execution={execution} onChoose={onChoose} onSignal={setSignalTarget} />
+      {signalTarget && (
+        <SignalDialog {...signalTarget} execution={execution.id} onClose={() => setSignalTarget(undefined)} />
+      )}
+    </>
+  )
+}
+
+function Reasons({
+  execution,
+  onChoose,
+  onSignal,
+}: DiagnosisProps & { onSignal: (signalTarget: SignalTarget) => void }) {
+  const isLive = !ENDED.has(execution.status)
+  const { who } = useSession()
+  const reader = useReader()
+  const fetchRevealed = useCallback(
+    <T,>(path: string, signal?: AbortSignal) => reader.get<T>(path, signal, COUNTDOWN),
+    [reader],
+  )
+  const data = useDiagnosis(execution.id, isLive ? fetchRevealed : get)
+  const [isOpen, setOpen] = useState(false)
+  const otherDenials = data?.refused?.filter(({ text }) => !execution.error?.message.includes(text)) ?? []
+  const refusals = otherDenials.slice(0, SHOWN_MAX).map((refusal) => (
+    <li key={refusal.text}>
+      <button className="link strong" onClick={() => onChoose(refusal.step)}>
+        {refusal.step}
+      </button>{" "}
+      {describeDenial(refusal)}
+    </li>
+  ))
+  const isInDoubt = !!data?.writes?.some(({ in_doubt }) => in_doubt)
+  const inDoubt = <InDoubtItems writes={data?.writes} execution={execution.id} mayResolve />
+  const onlyNotes = (refusals.length > 0 || isInDoubt) && (
+    <div
+      className="why"
+      role="status"
+      aria-label={isInDoubt ? "In-doubt writes" : "What its steps were refused"}
+    >
+      <CircleHelp size={16} aria-hidden="true" />
+      <ul>
+        {inDoubt}
+        {refusals}
+      </ul>
+    </div>
+  )
+  if (execution.status === "failed" && execution.error) {
+    const { node, code, message, place, item } = execution.error
+    return (
+      <div className="why bad" role="status">
+        <CircleHelp size={16} aria-hidden="true" />
+        <ul>
+          <li>
+            {node && (
+              <button className="link strong" onClick={() => onChoose(node)}>
+                {place ?? node}
+              </button>
+            )}{" "}
+            failed
+            {item && (
+              <>
+                {" "}
+                for <Masked text={item} />
+              </>
+            )}
+            : <Masked text={message} /> <small>{code}</small>{" "}
+            {CONNECTION_ERROR_CODES.has(code) && (
+              <a className="button" href={href(["connections"])}>
+                See the connections
+              </a>
+            )}
+          </li>
+          {inDoubt}
+          {refusals}
+        </ul>
+      </div>
+    )
+  }
+  if (!isLive || !data) return onlyNotes
+  const causes = data.reasons
+    .filter(({ code }) => !UPSTREAM_WAIT_CODES.has(code))
+    .sort((one, other) => +runsAsUsual(one) - +runsAsUsual(other))
+  const text = data.text.replace(IN_DOUBT_SENTENCE, "")
+  const others = data.reasons.length + data.more - causes.length
+  const hidden = others + Math.max(0, causes.length - SHOWN_MAX)
+  const shown = isOpen ? data.reasons : causes.slice(0, SHOWN_MAX)
+  if (causes.every(runsAsUsual) && !isOpen && execution.status === "running") return onlyNotes
+  return (
+    <div className="why" role="status" aria-label="Why it waits">
+      <CircleHelp size={16} aria-hidden="true" />
+      <ul>
+        {text !== "under way" && text && (
+          <li>
+            <Linked text={text} />
+            {BY_BUDGET.test(data.text) && (
+              <>
+                {" "}
+                <em>{data.to_change}</em>{" "}
+                <a
+                  className="button"
+                  href={href(["cost"], { tab: "budgets", tenant: who.everywhere ? who.tenant : "" })}
+                >
+                  See the budgets
+                </a>
+              </>
+            )}
+          </li>
+        )}
+        {shown.map((reason) => (
+          <li key={`${reason.step}${reason.path}`}>
+            <button
+              className="link strong"
+              onClick={() => onChoose(reason.step, isBreakpointReason(reason) ? reason.path : undefined)}
+            >
+              {isBreakpointReason(reason) ? keyOf(reason.step, reason.path) : reason.step}
+            </button>{" "}
+            <Masked text={describeReason(reason)} />{" "}
+            <Remedy reason={reason} execution={execution.id} onSignal={onSignal} />
+          </li>
+        ))}
+        {inDoubt}
+        {refusals}
+        {hidden > 0 && (
+          <li>
+            <button className="link" onClick={() => setOpen(!isOpen)}>
+              {isOpen
+                ? "Only the causes"
+                : `${hidden} more ${hidden === 1 ? "step waits" : "steps wait"} for these`}
+            </button>
+          </li>
+        )}
+      </ul>
+    </div>
+  )
+}
+
+/** Whoever is shown *Decide…* has no use for the name of the signal. */
+const describeReason = (reason: WaitReason) =>
+  isBreakpointReason(reason)
+    ? `is ${describeBreakpoint(reason)}`
+    : reason.text.replace(`waiting for signal approval:${reason.step} `, "waiting for an answer ")
+
+/** What helps, where it can be done from here; else the words of the node. */
+function Remedy({
+  reason,
+  execution,
+  onSignal,
+}: {
+  reason: WaitReason
+  execution: string
+  onSignal: (signalTarget: SignalTarget) => void
+}) {
+  const { code, detail } = reason
+  const { who } = useSession()
+  switch (code) {
+    case "signal": {
+      const name = `${detail.signal}`
+      const { approvers, agreed } = detail as { approvers?: string[]; agreed?: string[] }
+      if (agreed?.includes(who.subject)) return <em>You have approved.</em>
+      const decide = () => {
+        const from = location.hash.startsWith("#/editor") ? location.hash : "execution"
+        go(["decisions", execution, reason.step], { path: reason.path.join(","), from })
+      }
+      return (
+        <IfPermitted may="executions:operate">
+          {approvers ? (
+            <button onClick={decide}>Decide…</button>
+          ) : (
+            <button onClick={() => onSignal({ name })}>Send it…</button>
+          )}
+        </IfPermitted>
+      )
+    }
+    case "breakpoint":
+      return <ContinueButton execution={execution} held={reason} />
+    case "breaker":
+      return (
+        <a className="button" href={href(["queues"])}>
+          See the breaker
+        </a>
+      )
+    case "queue_paused":
+      return (
+        <IfPermitted may="cluster:operate">
+          <button
+            onClick={() =>
+              void runWithToast("The queue hands out again", () =>
+                post(apiPath("queues", `${detail.queue ?? "default"}`, "resume")),
+              )
+            }
+          >
+            Resume the queue
+          </button>
+        </IfPermitted>
+      )
+    case "dead_letter":
+      return (
+        <a className="button" href={href(["dead-letters"], { execution })}>
+          Look at the dead letter
+        </a>
+      )
+    case "paused":
+      return (
+        <IfPermitted may="executions:operate">
+          <button
+            onClick={() =>
+              void runWithToast("Resumed", () => post(apiPath("executions", execution, "resume")))
+            }
+          >
+            Resume
+          </button>
+        </IfPermitted>
+      )
+    case "child":
+      return typeof detail.execution === "string" ? (
+        <a className="button" href={href(["executions", detail.execution])}>
+          Open it
+        </a>
+      ) : null
+    case "no_package": {
+      const [name, version] = `${detail.package}`.split("==")
+      return (
+        <a className="button" href={href(["packages", name], { version })}>
+          See the package
+        </a>
+      )
+    }
+    case "quota":
+      return (
+        <em>
+          an admin of the cluster can raise it: <code>{reason.to_change}</code>
+        </em>
+      )
+    case "too_big":
+    case "no_room":
+    case "only_preemptible":
+    case "no_worker":
+    case "no_walls":
+    case "no_region":
+    case "region_away":
+    case "region_drained":
+    case "region_drill":
+    case "workers_full":
+    case "workers_draining":
+    case "workers_paused":
+      return (
+        <>
+          {reason.to_change && <em>{reason.to_change}</em>}{" "}
+          <IfPermitted may="cluster:read">
+            <a className="button" href={href(["cluster"])}>
+              See the nodes
+            </a>
+          </IfPermitted>
+        </>
+      )
+  }
+  return reason.to_change ? <em>{reason.to_change}</em> : null
+}

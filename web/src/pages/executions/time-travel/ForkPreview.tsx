@@ -1,0 +1,149 @@
+/** What a fork would keep, run and send again, as its dry run tells it. */
+
+import { useEffect, useMemo, useState } from "react"
+import { apiPath } from "../../../api"
+import { count } from "../../../format"
+import { useReader } from "../../../masks/RevealScope"
+import { ProblemNote } from "../../../components/basics"
+import { keyOf } from "../replay"
+import { type RequestOutcome, useLatestRequest } from "./latestRequest"
+import type { ForkDryRun, StepInstance } from "./types"
+import "./later.css"
+
+const DEBOUNCE_MS = 350 // after a letter
+const NAMED_MAX = 12
+
+/** The outcome for just this `body`, which is another function after each change; none while there is no body. */
+export function useForkDryRun(id: string, body: (() => Promise<object>) | undefined) {
+  const reader = useReader()
+  const [tries, setTries] = useState(0)
+  const request = useMemo(
+    () =>
+      body &&
+      (async (signal: AbortSignal) =>
+        reader.post<ForkDryRun>(
+          apiPath("executions", id, "fork"),
+          { ...(await body()), dry_run: true },
+          signal,
+        )),
+    [id, body, reader, tries],
+  )
+  const [debounced, setDebounced] = useState(() => request)
+  useEffect(() => {
+    const timer = setTimeout(() => setDebounced(() => request), DEBOUNCE_MS)
+    return () => clearTimeout(timer)
+  }, [request])
+  const { outcome, answered } = useLatestRequest(debounced === request ? request : undefined)
+  const own = request && outcome?.question === request && !outcome.isPassing ? outcome : undefined
+  return { own, earlier: answered?.answer, again: () => setTries(tries + 1) }
+}
+
+interface ForkPreviewProps {
+  own: RequestOutcome<ForkDryRun> | undefined
+  /** Holds the place meanwhile, so that the dialog does not jump. */
+  earlier: ForkDryRun | undefined
+  again: () => void
+  /** What has to be filled in first. */
+  lacking: string
+}
+
+export function ForkPreview({ own, earlier, again, lacking }: ForkPreviewProps) {
+  const shown = own ? own.answer : earlier
+  return (
+    <section className="forecast" aria-label="What the fork would do" aria-busy={!own && !lacking}>
+      <h3 role="status">
+        {lacking || (own ? "What the fork would do" : "Finding out what the fork would do…")}
+      </h3>
+      <ProblemNote problem={own?.problem} />
+      {own?.problem?.isPassing && (
+        <button type="button" onClick={again}>
+          Try again
+        </button>
+      )}
+      {shown && (
+        <dl className={own ? "" : "outdated"} inert={!own}>
+          <Row
+            title="Kept"
+            total={shown.counts.kept}
+            steps={shown.kept}
+            note={({ given }) => given && "given"}
+          />
+          <Row
+            title="Kept, but stale"
+            total={shown.counts.stale}
+            steps={shown.kept.filter(({ stale }) => stale?.length)}
+            note={({ stale }) => `has read the old ${stale!.join(", ")}`}
+            isWarning
+          />
+          <Row
+            title="Runs"
+            total={shown.counts.runs}
+            steps={shown.runs}
+            note={({ certain }) => certain === false && "perhaps"}
+          />
+          <Row
+            title="Writes sent again"
+            total={shown.counts.writes_again}
+            steps={shown.writes_again}
+            note={({ event, in_doubt }) => (in_doubt ? "in doubt" : !!event && `sent at event ${event}`)}
+            isWarning
+          />
+        </dl>
+      )}
+    </section>
+  )
+}
+
+/** Warns about the writes that the fork would repeat under its own idempotency keys. */
+export function RepeatWarning({ forecast }: { forecast: ForkDryRun | undefined }) {
+  if (!forecast?.writes_again.length) return null
+  const names = [...forecast.writes_again]
+    .sort((one, other) => +!!other.in_doubt - +!!one.in_doubt)
+    .slice(0, NAMED_MAX)
+    .map(({ step, path, in_doubt }) => keyOf(step, path) + (in_doubt ? " (in doubt)" : ""))
+  const more = forecast.counts.writes_again - names.length
+  return (
+    <p className="note wait">
+      The fork repeats these steps under new idempotency keys, so their writes may take effect twice:{" "}
+      {names.join(", ")}
+      {more > 0 && ` and ${count(more)} more`}.
+    </p>
+  )
+}
+
+interface RowProps<T> {
+  title: string
+  total: number
+  steps: T[]
+  note: (step: T) => string | false | undefined
+  isWarning?: boolean
+}
+
+function Row<T extends StepInstance>({ title, total, steps, note, isWarning }: RowProps<T>) {
+  const [isExpanded, setExpanded] = useState(false)
+  const named = isExpanded ? steps : steps.slice(0, NAMED_MAX)
+  const more = `and ${count(total - named.length)} more`
+  return (
+    <div>
+      <dt className={isWarning && total ? "wait" : ""}>
+        {title}
+        {total > 0 && `: ${count(total)}`}
+      </dt>
+      <dd>
+        {!total && <span className="hint">nothing</span>}
+        {named.map((one, index) => (
+          <span key={index}>
+            <code>{keyOf(one.step, one.path)}</code> {note(one) && <small>{note(one)}</small>}{" "}
+          </span>
+        ))}
+        {named.length < steps.length ? (
+          <button type="button" className="link" onClick={() => setExpanded(true)}>
+            {more}
+          </button>
+        ) : (
+          named.length < total && <span className="hint">{more}</span>
+        )}
+      </dd>
+    </div>
+  )
+}

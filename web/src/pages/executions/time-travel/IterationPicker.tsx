@@ -1,0 +1,112 @@
+/** Which round of each loop around a step is looked into. A number, not a list: there may be thousands. */
+
+import { ChevronLeft, ChevronRight } from "lucide-react"
+import { useId, useState } from "react"
+import { count } from "../../../format"
+import type { StepStates } from "../replay"
+import type { StateAtEvent } from "./types"
+import { type LoopBodies, enclosingLoops, countIterations } from "./navigation"
+import type { TimeTravelPosition } from "./usePosition"
+
+interface IterationPickerProps {
+  step: string
+  path: number[]
+  bodies: LoopBodies
+  states: StepStates
+  near: StateAtEvent
+  onGo: (place: TimeTravelPosition) => void
+}
+
+export function IterationPicker({ step, path, bodies, states, near, onGo }: IterationPickerProps) {
+  const enclosing = enclosingLoops(bodies, step)
+  const loops = bodies.has(step) ? [...enclosing, step] : enclosing
+  const total = near.rounds_total ?? 0
+  const iterationsIn = (loop: string, outer: number[]) =>
+    countIterations(states, near.rounds, bodies, loop, outer)
+  const choose = (depth: number, round: number) => {
+    const next = [...path.slice(0, depth), round]
+    if (depth === enclosing.length) return onGo({ step: [...bodies.get(step)!][0], round: next })
+    for (const inner of enclosing.slice(depth + 1)) {
+      const { begun } = iterationsIn(inner, next)
+      if (!begun) return onGo({ step: inner, round: next }) // this round has not got further
+      next.push(Math.min(path[next.length] ?? 0, begun - 1))
+    }
+    onGo({ round: next })
+  }
+  return loops.slice(0, path.length + 1).map((loop, depth) => {
+    const { begun, failed } = iterationsIn(loop, path.slice(0, depth))
+    return (
+      <IterationInput
+        key={loop}
+        loop={loop}
+        round={path[depth]}
+        begun={bodies.size === 1 ? Math.max(begun, total) : begun}
+        isWhole={bodies.size === 1 || total <= near.rounds.length}
+        failed={failed}
+        onChoose={(round) => choose(depth, round)}
+      />
+    )
+  })
+}
+
+interface IterationInputProps {
+  loop: string
+  round: number | undefined
+  begun: number
+  /** Whether it is certain that no more have begun. */
+  isWhole: boolean
+  failed: number[]
+  onChoose: (round: number) => void
+}
+
+function IterationInput({ loop, round, begun, isWhole, failed, onChoose }: IterationInputProps) {
+  const id = useId()
+  const [typed, setTyped] = useState<string>()
+  if (!begun)
+    return (
+      <p className="rounds hint">
+        No round of <code>{loop}</code> has begun.
+      </p>
+    )
+  const isRound = (text: string) => /^\d{1,7}$/.test(text) && (Number(text) < begun || !isWhole)
+  const here = round ?? -1
+  const button = (next: number, name: string, Icon: typeof ChevronLeft) => (
+    <button
+      className="icon quiet"
+      aria-label={`${name} round of ${loop}`}
+      aria-disabled={next < 0 || next >= begun} // it keeps the focus at the end of the rounds
+      onClick={() => next >= 0 && next < begun && onChoose(next)}
+    >
+      <Icon size={15} />
+    </button>
+  )
+  return (
+    <div className="rounds">
+      <label htmlFor={id}>
+        Round of <code>{loop}</code>
+      </label>
+      {button(Math.min(here, begun) - 1, "Previous", ChevronLeft)}
+      <input
+        id={id}
+        type="number"
+        min={0}
+        max={isWhole ? begun - 1 : undefined}
+        value={typed ?? round ?? ""}
+        aria-invalid={!!typed && !isRound(typed)}
+        aria-describedby={`${id}-range`}
+        onChange={({ target }) => {
+          setTyped(target.value)
+          if (isRound(target.value)) onChoose(Number(target.value))
+        }}
+        onBlur={() => setTyped(undefined)}
+      />
+      {button(here + 1, "Next", ChevronRight)}
+      <small id={`${id}-range`}>0 to {count(begun - 1)}</small>
+      {failed.length > 0 && (
+        <button className="link" onClick={() => onChoose(failed.find((one) => one > here) ?? failed[0])}>
+          Next with a failure ({count(failed.length)})
+        </button>
+      )}
+    </div>
+  )
+}

@@ -1,0 +1,131 @@
+/** Where a value comes from: what made it, what that has read, and so on. Each line leads to its moment. */
+
+import { type ReactNode, useEffect, useMemo, useRef, useState } from "react"
+import { apiPath } from "../../../api"
+import { brief, shortId } from "../../../format"
+import { Masked } from "../../../masks/Masked"
+import { useReader } from "../../../masks/RevealScope"
+import { ProblemNote } from "../../../components/basics"
+import { href } from "../../../route"
+import { keyOf } from "../replay"
+import { useLatestRequest } from "./latestRequest"
+import type { LineageNode, LineageQuery } from "./types"
+import { queryOf } from "./usePosition"
+import "./later.css"
+
+const KINDS: Record<string, string> = { expression: "computed", python: "code", runtime: "at run time" }
+
+interface LineageProps {
+  sought: LineageQuery
+  /** The event that the page shows. */
+  seq: number | undefined
+}
+
+export default function Lineage({ sought, seq }: LineageProps) {
+  const heading = useRef<HTMLHeadingElement>(null)
+  const { origin, remark } = useLineage(sought)
+  useEffect(() => {
+    heading.current?.focus() // the keys go on from here
+    heading.current?.closest("[role=tabpanel]")?.scrollIntoView({ block: "nearest" }) // on a phone
+  }, [sought])
+  return (
+    <section className="origin" aria-label="Origin">
+      <h3 ref={heading} tabIndex={-1}>
+        Origin of <code>{sought.expression}</code> at event {sought.at}
+        {sought.path.length > 0 && `, in round ${sought.path.join(".")}`}
+      </h3>
+      {origin ? <Lines lines={[origin]} page={{ id: sought.execution, seq }} /> : remark}
+    </section>
+  )
+}
+
+interface Page {
+  id: string
+  seq: number | undefined
+}
+
+/** The origin once it has come; until then, and in its place, a `remark`. */
+function useLineage(sought: LineageQuery | undefined): { origin?: LineageNode; remark?: ReactNode } {
+  const reader = useReader()
+  const request = useMemo(() => {
+    if (!sought) return undefined
+    const { execution, ...body } = sought
+    return (signal: AbortSignal) =>
+      reader.post<{ origin: LineageNode }>(apiPath("executions", execution, "origin"), body, signal)
+  }, [sought, reader])
+  const { outcome } = useLatestRequest(request)
+  if (!request) return {}
+  if (outcome?.question === request && !outcome.isPassing)
+    return outcome.answer ?? { remark: <ProblemNote problem={outcome.problem} /> }
+  return {
+    remark: (
+      <p className="hint" role="status">
+        {outcome?.isPassing ? "Waiting for the cluster…" : "Following it back…"}
+      </p>
+    ),
+  }
+}
+
+const Lines = ({ lines, page }: { lines: LineageNode[]; page: Page }) =>
+  lines.length > 0 && (
+    <ul>
+      {lines.map((line, place) => (
+        <Line key={place} line={line} page={page} />
+      ))}
+    </ul>
+  )
+
+function Line({ line, page }: { line: LineageNode; page: Page }) {
+  const { name, value, kind, text, execution, path, event } = line
+  const step = line.step ?? undefined
+  const [further, setFurther] = useState<LineageQuery>()
+  const { origin: expanded, remark } = useLineage(further)
+  const own = useRef<HTMLLIElement>(null)
+  useEffect(() => {
+    // The lines that were there stay, and the keys go on from the first new one.
+    if (expanded)
+      own.current?.querySelectorAll<HTMLElement>(":scope > ul > li > a")[line.from.length]?.focus()
+  }, [expanded])
+  const isHere = execution === page.id
+  const place = queryOf({ at: event || 1, step, round: path })
+  return (
+    <li ref={own}>
+      <a
+        href={href(["executions", execution], { ...place, tab: isHere ? "origin" : step ? "" : "data" })}
+        aria-current={isHere && event === page.seq ? "location" : undefined}
+      >
+        <b className="mono">
+          {value === undefined ? (
+            "?"
+          ) : (
+            <Masked text={brief(value, 48)} quote={typeof value === "string" ? '"' : ""} />
+          )}
+        </b>{" "}
+        <code className="name">{name}</code> <span className="tag">{KINDS[kind] ?? kind}</span>{" "}
+        {text !== name && (
+          <span className={kind === "expression" ? "how mono" : "how"}>
+            <Masked text={text} />
+          </span>
+        )}{" "}
+        <small>
+          {line.read_as && line.read_as !== name && `read as ${line.read_as} · `}
+          {!!line.via?.length && `via ${line.via.join(", ")} · `}
+          {!!line.came && line.came !== event && `came at event ${line.came} · `}
+          {line.again && "unfolded at another line · "}
+          {!isHere && `execution ${shortId(execution)} · `}
+          {step && `${keyOf(step, path)} · `}event {event || 1}
+        </small>
+      </a>
+      <Lines lines={(expanded ?? line).from} page={page} />
+      {remark}
+      {line.more && !further && (
+        <button
+          className="link"
+          onClick={() => setFurther({ execution, expression: name, at: event, path, step })}
+        >
+          Follow {name} further
+        </button>
+      )}
+    </li>
+  )
+}

@@ -1,0 +1,39 @@
+/** Moments in words. Pure. */
+
+import type { Problem } from "../../../api"
+import { brief, count } from "../../../format"
+import { canonicalExpression } from "../../../components/valueTrace"
+import { isWithin } from "./navigation"
+import type { ValueChange, StateAtEvent } from "./types"
+
+/** `12 → -3` */
+export const describeValueChange = ({ before, after }: ValueChange, width = 24) =>
+  before === undefined
+    ? `= ${brief(after, 2 * width)}`
+    : `${brief(before, width)} → ${after === undefined ? "gone" : brief(after, width)}`
+
+/** What has changed as the round `path` sees it, by name. */
+export const changesIn = ({ changed }: StateAtEvent, path: number[]) =>
+  new Map(
+    changed.filter((one) => isWithin(path, one.path)).map((one) => [canonicalExpression(one.name), one]),
+  )
+
+function describeRecordingRange(last: number, exactUntil: number | null | undefined): string {
+  if (exactUntil)
+    return `From event ${count(exactUntil)} on, what is computed differs from the history, so it is not shown`
+  return last ? `The recording reaches to event ${count(last)}` : "This execution has no recording"
+}
+
+/** Why there is no moment, in one line. */
+export function describeTimeTravelProblem(
+  { code, status, fields, message, advice }: Problem,
+  isRetrying: boolean,
+): string {
+  if (code === "not_recorded")
+    return `${describeRecordingRange(Number(fields.last_event ?? 0), fields.exact_until as number | null)}: steps are as the history tells, with their latest values.`
+  if (status === 429)
+    return isRetrying
+      ? "The cluster computes other moments: this one is next."
+      : "The cluster is busy with other moments."
+  return `${message.replace(/^./, (first) => first.toUpperCase()).replace(/\.?$/, ".")} ${advice}`
+}

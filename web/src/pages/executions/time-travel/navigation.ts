@@ -1,0 +1,107 @@
+/** From one moment to another, and the rounds that there are to choose. Pure. */
+
+import type { Definition, HistoryEvent } from "../../../api"
+import { bodyPortOf, groupBySource, languageVersionOf, portOf } from "../../../graph/layout"
+import type { StepStates } from "../replay"
+import type { LoopIteration } from "./types"
+
+const ENDS_STEP = /^(step_(completed|failed|dead_lettered)|attempt_failed|dead_letter_resolved)$/
+
+/** The nearest event before or after `seq` at which a step has given a result or has failed. */
+export function nearestStepEnd(
+  events: HistoryEvent[],
+  seq: number,
+  direction: 1 | -1,
+): HistoryEvent | undefined {
+  for (
+    let index = Math.min(seq - 1 + direction, events.length - (direction < 0 ? 1 : 0));
+    events[index];
+    index += direction
+  )
+    if (ENDS_STEP.test(events[index].type)) return events[index]
+  return undefined
+}
+
+/** Of an address, which may have anything. */
+export const parseEventNumber = (text: string | null) =>
+  /^[1-9]\d{0,8}$/.test(text ?? "") ? Number(text) : undefined
+
+export const parseIterationPath = (text: string | null) =>
+  /^\d{1,9}(\.\d{1,9})*$/.test(text ?? "") ? text!.split(".").map(Number) : undefined
+
+export const isWithin = (path: number[], outer: number[]) =>
+  outer.every((round, depth) => path[depth] === round)
+
+/** The steps in each loop, with those of the loops inside it; the first is where a round begins. */
+export type LoopBodies = Map<string, Set<string>>
+
+export function loopBodiesOf(definition: Definition | undefined): LoopBodies {
+  const bodies: LoopBodies = new Map()
+  const leaving = groupBySource(definition?.edges ?? [])
+  for (const node of definition?.nodes ?? []) {
+    const port = node.type === "approval" ? "remind" : bodyPortOf(node, languageVersionOf(definition!))
+    const entries = (leaving.get(node.id) ?? []).filter((edge) => port && portOf(edge) === port)
+    const body = new Set(entries.map(({ target }) => target))
+    for (const step of body) for (const { target } of leaving.get(step) ?? []) body.add(target)
+    if (body.size) bodies.set(node.id, body)
+  }
+  return bodies
+}
+
+/** The outermost first: one for each number of the step's path. */
+export const enclosingLoops = (bodies: LoopBodies, step: string) =>
+  [...bodies]
+    .filter(([, body]) => body.has(step))
+    .sort(([, one], [, other]) => other.size - one.size)
+    .map(([loop]) => loop)
+
+/** The round `path` of the step `from`, as the step `to` has it; none where that is in other loops. */
+export function iterationForStep(
+  bodies: LoopBodies,
+  from: string,
+  path: number[],
+  to: string,
+): number[] | undefined {
+  const [left, entered] = [enclosingLoops(bodies, from), enclosingLoops(bodies, to)]
+  const isSame = entered.length <= path.length && entered.every((loop, depth) => left[depth] === loop)
+  return isSame && entered.length ? path.slice(0, entered.length) : undefined
+}
+
+/** Without the other rounds of the loops around `step`. */
+export function filterToIteration(
+  states: StepStates,
+  bodies: LoopBodies,
+  step: string,
+  path: number[],
+): StepStates {
+  const enclosingBodies = enclosingLoops(bodies, step).map((loop) => bodies.get(loop)!)
+  return new Map(
+    [...states].filter(([, { id, path: statePath }]) =>
+      enclosingBodies.every(
+        (body, depth) => !body.has(id) || depth >= path.length || statePath[depth] === path[depth],
+      ),
+    ),
+  )
+}
+
+/** How many rounds of `loop` have begun in the round `outer`, and in which of them something has failed. The node
+ * names only those near the one that is shown, and the history none of a loop that is summed up: both count. */
+export function countIterations(
+  states: StepStates,
+  reported: LoopIteration[],
+  bodies: LoopBodies,
+  loop: string,
+  outer: number[],
+) {
+  const failed = new Set<number>()
+  let begun = 0
+  const note = (path: number[], hasFailed: boolean) => {
+    if (path.length <= outer.length || !isWithin(path, outer)) return
+    begun = Math.max(begun, path[outer.length] + 1)
+    if (hasFailed) failed.add(path[outer.length])
+  }
+  for (const { id, path, failures } of states.values())
+    if (bodies.get(loop)?.has(id)) note(path, failures.length > 0)
+  for (const { step, path, status } of reported) if (step === loop) note(path, status === "failed")
+  return { begun, failed: [...failed].sort((one, other) => one - other) }
+}

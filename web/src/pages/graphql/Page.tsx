@@ -1,0 +1,15 @@
+/** The page for GraphQL. It and its libraries are fetched when somebody first opens it. */
+
+import { Braces } from "lucide-react"
+import { lazy, Suspense } from "react"
+import type { Page } from ".."
+
+export const page: Page = { place: 65, route: "api", title: "API", key: "l", icon: Braces, may: "look" }
+
+const GraphQLExplorer = lazy(() => import("./GraphQLExplorer"))
+
+export default () => (
+  <Suspense>
+    <GraphQLExplorer />
+  </Suspense>
+)

@@ -1,0 +1,182 @@
+/** What has come of a request: its errors with what to do, and its data as a tree. */
+
+import { ChevronRight } from "lucide-react"
+import { memo, useState } from "react"
+import { type Json, Problem } from "../../api"
+import { brief, bytes, count, duration, formatTime, pluralize } from "../../format"
+import { Masked } from "../../masks/Masked"
+import { renderInlineCode, Empty, More, ProblemNote } from "../../components/basics"
+import { JsonView } from "../../components/JsonView"
+import { href } from "../../route"
+import type { EditorHandle } from "./GraphQLEditor"
+import type { ResponseError } from "./requests"
+import type { Message, Run } from "./useRun"
+
+const ERRORS_MAX = 20
+/** Of a longer answer only the upper levels are open at first. */
+const OPEN_CHARACTERS_MAX = 200_000
+
+type GoTo = EditorHandle["goTo"]
+
+export function ResponsePanel({ run, goTo }: { run: Run | undefined; goTo: GoTo }) {
+  if (!run)
+    return (
+      <Empty title="Nothing is asked yet">
+        Choose an example, or write a query: <kbd>Ctrl Space</kbd> shows what may stand there,{" "}
+        <kbd>Ctrl Enter</kbd> runs it.
+      </Empty>
+    )
+  const { request, messages, state } = run
+  const isRefused = state === "done" && messages.length === 1 && !messages[0].answer.data
+  return (
+    <>
+      <RunStats run={run} />
+      <ProblemNote problem={run.problem} />
+      {state === "stopped" && request.kind === "mutation" && (
+        <p className="note wait">Only the waiting has stopped: the node may have done it all the same.</p>
+      )}
+      {request.kind === "subscription" && !isRefused ? (
+        <ol className="stream" key={run.id}>
+          {messages.map((message, place) => (
+            <MessageRow key={message.number} message={message} isNewest={place === 0} goTo={goTo} />
+          ))}
+        </ol>
+      ) : (
+        messages[0] && <Content key={run.id} message={messages[0]} name="the answer" goTo={goTo} />
+      )}
+    </>
+  )
+}
+
+function stateOf({ state, request, messages: [newest], problem }: Run): [tone: string, text: string] {
+  if (state === "asking") return ["running", "asking"]
+  if (state === "live") return ["running", "live"]
+  if (state === "broken") return ["waiting", "no connection, trying again"]
+  if (state === "stopped") return ["cancelled", "stopped"]
+  if (problem || (newest && !newest.answer.data)) return ["failed", "failed"]
+  if (request.kind === "subscription") return ["completed", "complete"]
+  return newest.answer.errors?.length ? ["waiting", "answered, with errors"] : ["completed", "answered"]
+}
+
+function RunStats({ run }: { run: Run }) {
+  const [tone, text] = stateOf(run)
+  const [newest] = run.messages
+  const cost = newest?.answer.extensions?.cost
+  const figures = !newest
+    ? []
+    : run.request.kind !== "subscription"
+      ? [duration(newest.at - run.began), bytes(newest.characters)]
+      : newest.number > run.messages.length
+        ? [`the last ${count(run.messages.length)} of ${pluralize(newest.number, "message")}`]
+        : [pluralize(newest.number, "message")]
+  return (
+    <div className="line figures">
+      <span className={`status is-${tone}`} role="status">
+        <i aria-hidden="true" />
+        {text}
+      </span>
+      {figures.map((figure, place) => (
+        <span key={place}>{figure}</span>
+      ))}
+      {cost !== undefined && (
+        <span title="How many objects it could have given at most">cost {count(cost)}</span>
+      )}
+    </div>
+  )
+}
+
+/** A subscription has one field, whose name says nothing; nor does a cursor, or what is empty. */
+function summarizeMessage(data: Json | undefined): string {
+  const [value] = Object.values(data ?? {}) as Json[]
+  if (typeof value !== "object" || value === null || Array.isArray(value)) return brief(value, 160)
+  const entries = Object.entries(value).filter(
+    ([name, part]) => name !== "cursor" && part !== null && part !== false && part !== "",
+  )
+  const parts = entries.flatMap(([name, part]) =>
+    !Array.isArray(part) ? `${name}: ${brief(part)}` : part.length ? `${name}: ${count(part.length)}` : [],
+  )
+  return parts.join(", ") || "nothing new"
+}
+
+/** The newest is open until the next one comes; one that somebody has touched stays as they leave it. */
+const MessageRow = memo(
+  ({ message, isNewest, goTo }: { message: Message; isNewest: boolean; goTo: GoTo }) => {
+    const [chosen, setChosen] = useState<boolean>()
+    const isOpen = chosen ?? isNewest
+    const { data, errors } = message.answer
+    return (
+      <li>
+        <button className="quiet" aria-expanded={isOpen} onClick={() => setChosen(!isOpen)}>
+          <ChevronRight size={13} aria-hidden="true" />
+          <small>{count(message.number)}</small>
+          <small>{formatTime(message.at)}</small>
+          <span className={errors?.length ? "bad" : ""}>
+            {errors?.[0]?.message ?? summarizeMessage(data)}
+          </span>
+        </button>
+        {isOpen && (
+          <div onPointerDown={() => setChosen(true)} onFocus={() => setChosen(true)}>
+            <Content message={message} name={`message ${message.number}`} goTo={goTo} />
+          </div>
+        )}
+      </li>
+    )
+  },
+)
+
+const Content = memo(({ message, name, goTo }: { message: Message; name: string; goTo: GoTo }) => {
+  const { data, errors = [] } = message.answer
+  // A field that is forbidden is so in each row of a list.
+  const groups = new Map<string, { fault: ResponseError; times: number }>()
+  for (const fault of errors) {
+    const key = JSON.stringify([fault.message, fault.locations])
+    const group = groups.get(key) ?? { fault, times: 0 }
+    groups.set(key, { ...group, times: group.times + 1 })
+  }
+  return (
+    <>
+      {[...groups].slice(0, ERRORS_MAX).map(([key, group]) => (
+        <ErrorNote key={key} {...group} goTo={goTo} />
+      ))}
+      <More left={groups.size - ERRORS_MAX} of="error" />
+      {data && <JsonView value={data} name={name} open={message.characters > OPEN_CHARACTERS_MAX ? 3 : 16} />}
+    </>
+  )
+})
+
+function ErrorNote({ fault, times, goTo }: { fault: ResponseError; times: number; goTo: GoTo }) {
+  const { code = "", what_to_do: advice, request, request_id: id, problems = [] } = fault.extensions ?? {}
+  const [place] = fault.locations ?? []
+  const problem = new Problem(401, code, fault.message, advice)
+  if (problem.wantsFreshLogin) return <ProblemNote problem={problem} />
+  const others = problems.filter(({ message }) => !fault.message.includes(message))
+  return (
+    <div className={request ? "note wait" : "note bad"} role="alert">
+      <strong>
+        <Masked text={fault.message} />
+      </strong>
+      <p>
+        {advice && renderInlineCode(advice)}{" "}
+        {request && <a href={href(["decisions", request])}>Request {request}</a>}
+      </p>
+      {others.slice(0, ERRORS_MAX).map(({ path, message }, index) => (
+        <p key={index}>{message.includes(path) ? message : `${path}: ${message}`}</p>
+      ))}
+      <small className="line">
+        {place && (
+          <button className="link" onClick={() => goTo(place.line, place.column)}>
+            Line {place.line}
+          </button>
+        )}
+        {code && <code>{code}</code>}
+        {fault.path && (
+          <span>
+            at <code>{fault.path.join(".")}</code>
+            {times > 1 && ` and ${pluralize(times - 1, "other place")}`}
+          </span>
+        )}
+        {id && <span title="By this the node's log knows the request">request id {id}</span>}
+      </small>
+    </div>
+  )
+}

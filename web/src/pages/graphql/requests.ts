@@ -1,0 +1,169 @@
+/** What is sent to `/v1/graphql`, and what comes back: one answer, or the messages of a subscription. */
+
+import { Kind, parse } from "graphql"
+import {
+  apiFetch,
+  type RequestOptions,
+  eventsOf,
+  type Json,
+  type ProblemLocation,
+  Problem,
+  jsonPostInit,
+} from "../../api"
+import { shellQuote } from "../../format"
+import { fromJson } from "../../json"
+
+const PATH = "/v1/graphql"
+
+export interface Operation {
+  /** Empty if it has none. */
+  name: string
+  kind: "query" | "mutation" | "subscription"
+}
+
+export interface GraphQLRequest {
+  kind: Operation["kind"]
+  body: { query: string; variables?: Json; operationName?: string }
+}
+
+export interface ResponseError {
+  message: string
+  locations?: { line: number; column: number }[]
+  path?: (string | number)[]
+  extensions?: {
+    code?: string
+    what_to_do?: string
+    request_id?: string
+    problems?: ProblemLocation[]
+    /** Of a mutation that waits until others have agreed. */
+    request?: string
+  }
+}
+
+export interface GraphQLResponse {
+  data?: Json
+  errors?: ResponseError[]
+  extensions?: { cost?: number }
+}
+
+/** Nothing for a text that is no document: the node says what is wrong with it. */
+export function parseOperations(text: string): Operation[] | undefined {
+  try {
+    return parse(text, { noLocation: true })
+      .definitions.filter((one) => one.kind === Kind.OPERATION_DEFINITION)
+      .map(({ name, operation }) => ({ name: name?.value ?? "", kind: operation }))
+  } catch {
+    return undefined
+  }
+}
+
+export function parseVariables(text: string): { value?: Json; problem?: string } {
+  if (!text.trim()) return {}
+  try {
+    const value = fromJson(text)
+    if (text.trim().startsWith("{")) return { value }
+    return { problem: 'Variables are one object, such as {"first": 10}.' }
+  } catch (error) {
+    return { problem: `This is no JSON: ${(error as Error).message}` }
+  }
+}
+
+export const parseResponse = (text: string) => fromJson(text) as GraphQLResponse
+
+function buildOptions(
+  { body }: GraphQLRequest,
+  headers: Record<string, string>,
+  options: RequestOptions,
+): RequestOptions {
+  const init = jsonPostInit(body)
+  return { ...options, ...init, headers: { ...init.headers, ...headers } }
+}
+
+/** The text of the answer to a query or a mutation. Under one `key` a start or a signal happens once. */
+export async function sendOperation(
+  request: GraphQLRequest,
+  options: RequestOptions = {},
+  key?: string,
+): Promise<string> {
+  try {
+    return await (
+      await apiFetch(PATH, buildOptions(request, key ? { "Idempotency-Key": key } : {}, options))
+    ).text()
+  } catch (error) {
+    if (options.signal?.aborted || (error instanceof Problem && error.status !== 0)) throw error
+    const advice =
+      request.kind === "mutation"
+        ? "It may be restarting, and may have done it: look, or try again in a moment."
+        : "It may be restarting: try again in a moment."
+    throw new Problem(0, "unreachable", "The node does not answer.", advice)
+  }
+}
+
+/** The node sends a comment every 15 s. */
+const IDLE_TIMEOUT_MS = 45_000
+const PAUSE_MS = 500
+const PAUSE_MS_MAX = 8000
+
+export interface Subscriber {
+  /** Of the last message; kept by the caller, who may go on from there another time. */
+  place: string
+  onMessage: (text: string) => void
+  onLine: (isUp: boolean) => void
+}
+
+/** Until the subscription is complete or `how.signal` ends it. After a break it goes on behind its last message.
+ * Throws the refusals that waiting does not mend. */
+export async function subscribe(
+  request: GraphQLRequest,
+  subscriber: Subscriber,
+  options: RequestOptions & { signal: AbortSignal },
+) {
+  let pause_ms = PAUSE_MS
+  while (!options.signal.aborted) {
+    try {
+      const from: Record<string, string> = subscriber.place ? { "Last-Event-ID": subscriber.place } : {}
+      const response = await apiFetch(
+        PATH,
+        buildOptions(request, { Accept: "text/event-stream", ...from }, options),
+      )
+      subscriber.onLine(true)
+      for await (const { id, event, data } of eventsOf(response, IDLE_TIMEOUT_MS)) {
+        if (event === "complete" || options.signal.aborted) return
+        if (event !== "next") continue
+        subscriber.onMessage(data)
+        subscriber.place = id || subscriber.place
+        pause_ms = PAUSE_MS
+      }
+    } catch (error) {
+      if (error instanceof Problem && !error.isPassing) throw error
+    }
+    if (options.signal.aborted) return
+    subscriber.onLine(false)
+    await new Promise((resolve) => setTimeout(resolve, pause_ms))
+    pause_ms = Math.min(pause_ms * 2, PAUSE_MS_MAX)
+  }
+}
+
+/** JSON leaves these as they are, and a terminal may take them for keys. */
+const CONTROL_CHARACTERS = /[\x7f-\x9f]/g
+
+/** The login is not in it: the command line tool hands it to curl through a pipe. */
+export function asCurl(
+  { kind, body }: GraphQLRequest,
+  to: { origin: string; tenant: string; needsLogin: boolean },
+) {
+  const isStream = kind === "subscription"
+  const headers = [
+    to.needsLogin && "@-",
+    to.tenant !== "default" && `X-Thaiyyal-Tenant: ${to.tenant}`,
+    "Content-Type: application/json",
+    isStream && "Accept: text/event-stream",
+  ].flatMap((header) => (header ? ["-H", header] : []))
+  const data = JSON.stringify(body).replace(
+    CONTROL_CHARACTERS,
+    (one) => `\\u00${one.charCodeAt(0).toString(16)}`,
+  )
+  const curl = ["curl", isStream ? "-sSN" : "-sS", ...headers, to.origin + PATH, "-d", data]
+  const login = ["thaiyyal-node", "access", "header", "--node", to.origin]
+  return (to.needsLogin ? [login, curl] : [curl]).map((words) => words.map(shellQuote).join(" ")).join(" | ")
+}

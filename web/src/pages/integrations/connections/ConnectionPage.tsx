@@ -1,0 +1,223 @@
+/** One connection: its fields, who uses it, what it may reach, and its test from each node. */
+
+import { Pencil, Trash2, X } from "lucide-react"
+import { useState } from "react"
+import { apiPath, type Problem, send } from "../../../api"
+import { ConnectionDialog } from "../../../connections/ConnectionDialog"
+import { updateAllowlist, type Connection } from "../../../connections/api"
+import { SavedConnectionTestResults, useConnectionTest } from "../../../connections/ConnectionTestResults"
+import { ago, brief, formatTime } from "../../../format"
+import { useNow, useQuery } from "../../../live"
+import { labelOf } from "../../../packages/Settings"
+import {
+  runWithToast,
+  renderInlineCode,
+  Dialog,
+  Empty,
+  Fact,
+  More,
+  ProblemNote,
+} from "../../../components/basics"
+import { Form } from "../../../components/Form"
+import { CheckField, TextField } from "../../../components/fields/SimpleFields"
+import { go, href } from "../../../route"
+import { IfPermitted, usePermission } from "../../../session"
+
+export function ConnectionPage({ name }: { name: string }) {
+  const { data: connection, error } = useQuery<Connection>(apiPath("connections", name))
+  const [dialog, setDialog] = useState<"edit" | "remove">()
+  const mayWrite = usePermission("workflows:write")
+  const test = useConnectionTest(name)
+  const now = useNow(5000)
+  if (error?.status === 404 && !dialog)
+    return (
+      <Empty title={`There is no connection ${name}`}>
+        <a href={href(["connections"])}>All connections</a>
+      </Empty>
+    )
+  if (!connection) return <ProblemNote problem={error} />
+  const { type, source, fields, secrets, changed_at, last_error: last } = connection
+  const edit = mayWrite && source === "cluster" ? () => setDialog("edit") : undefined
+  const close = () => setDialog(undefined)
+  return (
+    <div className="page sheet">
+      <header className="top">
+        <div>
+          <a className="crumb" href={href(["connections"])}>
+            Connections
+          </a>
+          <h1>{name}</h1>
+        </div>
+        <div className="actions">
+          {edit && (
+            <>
+              <button
+                className="quiet"
+                aria-label="Remove this connection"
+                onClick={() => setDialog("remove")}
+              >
+                <Trash2 size={14} aria-hidden="true" />
+              </button>
+              <button onClick={edit}>
+                <Pencil size={13} aria-hidden="true" /> Edit…
+              </button>
+            </>
+          )}
+          {edit && (
+            <button className="primary" onClick={() => void test.run()}>
+              Test
+            </button>
+          )}
+        </div>
+      </header>
+      <ProblemNote problem={error} />
+      <dl className="facts">
+        <Fact name="Type">{type}</Fact>
+        <Fact name="Changed">
+          {source === "file" ? renderInlineCode("in the file of `--http-clients`") : formatTime(changed_at)}
+        </Fact>
+      </dl>
+      {last && (
+        <p className="note bad">
+          <strong>Last error</strong>, {ago(last.at, now)} on {last.node}: {renderInlineCode(last.text)}
+        </p>
+      )}
+      <SavedConnectionTestResults of={test} onCorrect={edit} />
+      <div className="cards">
+        <section className="card" aria-label="Fields">
+          <h2>Fields</h2>
+          <table className="plain">
+            <tbody>
+              {[...Object.keys(fields), ...secrets].map((field) => (
+                <tr key={field}>
+                  <th scope="row">{labelOf(field)}</th>
+                  <td>
+                    {secrets.includes(field) ? <em>set, and never shown</em> : brief(fields[field], 200)}
+                  </td>
+                </tr>
+              ))}
+            </tbody>
+          </table>
+        </section>
+        <section className="card" aria-label="Used by">
+          <h2>Used by</h2>
+          <UsedBy connection={connection} />
+        </section>
+        {source === "cluster" && <Allowlist connection={connection} />}
+      </div>
+      {dialog === "edit" && (
+        <ConnectionDialog
+          connection={connection}
+          tried={test.testing.nodes}
+          onSaved={test.forget}
+          onClose={close}
+        />
+      )}
+      {dialog === "remove" && <RemoveDialog connection={connection} onClose={close} />}
+    </div>
+  )
+}
+
+const isUsed = ({ used_by: { workflows, schedules, others } }: Connection) =>
+  workflows.length + schedules.length + others > 0
+
+function UsedBy({ connection }: { connection: Connection }) {
+  if (!isUsed(connection)) return <p className="hint">No workflow and no schedule names it.</p>
+  return (
+    <div className="field">
+      {(["workflow", "schedule"] as const).map((kind) =>
+        connection.used_by[`${kind}s`].map((name) => (
+          <div key={name} className="line">
+            <a href={href([`${kind}s`, name])}>{name}</a> <small>{kind}</small>
+          </div>
+        )),
+      )}
+      <More left={connection.used_by.others} of="use" />
+    </div>
+  )
+}
+
+function Allowlist({ connection: { name, allowed } }: { connection: Connection }) {
+  const [address, setAddress] = useState<string>()
+  const close = () => setAddress(undefined)
+  return (
+    <section className="card" aria-label="Allowed">
+      <h2>Allowed</h2>
+      <p className="hint">
+        {allowed.length
+          ? "It may reach these, beside what all steps may."
+          : "It reaches what all steps may. A private address or a folder is allowed by an admin of the cluster."}
+      </p>
+      {allowed.map((one) => (
+        <div key={one} className="stored">
+          <code>{one}</code>
+          <IfPermitted may="cluster:admin">
+            <button
+              className="icon quiet"
+              aria-label={`Do not allow ${one}`}
+              onClick={() =>
+                void runWithToast(`${one} is not allowed any more`, () =>
+                  updateAllowlist(name, { remove: [one] }),
+                )
+              }
+            >
+              <X size={13} />
+            </button>
+          </IfPermitted>
+        </div>
+      ))}
+      <IfPermitted may="cluster:admin">
+        <footer>
+          <button onClick={() => setAddress("")}>Allow…</button>
+        </footer>
+      </IfPermitted>
+      {address !== undefined && (
+        <Dialog title={`Allow for ${name}`} onClose={close}>
+          <Form
+            work={() => updateAllowlist(name, { add: [address.trim()] }).then(() => "Allowed")}
+            onDone={close}
+          >
+            <TextField
+              label="Address or folder"
+              value={address}
+              onText={setAddress}
+              hint="such as db.internal:5432, or /data/shop"
+              required
+            />
+            <footer>
+              <button className="primary">Allow it</button>
+            </footer>
+          </Form>
+        </Dialog>
+      )}
+    </section>
+  )
+}
+
+function RemoveDialog({ connection, onClose }: { connection: Connection; onClose: () => void }) {
+  const [isForced, setForced] = useState(false)
+  const [wasRefused, setRefused] = useState(false)
+  const remove = async () => {
+    await send("DELETE", `${apiPath("connections", connection.name)}?force=${isForced}`).catch(
+      (problem: Problem) => {
+        if (problem.status === 409) setRefused(true)
+        throw problem
+      },
+    )
+    return "Removed"
+  }
+  return (
+    <Dialog title={`Remove ${connection.name}`} onClose={onClose}>
+      <Form work={remove} onDone={() => go(["connections"])}>
+        <p>Its secrets go with it.{isUsed(connection) && " These fail without it:"}</p>
+        {isUsed(connection) && <UsedBy connection={connection} />}
+        {(isUsed(connection) || wasRefused) && (
+          <CheckField label="Do it all the same" value={isForced} onChange={setForced} required />
+        )}
+        <footer>
+          <button className="danger">Remove it</button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}

@@ -1,0 +1,125 @@
+/** Connections: what they reach, who uses them, and what went wrong last. */
+
+import { Plus } from "lucide-react"
+import { useCallback, useEffect, useMemo, useState } from "react"
+import { ConnectionDialog } from "../../../connections/ConnectionDialog"
+import { type Connection, CONNECTIONS } from "../../../connections/api"
+import { ago, count } from "../../../format"
+import { useNow } from "../../../live"
+import { Empty, ProblemNote } from "../../../components/basics"
+import { useRows } from "../../../components/pagination"
+import { Count, Table } from "../../../components/Table"
+import { go, href, updateQueryParams, useRoute } from "../../../route"
+import { IfPermitted } from "../../../session"
+import { ConnectionPage } from "./ConnectionPage"
+import "./page.css"
+
+export default ({ id }: { id?: string }) => (id ? <ConnectionPage key={id} name={id} /> : <Connections />)
+
+const idOf = ({ name }: Connection) => name
+
+function addressOf({ fields }: Connection): string {
+  const { host, port, url, base_url, bucket, path } = fields
+  return `${host ? `${host}${port ? `:${port}` : ""}` : (url ?? base_url ?? bucket ?? path ?? "")}`
+}
+
+const usersOf = ({ used_by: { workflows, schedules, others } }: Connection) =>
+  [...workflows, ...schedules, ...(others ? [`${count(others)} more`] : [])].join(", ")
+
+function Connections() {
+  const text = useRoute().query.get("text") ?? ""
+  const { rows: known, isLoading, hasMore, error, onView } = useRows("/v1/connections", CONNECTIONS)
+  const [isCreating, setCreating] = useState(false)
+  const now = useNow(5000)
+  const rows = useMemo(() => {
+    const searchText = text.trim().toLowerCase()
+    return known.filter((row) =>
+      `${row.name} ${row.type} ${addressOf(row)}`.toLowerCase().includes(searchText),
+    )
+  }, [known, text])
+  const viewAll = useCallback(() => onView(0, Infinity), [onView]) // what fits may be on any page
+  useEffect(() => {
+    if (text) viewAll()
+  }, [text, viewAll])
+  return (
+    <div className="page fixed">
+      <header className="top">
+        <h1>Connections</h1>
+        <IfPermitted may="workflows:write">
+          <button className="primary" onClick={() => setCreating(true)}>
+            <Plus size={14} aria-hidden="true" /> New
+          </button>
+        </IfPermitted>
+      </header>
+      <div className="filters">
+        <input
+          type="search"
+          data-filter=""
+          placeholder="Name, type or address"
+          aria-label="Find by name, type or address"
+          value={text}
+          onChange={({ target }) => updateQueryParams({ text: target.value })}
+        />
+      </div>
+      <ProblemNote problem={error} />
+      {!rows.length && !isLoading && !hasMore && !error ? (
+        <Empty title={text ? "No connection fits" : "No connections yet"}>
+          {text ? (
+            <a href={href(["connections"])}>Show all connections</a>
+          ) : (
+            <>
+              A connection has the address and the login of a service, for all steps that name it. Databases,
+              queues and mail come with <a href={href(["packages"])}>packages</a>.
+            </>
+          )}
+        </Empty>
+      ) : (
+        <Table
+          label="Connections"
+          className="connections"
+          rows={rows}
+          id={idOf}
+          onOpen={({ name }) => go(["connections", name])}
+          onView={text ? viewAll : onView}
+          head={["Connection", "Type", "Address", "Used by", "Last error"].map((title) => (
+            <span key={title} role="columnheader">
+              {title}
+            </span>
+          ))}
+          cells={(row) => (
+            <>
+              <span role="gridcell">
+                <a className="strong" href={href(["connections", row.name])}>
+                  {row.name}
+                </a>
+              </span>
+              <span role="gridcell">{row.type}</span>
+              <span role="gridcell" title={addressOf(row)}>
+                {addressOf(row) || "–"}
+              </span>
+              <span role="gridcell" title={usersOf(row)}>
+                {usersOf(row) || "–"}
+              </span>
+              <span role="gridcell" title={row.last_error?.text}>
+                {row.last_error ? (
+                  <>
+                    <small>{ago(row.last_error.at, now)}</small>{" "}
+                    <span className="bad">{row.last_error.text}</span>
+                  </>
+                ) : (
+                  "–"
+                )}
+              </span>
+            </>
+          )}
+        />
+      )}
+      <Count of="connection" rows={rows.length} hasMore={hasMore} first="first" />
+      {isCreating && (
+        <ConnectionDialog
+          onClose={(saved) => (saved ? go(["connections", saved.name]) : setCreating(false))}
+        />
+      )}
+    </div>
+  )
+}

@@ -1,0 +1,15 @@
+/** The page of connections, which is fetched when somebody first opens it. */
+
+import { Plug } from "lucide-react"
+import { lazy, Suspense } from "react"
+import type { Page } from "../.."
+
+export const page: Page = { place: 47, title: "Connections", key: "o", icon: Plug, may: "workflows:read" }
+
+const Connections = lazy(() => import("./Connections"))
+
+export default ({ id }: { id?: string }) => (
+  <Suspense>
+    <Connections id={id} />
+  </Suspense>
+)

@@ -1,0 +1,86 @@
+/** The manual of a package, as its annotations and docstrings have it. */
+
+import type { ReactNode } from "react"
+import { textOf } from "../../../json"
+import { type ComponentDescription, type Schema, describeSchemaType } from "../../../packages/api"
+import { renderInlineCode, Collapsible } from "../../../components/basics"
+
+const EFFECTS = { pure: "only computes", read: "reads", write: "writes" }
+
+interface PackageReferenceProps {
+  title: string
+  all: Record<string, ComponentDescription>
+  /** The button that makes use of one. */
+  action?: (name: string) => ReactNode
+}
+
+export function PackageReference({ title, all, action }: PackageReferenceProps) {
+  if (!Object.keys(all).length) return null
+  return (
+    <section className="described" aria-label={title}>
+      <h2>{title}</h2>
+      {Object.entries(all).map(([name, { does, schema, effect, repeatable, result, returns }]) => (
+        <article key={name} className="card" aria-label={name}>
+          <header>
+            <h3>{name}</h3>
+            {effect && <span className="tag">{EFFECTS[effect]}</span>}
+            {effect === "write" && repeatable && (
+              <span className="tag" title="When its answer is lost it is run again, and does nothing twice">
+                repeatable
+              </span>
+            )}
+            {action?.(name)}
+          </header>
+          <p>
+            {renderInlineCode(does)} {returns && <em>Gives: {renderInlineCode(returns)}</em>}
+          </p>
+          <Fields title="Fields" schema={schema} isAsked />
+          {result && <Fields title="Result" schema={result} />}
+        </article>
+      ))}
+    </section>
+  )
+}
+
+/** With those inside of others: `rows[].id`. */
+function flattenFields(schema: Schema, prefix = ""): [path: string, field: Schema, isRequired: boolean][] {
+  if (schema.items) return flattenFields(schema.items, `${prefix}[]`)
+  return Object.entries(schema.properties ?? {}).flatMap(([name, field]) => {
+    const path = prefix ? `${prefix}.${name}` : name
+    return [[path, field, !!schema.required?.includes(name)], ...flattenFields(field, path)]
+  })
+}
+
+function Fields({ title, schema, isAsked }: { title: string; schema: Schema; isAsked?: boolean }) {
+  const fields = flattenFields(schema)
+  if (!fields.length) return null
+  return (
+    <Collapsible
+      title={
+        <>
+          {title} <small className="folded">{fields.map(([path]) => path).join(", ")}</small>
+        </>
+      }
+    >
+      <table className="plain">
+        <tbody>
+          {fields.map(([path, field, isRequired]) => (
+            <tr key={path}>
+              <th scope="row">
+                <code>{path}</code>
+              </th>
+              <td className="hint">
+                {describeSchemaType(field)}
+                {isAsked && isRequired && ", required"}
+              </td>
+              <td>
+                {renderInlineCode(field.description ?? "")}{" "}
+                {isAsked && textOf(field.default) && <em>Default: {textOf(field.default)}</em>}
+              </td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </Collapsible>
+  )
+}

@@ -1,0 +1,15 @@
+/** The page of packages, which is fetched when somebody first opens it. */
+
+import { Package as PackageIcon } from "lucide-react"
+import { lazy, Suspense } from "react"
+import type { Page } from "../.."
+
+export const page: Page = { place: 48, title: "Packages", key: "b", icon: PackageIcon, may: "workflows:read" }
+
+const Packages = lazy(() => import("./Packages"))
+
+export default ({ id }: { id?: string }) => (
+  <Suspense>
+    <Packages id={id} />
+  </Suspense>
+)

@@ -1,0 +1,143 @@
+/** An erasure is asked for only after its dry run is on the screen. */
+
+import { useEffect, useState } from "react"
+import { apiFetch, post, type Problem, jsonPostInit } from "../../api"
+import { count, pluralize } from "../../format"
+import { ClassTags } from "../../masks/Masked"
+import { Dialog, More, ProblemNote } from "../../components/basics"
+import { Form, useIdempotencyKey } from "../../components/Form"
+import { go } from "../../route"
+import {
+  formatErasureCounts,
+  Checkbox,
+  formatHosts,
+  type ErasureCounts,
+  DataReference,
+  JustificationField,
+} from "./components"
+
+interface Preview {
+  found: ErasureCounts
+  live: number
+  held: number
+  holds: string[]
+  shared: { execution: string | null; workflow_id: string | null; key: string | null }[]
+  fingerprint: string
+}
+
+const PATH = "/v1/data/erasures"
+const SHARED_SHOWN = 10
+
+export function EraseDialog({
+  subject,
+  onAsked,
+  onClose,
+}: {
+  subject: string
+  onAsked: () => void
+  onClose: () => void
+}) {
+  const [preview, setPreview] = useState<Preview>()
+  const [problem, setProblem] = useState<Problem>()
+  const [why, setWhy] = useState("")
+  const [now, setNow] = useState(false)
+  const [shared, setShared] = useState(false)
+  const keyOf = useIdempotencyKey()
+  const loadPreview = () => void post<Preview>(PATH, { subject, dry_run: true }).then(setPreview, setProblem)
+  useEffect(loadPreview, [subject])
+  const erase = async () => {
+    const body = { subject, why, now, shared }
+    const init = jsonPostInit(body)
+    const response = await apiFetch(PATH, {
+      ...init,
+      headers: { ...init.headers, "Idempotency-Key": keyOf(body) },
+    }).catch((error: Problem) => {
+      if (error.code === "data_shared") loadPreview() // it has come since the dry run
+      throw error
+    })
+    const { id } = await response.json()
+    onAsked()
+    go(["people"], { tab: "requests", erasure: id })
+    return `Erasure ${id} is asked for`
+  }
+  return (
+    <Dialog title="Erase this person's data" onClose={onClose}>
+      <Form work={erase} onDone={onClose}>
+        <div role="status">
+          {preview ? <ErasureImpact subject={subject} preview={preview} /> : !problem && <p>Counting…</p>}
+        </div>
+        <ProblemNote problem={problem} />
+        <JustificationField value={why} onText={setWhy} placeholder="request of 3 March" />
+        {!!preview?.found.shared && (
+          <Checkbox label="Erase what is about others too" required isOn={shared} onChange={setShared} />
+        )}
+        <Checkbox
+          label="At once"
+          hint="Terminates executions that have not ended, and scrubs the disks without waiting for other erasures."
+          isOn={now}
+          onChange={setNow}
+        />
+        {preview && (
+          <p>
+            <small>
+              Where somebody has to agree, they see <code>{preview.fingerprint}</code> in place of the name.
+            </small>
+          </p>
+        )}
+        <footer>
+          <button className="danger" disabled={!preview}>
+            Erase for good
+          </button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}
+
+function ErasureImpact({
+  subject,
+  preview: { found, live, held, holds, shared },
+}: {
+  subject: string
+  preview: Preview
+}) {
+  if (!formatErasureCounts(found))
+    return (
+      <p>
+        Nothing is marked as data of <b>{subject}</b>. An erasure gives a receipt that says so.
+      </p>
+    )
+  return (
+    <>
+      <p>
+        Of <b>{subject}</b> this erases <ClassTags classes={found.classes} /> in{" "}
+        <b>{formatErasureCounts(found)}</b>. It cannot be undone.
+      </p>
+      {found.hosts.length > 0 && <p>It was sent to {formatHosts(found)}: they have to be told too.</p>}
+      {live > 0 && (
+        <p className="note wait">
+          It waits for the end of {pluralize(live, "execution")}, unless it is done at once.
+        </p>
+      )}
+      {held > 0 && (
+        <p className="note wait">
+          Held by {holds.join(", ")}: {count(held)} of them. These are masked for everybody, and go when the
+          last hold ends.
+        </p>
+      )}
+      {found.shared > 0 && (
+        <div className="note wait">
+          Other people's data goes along in:
+          <ul>
+            {shared.slice(0, SHARED_SHOWN).map(({ execution, workflow_id, key }, place) => (
+              <li key={place}>
+                {workflow_id} <DataReference id={execution ?? key ?? ""} isKept={!execution} />
+              </li>
+            ))}
+          </ul>
+          <More left={found.shared - SHARED_SHOWN} of="place" />
+        </div>
+      )}
+    </>
+  )
+}

@@ -1,0 +1,84 @@
+/** A copy of a person's data, to hand out. */
+
+import { useEffect, useRef, useState } from "react"
+import { apiFetch, Problem, jsonPostInit } from "../../api"
+import { save } from "../../files"
+import { bytes } from "../../format"
+import { ReasonField } from "../../masks/RevealScope"
+import { Dialog } from "../../components/basics"
+import { Form } from "../../components/Form"
+import type { SubjectTotals } from "./SubjectSearch"
+import { Checkbox } from "./components"
+
+/** An export that others have to agree to is sent again as it was. */
+let pendingExport: { subject: string; reason: string; shared: boolean } | undefined
+
+export function ExportDialog({
+  subject,
+  totals,
+  fingerprint,
+  onClose,
+}: {
+  subject: string
+  totals: SubjectTotals
+  fingerprint: string | undefined
+  onClose: () => void
+}) {
+  const [reason, setReason] = useState(pendingExport?.subject === subject ? pendingExport.reason : "")
+  const [shared, setShared] = useState(pendingExport?.subject === subject && pendingExport.shared)
+  const [isDownloading, setDownloading] = useState(false)
+  const stop = useRef<AbortController>(undefined)
+  useEffect(() => () => stop.current?.abort(), [])
+  const work = async () => {
+    pendingExport = { subject, reason, shared }
+    stop.current = new AbortController()
+    const response = await apiFetch("/v1/data/export", {
+      ...jsonPostInit({ subject, shared }),
+      reason: reason.trim(),
+      signal: stop.current.signal,
+    })
+    pendingExport = undefined
+    setDownloading(true)
+    const archive = await response.blob().catch(() => undefined)
+    setDownloading(false)
+    if (!archive)
+      throw new Problem(
+        0,
+        "page",
+        "The export broke off, and nothing was saved.",
+        "Try it again, or use `thaiyyal-node data export`, which says why and takes more than a browser holds.",
+      )
+    // Browsers remember the names of downloads.
+    const name = `export-${new Date().toISOString().slice(0, 10)}.zip`
+    save({ name, content: () => archive })
+    return `Saved as ${name}, ${bytes(archive.size)}`
+  }
+  return (
+    <Dialog title="Export this person's data" onClose={onClose}>
+      <Form work={work} onDone={onClose}>
+        <p>
+          A ZIP with the data of <b>{subject}</b>, unmasked: <code>index.html</code> to read,{" "}
+          <code>data.json</code> for machines. It is recorded as a read.
+        </p>
+        <ReasonField classes={totals.classes} reason={reason} onText={setReason} />
+        {totals.executions + totals.shared > 0 && (
+          <Checkbox
+            label="Also values that are about others too"
+            hint="Read them before you hand it out."
+            isOn={shared}
+            onChange={setShared}
+          />
+        )}
+        <p>
+          <small>
+            Where somebody has to agree, they see <code>{fingerprint}</code> in place of the name.
+          </small>
+        </p>
+        <footer>
+          {isDownloading && <em role="status">It is being made…</em>}
+          <button className="primary">Export</button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}

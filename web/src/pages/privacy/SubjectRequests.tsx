@@ -1,0 +1,247 @@
+/** What was asked for, and what each request waits for: an agreement, holds, executions, disks. Then its receipt. */
+
+import { Download } from "lucide-react"
+import { apiPath, joinApprovers, post } from "../../api"
+import { save } from "../../files"
+import { ago, formatUtcTime, pluralize } from "../../format"
+import { useNow, useQuery } from "../../live"
+import { ClassTags } from "../../masks/Masked"
+import { runWithToast, Empty, Fact, ProblemNote } from "../../components/basics"
+import { listOf, useRows } from "../../components/pagination"
+import { Count, Table } from "../../components/Table"
+import { href, updateQueryParams, useRoute } from "../../route"
+import { nameOf, usePermission } from "../../session"
+import { type ApprovalsResponse, needsResubmit } from "../approvals/changeRequests"
+import { formatErasureCounts, formatHosts, type ErasureCounts, DateLabel } from "./components"
+
+const STATUS_CLASSES = {
+  erasing: "running",
+  waiting: "waiting",
+  held: "paused",
+  scrubbing: "running",
+  done: "completed",
+  withdrawn: "cancelled",
+}
+
+interface Blocker {
+  kind: string
+  text: string
+}
+
+interface Erasure {
+  id: string
+  status: keyof typeof STATUS_CLASSES
+  why: string
+  by: string
+  asked_at: string
+  erased_at: string | null
+  ended_at: string | null
+  erased: ErasureCounts
+  terminated: number
+  waits_for: Blocker[]
+  overdue: boolean
+  may_withdraw: boolean
+  receipt?: { receipt: { voters: { id: string }[]; removed: string[]; restored: boolean } } | null
+}
+
+const ERASURES = listOf<Erasure>("items")
+const idOf = ({ id }: Erasure) => id
+const describeBlocker = ({ kind, text }: Blocker) =>
+  kind === "shared" ? "another erasure of this person, which takes what is about others too" : text
+
+const OPERATION_LABELS: Record<string, string> = {
+  eraseSubject: "An erasure",
+  withdrawErasure: "The withdrawal of an erasure",
+  exportPerson: "An export",
+  putHold: "A hold",
+  releaseHold: "The end of a hold",
+  putClass: "A change of a class",
+  deleteClass: "The deletion of a class",
+}
+
+export function SubjectRequests() {
+  const { data } = useQuery<ApprovalsResponse>("/v1/decisions", { gap_ms: 5000 })
+  const open = data?.decisions.filter(
+    (one) => one.operation in OPERATION_LABELS && (one.status === "waiting" || needsResubmit(one)),
+  )
+  return (
+    <>
+      {!!open?.length && (
+        <ul className="note wait unagreed" aria-label="Requests that wait for people">
+          {open.map((one) => (
+            <li key={one.id}>
+              <a href={href(["decisions", one.id])}>{one.id}</a> {OPERATION_LABELS[one.operation]}, asked for
+              by {nameOf(one.by)},{" "}
+              {needsResubmit(one)
+                ? "is agreed to, and has to be sent again"
+                : `waits for ${joinApprovers(one.waits_for)}`}
+            </li>
+          ))}
+        </ul>
+      )}
+      {usePermission("data:erase") ? (
+        <Erasures />
+      ) : (
+        <Empty title="Erasures are shown to those who may erase">
+          That takes <code>data:erase</code>.
+        </Empty>
+      )}
+    </>
+  )
+}
+
+const ErasureStatus = ({ status, overdue }: Erasure) => (
+  <span className={`status is-${overdue ? "failed" : STATUS_CLASSES[status]}`}>
+    <i aria-hidden="true" />
+    {overdue ? "overdue" : status}
+  </span>
+)
+
+function Erasures() {
+  const chosen = useRoute().query.get("erasure")
+  const { rows, isLoading, hasMore, error, onView } = useRows("/v1/data/erasures", ERASURES)
+  const now = useNow(5000)
+  if (!rows.length && !isLoading && !error)
+    return (
+      <Empty title="No erasure has begun">
+        <a href={href(["people"])}>Find a person</a> to erase their data.
+      </Empty>
+    )
+  return (
+    <>
+      <ProblemNote problem={error} />
+      <div className="split">
+        <Table
+          label="Erasures"
+          className="erasures"
+          rows={rows}
+          id={idOf}
+          onView={onView}
+          onOpen={({ id }) => updateQueryParams({ erasure: id })}
+          marked={new Set(chosen ? [chosen] : [])}
+          head={["Erasure", "Status", "Why", "Asked", "Waits for"].map((title) => (
+            <span key={title} role="columnheader">
+              {title}
+            </span>
+          ))}
+          cells={(one) => (
+            <>
+              <span role="gridcell" className="strong">
+                {one.id}
+              </span>
+              <span role="gridcell">
+                <ErasureStatus {...one} />
+              </span>
+              <span role="gridcell" title={one.why}>
+                {one.why}
+              </span>
+              <span role="gridcell" title={formatUtcTime(one.asked_at)}>
+                {ago(one.asked_at, now)}
+              </span>
+              <span role="gridcell">{one.waits_for.map(describeBlocker).join("; ") || "–"}</span>
+            </>
+          )}
+        />
+        {chosen && <ErasurePanel key={chosen} id={chosen} />}
+      </div>
+      <Count of="erasure" rows={rows.length} hasMore={hasMore} first="newest" />
+    </>
+  )
+}
+
+function ErasurePanel({ id }: { id: string }) {
+  const { data, error } = useQuery<Erasure>(apiPath("data", "erasures", id))
+  return (
+    <aside className="panel" aria-label={`Erasure ${id}`}>
+      <header>
+        <h2>{id}</h2>
+        <button className="quiet" onClick={() => updateQueryParams({ erasure: undefined })}>
+          Close
+        </button>
+      </header>
+      <ProblemNote problem={error} />
+      {data && <ErasureDetails erasure={data} />}
+    </aside>
+  )
+}
+
+function ErasureDetails({ erasure }: { erasure: Erasure }) {
+  const { id, erased, receipt, waits_for: waits } = erasure
+  const mayScrub = usePermission("data:manage") && waits.some(({ kind }) => kind === "scrub")
+  return (
+    <>
+      <p className="line">
+        <span role="status">
+          <ErasureStatus {...erasure} />
+        </span>
+        {receipt && (
+          <button
+            onClick={() =>
+              save({ name: `${id}.receipt.json`, content: () => JSON.stringify(receipt, null, 2) })
+            }
+          >
+            <Download size={14} aria-hidden="true" /> Signed receipt
+          </button>
+        )}
+        {mayScrub && (
+          <button
+            onClick={() => void runWithToast("The disks are being scrubbed", () => post("/v1/data:scrub"))}
+          >
+            Scrub at once
+          </button>
+        )}
+        {erasure.may_withdraw && (
+          <button
+            onClick={() =>
+              void runWithToast("Withdrawn", () => post(apiPath("data", "erasures", id, "withdraw")))
+            }
+          >
+            Withdraw
+          </button>
+        )}
+      </p>
+      {waits.map((wait) => (
+        <p key={wait.kind} className="note wait">
+          It waits for {describeBlocker(wait)}.{" "}
+          {wait.kind === "holds" && <a href={href(["people"], { tab: "holds" })}>See the holds</a>}
+        </p>
+      ))}
+      {!!receipt?.receipt.removed.length && (
+        <p className="note bad">
+          Destroy the disks of {receipt.receipt.removed.join(", ")}: they left the cluster unscrubbed.
+        </p>
+      )}
+      {receipt?.receipt.restored && (
+        <p className="note wait">The cluster was restored meanwhile: the counts may be too low.</p>
+      )}
+      <dl className="facts">
+        <Fact name="Why">{erasure.why}</Fact>
+        <Fact name="Asked">
+          <DateLabel time={erasure.asked_at} isExact /> by{" "}
+          <span title={erasure.by}>{nameOf(erasure.by)}</span>
+        </Fact>
+        {erasure.erased_at && (
+          <Fact name="Unreadable since">
+            <DateLabel time={erasure.erased_at} isExact />
+          </Fact>
+        )}
+        {erasure.ended_at && (
+          <Fact name="Over since">
+            <DateLabel time={erasure.ended_at} isExact />
+          </Fact>
+        )}
+        <Fact name="Erased">
+          {formatErasureCounts(erased) || (erasure.ended_at ? "nothing" : "nothing yet")}{" "}
+          <ClassTags classes={erased.classes} />
+        </Fact>
+        {erasure.terminated > 0 && (
+          <Fact name="Terminated">{pluralize(erasure.terminated, "execution")}</Fact>
+        )}
+        {erased.hosts.length > 0 && <Fact name="Sent to, and to be told">{formatHosts(erased)}</Fact>}
+        {receipt && (
+          <Fact name="Disks scrubbed on">{receipt.receipt.voters.map((voter) => voter.id).join(", ")}</Fact>
+        )}
+      </dl>
+    </>
+  )
+}

@@ -1,0 +1,388 @@
+/** Where a person's data is, and who has seen it. The name travels in bodies only: it is in no address and no storage. */
+
+import { Download } from "lucide-react"
+import { useState } from "react"
+import { count, pluralize } from "../../format"
+import { ClassTags } from "../../masks/Masked"
+import { Empty, Fact, Collapsible, ProblemNote } from "../../components/basics"
+import { href } from "../../route"
+import { IfPermitted, nameOf } from "../../session"
+import { EraseDialog } from "./EraseDialog"
+import { ExportDialog } from "./ExportDialog"
+import { LegalHoldDialog } from "./LegalHolds"
+import { ScrollableTable, DateLabel, DataReference } from "./components"
+import { useSubjectPages } from "./useSubjectPages"
+
+export interface SubjectTotals {
+  executions: number
+  kept_values: number
+  calls: number
+  dead_letters: number
+  running: number
+  shared: number
+  barred: number
+  hidden: number
+  since: string | null
+  workflows: { workflow_id: string; executions: number }[]
+  classes: string[]
+  hosts: string[]
+}
+
+interface DataItem {
+  kind: "execution" | "kept_value" | "call"
+  id: string
+  workflow_id: string
+  classes: string[]
+}
+
+interface DataLocation extends DataItem {
+  presence: "live" | "ended" | "in_backups"
+  since: string | null
+  kept_until: Record<string, string>
+  dead_letters: number
+  shared: boolean
+  barred: boolean
+}
+
+interface UnclassifiedMatch {
+  workflow_id: string
+  place: string
+  text: string
+  count: number
+  examples: string[]
+}
+
+type Paged<T> = T & { cursor: string | null }
+
+const READS_AT_ONCE = 500
+
+/** Who comes back from an execution finds the person again. */
+let lastSearch = { asker: "", subject: "" }
+
+export function SubjectSearch({ asker }: { asker: string }) {
+  const [submitted, setSubmitted] = useState({
+    subject: lastSearch.asker === asker ? lastSearch.subject : "",
+    times: 0,
+  })
+  const [text, setText] = useState(submitted.subject)
+  const find = (subject: string) => {
+    lastSearch = { asker, subject }
+    setSubmitted({ subject, times: submitted.times + 1 })
+  }
+  return (
+    <>
+      <form
+        className="filters"
+        role="search"
+        onSubmit={(event) => {
+          event.preventDefault()
+          find(text.trim())
+        }}
+      >
+        <input
+          type="search"
+          data-filter=""
+          aria-label="Find a person"
+          placeholder="Mail address, customer number…"
+          autoComplete="off"
+          autoCapitalize="off"
+          spellCheck={false}
+          value={text}
+          onChange={({ target }) => {
+            setText(target.value)
+            if (!target.value) find("")
+          }}
+        />
+        <button className="primary">Find</button>
+      </form>
+      {submitted.subject ? (
+        <SubjectDetails key={submitted.times} subject={submitted.subject} onErased={() => find("")} />
+      ) : (
+        <Empty title="Whose data do you look for?">
+          Give all of what workflows have as their <code>subject</code>. Then you can export, hold or erase
+          it.
+        </Empty>
+      )}
+    </>
+  )
+}
+
+function SubjectDetails({ subject, onErased }: { subject: string; onErased: () => void }) {
+  const found = useSubjectPages<
+    Paged<{ totals?: SubjectTotals; fingerprint?: string; items: DataLocation[] }>
+  >("find", subject, () => true)
+  const [dialog, setDialog] = useState<"export" | "hold" | "erase">()
+  const close = () => setDialog(undefined)
+  const totals = found.pages[0]?.totals
+  if (!totals) return <Progress of={found} />
+  const traces = new Map(found.pages.flatMap(({ items }) => items).map((one) => [one.kind + one.id, one]))
+  const isKnown = totals.executions + totals.kept_values + totals.calls > 0
+  return (
+    <>
+      <section className="card" aria-label="What is known">
+        <div className="top">
+          <h2>{subject}</h2>
+          <div className="actions">
+            <button onClick={() => setDialog("export")}>
+              <Download size={14} aria-hidden="true" /> Export…
+            </button>
+            <button onClick={() => setDialog("hold")}>Hold…</button>
+            <IfPermitted may="data:erase">
+              <button className="danger" onClick={() => setDialog("erase")}>
+                Erase…
+              </button>
+            </IfPermitted>
+          </div>
+        </div>
+        <div role="status">
+          {isKnown ? (
+            <TotalsSummary totals={totals} />
+          ) : (
+            <p className="hint">
+              Nothing is marked as this person's. Try their other addresses and numbers, and search the
+              unmarked places.
+            </p>
+          )}
+        </div>
+        <HiddenExecutionsNote executions={totals.hidden} />
+      </section>
+      <div>
+        <Collapsible title="Search unmarked places">
+          <UnclassifiedSearch subject={subject} />
+        </Collapsible>
+        {isKnown && (
+          <>
+            <Collapsible title="Who has read it">
+              <AccessHistory subject={subject} />
+            </Collapsible>
+            <Collapsible title="Where it is" open>
+              <LocationTable traces={[...traces.values()]} />
+              <Progress of={found} />
+            </Collapsible>
+          </>
+        )}
+      </div>
+      {dialog === "export" && (
+        <ExportDialog
+          subject={subject}
+          totals={totals}
+          fingerprint={found.pages[0].fingerprint}
+          onClose={close}
+        />
+      )}
+      {dialog === "hold" && <LegalHoldDialog subject={subject} onClose={close} />}
+      {dialog === "erase" && <EraseDialog subject={subject} onAsked={onErased} onClose={close} />}
+    </>
+  )
+}
+
+const COUNTS = [
+  ["executions", "Executions"],
+  ["running", "Not ended"],
+  ["kept_values", "Kept values"],
+  ["calls", "Waiting calls"],
+  ["dead_letters", "Dead letters"],
+  ["shared", "Also about others"],
+  ["barred", "Kept only by a hold"],
+] as const
+
+function TotalsSummary({ totals }: { totals: SubjectTotals }) {
+  return (
+    <dl className="facts">
+      {COUNTS.map(
+        ([key, name]) =>
+          totals[key] > 0 && (
+            <Fact key={key} name={name}>
+              {count(totals[key])}
+            </Fact>
+          ),
+      )}
+      <Fact name="Workflows">
+        {totals.workflows.map((one) => one.workflow_id || "unnamed").join(", ") || "–"}
+      </Fact>
+      <Fact name="Since">
+        <DateLabel time={totals.since} />
+      </Fact>
+      <Fact name="Classes">
+        <ClassTags classes={totals.classes} />
+      </Fact>
+      {totals.hosts.length > 0 && <Fact name="Sent to">{totals.hosts.join(", ")}</Fact>}
+    </dl>
+  )
+}
+
+const notesOf = ({ kind, presence, dead_letters, shared, barred }: DataLocation) =>
+  [
+    kind === "execution" && presence === "live" && "not ended",
+    kind === "call" && "waits for an agreement",
+    presence === "in_backups" && "in backups only",
+    dead_letters && pluralize(dead_letters, "dead letter"),
+    shared && "also about others",
+    barred && "kept only by a hold",
+  ]
+    .filter(Boolean)
+    .join(", ")
+
+function LocationCell({ kind, id, workflow_id }: DataItem) {
+  const isKept = kind === "kept_value"
+  return (
+    <td>
+      <span className="strong">
+        {isKept ? "kept value" : workflow_id || (kind === "call" ? "call" : "unnamed")}
+      </span>{" "}
+      {kind === "call" ? (
+        <a href={href(["decisions", id])}>{id}</a>
+      ) : (
+        <DataReference id={id} isKept={isKept} />
+      )}
+    </td>
+  )
+}
+
+function LocationTable({ traces }: { traces: DataLocation[] }) {
+  return (
+    <ScrollableTable label="Where it is" head={["Since", "In", "Classes", "Notes"]}>
+      {traces.map((trace) => (
+        <tr key={trace.kind + trace.id}>
+          <td>
+            <DateLabel time={trace.since} isExact />
+          </td>
+          <LocationCell {...trace} />
+          <td>
+            {trace.classes.map((name) => (
+              <span key={name}>
+                <ClassTags classes={[name]} />
+                {Object.hasOwn(trace.kept_until, name) && (
+                  <small>
+                    (until <DateLabel time={trace.kept_until[name]} />){" "}
+                  </small>
+                )}
+              </span>
+            ))}
+          </td>
+          <td className="hint">{notesOf(trace)}</td>
+        </tr>
+      ))}
+    </ScrollableTable>
+  )
+}
+
+function AccessHistory({ subject }: { subject: string }) {
+  type Read = DataItem & { at: string; who: string; why: string }
+  const found = useSubjectPages<Paged<{ reads: Read[]; cut: number }>>(
+    "reads",
+    subject,
+    (pages) => pages.flatMap(({ reads }) => reads).length >= READS_AT_ONCE,
+  )
+  const all = found.pages.flatMap(({ reads }) => reads).sort((one, other) => other.at.localeCompare(one.at))
+  // One *Show* is several requests.
+  const reads = new Map<string, Read>()
+  for (const read of all) {
+    const key = JSON.stringify([read.at.slice(0, 16), read.who, read.id, read.why])
+    reads.set(key, {
+      ...read,
+      classes: [...new Set([...read.classes, ...(reads.get(key)?.classes ?? [])])].sort(),
+    })
+  }
+  return (
+    <>
+      {reads.size > 0 && (
+        <ScrollableTable label="Who has read it" head={["When", "Who", "In", "Classes", "Reason"]}>
+          {[...reads].map(([key, read]) => (
+            <tr key={key}>
+              <td>
+                <DateLabel time={read.at} isExact />
+              </td>
+              <td className="strong" title={read.who}>
+                {nameOf(read.who)}
+              </td>
+              <LocationCell {...read} />
+              <td>
+                <ClassTags classes={read.classes} />
+              </td>
+              <td>{read.why || "–"}</td>
+            </tr>
+          ))}
+        </ScrollableTable>
+      )}
+      {found.isWhole && !reads.size && <p className="hint">Nobody has opened it.</p>}
+      {found.pages.some(({ cut }) => cut) && (
+        <p className="hint">Some were read more often than is told here; the audit log has all.</p>
+      )}
+      <Progress of={found} />
+    </>
+  )
+}
+
+function UnclassifiedSearch({ subject }: { subject: string }) {
+  type Counted = "executions" | "kept_values" | "hidden"
+  const found = useSubjectPages<Paged<{ places: UnclassifiedMatch[] } & Record<Counted, number>>>(
+    "search",
+    subject,
+    () => false,
+  )
+  const sum = (name: Counted) => found.pages.reduce((all, page) => all + page[name], 0)
+  const places = new Map<string, UnclassifiedMatch>()
+  for (const place of found.pages.flatMap((page) => page.places)) {
+    const key = JSON.stringify([place.workflow_id, place.text])
+    const before = places.get(key)
+    places.set(key, before ? { ...before, count: before.count + place.count } : place)
+  }
+  return (
+    <>
+      {places.size > 0 && (
+        <>
+          <p className="note wait">
+            These places have no class, so they are neither masked nor erased. Mark them in the workflow;{" "}
+            <code>thaiyyal-node data reseal</code> then seals what is there.
+          </p>
+          <ScrollableTable label="Unmarked places" head={["Workflow", "Place", "Times", "Such as"]}>
+            {[...places].map(([key, one]) => (
+              <tr key={key}>
+                <td className="strong">{one.workflow_id || (one.place === "kept" ? "–" : "unnamed")}</td>
+                <td>{one.text}</td>
+                <td className="figure">{count(one.count)}</td>
+                <td className="line">
+                  {one.examples.map((id) => (
+                    <DataReference key={id} id={id} isKept={one.place === "kept"} />
+                  ))}
+                </td>
+              </tr>
+            ))}
+          </ScrollableTable>
+        </>
+      )}
+      {found.pages.length > 0 && (
+        <p className="hint" role="status">
+          {places.size ? "Looked at" : "Nothing unmarked in"} {pluralize(sum("executions"), "execution")} and{" "}
+          {pluralize(sum("kept_values"), "kept value")}
+          {found.isWhole ? "." : " so far."}
+        </p>
+      )}
+      <HiddenExecutionsNote executions={sum("hidden")} />
+      <Progress of={found} />
+    </>
+  )
+}
+
+const HiddenExecutionsNote = ({ executions }: { executions: number }) =>
+  executions > 0 && <p className="wait">Rules hide {pluralize(executions, "more execution")} from you.</p>
+
+function Progress({
+  of: { problem, isBusy, isWhole, goOn, stop },
+}: {
+  of: ReturnType<typeof useSubjectPages>
+}) {
+  if (isWhole) return null
+  return (
+    <>
+      <ProblemNote problem={problem} />
+      <p className="line">
+        <button onClick={isBusy ? stop : goOn}>
+          {isBusy ? "Stop" : problem ? "Try again" : "Look further"}
+        </button>
+        {isBusy && <em>Looking…</em>}
+      </p>
+    </>
+  )
+}

@@ -1,0 +1,107 @@
+/** What several tabs of the page have. */
+
+import type { ReactNode } from "react"
+import { formatUtcTime, pluralize } from "../../format"
+import { ExecutionId } from "../../components/basics"
+import { TextField } from "../../components/fields/SimpleFields"
+import { href } from "../../route"
+
+/** What an erasure takes. */
+export interface ErasureCounts {
+  executions: number
+  items: number
+  values: number
+  shared: number
+  classes: string[]
+  hosts: string[]
+  more_hosts: boolean
+}
+
+/** `2 executions, 1 kept value`; empty where there is nothing. */
+export const formatErasureCounts = ({ executions, items, values }: Partial<ErasureCounts>) =>
+  [
+    executions && pluralize(executions, "execution"),
+    items && pluralize(items, "loop item"),
+    values && pluralize(values, "kept value"),
+  ]
+    .filter(Boolean)
+    .join(", ")
+
+export const formatHosts = ({ hosts, more_hosts }: ErasureCounts) =>
+  hosts.join(", ") + (more_hosts ? " and more" : "")
+
+const dateFormat = new Intl.DateTimeFormat(undefined, { dateStyle: "medium" })
+const dateTimeFormat = new Intl.DateTimeFormat(undefined, {
+  dateStyle: "medium",
+  timeStyle: "short",
+  hourCycle: "h23",
+})
+
+/** With its year: data is kept for many. */
+export const DateLabel = ({ time, isExact = false }: { time: string | null; isExact?: boolean }) =>
+  time ? (
+    <time title={formatUtcTime(time)}>{(isExact ? dateTimeFormat : dateFormat).format(new Date(time))}</time>
+  ) : (
+    "–"
+  )
+
+/** An execution, or the key of a kept value. */
+export const DataReference = ({ id, isKept }: { id: string; isKept: boolean }) =>
+  isKept ? <code>{id}</code> : <ExecutionId id={id} href={href(["executions", id])} />
+
+export function ScrollableTable({
+  label,
+  head,
+  children,
+}: {
+  label: string
+  head: string[]
+  children: ReactNode
+}) {
+  return (
+    <div className="scroll" role="region" aria-label={label} tabIndex={0}>
+      <table className="plain">
+        <thead>
+          <tr>
+            {head.map((title) => (
+              <th key={title}>{title || <span className="unseen">Actions</span>}</th>
+            ))}
+          </tr>
+        </thead>
+        <tbody>{children}</tbody>
+      </table>
+    </div>
+  )
+}
+
+interface CheckboxProps {
+  label: string
+  hint?: string
+  isOn: boolean
+  onChange: (isOn: boolean) => void
+  required?: boolean
+}
+
+export function Checkbox({ label, hint, isOn, onChange, required }: CheckboxProps) {
+  return (
+    <div className="field">
+      <label>
+        <input type="checkbox" required={required} checked={isOn} onChange={() => onChange(!isOn)} /> {label}
+      </label>
+      <small>{hint}</small>
+    </div>
+  )
+}
+
+export const JustificationField = (props: {
+  value: string
+  onText: (text: string) => void
+  placeholder: string
+}) => (
+  <TextField
+    {...props}
+    label="Why"
+    required
+    hint="A date or a case number. It is kept, so do not name the person."
+  />
+)

@@ -1,0 +1,233 @@
+/** A template's graph, and the way through it with the values of a sample. */
+
+import { ChevronLeft, ChevronRight, FlaskConical } from "lucide-react"
+import { useMemo, useState } from "react"
+import type { Json, Problem, WorkflowEdge } from "../../api"
+import { brief, pluralize } from "../../format"
+import { Canvas } from "../../graph/Canvas"
+import { portOf } from "../../graph/layout"
+import type { StepData } from "../../graph/StepNode"
+import { ExecutionId, ProblemNote } from "../../components/basics"
+import { JsonView } from "../../components/JsonView"
+import { href } from "../../route"
+import { usePermission } from "../../session"
+import type { SampleOutcome, StepRun, Template } from "../../templates/types"
+import { runSample } from "./runSample"
+
+const LOOP_PORTS = ["item", "body", "remind"] // the ports that lead into rounds
+
+const nameOf = ({ id, path }: StepRun) => id + path.map((round) => `[${round}]`).join("")
+
+export function SampleRun({ template }: { template: Template }) {
+  const { workflow, samples } = template
+  const names = Object.keys(samples)
+  const mayTry = usePermission("executions:start") && names.length > 0
+  const [sample, setSample] = useState(names[0])
+  const [state, setState] = useState<{ isBusy?: boolean; outcome?: SampleOutcome; problem?: Problem }>({})
+  /** 0: the inputs; then each run of a step; then the end. */
+  const [place, setPlace] = useState(0)
+  /** A step that is looked at, and has not run. */
+  const [idle, setIdle] = useState<string>()
+  const { outcome } = state
+  const runs = outcome?.steps ?? []
+  const end = runs.length + 1
+  const run = idle ? undefined : runs[place - 1]
+  const moveTo = (next: number) => {
+    setIdle(undefined)
+    setPlace(Math.max(0, Math.min(next, end)))
+  }
+  const start = async (name: string) => {
+    if (state.isBusy) return
+    setSample(name)
+    setState({ isBusy: true })
+    try {
+      const found = await runSample(template, name)
+      setState({ outcome: found })
+      setIdle(undefined)
+      setPlace(found.steps.length + 1)
+    } catch (problem) {
+      setState({ problem: problem as Problem })
+    }
+  }
+  const choose = (step: string | undefined) => {
+    const before = runs.slice(0, place).findLastIndex(({ id }) => id === step)
+    const found = before < 0 ? runs.findIndex(({ id }) => id === step) : before
+    if (found < 0) setIdle(step)
+    else moveTo(found + 1)
+  }
+
+  const done = useMemo(
+    () => new Map(outcome?.steps.slice(0, place).map((one) => [one.id, one])),
+    [outcome, place],
+  )
+  const isOver = !!outcome && place === end && runs.length === outcome.steps_total
+  const taken = useMemo(() => new Set(outcome?.edges.map((at) => workflow.edges?.[at])), [outcome, workflow])
+  /** A loop stands behind its rounds: it is under way once an edge has left it. */
+  const looping = new Set<string>()
+  for (let size = -1; size < looping.size;) {
+    size = looping.size
+    for (const edge of taken)
+      if (
+        edge &&
+        !done.has(edge.source) &&
+        LOOP_PORTS.includes(portOf(edge) ?? "") &&
+        (done.has(edge.target) || looping.has(edge.target))
+      )
+        looping.add(edge.source)
+  }
+  const look = (step: string): Partial<StepData> => {
+    const last = done.get(step)
+    if (looping.has(step)) return { status: "running" }
+    if (!last) return isOver ? { status: "skipped" } : {}
+    const value = last.cut ? undefined : brief(last.value)
+    return {
+      status: last.status,
+      value,
+      error: last.error?.message,
+      note: last.sampled ? "sample" : undefined,
+    }
+  }
+  const edgeClass = (edge: WorkflowEdge) =>
+    taken.has(edge) && (done.has(edge.target) || looping.has(edge.target)) ? "taken" : isOver ? "unused" : ""
+  const node = workflow.nodes?.find(({ id }) => id === (idle ?? run?.id))
+  const positionLabel = runs[place - 1] ? nameOf(runs[place - 1]) : place ? "the end" : "the inputs"
+  const title = samples[sample]?.title
+  return (
+    <section className="stage" aria-label="Graph">
+      <div className="canvas">
+        <Canvas definition={workflow} look={look} edgeClass={edgeClass} chosen={node?.id} onChoose={choose} />
+      </div>
+      {names.length > 0 && (
+        <div className="stepper" role="group" aria-label="Trial">
+          <select
+            aria-label="Sample"
+            value={sample}
+            onChange={({ target }) => {
+              if (outcome) void start(target.value)
+              else if (!state.isBusy) setSample(target.value)
+            }}
+          >
+            {names.map((name) => (
+              <option key={name}>{name}</option>
+            ))}
+          </select>
+          {mayTry && (
+            <button aria-busy={state.isBusy} onClick={() => void start(sample)}>
+              <FlaskConical size={14} aria-hidden="true" /> Try it
+            </button>
+          )}
+          <span role="status">
+            {state.isBusy ? (
+              <em>It runs…</em>
+            ) : outcome ? (
+              <span className={`status is-${outcome.passed ? "completed" : "failed"}`}>
+                <i aria-hidden="true" />
+                {outcome.passed ? "As the sample expects" : "Not as the sample expects"}
+              </span>
+            ) : (
+              mayTry && <em>Steps with an effect take their results from the sample: nothing is sent.</em>
+            )}
+          </span>
+          {outcome && (
+            <div className="rail">
+              <button className="icon quiet" aria-label="One step back" onClick={() => moveTo(place - 1)}>
+                <ChevronLeft size={16} />
+              </button>
+              <input
+                type="range"
+                min={0}
+                max={end}
+                value={place}
+                aria-label="State after step"
+                aria-valuetext={positionLabel}
+                onChange={({ target }) => moveTo(Number(target.value))}
+              />
+              <button className="icon quiet" aria-label="One step on" onClick={() => moveTo(place + 1)}>
+                <ChevronRight size={16} />
+              </button>
+            </div>
+          )}
+        </div>
+      )}
+      <div className="below">
+        <div className="pane" tabIndex={0} role="region" aria-label="Values">
+          <ProblemNote problem={state.problem} />
+          {node ? (
+            <>
+              <h2>
+                {run ? nameOf(run) : node.id} <small>{node.type}</small>
+              </h2>
+              <div className="sides">
+                {run && <StepOutput run={run} />}
+                <Value
+                  title="Its settings"
+                  value={{ ...node.data, ...(node.policy && { policy: node.policy }) }}
+                />
+              </div>
+            </>
+          ) : outcome && place ? (
+            <RunSummary outcome={outcome} />
+          ) : names.length ? (
+            <>
+              <h2>
+                Sample {sample} {typeof title === "string" && <small>{title}</small>}
+              </h2>
+              <Value title="Inputs" value={samples[sample]?.inputs ?? {}} />
+            </>
+          ) : (
+            <em>It has no samples to be tried on. Choose a step for its settings.</em>
+          )}
+        </div>
+      </div>
+    </section>
+  )
+}
+
+const Value = ({ title, value }: { title: string; value: Json }) => (
+  <div>
+    <h3>{title}</h3>
+    <JsonView value={value} name={title} open={3} />
+  </div>
+)
+
+function StepOutput({ run: { error, cut, value, sampled, attempts } }: { run: StepRun }) {
+  const how = `${sampled ? ", by the sample" : ""}${attempts > 1 ? `, in attempt ${attempts}` : ""}`
+  if (error) return <Value title={`It fails${how}`} value={{ code: error.code, message: error.message }} />
+  return cut ? (
+    <em>Its value is too big to be shown here.</em>
+  ) : (
+    <Value title={`It gives${how}`} value={value} />
+  )
+}
+
+function RunSummary({
+  outcome: { id, error, final_output, differences, steps, steps_total },
+}: {
+  outcome: SampleOutcome
+}) {
+  return (
+    <>
+      <h2>
+        The end{" "}
+        <small>
+          after {pluralize(steps_total, "step")}
+          {steps.length < steps_total && `, of which the first ${steps.length} are shown`}; trial{" "}
+          <ExecutionId id={id} href={href(["executions", id])} />
+        </small>
+      </h2>
+      <ul className="failures">
+        {differences.map(({ place, message }) => (
+          <li key={place + message}>
+            {place}
+            <p>{message}</p>
+          </li>
+        ))}
+      </ul>
+      {error ? (
+        <Value title="It fails" value={{ code: error.code, message: error.message, step: error.node }} />
+      ) : (
+        <Value title="Result" value={final_output} />
+      )}
+    </>
+  )
+}

@@ -1,0 +1,121 @@
+/** One template: its graph with a sample, its README, what it needs, and the way to a workflow. */
+
+import { WandSparkles } from "lucide-react"
+import { type ReactNode, useMemo, useState } from "react"
+import { useQuery } from "../../live"
+import { Empty, Fact, ProblemNote } from "../../components/basics"
+import { href } from "../../route"
+import { usePermission } from "../../session"
+import {
+  type TemplateRef,
+  templateHref,
+  type Template,
+  templateApiPath,
+  describeTrigger,
+} from "../../templates/types"
+import { Readiness, Signer } from "./TemplateCard"
+import { Readme } from "./Readme"
+import { SampleRun } from "./SampleRun"
+import { Wizard } from "./Wizard"
+
+export function TemplatePage(reference: TemplateRef) {
+  const { data: template, error } = useQuery<Template>(templateApiPath(reference), { gap_ms: 5000 })
+  const stableTemplate = useMemo(() => template, [template?.hash]) // the graph is laid out once
+  const mayWrite = usePermission("workflows:write")
+  const [isUsing, setUsing] = useState(false)
+  if (!template || !stableTemplate)
+    return error?.status === 404 ? (
+      <Empty title={`There is no template ${reference.name}`}>
+        <a href={href(["templates"])}>All templates</a>
+      </Empty>
+    ) : (
+      <ProblemNote problem={error} />
+    )
+  const { title, version, withdrawn } = template
+  return (
+    <div className="page fixed execution template">
+      <header className="top">
+        <div>
+          <a className="crumb" href={href(["templates"])}>
+            Templates
+          </a>
+          <h1>{title}</h1>
+          {version && <span className="tag">version {version}</span>}
+        </div>
+        <div className="actions">
+          <Readiness of={template} />
+          {!mayWrite ? (
+            <em>to be used by an author</em>
+          ) : (
+            <button className="primary" disabled={!!withdrawn} onClick={() => setUsing(true)}>
+              <WandSparkles size={14} aria-hidden="true" /> Use…
+            </button>
+          )}
+        </div>
+      </header>
+      {withdrawn && (
+        <p className="note bad">
+          <strong>It is withdrawn:</strong> {withdrawn}
+        </p>
+      )}
+      <div className="split">
+        <SampleRun key={stableTemplate.hash} template={stableTemplate} />
+        <aside className="panel beside" aria-label="About it" tabIndex={0}>
+          <h2>What it does</h2>
+          <Readme text={template.readme || template.description} title={title} />
+          <Facts template={template} />
+        </aside>
+      </div>
+      {isUsing && <Wizard template={template} onClose={() => setUsing(false)} />}
+    </div>
+  )
+}
+
+function Facts({ template }: { template: Template }) {
+  const { catalogue, needs, missing, schedule, signer, licence, tags } = template
+  const tagsOf = (kind: string, names: string[]) =>
+    [...new Set(names)].map((name) => (
+      <span key={name} className="tag">
+        {name}
+        {missing.some((one) => one.kind === kind && one.name === name) && (
+          <span className="wait">· lacks</span>
+        )}
+      </span>
+    ))
+  const linksOf = (names: string[], to: (name: string) => string) =>
+    names.map((name) => (
+      <a key={name} className="tag" href={to(name)}>
+        {name}
+      </a>
+    ))
+  const types = [
+    ...needs.connections.map(({ type, name }) => type || name),
+    ...needs.clients.map(() => "http"),
+  ]
+  const facts: [string, ReactNode[]][] = [
+    ["Connections to", tagsOf("connection", types)],
+    ["Packages", tagsOf("package", needs.packages)],
+    ["Python steps", tagsOf("python", needs.python)],
+    ["Secrets", tagsOf("secret", needs.secrets)],
+    ["Workflows that it calls", linksOf(needs.workflows, (name) => templateHref({ catalogue, name }))],
+    ["Started by", schedule ? [<code key="when">{describeTrigger(schedule)}</code>] : []],
+    ["Tasks", linksOf(tags, (tag) => href(["templates"], { tag }))],
+    ["Licence", licence ? [licence] : []],
+  ]
+  return (
+    <dl className="facts">
+      {facts.map(
+        ([name, parts]) =>
+          parts.length > 0 && (
+            <Fact key={name} name={name}>
+              {parts}
+            </Fact>
+          ),
+      )}
+      <Fact name="Catalogue">
+        <Signer of={template} />
+        {signer && <small className="mono">{signer.fingerprint}</small>}
+      </Fact>
+    </dl>
+  )
+}

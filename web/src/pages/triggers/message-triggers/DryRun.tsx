@@ -1,0 +1,109 @@
+/** What the next messages would start. Nothing is started or acknowledged by it. */
+
+import { useEffect, useRef, useState } from "react"
+import { apiPath, post, type Problem } from "../../../api"
+import { brief } from "../../../format"
+import { renderInlineCode, Collapsible, ProblemNote } from "../../../components/basics"
+import { JsonView } from "../../../components/JsonView"
+import type { ScheduleDefinition } from "../schedules/types"
+import type { PeekedMessage } from "./types"
+import "../../../packages/packages.css"
+
+interface DryRunProps {
+  name: string
+  /** Of a form that is not saved: it runs at a click. Without it the schedule's own, at once. */
+  definition?: ScheduleDefinition
+  onRefused?: (problem: Problem) => void
+}
+
+interface DryRunResult {
+  /** The definition that was asked about. */
+  of?: string
+  from?: string
+  items?: PeekedMessage[]
+  problem?: Problem
+}
+
+export function DryRun({ name, definition, onRefused }: DryRunProps) {
+  const [found, setFound] = useState<DryRunResult>()
+  const [isBusy, setBusy] = useState(false)
+  const button = useRef<HTMLButtonElement>(null)
+  const of = JSON.stringify(definition)
+  const run = async (from?: string) => {
+    if (isBusy || button.current?.form?.reportValidity() === false) return
+    setBusy(true)
+    try {
+      const { items } = await post<{ items: PeekedMessage[] }>(apiPath("schedules", name, "dry-run"), {
+        definition,
+        at: from,
+      })
+      setFound({ of, from, items })
+    } catch (error) {
+      setFound({ of, problem: error as Problem })
+      onRefused?.(error as Problem)
+    }
+    setBusy(false)
+  }
+  useEffect(() => {
+    if (!definition) void run()
+  }, [])
+  const { items, from, problem } = found ?? {}
+  return (
+    <div className="dry-run">
+      <p className="hint">What the next ten would start. Nothing is started, and they stay where they are.</p>
+      <div className="line">
+        <button ref={button} type="button" onClick={() => void run()}>
+          {definition ? "Dry run" : "Look again"}
+        </button>
+        <em role="status">
+          {isBusy
+            ? "Reading…"
+            : found && found.of !== of
+              ? "The form has changed since."
+              : items?.length === 0
+                ? "No message waits."
+                : from && "The earliest ones."}
+        </em>
+        {!isBusy && items?.length === 0 && !from && (
+          <button type="button" className="link" onClick={() => void run("earliest")}>
+            Try the earliest
+          </button>
+        )}
+      </div>
+      <ProblemNote problem={problem} />
+      <div>
+        {items?.map(({ partition, position, event, inputs, refused, withheld }, place) => (
+          <Collapsible
+            key={place}
+            open={!place}
+            title={
+              <>
+                <span className={`status is-${refused ? "failed" : "completed"}`}>
+                  <i aria-hidden="true" />
+                  {refused ? "refused" : "would start"}
+                </span>
+                <small className="folded">{refused || withheld || brief(event, 200)}</small>
+              </>
+            }
+          >
+            {refused && <p className="bad">{renderInlineCode(refused)}</p>}
+            <h3>
+              Message {position && `at ${brief(position)}`} {partition && `of partition ${partition}`}
+            </h3>
+            {withheld ? (
+              <p>{renderInlineCode(withheld)}</p>
+            ) : (
+              <JsonView value={event} name={`message ${place + 1}`} />
+            )}
+            {inputs !== null && !refused && (
+              <>
+                <h3>Inputs</h3>
+                <JsonView value={inputs} name={`inputs ${place + 1}`} />
+              </>
+            )}
+          </Collapsible>
+        ))}
+      </div>
+    </div>
+  )
+}

@@ -1,0 +1,170 @@
+/** Which messages start a schedule: a trigger of a package, its connection and its fields. */
+
+import { useState } from "react"
+import { apiPath, type Json } from "../../../api"
+import { ConnectionField } from "../../../connections/ConnectionField"
+import { textOf } from "../../../json"
+import { useQuery } from "../../../live"
+import { usePackages, type Values, type PackageDetails, withField } from "../../../packages/api"
+import { Settings } from "../../../packages/Settings"
+import { renderInlineCode, ProblemNote } from "../../../components/basics"
+import { JsonField } from "../../../components/fields/Fields"
+import { CollapsibleFields } from "../../../components/fields/CollapsibleFields"
+import { SelectField, TextField } from "../../../components/fields/SimpleFields"
+import { href } from "../../../route"
+import type { When } from "../schedules/types"
+import { type Trigger, triggerTypeOf } from "./types"
+
+const ADVANCED_FIELDS = [
+  "batch",
+  "batch_within",
+  "prefetch",
+  "equal_messages",
+  "queue",
+  "node_labels",
+  "version",
+]
+
+interface TriggerFieldsProps {
+  when: When
+  /** As it reads at present. */
+  saved?: Trigger
+  onWhen: (when: When) => void
+  problemAt: (field: string) => string | undefined
+}
+
+export function TriggerFields({ when, saved, onWhen, problemAt }: TriggerFieldsProps) {
+  const type = triggerTypeOf(when) ?? ""
+  const fields = (when[type] ?? {}) as Values
+  const [valuesByType] = useState(() => new Map<string, Values>()) // a look at another trigger loses nothing
+  const { packages, error } = usePackages()
+  const providers = packages?.filter(({ triggers }) => triggers.includes(type)) ?? []
+  const selectedPackage = providers.find(({ version }) => version === when.version) ?? providers.at(0)
+  const details = useQuery<PackageDetails>(
+    selectedPackage ? apiPath("packages", selectedPackage.pin) : null,
+    { live: false },
+  )
+  const described = details.data?.described.triggers[type]
+  const connection = described?.schema.properties?.connection
+  const types = [...new Set(packages?.flatMap(({ triggers }) => triggers))].sort()
+  const set = (name: string, value: Json | undefined) => onWhen(withField(when, name, value))
+  const setField = (name: string, value: Json | undefined) => set(type, withField(fields, name, value))
+  const choose = (next: string) => {
+    valuesByType.set(type, fields)
+    const { [type]: _, version: __, begin: ___, ...rest } = when
+    onWhen(next ? { [next]: valuesByType.get(next) ?? {}, ...rest } : rest)
+  }
+  const text = (name: string, read: (text: string) => Json = String) => ({
+    value: textOf(when[name]),
+    problem: problemAt(`when.${name}`),
+    onText: (next: string) => set(name, next ? read(next) : undefined),
+  })
+  const number = (name: string) => ({ ...text(name, Number), type: "number", min: 1, max: 1000 })
+  const isSame = saved?.type === type
+  return (
+    <>
+      <SelectField
+        label="Trigger"
+        value={type}
+        onText={choose}
+        options={[["", "choose…"], ...types.map((one): [string, string] => [one, one])]}
+        hint={renderInlineCode(described?.does ?? "")}
+        problem={problemAt(`when.${type}`) ?? problemAt("when")}
+        required
+      />
+      <ProblemNote problem={error ?? details.error} />
+      {packages && !types.length && (
+        <p className="hint">
+          Triggers for queues, tables and mail come with <a href={href(["packages"])}>packages</a>; the
+          cluster has none yet.
+        </p>
+      )}
+      {isSame && selectedPackage && selectedPackage.pin !== saved.package && !when.version && (
+        <p className="note wait">
+          It reads with {saved.package}, and with {selectedPackage.version} once it is saved, unless you
+          choose a version below.
+        </p>
+      )}
+      {connection?.["x-connection"] && (
+        <ConnectionField
+          label={`connection${described!.schema.required?.includes("connection") ? " *" : ""}`}
+          type={connection["x-connection"]}
+          value={textOf(fields.connection)}
+          onChange={(name) => setField("connection", name)}
+          required={!!described!.schema.required?.includes("connection")}
+          problem={problemAt(`when.${type}.connection`)}
+        />
+      )}
+      {described && (
+        <Settings
+          key={type}
+          schema={described.schema}
+          values={fields}
+          onChange={setField}
+          problemAt={(name) => problemAt(`when.${type}.${name}`)}
+        />
+      )}
+      {described?.has_positions && (
+        <TextField
+          label="Begin at"
+          {...text("begin")}
+          options={["latest", "earliest"]}
+          placeholder="latest"
+          hint={
+            isSame
+              ? "Only where it has no position yet: its page has Begin elsewhere."
+              : renderInlineCode(
+                  "`latest`: what comes from now on. `earliest`: all that is there. Some take a time.",
+                )
+          }
+        />
+      )}
+      {type && (
+        <CollapsibleFields
+          title="Batches, nodes, version"
+          isSaid={ADVANCED_FIELDS.some((name) => name in when)}
+          isWrong={ADVANCED_FIELDS.some((name) => problemAt(`when.${name}`))}
+        >
+          <div className="pair">
+            <TextField
+              label="Messages in one run"
+              {...number("batch")}
+              hint="with a number they come as an array"
+            />
+            <TextField label="Wait for them" {...text("batch_within")} placeholder="1s" />
+            <TextField label="Read ahead" {...number("prefetch")} placeholder="256" />
+            <TextField label="Read by nodes of the queue" {...text("queue")} placeholder="default" />
+          </div>
+          {(described?.has_positions === false || "equal_messages" in when) && (
+            <SelectField
+              label="Messages without ids can be equal"
+              {...text("equal_messages", (chosen) => chosen === "true")}
+              options={[
+                ["", "no, until two equal ones are seen"],
+                ["true", "yes: after a break some may start twice"],
+                ["false", "no: after a break an equal one may be lost"],
+              ]}
+            />
+          )}
+          <JsonField
+            label="With the labels"
+            value={when.node_labels}
+            onChange={(labels) => set("node_labels", labels)}
+            refused={problemAt("when.node_labels")}
+            hint='such as {"region": "eu"}'
+            rows={1}
+            isStructure
+          />
+          <SelectField
+            label="Version of the package"
+            {...text("version")}
+            options={[
+              ["", "the newest, when it is saved"],
+              ...providers.map(({ version }): [string, string] => [version, version]),
+            ]}
+          />
+        </CollapsibleFields>
+      )}
+    </>
+  )
+}

@@ -1,0 +1,236 @@
+/** A schedule that messages start: how fast they come, how many wait, who reads them, and which were refused. */
+
+import { useState } from "react"
+import { apiPath, type Execution, post } from "../../../api"
+import { ago, brief, count, shortId, words } from "../../../format"
+import { useNow } from "../../../live"
+import { Masked } from "../../../masks/Masked"
+import type { Values } from "../../../packages/api"
+import {
+  runWithToast,
+  renderInlineCode,
+  CopyButton,
+  Dialog,
+  ExecutionId,
+  Fact,
+  More,
+  ProblemNote,
+} from "../../../components/basics"
+import { useRows } from "../../../components/pagination"
+import { go, href } from "../../../route"
+import { IfPermitted } from "../../../session"
+import { localTime, shortTime } from "../schedules/dates"
+import { ScheduleSummary } from "../schedules/ScheduleSummary"
+import { ScheduleHeader } from "../schedules/ScheduleHeader"
+import { parseLogLines, ScheduleLog } from "../schedules/ScheduleLog"
+import { type ScheduleLogEntry, type Schedule, zoneOf } from "../schedules/types"
+import { ResetPositionDialog } from "./ResetPositionDialog"
+import { DryRun } from "./DryRun"
+import { TRIGGER_STATUS_CLASSES, type ConsumerStatus, formatRate, type Trigger } from "./types"
+
+const StateBadge = ({ state }: Pick<ConsumerStatus, "state">) => (
+  <span className={`status is-${TRIGGER_STATUS_CLASSES[state]}`}>
+    <i aria-hidden="true" />
+    {words(state)}
+  </span>
+)
+
+const formatLag = ({ behind }: ConsumerStatus) => (behind === null ? "–" : count(behind))
+
+interface TriggerPageProps {
+  schedule: Schedule
+  trigger: Trigger
+  reload: () => void
+}
+
+export function TriggerPage({ schedule, trigger, reload }: TriggerPageProps) {
+  const { name, definition } = schedule
+  const { state, why, last_error: last } = trigger
+  const { rows: lines, error } = useRows(apiPath("schedules", name, "log"), parseLogLines)
+  const [dialog, setDialog] = useState<"begin" | "dry">()
+  const now = useNow(5000)
+  const close = () => setDialog(undefined)
+  const [packageName, version] = trigger.package.split("==")
+  const connection = (definition.when[trigger.type] as Values | null)?.connection
+  const figures = {
+    Rate: formatRate(trigger.rate_per_s),
+    Behind: formatLag(trigger),
+    Messages: count(trigger.messages),
+    Refused: count(trigger.refused),
+    ...(trigger.repeated > 0 && { "Came again, started once": count(trigger.repeated) }),
+  }
+  return (
+    <div className="page fixed execution">
+      <ScheduleHeader
+        schedule={schedule}
+        reload={reload}
+        before={trigger.has_positions && <button onClick={() => setDialog("begin")}>Begin elsewhere…</button>}
+      >
+        <IfPermitted may="workflows:write">
+          <button className="primary" onClick={() => setDialog("dry")}>
+            Dry run…
+          </button>
+        </IfPermitted>
+      </ScheduleHeader>
+      {why && ["failing", "no_node", "held_back"].includes(state) && (
+        <p className={state === "held_back" ? "note wait" : "note bad"}>{renderInlineCode(why)}</p>
+      )}
+      {trigger.warnings?.map((text) => (
+        <p key={text} className="note wait">
+          {renderInlineCode(text)}
+        </p>
+      ))}
+      <ScheduleSummary schedule={schedule} now={now}>
+        <Fact name="State">
+          <StateBadge state={state} />
+        </Fact>
+        {typeof connection === "string" && (
+          <Fact name="Connection">
+            <a href={href(["connections", connection])}>{connection}</a>
+          </Fact>
+        )}
+        <Fact name="Package">
+          <a href={href(["packages", packageName], { version })}>
+            {packageName} {version}
+          </a>
+        </Fact>
+      </ScheduleSummary>
+      <ProblemNote problem={error} />
+      <div className="split">
+        <section className="stage" aria-label="Its messages">
+          <div className="pane of-trigger">
+            <dl className="facts">
+              {Object.entries(figures).map(([title, figure]) => (
+                <div key={title} className="fact big">
+                  <dt>{title}</dt>
+                  <dd>{figure}</dd>
+                </div>
+              ))}
+            </dl>
+            {last && !why.includes(last.message) && (
+              <p className="hint">
+                Last error, {ago(last.at, now)} on {last.node}: {renderInlineCode(last.message)}
+              </p>
+            )}
+            <RejectedMessages lines={lines} schedule={schedule} trigger={trigger} />
+            <PartitionTable trigger={trigger} />
+          </div>
+        </section>
+        <aside className="panel beside" aria-label="Log">
+          <ScheduleLog lines={lines} schedule={schedule} />
+        </aside>
+      </div>
+      {dialog === "begin" && <ResetPositionDialog name={name} trigger={trigger} onClose={close} />}
+      {dialog === "dry" && (
+        <Dialog title={`Next messages of ${name}`} onClose={close} wide>
+          <DryRun name={name} />
+        </Dialog>
+      )}
+    </div>
+  )
+}
+
+function PartitionTable({ trigger: { partitions, has_positions, why } }: { trigger: Trigger }) {
+  if (!partitions.length) return null
+  const isSplit = partitions.some(({ name }) => name)
+  return (
+    <section>
+      <h2>Who reads it</h2>
+      <div className="scroll" role="group" aria-label="Who reads it" tabIndex={0}>
+        <table className="plain">
+          <thead>
+            <tr>
+              {isSplit && <th>Partition</th>}
+              <th>Node</th>
+              <th>State</th>
+              <th>Rate</th>
+              <th>Behind</th>
+              <th>Messages</th>
+              {has_positions && <th>Position</th>}
+            </tr>
+          </thead>
+          <tbody>
+            {partitions.map((one) => (
+              <tr key={one.name}>
+                {isSplit && <td>{one.name}</td>}
+                <td>{one.node ?? "–"}</td>
+                <td>
+                  <StateBadge state={one.state} />{" "}
+                  {!why.includes(one.why) && <small>{renderInlineCode(one.why)}</small>}
+                </td>
+                <td className="figure">{formatRate(one.rate_per_s)}</td>
+                <td className="figure">{formatLag(one)}</td>
+                <td className="figure">{count(one.messages)}</td>
+                {has_positions && (
+                  <td>
+                    {one.position === null ? (
+                      "–"
+                    ) : (
+                      <span className="id">
+                        <code>{brief(one.position, 32)}</code>
+                        <CopyButton text={one.position} label={`Copy the position ${one.name}`} />
+                      </span>
+                    )}
+                  </td>
+                )}
+              </tr>
+            ))}
+          </tbody>
+        </table>
+      </div>
+    </section>
+  )
+}
+
+function RejectedMessages({
+  lines,
+  schedule,
+  trigger: { last_refused, refused },
+}: Omit<TriggerPageProps, "reload"> & { lines: ScheduleLogEntry[] }) {
+  if (!last_refused.length) return null
+  return (
+    <section aria-label="Refused messages">
+      <h2>Refused messages</h2>
+      <p className="hint">
+        Each is held by a failed execution. Fork that with other inputs, or correct the workflow or this
+        schedule and take it again.
+      </p>
+      <ol className="decisions">
+        {last_refused.map(({ execution_id: id, at, reason }) => (
+          <li key={id}>
+            <div>
+              <time className="strong" dateTime={at}>
+                {shortTime(localTime(Date.parse(at), zoneOf(schedule)))}
+              </time>
+              <ExecutionId id={id} href={href(["executions", id])} />
+              <ReplayButton
+                schedule={schedule.name}
+                id={id}
+                taken={lines.find(({ delivery }) => delivery === id)?.execution_id}
+              />
+            </div>
+            <p>
+              <Masked text={reason} />
+            </p>
+          </li>
+        ))}
+      </ol>
+      <More left={refused - last_refused.length} of="message" />
+    </section>
+  )
+}
+
+function ReplayButton({ schedule, id, taken }: { schedule: string; id: string; taken?: string }) {
+  if (taken) return <a href={href(["executions", taken])}>taken again</a>
+  const run = async () => {
+    const body = { delivery: id, key: `${schedule} ${id}` } // a second click starts nothing more
+    go(["executions", (await post<Execution>(apiPath("schedules", schedule, "run"), body)).id])
+  }
+  return (
+    <IfPermitted may="executions:operate">
+      <button onClick={() => void runWithToast("", run)}>
+        Take it again <span className="unseen">{shortId(id)}</span>
+      </button>
+    </IfPermitted>
+  )
+}

@@ -1,0 +1,192 @@
+/** Due times of the past, started once more: the plan first, then how far it is. */
+
+import { type ReactNode, useState } from "react"
+import { apiPath, post } from "../../../api"
+import { count, pluralize } from "../../../format"
+import { useQuery } from "../../../live"
+import { runWithToast, Dialog, Collapsible, StatusMark } from "../../../components/basics"
+import { Form, useIdempotencyKey } from "../../../components/Form"
+import { IfPermitted, nameOf } from "../../../session"
+import { dayOf, isDay, plusDays, shortDay, shortTime } from "./dates"
+import type { Backfill, Schedule } from "./types"
+
+const TIMES_SHOWN = 8
+const LAST_DAY = "9999-12-31" // else browsers take years of six digits
+
+interface BackfillDialogProps {
+  schedule: Schedule
+  from: string
+  to: string
+  onClose: () => void
+}
+
+export function BackfillDialog({ schedule: { name }, from, to, onClose }: BackfillDialogProps) {
+  const [first, setFirst] = useState(from)
+  const [last, setLast] = useState(to)
+  const [concurrency, setConcurrency] = useState(1)
+  const [isAgain, setAgain] = useState(false)
+  const [plan, setPlan] = useState<{ of: string; found: Backfill }>()
+  const keyOf = useIdempotencyKey()
+  const request = {
+    from: first,
+    to: isDay(last) ? plusDays(last, 1) : last,
+    max: concurrency,
+    again: isAgain,
+  }
+  const found = plan?.of === JSON.stringify(request) ? plan.found : undefined
+  const send = (isPlan: boolean) =>
+    post<Backfill>(apiPath("schedules", name, "backfills"), {
+      ...request,
+      ...(isPlan ? { dry_run: true } : { key: keyOf(request) }),
+    })
+  return (
+    <Dialog title={`Backfill ${name}`} onClose={onClose}>
+      <Form
+        work={async (button) => {
+          if (button === "start") {
+            await send(false)
+            return "The backfill has begun"
+          }
+          setPlan({ of: JSON.stringify(request), found: await send(true) })
+          return ""
+        }}
+        onDone={onClose}
+      >
+        <p>Starts due times of the past, with a lower priority than all others.</p>
+        <div className="pair">
+          <div className="field">
+            <label htmlFor="first">First day</label>
+            <input
+              id="first"
+              type="date"
+              required
+              max={LAST_DAY}
+              value={first}
+              onChange={({ target }) => setFirst(target.value)}
+            />
+          </div>
+          <div className="field">
+            <label htmlFor="last">Last day</label>
+            <input
+              id="last"
+              type="date"
+              required
+              min={first}
+              max={LAST_DAY}
+              value={last}
+              onChange={({ target }) => setLast(target.value)}
+            />
+          </div>
+        </div>
+        <div className="field">
+          <label htmlFor="most">Runs at once</label>
+          <input
+            id="most"
+            type="number"
+            required
+            min={1}
+            max={1000}
+            value={concurrency}
+            onChange={({ target }) => setConcurrency(Number(target.value))}
+          />
+        </div>
+        <p>
+          <label>
+            <input type="checkbox" checked={isAgain} onChange={({ target }) => setAgain(target.checked)} />{" "}
+            Again: also those that have a completed run
+          </label>
+        </p>
+        {found && <Plan plan={found} />}
+        <footer>
+          {found?.planned ? (
+            <button className="primary" value="start">
+              Start {pluralize(found.planned, "run")}
+            </button>
+          ) : (
+            <button className="primary" value="plan">
+              Show the plan
+            </button>
+          )}
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}
+
+function Plan({ plan: { planned, left_out, times = [] } }: { plan: Backfill }) {
+  return (
+    <div className="note" role="status">
+      <strong>{planned ? pluralize(planned, "run") : "Nothing is to be done"}</strong>
+      {left_out > 0 &&
+        `; ${pluralize(left_out, "due time")} left out, as ${left_out === 1 ? "it is" : "they are"} closed or completed`}
+      {planned > 0 && (
+        <ul>
+          {times.slice(0, TIMES_SHOWN).map((time) => (
+            <li key={time}>{shortTime(time)}</li>
+          ))}
+          {planned > TIMES_SHOWN && <li>and {count(planned - TIMES_SHOWN)} more</li>}
+        </ul>
+      )}
+    </div>
+  )
+}
+
+const isFinished = ({ status }: Backfill) => status === "done" || status === "cancelled"
+
+export function Backfills({ schedule: { name } }: { schedule: Schedule }) {
+  const { data, reload } = useQuery<{ items: Backfill[] }>(apiPath("schedules", name, "backfills"))
+  const all = data?.items ?? []
+  const finished = all.filter(isFinished)
+  const change = (one: Backfill, verb: string, done: string) =>
+    void runWithToast(done, () => post(apiPath("schedules", name, "backfills", one.id!, verb))).then(reload)
+  return (
+    <>
+      {all
+        .filter((one) => !isFinished(one))
+        .map((one) => (
+          <Progress key={one.id} backfill={one}>
+            <IfPermitted may="executions:operate">
+              {one.status === "paused" ? (
+                <button onClick={() => change(one, "resume", "It goes on")}>Resume</button>
+              ) : (
+                <button onClick={() => change(one, "pause", "Paused: what runs goes on")}>Pause</button>
+              )}
+              <button
+                className="danger"
+                onClick={() => change(one, "cancel", "Cancelled: what runs goes on")}
+              >
+                Cancel
+              </button>
+            </IfPermitted>
+          </Progress>
+        ))}
+      {finished.length > 0 && (
+        <Collapsible title={`${pluralize(finished.length, "backfill")} before`}>
+          {finished.map((one) => (
+            <Progress key={one.id} backfill={one} />
+          ))}
+        </Collapsible>
+      )}
+    </>
+  )
+}
+
+function Progress({ backfill, children }: { backfill: Backfill; children?: ReactNode }) {
+  const { from, to, planned, completed, failed, status, by } = backfill
+  const ended = completed + failed
+  return (
+    <div className="backfill">
+      <span className="strong">
+        Backfill {shortDay(dayOf(from))} to {shortDay(dayOf(to))}
+      </span>
+      <span className="progress">
+        <meter min={0} max={planned || 1} value={ended} aria-label="Runs that have ended" />
+        {count(ended)} of {pluralize(planned, "run")}
+      </span>
+      {failed > 0 && <span className="bad">{count(failed)} failed</span>}
+      <StatusMark status={status === "done" ? "completed" : status} />
+      {by && <small>by {nameOf(by)}</small>}
+      {children}
+    </div>
+  )
+}

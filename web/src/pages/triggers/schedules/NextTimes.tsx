@@ -1,0 +1,59 @@
+/** The next due times of what somebody is typing, and what is odd about later ones. */
+
+import { shortTime } from "./dates"
+import { problemsByField } from "./draft"
+import type { ScheduledTime } from "./types"
+import type { Preview } from "./usePreview"
+
+const TIMES_SHOWN = 5
+
+const emptyMessage = ({ problem }: Preview) =>
+  !problem
+    ? "It is not due any more."
+    : problemsByField(problem).size
+      ? "None yet: look at what is marked."
+      : problem.message
+
+export function NextTimes({
+  preview,
+  isOld,
+  isKnown,
+}: {
+  preview: Preview | undefined
+  isOld: boolean
+  isKnown: boolean
+}) {
+  const times = preview?.times ?? []
+  const later = times.slice(TIMES_SHOWN)
+  const notable = later.filter(
+    ({ note }, place) => note && later.findIndex((one) => one.note === note) === place,
+  )
+  const item = (due: ScheduledTime) => (
+    <li key={due.time}>
+      <time dateTime={due.time}>{shortTime(due.time)}</time>
+      {[due.closed && `skipped: ${due.closed}`, due.moved && `moved ${due.moved}`, due.note]
+        .filter(Boolean)
+        .map((note) => (
+          <small key={String(note)}>{note}</small>
+        ))}
+    </li>
+  )
+  return (
+    <aside className={`next ${isOld ? "old" : ""}`} aria-label="Next due times" aria-live="polite">
+      <h2>Next due times</h2>
+      {!isKnown ? (
+        <p className="hint">Whatever is sent starts it.</p>
+      ) : times.length ? (
+        <ol>{times.slice(0, TIMES_SHOWN).map(item)}</ol>
+      ) : (
+        <p className="hint">{isOld || !preview ? "…" : emptyMessage(preview)}</p>
+      )}
+      {notable.length > 0 && (
+        <>
+          <h3>Later</h3>
+          <ol>{notable.slice(0, TIMES_SHOWN).map(item)}</ol>
+        </>
+      )}
+    </aside>
+  )
+}

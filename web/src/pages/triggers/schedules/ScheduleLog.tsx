@@ -1,0 +1,216 @@
+/** Due times one below the other: those of a day, and the log. */
+
+import { History, Play } from "lucide-react"
+import { type ReactNode, useState } from "react"
+import { apiPath, type Execution, post } from "../../../api"
+import { count, pluralize, shortId } from "../../../format"
+import { useQuery } from "../../../live"
+import { Masked } from "../../../masks/Masked"
+import { runWithToast } from "../../../components/basics"
+import { href } from "../../../route"
+import { IfPermitted, nameOf } from "../../../session"
+import { timeOfDay, longDay, shortTime } from "./dates"
+import { OutcomeBadge, Reason } from "./outcomes"
+import { countByOutcome, groupByDay, type DayEntry } from "./dailyOutcomes"
+import {
+  type ScheduledTime,
+  type ScheduleLogEntry,
+  type Outcome,
+  outcomeOf,
+  type Schedule,
+  OUTCOME_LABELS,
+  zoneOf,
+} from "./types"
+
+const INITIAL_ROWS = 100
+/** Of so many runs of a day it is said why they have failed. */
+const DETAILED_RUNS_MAX = 10
+const RETRYABLE_OUTCOMES = new Set<Outcome>(["failed", "cancelled", "skipped", "missed"])
+
+export interface LogLine extends ScheduleLogEntry {
+  id: string
+}
+
+export const parseLogLines = (response: Record<string, unknown>) =>
+  (response.items as ScheduleLogEntry[]).map((line): LogLine => {
+    const { what, time, execution_id = "", backfill = "", reason = "" } = line
+    return { ...line, id: [what, time, execution_id, backfill, reason].join(" ") }
+  })
+
+interface ItemProps {
+  entry: DayEntry
+  title: string
+  schedule: Schedule
+  /** Whether it is one of a few, of which more is told. */
+  isOne?: boolean
+  canRun?: boolean
+}
+
+function FailureMessage({ id }: { id: string }) {
+  const { data } = useQuery<Execution>(apiPath("executions", id), { live: false })
+  return (
+    data?.error && (
+      <p className="bad">
+        <Masked text={data.error.message} />
+      </p>
+    )
+  )
+}
+
+function Item({ entry: { line, due, outcome, time }, title, schedule, isOne, canRun }: ItemProps) {
+  const deliveryId = !schedule.trigger && line?.delivery // what a hook was sent is taken again
+  const key = `${schedule.name} ${time} ${line?.execution_id ?? ""}` // a second click starts nothing more
+  const body = deliveryId ? { delivery: deliveryId } : { time, key }
+  const run = () =>
+    runWithToast("Started", () => post<Execution>(apiPath("schedules", schedule.name, "run"), body))
+  const notes = [due?.closed, due?.moved && `moved ${due.moved}`, due?.note].filter(Boolean)
+  return (
+    <li>
+      <div>
+        <time className="strong" dateTime={time}>
+          {title}
+        </time>
+        <OutcomeBadge outcome={outcome} />
+        {line?.execution_id && (
+          <a className="mono quiet" href={href(["executions", line.execution_id])} title={line.execution_id}>
+            {shortId(line.execution_id)}
+          </a>
+        )}
+        {line?.backfill ? (
+          <span className="hint" title={`Backfill by ${nameOf(line.by ?? "")}`}>
+            <History size={12} role="img" aria-label="backfill" />
+          </span>
+        ) : (
+          line?.by && <small>by {nameOf(line.by)}</small>
+        )}
+        {(canRun || deliveryId) && (
+          <IfPermitted may="executions:operate">
+            <button aria-label={`Run it: ${shortTime(time)}`} onClick={() => void run()}>
+              <Play size={12} aria-hidden="true" /> Run it
+            </button>
+          </IfPermitted>
+        )}
+      </div>
+      {line?.reason && (
+        <p>
+          <Reason text={line.reason} zone={zoneOf(schedule)} />
+        </p>
+      )}
+      {isOne && outcome === "failed" && line?.execution_id && <FailureMessage id={line.execution_id} />}
+      {notes.map((note) => (
+        <p key={note}>{note}</p>
+      ))}
+    </li>
+  )
+}
+
+/** A list that begins with so many, and grows. */
+function ExpandableList<T>({
+  all,
+  of,
+  children,
+}: {
+  all: T[]
+  of: string
+  children: (shown: T[]) => ReactNode
+}) {
+  const [shown, setShown] = useState(INITIAL_ROWS)
+  const left = all.length - shown
+  return (
+    <>
+      <ol className="decisions">{children(all.slice(0, shown))}</ol>
+      {left > 0 && (
+        <button className="link" onClick={() => setShown(shown + 5 * INITIAL_ROWS)}>
+          {pluralize(left, of)} more
+        </button>
+      )}
+    </>
+  )
+}
+
+interface DayDetailsProps {
+  day: string
+  entries: DayEntry[]
+  /** Whether there is more to come than these. */
+  isDense: boolean
+  schedule: Schedule
+  onClose: () => void
+}
+
+/** All due times of a day, or those that came to one thing. */
+export function DayDetails({ day, entries: known, isDense, schedule, onClose }: DayDetailsProps) {
+  const { data } = useQuery<{ items: ScheduledTime[] }>(
+    isDense ? `${apiPath("schedules", schedule.name, "next")}?limit=500&from=${day}&until=${day}` : null,
+    { live: false },
+  )
+  const own = (data?.items ?? []).filter(({ time }) => !known.some((one) => one.time === time))
+  const entries = isDense ? [...known, ...(groupByDay([], own).get(day) ?? [])] : known
+  const [only, setOnly] = useState<Outcome>()
+  const counts = countByOutcome(entries)
+  /** Whether nothing has come of its due time since: of those with the same time the newest is the first. */
+  const isLast = (entry: DayEntry) =>
+    entries.find(({ time }) => time === entry.time) === entry &&
+    !entries.some(({ time, outcome }) => time === entry.time && outcome === "completed")
+  const shown = entries.filter(({ outcome }) => !only || outcome === only)
+  return (
+    <>
+      <header>
+        <h2>{longDay(day)}</h2>
+        <button className="quiet" onClick={onClose}>
+          Log
+        </button>
+      </header>
+      {!entries.length && !isDense && <p className="hint">Nothing was due on this day, or is.</p>}
+      {counts.length > 1 && entries.length > 3 && (
+        <div className="chips" role="group" aria-label="Only">
+          {counts.map(([outcome, number]) => (
+            <button
+              key={outcome}
+              aria-pressed={only === outcome}
+              onClick={() => setOnly(only === outcome ? undefined : outcome)}
+            >
+              {number} {OUTCOME_LABELS[outcome]}
+            </button>
+          ))}
+        </div>
+      )}
+      <ExpandableList all={shown} of="due time">
+        {(part) =>
+          part.map((entry, place) => (
+            <Item
+              key={place}
+              entry={entry}
+              title={`${timeOfDay(entry.time)}${entry.count > 1 ? ` and ${count(entry.count - 1)} more` : ""}`}
+              schedule={schedule}
+              isOne={entries.length <= DETAILED_RUNS_MAX}
+              canRun={entry.count === 1 && RETRYABLE_OUTCOMES.has(entry.outcome) && isLast(entry)}
+            />
+          ))
+        }
+      </ExpandableList>
+    </>
+  )
+}
+
+/** What became of due times, newest first. */
+export function ScheduleLog({ lines, schedule }: { lines: LogLine[]; schedule: Schedule }) {
+  return (
+    <>
+      <h2>Log</h2>
+      {!lines.length && (
+        <p className="hint">{schedule.trigger ? "No message has come yet." : "Nothing has been due yet."}</p>
+      )}
+      <ExpandableList all={lines} of="line">
+        {(part) =>
+          part.map((line) => {
+            const { time, until, count = 1 } = line
+            const title =
+              count > 1 ? `${shortTime(time)} to ${shortTime(until!)}, ${count} times` : shortTime(time)
+            const entry = { time, count, outcome: outcomeOf(line, schedule.running), line }
+            return <Item key={line.id} entry={entry} title={title} schedule={schedule} />
+          })
+        }
+      </ExpandableList>
+    </>
+  )
+}

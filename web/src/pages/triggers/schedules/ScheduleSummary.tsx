@@ -1,0 +1,103 @@
+/** What a schedule is, and how it stands; what somebody should know of it first. */
+
+import type { ReactNode } from "react"
+import { ago } from "../../../format"
+import { CopyButton, ExecutionId, Fact } from "../../../components/basics"
+import { href } from "../../../route"
+import { nameOf } from "../../../session"
+import { shortTime, formatTimeUntil } from "./dates"
+import { OutcomeBadge, Reason } from "./outcomes"
+import { outcomeOf, pauseEffect, type Schedule, targetWorkflow, zoneOf } from "./types"
+
+/** `children` stand in the place of the next due time. */
+export function ScheduleSummary({
+  schedule,
+  now,
+  children,
+}: {
+  schedule: Schedule
+  now: number
+  children?: ReactNode
+}) {
+  const { definition, paused, next, last_run: last, failures, running, waiting, at_risk, address } = schedule
+  const zone = zoneOf(schedule)
+  const following = next.find(({ closed }) => !closed) ?? next.at(0)
+  return (
+    <>
+      {paused && (
+        <p className="note">
+          <strong>Paused</strong> {ago(paused.since, now)} {paused.by && `by ${nameOf(paused.by)}`}
+          {paused.reason && `: ${paused.reason}`}. {pauseEffect(schedule)}
+          {schedule.backlog > 0 && ` Backlog: ${schedule.backlog}.`}
+        </p>
+      )}
+      {at_risk && (
+        <p className="note wait">
+          <strong>At risk</strong>: <Reason text={at_risk} zone={zone} />
+        </p>
+      )}
+      {failures > 1 && <p className="note bad">The last {failures} runs have failed.</p>}
+      <dl className="facts">
+        <Fact name="Workflow">
+          <a href={href(["workflows", definition.workflow], { version: `${definition.version ?? ""}` })}>
+            {targetWorkflow(definition)}
+          </a>
+        </Fact>
+        <Fact name="When">{schedule.in_words}</Fact>
+        {children ?? (
+          <Fact name="Next">
+            {following ? (
+              <span title={following.time}>
+                {shortTime(following.time)},{" "}
+                {paused
+                  ? "unless it is still paused"
+                  : (following.closed ?? formatTimeUntil(following.time, now))}
+              </span>
+            ) : (
+              "–"
+            )}
+          </Fact>
+        )}
+        <Fact name="Last run">
+          {last ? (
+            <>
+              {shortTime(last.time)} <OutcomeBadge outcome={outcomeOf(last, running)} />
+              <ExecutionId id={last.execution_id!} href={href(["executions", last.execution_id!])} />
+            </>
+          ) : (
+            "–"
+          )}
+        </Fact>
+        {address && (
+          <Fact name="Address">
+            <CopyButton
+              text={new URL(address, location.origin).href}
+              label="Copy the address of the web hook"
+            />
+          </Fact>
+        )}
+        {running.length + waiting > 0 && (
+          <Fact name="Now">
+            {[running.length && `${running.length} under way`, waiting && `${waiting} waiting`]
+              .filter(Boolean)
+              .join(", ")}
+          </Fact>
+        )}
+        {definition.calendar && (
+          <Fact name="Calendar">
+            <a href={href(["calendars", definition.calendar])}>{definition.calendar}</a>
+          </Fact>
+        )}
+        {!!definition.after?.length && (
+          <Fact name="After">
+            {definition.after.map((other) => (
+              <a key={other} href={href(["schedules", other])}>
+                {other}
+              </a>
+            ))}
+          </Fact>
+        )}
+      </dl>
+    </>
+  )
+}

@@ -1,0 +1,70 @@
+/** Days as texts, `2027-01-04`, on whichever clocks they are. */
+
+import { duration } from "../../../format"
+
+const DAY_MS = 86_400_000
+const parseDay = (day: string) => Date.parse(`${day}T00:00Z`)
+const formatDay = (timestamp: number) => new Date(timestamp).toISOString().slice(0, 10)
+
+/** Of a time with its offset: `2027-01-04T02:00:00+01:00` */
+export const dayOf = (time: string) => time.slice(0, 10)
+export const timeOfDay = (time: string) => time.slice(11, 16)
+export const monthOf = (day: string) => day.slice(0, 7)
+
+export const plusDays = (day: string, count: number) => formatDay(parseDay(day) + count * DAY_MS)
+export const plusMonths = (month: string, count: number) => {
+  const [year, number] = month.split("-").map(Number)
+  return monthOf(formatDay(Date.UTC(year, number - 1 + count)))
+}
+export const isMonth = (text: string | null): text is string => !!text && /^\d{4}-(0[1-9]|1[0-2])$/.test(text)
+export const isDay = (text: string | null): text is string =>
+  !!text &&
+  /^\d{4}-\d\d-\d\d$/.test(text) &&
+  Number.isFinite(parseDay(text)) &&
+  formatDay(parseDay(text)) === text
+
+/** The weeks that a month has days in, from Monday to Sunday. */
+export function weeksOf(month: string): string[][] {
+  const first = `${month}-01`
+  const monday = plusDays(first, -((new Date(parseDay(first)).getUTCDay() + 6) % 7))
+  const weeks: string[][] = []
+  for (let day = monday; monthOf(day) <= month; day = plusDays(day, 7))
+    weeks.push(Array.from({ length: 7 }, (_, place) => plusDays(day, place)))
+  return weeks
+}
+
+const createFormatter = (options: Intl.DateTimeFormatOptions) => {
+  const format = new Intl.DateTimeFormat("en-GB", { ...options, timeZone: "UTC" })
+  return (day: string) => format.format(parseDay(day))
+}
+const dayWithoutYear = createFormatter({ weekday: "short", day: "numeric", month: "short" })
+/** Thu 24 Dec 2026 */
+export const dayWithYear = (day: string) => `${dayWithoutYear(day)} ${day.slice(0, 4)}`
+const YEAR_AWAY_MS = 300 * DAY_MS
+/** Thu 24 Dec; with its year where that may be another one. */
+export const shortDay = (day: string) =>
+  Math.abs(parseDay(day) - Date.now()) > YEAR_AWAY_MS ? dayWithYear(day) : dayWithoutYear(day)
+/** Thursday 24 December */
+export const longDay = createFormatter({ weekday: "long", day: "numeric", month: "long" })
+const longMonth = createFormatter({ month: "long", year: "numeric" })
+/** December 2026 */
+export const monthTitle = (month: string) => longMonth(`${month}-01`)
+
+/** Thu 24 Dec 02:00 */
+export const shortTime = (time: string) => `${shortDay(dayOf(time))} ${timeOfDay(time)}`
+
+/** What the clocks of a zone show, as `2027-01-04T02:00`. A zone that the browser does not know is taken for UTC. */
+export function localTime(timestamp: number, zone: string): string {
+  let format: Intl.DateTimeFormat
+  const options = { dateStyle: "short", timeStyle: "short", hourCycle: "h23" } as const
+  try {
+    format = new Intl.DateTimeFormat("sv-SE", { ...options, timeZone: zone })
+  } catch {
+    format = new Intl.DateTimeFormat("sv-SE", { ...options, timeZone: "UTC" })
+  }
+  return format.format(timestamp).replace(" ", "T")
+}
+
+/** in 3 h 20 m */
+export const formatTimeUntil = (time: string, now: number) =>
+  Date.parse(time) > now ? `in ${duration(Date.parse(time) - now)}` : "now"

@@ -1,0 +1,114 @@
+/** A schedule that somebody is writing. It outlives a look at another page. */
+
+import type { Json, Problem } from "../../../api"
+import type { ScheduleDefinition, Schedule, When } from "./types"
+import { triggerTypeOf } from "../message-triggers/types"
+
+const KINDS = ["cron", "every", "at", "event", "hook"] as const
+export type WhenKind = (typeof KINDS)[number] | "trigger" | "other"
+
+export interface ScheduleDraft {
+  /** What was there when it was begun; of a new one there is nothing. */
+  base: Schedule | undefined
+  /** What would be sent if nothing had been typed. */
+  untouched: ScheduleDefinition
+  name: string
+  definition: ScheduleDefinition
+  kind: WhenKind
+  /** What was written for each kind: a look at another one loses nothing. */
+  whens: Partial<Record<WhenKind, When>>
+}
+
+export const kindOf = (when: When): WhenKind => {
+  return KINDS.find((name) => name in when) ?? (triggerTypeOf(when) ? "trigger" : "other")
+}
+
+/** What is sent starts these; they have no due times, and nothing that goes with those. */
+export const isEventDriven = (kind: WhenKind) => kind === "event" || kind === "hook" || kind === "trigger"
+const TIME_ONLY_FIELDS = new Set(["calendar", "on_closed", "after", "start_within", "spread"])
+
+export function createDraft(
+  base: Schedule | undefined,
+  zone: string,
+  trigger?: string | null,
+): ScheduleDraft {
+  const { name, definition } = base ?? {
+    name: "",
+    definition: { workflow: "", when: trigger ? { [trigger]: {}, zone } : { cron: "0 2 * * *", zone } },
+  }
+  const kind = kindOf(definition.when)
+  const draft = { base, untouched: definition, name, definition, kind, whens: { [kind]: definition.when } }
+  return { ...draft, untouched: definitionOf(draft) }
+}
+
+/** With what belongs to its kind only. */
+export const whenOfDraft = ({ kind, whens }: ScheduleDraft): When => whens[kind] ?? {}
+
+const isEmpty = (value: Json | undefined) =>
+  value === undefined ||
+  value === null ||
+  value === "" ||
+  (typeof value === "object" && !Object.keys(value).length)
+
+/** What is sent: fields that were left empty are not in it. */
+export function definitionOf(draft: ScheduleDraft): ScheduleDefinition {
+  const { definition } = draft
+  const isLeftOut = (name: string) =>
+    (isEventDriven(draft.kind) && TIME_ONLY_FIELDS.has(name)) ||
+    (name === "on_closed" && !definition.calendar)
+  const given = Object.entries({ ...definition, when: whenOfDraft(draft) })
+  return Object.fromEntries(
+    given.filter(([name, value]) => !isEmpty(value) && !isLeftOut(name)),
+  ) as ScheduleDefinition
+}
+
+const isSame = (one: Json | undefined, other: Json | undefined) =>
+  JSON.stringify(one) === JSON.stringify(other)
+
+export const isChanged = (draft: ScheduleDraft) =>
+  draft.name !== (draft.base?.name ?? "") || changedFields(draft.untouched, definitionOf(draft)).length > 0
+
+/** Names of the fields that differ. */
+export const changedFields = (before: ScheduleDefinition, after: ScheduleDefinition): string[] =>
+  [...new Set([...Object.keys(before), ...Object.keys(after)])].filter(
+    (name) => !isSame(before[name], after[name]),
+  )
+
+/** The draft on top of what somebody else has saved meanwhile: what its writer has not touched is as they have it. */
+export function rebaseDraft(draft: ScheduleDraft, latest: Schedule): ScheduleDraft {
+  const mine = definitionOf(draft)
+  const own = changedFields(draft.untouched, mine)
+  const definition = {
+    ...latest.definition,
+    ...Object.fromEntries(own.map((name) => [name, mine[name]])),
+  } as ScheduleDefinition
+  const merged = { ...draft, base: latest, untouched: latest.definition, definition }
+  if (own.includes("when")) return merged
+  const kind = kindOf(definition.when)
+  return { ...merged, kind, whens: { ...draft.whens, [kind]: definition.when } }
+}
+
+/** What the node refuses, by the field that it is about: `when.cron: has no third field`. */
+export function problemsByField({ message, places }: Problem): Map<string, string> {
+  const found = new Map<string, string>()
+  const add = (path: string, text: string) => {
+    const [field] = path.split("[")
+    if (!found.has(field)) found.set(field, text)
+  }
+  for (const { path, message } of places ?? [])
+    add(path, message.replace(`${path}: `, "").replace(`${path} `, ""))
+  const [, path, text] = /^([a-z_]+(?:\.[\w-]+)*(?:\[\d+\])?): (.*)$/s.exec(message) ?? []
+  if (path) add(path, text)
+  return found
+}
+
+const drafts = new Map<string, ScheduleDraft>()
+const keyOf = ({ base }: ScheduleDraft) => base?.name ?? ""
+
+export const getDraft = (base: Schedule | undefined) => drafts.get(base?.name ?? "")
+export const discardDraft = (draft: ScheduleDraft) => drafts.delete(keyOf(draft))
+export function storeDraft(draft: ScheduleDraft) {
+  if (isChanged(draft)) drafts.set(keyOf(draft), draft)
+  else discardDraft(draft)
+}
+export const hasUnsavedDrafts = () => drafts.size > 0

@@ -1,0 +1,24 @@
+/** How outcomes look, and what the node says of them. */
+
+import { count } from "../../../format"
+import { Linked } from "../../../components/basics"
+import { localTime, shortTime } from "./dates"
+import { type Outcome, OUTCOME_LABELS } from "./types"
+
+export const OutcomeBadge = ({ outcome }: { outcome: Outcome }) => (
+  <span className={`status is-${outcome}`}>
+    <i aria-hidden="true" />
+    {OUTCOME_LABELS[outcome]}
+  </span>
+)
+
+/** `22 completed, 1 failed` */
+export const formatOutcomeCounts = (counts: [Outcome, number][]) =>
+  counts.map(([outcome, number]) => `${count(number)} ${OUTCOME_LABELS[outcome]}`).join(", ")
+
+const TIME = /\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ/g
+
+/** A reason as the log has it, with its times on the clocks of the schedule. */
+export const Reason = ({ text, zone }: { text: string; zone: string }) => (
+  <Linked text={text.replace(TIME, (time) => shortTime(localTime(Date.parse(time), zone)))} />
+)

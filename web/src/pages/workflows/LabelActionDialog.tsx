@@ -1,0 +1,347 @@
+/** The dialogs that move a label. Each keeps the labels as they were when it was opened, and the node refuses the move
+ * if they are elsewhere by then: a rollback that comes second does not go back twice. */
+
+import { useState } from "react"
+import { apiPath, post, type Problem, send, type Workflow } from "../../api"
+import { refetchAll, useQuery } from "../../live"
+import { Dialog } from "../../components/basics"
+import { ClassificationChanges } from "../../components/diff/Changes"
+import { Form } from "../../components/Form"
+import { diffClassification } from "../../components/diff/classificationDiff"
+import { SelectField, TextField } from "../../components/fields/SimpleFields"
+import { countBrokenCallers, Callers, ForceCheckbox, useCompatibility } from "../../releases/Callers"
+import {
+  labelOf,
+  type Labels,
+  LIVE,
+  percent,
+  parseIntervalSeconds,
+  expectedVersion,
+  parseReleaseSteps,
+  runningRelease,
+  versionUrl,
+} from "../../releases/labels"
+import { versionOptions } from "../../releases/PinField"
+import { updateQueryParams } from "../../route"
+
+export interface LabelAction {
+  verb: "release" | "label" | "unlabel" | "go-on" | "hold" | "rollback"
+  /** Empty: a new one. */
+  label: string
+  version?: number
+}
+
+export type OpenLabelAction = (request: LabelAction) => void
+
+interface LabelActionDialogProps extends LabelAction {
+  known: Labels
+  versions: Workflow[]
+  onClose: () => void
+}
+
+export function LabelActionDialog(props: LabelActionDialogProps) {
+  const [known] = useState(props.known)
+  const ActionDialog =
+    props.verb === "release" ? ReleaseDialog : props.verb === "label" ? LabelDialog : ConfirmActionDialog
+  return <ActionDialog {...props} known={known} />
+}
+
+const ReasonInput = (field: { value: string; onText: (text: string) => void }) => (
+  <TextField label="Reason" placeholder="kept with the move" maxLength={1000} {...field} />
+)
+
+/** In the refusal of a new subject, or of a key that is not declared. */
+const FORCE = "--force (`force`)"
+
+/** A tick that appears when the node has refused what `force` would do. It holds for what was `asked` then. */
+function useForce(...request: unknown[]) {
+  const about = JSON.stringify(request)
+  const [refused, setRefused] = useState<{ about: string; isForced: boolean }>()
+  const isOffered = refused?.about === about
+  return {
+    isForced: isOffered && refused.isForced,
+    offer: () => setRefused({ about, isForced: false }),
+    tick: isOffered && (
+      <ForceCheckbox value={refused.isForced} onChange={(isForced) => setRefused({ about, isForced })} />
+    ),
+  }
+}
+
+/** What both dialogs have that point a label to a version. */
+function useTarget({ known, versions, version: first }: LabelActionDialogProps, label: string, key = "") {
+  const [version, setVersion] = useState(first ?? known.newest_version)
+  const [reason, setReason] = useState("")
+  const from = labelOf(known, label)?.version
+  const { found, reload } = useCompatibility(known.id, from && from !== version ? version : undefined, label)
+  const [forced, setForced] = useState<typeof found>()
+  const forceOption = useForce(version, label, key)
+  const force = countBrokenCallers(found) ? forced === found : forceOption.isForced
+  const isRolledBack = versions.some((one) => one.version === version && one.turned_back)
+  return {
+    version,
+    from,
+    move: (method: "POST" | "PUT", path: string, more = {}) =>
+      send<Labels>(method, path, {
+        version,
+        reason,
+        force,
+        if_version: expectedVersion(known, label),
+        ...more,
+      })
+        .catch((problem) => {
+          if (problem.code === "callers_break") reload()
+          else if (problem.message.includes(FORCE)) {
+            problem.message = problem.message.replace(FORCE, "“Do it all the same”")
+            forceOption.offer()
+          }
+          throw problem
+        })
+        .finally(refetchAll),
+    above: (
+      <SelectField
+        label="Version"
+        value={`${version}`}
+        onText={(text) => setVersion(Number(text))}
+        options={versionOptions(known, versions)}
+        hint={
+          from === version
+            ? `${label} is there already.`
+            : isRolledBack && <span className="wait">It was turned back before.</span>
+        }
+      />
+    ),
+    below: (
+      <>
+        <ReasonInput value={reason} onText={setReason} />
+        <Callers found={found} isForced={force} onForced={(is) => setForced(is ? found : undefined)} />
+        {!countBrokenCallers(found) && forceOption.tick}
+      </>
+    ),
+  }
+}
+
+function ReleaseDialog(props: LabelActionDialogProps) {
+  const { known, onClose } = props
+  const [label, setLabel] = useState(props.label)
+  const [steps, setSteps] = useState("5, 25, 100")
+  const [every, setEvery] = useState("15m")
+  const [min, setMin] = useState("30")
+  const [key, setKey] = useState("")
+  const { version, from, move, above, below } = useTarget(props, label, key)
+  const names = [...new Set([LIVE, ...known.labels.map(({ name }) => name)])]
+  const release = async () => {
+    const how = from && {
+      steps: parseReleaseSteps(steps),
+      every_s: parseIntervalSeconds(every),
+      min: Number(min),
+      by_key: key.trim() || undefined,
+    }
+    const started = runningRelease(
+      await move("POST", apiPath("workflows", known.id, "release"), { label, ...how }),
+    )
+    if (label === LIVE) updateQueryParams({ version: undefined, against: undefined }) // a start from here goes through live
+    return `Version ${version} gets ${percent(started?.share ?? 100)} of the starts`
+  }
+  return (
+    <Dialog title={`Release ${known.id}`} onClose={onClose}>
+      <Form work={release} onDone={onClose}>
+        <p>
+          {from
+            ? `Its share of the starts grows while it does no worse than version ${from}. When it surely does worse, ${label} turns back by itself.`
+            : "No version is live yet, so this one gets all starts at once."}
+        </p>
+        <div className="abreast">
+          {above}
+          {names.length > 1 && (
+            <SelectField
+              label="Label"
+              value={label}
+              onText={setLabel}
+              options={names.map((name) => [name, name])}
+            />
+          )}
+        </div>
+        {!!from && (
+          <>
+            <TextField
+              label="Steps"
+              value={steps}
+              onText={setSteps}
+              required
+              hint="Percent of the starts. With 100 alone all move at once, and are watched."
+            />
+            <div className="abreast">
+              <TextField
+                label="Interval"
+                value={every}
+                onText={setEvery}
+                required
+                hint="The least time of a step."
+              />
+              <TextField
+                label="Minimum"
+                type="number"
+                min={1}
+                value={min}
+                onText={setMin}
+                required
+                hint="Judged executions to go on."
+              />
+            </div>
+            <TextField
+              label="Key"
+              value={key}
+              onText={setKey}
+              placeholder="inputs.customer"
+              hint="Starts with the same value stay on one side. Empty: each is drawn alone."
+            />
+          </>
+        )}
+        {below}
+        <footer>
+          <button className="primary" disabled={from === version}>
+            Release
+          </button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}
+
+function LabelDialog(props: LabelActionDialogProps) {
+  const { known, onClose } = props
+  const [label, setLabel] = useState(props.label)
+  const { version, from, move, above, below } = useTarget(props, label)
+  const put = async () => {
+    await move("PUT", apiPath("workflows", known.id, "labels", label))
+    return `${label} points to version ${version}`
+  }
+  return (
+    <Dialog title={props.label ? `Move the label ${label}` : "New label"} onClose={onClose}>
+      <Form work={put} onDone={onClose}>
+        {!props.label && (
+          <TextField
+            label="Name"
+            required
+            placeholder="staging"
+            value={label}
+            onText={(text) => setLabel(text.trim())}
+            problem={label === LIVE ? "That one is moved by a release." : undefined}
+            hint={
+              from
+                ? `There is such a label: it moves from version ${from}.`
+                : `It is started as ${known.id}@${label || "staging"}.`
+            }
+          />
+        )}
+        {above}
+        {below}
+        <footer>
+          <button className="primary" disabled={label === LIVE || from === version}>
+            {from ? "Move it" : "Add it"}
+          </button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}
+
+function dialogTexts({
+  known,
+  verb,
+  label,
+}: LabelActionDialogProps): [title: string, about: string, button: string, done: string] {
+  const name = label === LIVE ? known.id : `${known.id}@${label}`
+  const release = runningRelease(known, label)
+  if (verb === "unlabel")
+    return [
+      `Remove the label ${label}`,
+      `Starts of ${name} are refused from then on. Its version stays.`,
+      "Remove it",
+      "Removed",
+    ]
+  if (verb === "rollback" || !release) {
+    const to = release?.old.version ?? labelOf(known, label)?.before
+    const about = `All starts get version ${to} again, at once. Executions under way go on with version ${expectedVersion(known, label)} unless you move them.`
+    return [`Roll back ${name}`, about, `Roll back to version ${to}`, `Rolled back to version ${to}`]
+  }
+  const [version, share, next] = [
+    release.new.version,
+    percent(release.share),
+    release.steps[release.step + 1],
+  ]
+  if (verb === "hold")
+    return [
+      "Hold the release",
+      `Version ${version} keeps ${share} of the starts until somebody lets it go on. It still turns back by itself.`,
+      "Hold",
+      "The release is held",
+    ]
+  const title = "Go on with the release"
+  if (release.status === "held")
+    return [
+      title,
+      `It goes on at ${share}, and takes its next steps by itself.`,
+      "Go on",
+      "The release goes on",
+    ]
+  if (!next)
+    return [
+      title,
+      `It ends at once: version ${version} keeps all starts, and is not watched any more.`,
+      "Complete it",
+      "The release is completed",
+    ]
+  const gets = `Version ${version} gets ${percent(next)} of the starts`
+  return [title, `${gets} at once, whatever has been judged so far.`, `Go on to ${percent(next)}`, gets]
+}
+
+/** Marks go back with the version: what is sealed now may be readable from then on. */
+function RollbackClassificationChanges({ known, label }: { known: Labels; label: string }) {
+  const { data: from } = useQuery<Workflow>(versionUrl(known.id, expectedVersion(known, label)), {
+    live: false,
+  })
+  const { data: to } = useQuery<Workflow>(versionUrl(known.id, labelOf(known, label)?.before), {
+    live: false,
+  })
+  return from && to && <ClassificationChanges marks={diffClassification(from.workflow!, to.workflow!)} />
+}
+
+function ConfirmActionDialog(props: LabelActionDialogProps) {
+  const { known, verb, label, onClose } = props
+  const [title, about, button, done] = dialogTexts(props)
+  const [reason, setReason] = useState("")
+  const { isForced, offer, tick } = useForce()
+  const submit = async () => {
+    const path = apiPath("workflows", known.id)
+    const seen = { reason, if_version: expectedVersion(known, label) }
+    if (verb === "unlabel")
+      await send(
+        "DELETE",
+        `${path}/labels/${label}?if_version=${seen.if_version}&reason=${encodeURIComponent(reason)}&force=${isForced}`,
+      ).catch((problem: Problem) => {
+        if (problem.code === "callers_break") offer()
+        throw problem
+      })
+    else if (verb === "rollback") await post(`${path}/rollback`, { ...seen, label })
+    else if (verb === "hold") await post(`${path}/release/hold`, seen)
+    else await post(`${path}/release/go-on`, { ...seen, if_move: known.moves[0]?.number })
+    refetchAll()
+    return done
+  }
+  return (
+    <Dialog title={title} onClose={onClose}>
+      <Form work={submit} onDone={onClose}>
+        <p>{about}</p>
+        {verb === "rollback" && <RollbackClassificationChanges known={known} label={label} />}
+        <ReasonInput value={reason} onText={setReason} />
+        {tick}
+        <footer>
+          <button className={verb === "rollback" || verb === "unlabel" ? "danger" : "primary"}>
+            {button}
+          </button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}

@@ -1,0 +1,251 @@
+/** Move executions under way to another version: what would happen first, and then how far it is. */
+
+import { useState } from "react"
+import { apiPath, post, type Workflow } from "../../api"
+import { count, formatTime, pluralize } from "../../format"
+import { refetchAll, useQuery } from "../../live"
+import {
+  runWithToast,
+  renderInlineCode,
+  Dialog,
+  ExecutionId,
+  Fact,
+  ProblemNote,
+  StatusMark,
+} from "../../components/basics"
+import { Form } from "../../components/Form"
+import { CheckField, SelectField, TextField } from "../../components/fields/SimpleFields"
+import { labelOf, type Labels } from "../../releases/labels"
+import { versionOptions } from "../../releases/PinField"
+import { href, updateQueryParams } from "../../route"
+import { IfPermitted, nameOf } from "../../session"
+import type { VersionUsage } from "./Lists"
+
+const LISTED_MAX = 5
+
+interface Group {
+  reason: string
+  step: string | null
+  message: string
+  count: number
+  /** The first few. */
+  executions: string[]
+}
+
+interface Migration {
+  id: string
+  from_version: number | null
+  to_version: number
+  status: "dry_run" | "running" | "completed" | "stopped"
+  by: string
+  reason: string
+  started_at: string
+  outcome: string
+  total: number
+  moved: number
+  refused: number
+  /** By themselves, before their turn. */
+  ended: number
+  /** They wait for a step that runs. */
+  held: number
+  refusals: Group[]
+  effects: Group[]
+}
+
+const describeVersions = ({ from_version: from, to_version: to }: Migration) =>
+  from ? `From version ${from} to ${to}` : `To version ${to}`
+
+interface MigrateProps {
+  known: Labels
+  versions: Workflow[]
+  use: VersionUsage
+  onClose: () => void
+}
+
+export function MigrateDialog({ known, versions, use, onClose }: MigrateProps) {
+  const used = use.versions.filter(({ executions }) => executions)
+  const [request, setRequest] = useState(() => {
+    const live = labelOf(known)?.version
+    const from = (used.find(({ version }) => version !== live) ?? used[0])?.version
+    return { from, to: live ?? from, resend_unknown: false } // any other may be held, or turned back
+  })
+  const [reason, setReason] = useState("")
+  const [dryRun, setDryRun] = useState<{ asked: typeof request; found: Migration }>()
+  const found = dryRun?.asked === request ? dryRun.found : undefined
+  const path = apiPath("workflows", known.id, "migrations")
+  const work = async (button: string) => {
+    if (button !== "move") {
+      setDryRun({ asked: request, found: await post<Migration>(`${path}:dry-run`, request) })
+      return ""
+    }
+    updateQueryParams({ migration: (await post<Migration>(path, { ...request, reason })).id })
+    onClose()
+    return ""
+  }
+  return (
+    <Dialog title={`Move executions of ${known.id}`} onClose={onClose} wide>
+      <Form work={work} onDone={onClose}>
+        <p>
+          Results stay, and a step that has one does not run again. Steps that have not begun are those of the
+          other version.
+        </p>
+        <div className="abreast">
+          <SelectField
+            label="From"
+            value={`${request.from}`}
+            onText={(text) => setRequest({ ...request, from: Number(text) })}
+            options={used.map(({ version, executions }) => [
+              `${version}`,
+              `Version ${version} (${count(executions)} under way)`,
+            ])}
+          />
+          <SelectField
+            label="To"
+            value={`${request.to}`}
+            onText={(text) => setRequest({ ...request, to: Number(text) })}
+            options={versionOptions(known, versions)}
+            hint={request.from === request.to && "They have this one: choose another."}
+          />
+        </div>
+        <TextField
+          label="Reason"
+          placeholder="kept in their histories"
+          maxLength={1000}
+          value={reason}
+          onText={setReason}
+        />
+        <div role="status" aria-label="Dry run">
+          {found && <Outcome of={found} />}
+        </div>
+        {(request.resend_unknown || found?.refusals.some((one) => one.reason === "outcome_unknown")) && (
+          <CheckField
+            label="Also those with a write whose outcome is unknown"
+            hint="It is sent again under the same key: a service that does not look at the key does it twice."
+            value={request.resend_unknown}
+            onChange={(resend_unknown) => setRequest({ ...request, resend_unknown })}
+          />
+        )}
+        <footer>
+          {/* Both are there from the beginning: a second click on the dry run moves nothing. */}
+          <button className={found?.moved ? "" : "primary"} disabled={request.from === request.to}>
+            Dry run
+          </button>
+          <button className={found?.moved ? "primary" : ""} value="move" disabled={!found?.moved}>
+            Move them
+          </button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}
+
+function Outcome({ of }: { of: Migration }) {
+  const isDry = of.status === "dry_run"
+  return (
+    <div className="migration">
+      <dl className="facts">
+        <Fact name={isDry ? "Can move" : "Moved"}>
+          <b>{`${count(of.moved)} of ${count(of.total)}`}</b>
+        </Fact>
+        <Fact name="Cannot move">{count(of.refused)}</Fact>
+        {of.held > 0 && <Fact name="Wait for a step that runs">{count(of.held)}</Fact>}
+        {of.ended > 0 && <Fact name="Ended before their turn">{count(of.ended)}</Fact>}
+      </dl>
+      <Groups title="Why they cannot move" groups={of.refusals} />
+      <Groups title="What happens to those that move" groups={of.effects} />
+    </div>
+  )
+}
+
+const Groups = ({ title, groups }: { title: string; groups: Group[] }) =>
+  groups.length > 0 && (
+    <>
+      <h3>{title}</h3>
+      <ul>
+        {groups.map((one, index) => (
+          <li key={index}>
+            <b>{pluralize(one.count, "execution")}</b>: {renderInlineCode(one.message)}
+            <div className="line">
+              {one.executions.map((id) => (
+                <ExecutionId key={id} id={id} href={href(["executions", id])} />
+              ))}
+              {one.count > one.executions.length && (
+                <small>and {count(one.count - one.executions.length)} more</small>
+              )}
+            </div>
+          </li>
+        ))}
+      </ul>
+    </>
+  )
+
+export function MigrationDialog({ id, migration }: { id: string; migration: string }) {
+  const path = apiPath("workflows", id, "migrations", migration)
+  const { data, error } = useQuery<Migration>(path)
+  return (
+    <Dialog title={`Migration of ${id}`} onClose={() => updateQueryParams({ migration: undefined })} wide>
+      <ProblemNote problem={error} />
+      {data && (
+        <>
+          <p className="line" role="status">
+            <StatusMark status={data.status} />
+            {describeVersions(data)}, begun {formatTime(data.started_at)} by {nameOf(data.by)}
+            {data.reason && ` (“${data.reason}”)`}
+          </p>
+          {data.outcome && (
+            <p className="note">
+              {renderInlineCode(data.outcome.replace(/^.+(?= has stopped it$)/, nameOf))}
+            </p>
+          )}
+          <Outcome of={data} />
+          {data.status === "running" && (
+            <footer>
+              <small>It goes on when this is closed.</small>
+              <IfPermitted may="executions:operate">
+                <button
+                  className="danger"
+                  onClick={() =>
+                    void runWithToast("Stopped: what has moved stays so", () => post(`${path}/stop`)).then(
+                      refetchAll,
+                    )
+                  }
+                >
+                  Stop it
+                </button>
+              </IfPermitted>
+            </footer>
+          )}
+        </>
+      )}
+    </Dialog>
+  )
+}
+
+export function MigrationList({ id }: { id: string }) {
+  const { data } = useQuery<{ migrations: Migration[] }>(apiPath("workflows", id, "migrations"), {
+    gap_ms: 2000,
+  })
+  if (!data?.migrations.length) return null
+  return (
+    <section aria-label="Latest migrations">
+      <h2>Latest migrations</h2>
+      <ol className="versions moves">
+        {data.migrations.slice(0, LISTED_MAX).map((one) => (
+          <li key={one.id}>
+            <span>
+              <button className="link" onClick={() => updateQueryParams({ migration: one.id })}>
+                {describeVersions(one)}
+              </button>
+            </span>
+            {one.status !== "completed" && <StatusMark status={one.status} />}
+            <small>{formatTime(one.started_at)}</small>
+            <p className="hint">
+              {count(one.moved)} of {count(one.total)} moved by {nameOf(one.by)}
+              {one.reason && `: ${one.reason}`}
+            </p>
+          </li>
+        ))}
+      </ol>
+    </section>
+  )
+}

@@ -1,0 +1,74 @@
+/** The template that a workflow is made from, and what has become of it. */
+
+import { LayoutTemplate } from "lucide-react"
+import { lazy, Suspense, useState } from "react"
+import { apiPath } from "../../api"
+import { useQuery } from "../../live"
+import { ProblemNote } from "../../components/basics"
+import { type Labels, LIVE } from "../../releases/labels"
+import { IfPermitted } from "../../session"
+import { fullName, type TemplateOrigin, templateHref } from "../../templates/types"
+import type { OpenLabelAction } from "./LabelActionDialog"
+
+const UpdateDialog = lazy(() => import("./TemplateUpdateDialog"))
+
+/** How the node begins the reason of an update. */
+const UPDATE_REASON_PREFIX = "updated to "
+
+export default function TemplateNotice({
+  id,
+  known,
+  ask,
+}: {
+  id: string
+  known: Labels | undefined
+  ask: OpenLabelAction
+}) {
+  const { data, error } = useQuery<TemplateOrigin>(apiPath("workflows", id, "template"), { gap_ms: 2000 })
+  const [isUpdating, setUpdating] = useState(false)
+  if (error?.status === 404) return null // the live version is made from none
+  if (!data) return <ProblemNote problem={error} />
+  const { origin, state, newest, withdrawn } = data
+  const move = known?.moves.find(({ label }) => label === LIVE)
+  const isUpdated =
+    !!move?.from_version && move.to_version === data.version && move.reason.startsWith(UPDATE_REASON_PREFIX)
+  const noteClass = { current: "hint", gone: "hint", newer: "note wait", withdrawn: "note bad" }[state]
+  return (
+    <div className={`made-from ${noteClass}`} role="group" aria-label="Its template">
+      <p>
+        <LayoutTemplate size={13} aria-hidden="true" /> Made from the template{" "}
+        {state === "gone" ? fullName(origin) : <a href={templateHref(origin)}>{fullName(origin)}</a>}
+        {origin.version && ` ${origin.version}`}. {state === "gone" && "No catalogue has it any more."}
+        {state === "newer" && (
+          <strong>
+            {newest?.version && newest.version !== origin.version
+              ? `There is a version ${newest.version}.`
+              : "It has changed since."}
+          </strong>
+        )}
+        {withdrawn && (
+          <>
+            <strong>It is withdrawn:</strong> {withdrawn}
+          </>
+        )}
+      </p>
+      {isUpdated && (
+        <IfPermitted may="executions:operate">
+          <button className="link" onClick={() => ask({ verb: "rollback", label: LIVE })}>
+            Undo the update…
+          </button>
+        </IfPermitted>
+      )}
+      {state === "newer" && (
+        <IfPermitted may="workflows:write">
+          <button onClick={() => setUpdating(true)}>Update…</button>
+        </IfPermitted>
+      )}
+      {isUpdating && (
+        <Suspense>
+          <UpdateDialog id={id} origin={origin} onClose={() => setUpdating(false)} />
+        </Suspense>
+      )}
+    </div>
+  )
+}

@@ -1,0 +1,276 @@
+/** A newer template merged into a workflow: what each side has changed, the choice where they touch, and the result. */
+
+import { useMemo, useRef, useState } from "react"
+import { apiPath, type Definition, type Json, post, type Problem } from "../../api"
+import { brief, pluralize } from "../../format"
+import { Canvas } from "../../graph/Canvas"
+import { refetchAll, useQuery } from "../../live"
+import { Dialog, Collapsible, ProblemNote } from "../../components/basics"
+import { Changes } from "../../components/diff/Changes"
+import { diffDefinitions, edgeKey, diffStepStyle } from "../../components/diff/definitionDiff"
+import { JsonField } from "../../components/fields/Fields"
+import { Form } from "../../components/Form"
+import { CheckField } from "../../components/fields/SimpleFields"
+import { go } from "../../route"
+import { MissingDependencies } from "../../templates/MissingDependencies"
+import { Parameters } from "../../templates/Parameters"
+import {
+  type ParameterValues,
+  parameterErrors,
+  type InstantiatedTemplate,
+  type TemplateRef,
+  templateHref,
+  type Parameter,
+  type Template,
+  templateApiPath,
+  describeTrigger,
+} from "../../templates/types"
+import { useDryRun } from "../../templates/useDryRun"
+import { SampleResults } from "../../templates/SampleResults"
+import { ChangeSummary } from "../editor/drafts/ChangeSummary"
+import "../editor/drafts/drafts.css"
+
+const CONFLICTS_SHOWN_MAX = 50 // more are shown when these are answered
+
+type Side = "mine" | "template"
+
+interface Change {
+  kind: string
+  of: "workflow" | "step" | "edge"
+  name: string
+  field: string
+  before?: Json
+  after?: Json
+}
+
+interface Conflict extends Partial<Record<Side, Json>> {
+  key: string
+  why: string
+}
+
+interface Update extends InstantiatedTemplate {
+  version: number
+  to: { version: string; hash: string }
+  before: Definition
+  template_changes: Change[]
+  own_changes: Change[]
+  conflicts: Conflict[]
+  added: Parameter[]
+  vanished: string[]
+  samples: { name: string; passed: boolean; why: string }[]
+}
+
+export default function TemplateUpdateDialog({
+  id,
+  origin,
+  onClose,
+}: {
+  id: string
+  origin: TemplateRef
+  onClose: () => void
+}) {
+  const { data: template } = useQuery<Template>(templateApiPath(origin), { live: false })
+  const [answers, setAnswers] = useState<ParameterValues>({})
+  const [choices, setChoices] = useState<[string, Side][]>([])
+  const [results, setResults] = useState<Json>()
+  const [isForced, setForced] = useState(false)
+  const [breaksCallers, setBreaking] = useState(false)
+  const path = apiPath("workflows", id, "template", "update")
+  const body = { answers, choices: Object.fromEntries(choices), results }
+  const dry = useDryRun<Update>(path, body)
+  const { found } = dry
+  const faults = parameterErrors(dry.problem)
+
+  /** A choice may bring conflicts of its own, and the node refuses a choice for one that is not there. So each is kept
+   * with the choices that there were when it came, and goes when one of these changes. */
+  const causes = useRef(new Map<string, string[]>())
+  for (const { key } of found?.conflicts ?? [])
+    if (!causes.current.has(key)) causes.current.set(key, Object.keys(body.choices))
+  const choose = (key: string, side: Side) =>
+    setChoices([
+      ...choices.filter(([one]) => one !== key && !causes.current.get(one)?.includes(key)),
+      [key, side],
+    ])
+  const conflicts = found?.conflicts.toSorted((one, other) => one.key.localeCompare(other.key)) ?? []
+  const sides = new Map(choices)
+  const open = conflicts.filter(({ key }) => !sides.has(key))
+  const later = new Set(open.slice(CONFLICTS_SHOWN_MAX))
+  const neededNames = [
+    ...(found?.added.map(({ name }) => name) ?? []),
+    ...(found?.unanswered ?? []),
+    ...faults.keys(),
+  ]
+  const shownParameters = template?.parameters.filter(
+    ({ name }) => neededNames.includes(name) || Object.hasOwn(answers, name),
+  )
+  const fails = !!found?.samples.some(({ passed }) => !passed)
+  const needsForce = fails || !!found?.lacks.length || breaksCallers
+  const isReady = dry.isCurrent && !dry.problem && !open.length && !found?.unanswered.length
+
+  const update = async () => {
+    const seen = { if_version: found!.version, hash: found!.to.hash }
+    const despite = { despite_samples: isForced, despite_lacks: isForced, force: isForced && breaksCallers }
+    const { registered } = await post<Update>(path, { ...body, ...seen, ...despite }).catch(
+      (problem: Problem) => {
+        if (problem.code === "callers_break") {
+          setBreaking(true)
+          setForced(false)
+        }
+        dry.again()
+        throw problem
+      },
+    )
+    refetchAll()
+    if (!registered) return "It is up to date"
+    const version = `${registered.version}`
+    const isLive = registered.version === registered.live_version
+    go(["workflows", id], isLive ? { against: `${found!.version}` } : { version, release: version })
+    return isLive
+      ? `Updated: version ${version} is live`
+      : `This is version ${version}: it goes live by a release`
+  }
+  return (
+    <Dialog
+      title={`Update ${id}${found?.to.version ? ` to ${found.to.version}` : ""}`}
+      onClose={onClose}
+      wide
+    >
+      <Form work={update} onDone={onClose}>
+        {!found && !dry.problem && <p role="status">Merging…</p>}
+        {found && (
+          <div className="draft-sides">
+            <SideChanges title="The template has changed" changes={found.template_changes} />
+            <SideChanges title="You have changed" changes={found.own_changes} />
+          </div>
+        )}
+        {shownParameters && (
+          <Parameters
+            parameters={shownParameters}
+            answers={answers}
+            faults={faults}
+            onChange={(next) => {
+              setAnswers(next)
+              setChoices([]) // an answer may settle a conflict
+            }}
+          />
+        )}
+        {conflicts.map(
+          (conflict) =>
+            !later.has(conflict) && (
+              <ConflictChoice key={conflict.key} {...{ conflict, choose }} side={sides.get(conflict.key)} />
+            ),
+        )}
+        {found && <MergePreview before={found.before} after={found.workflow} open={open.length} />}
+        {!!found?.vanished.length && (
+          <p>
+            The template asks no longer for {found.vanished.join(", ")}: an answer counts as your own change.
+          </p>
+        )}
+        {found?.schedule && (
+          <p>It suggests another schedule ({describeTrigger(found.schedule)}); yours stays as it is.</p>
+        )}
+        {template && found && (
+          <MissingDependencies
+            template={template}
+            lacks={found.lacks}
+            onMended={dry.again}
+            toWorkflow={(name) => <a href={templateHref({ ...origin, name })}>Its template</a>}
+          />
+        )}
+        <SampleResults
+          verdicts={(found?.samples ?? []).map(({ name, passed, why }) => ({
+            name,
+            status: passed ? "completed" : "failed",
+            text: passed ? "passes" : `fails; ${why}`,
+          }))}
+        />
+        {(fails || results !== undefined) && (
+          <Collapsible title="Results for steps of your own">
+            <JsonField
+              label="Results"
+              value={results}
+              onChange={setResults}
+              placeholder='{"notify": {"sent": true}}'
+              hint="What each step with an effect gives in the samples, by its id. Pinned results count too."
+              rows={2}
+              isStructure
+            />
+          </Collapsible>
+        )}
+        {needsForce && <CheckField label="Do it all the same" value={isForced} onChange={setForced} />}
+        {!faults.size && <ProblemNote problem={dry.problem} />}
+        <footer>
+          <button className="primary" disabled={!isReady || (needsForce && !isForced)}>
+            Update
+          </button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}
+
+function SideChanges({ title, changes }: { title: string; changes: Change[] }) {
+  const rows = changes.map(({ of, name, field, kind, before, after }) =>
+    field
+      ? { step: of === "workflow" ? "" : name, field, before, after }
+      : { step: name, field: `${of} ${kind}`, before: undefined, after: undefined },
+  )
+  return (
+    <section className="draft-changed" aria-label={title} tabIndex={0}>
+      <h3>{title}</h3>
+      {rows.length ? <Changes of={{ changes: rows, marks: [] }} /> : <small>nothing</small>}
+    </section>
+  )
+}
+
+interface ConflictChoiceProps {
+  conflict: Conflict
+  side: Side | undefined
+  choose: (key: string, side: Side) => void
+}
+
+const ConflictChoice = ({ conflict, side: chosen, choose }: ConflictChoiceProps) => (
+  <fieldset className="draft-clash">
+    <legend className="mono">{conflict.key}</legend>
+    <small>{conflict.why}</small>
+    {(["template", "mine"] as const).map((side) => (
+      <label key={side}>
+        <input
+          type="radio"
+          name={conflict.key}
+          checked={chosen === side}
+          onChange={() => choose(conflict.key, side)}
+        />
+        <span>{side === "mine" ? "Yours" : "Template"}:</span>{" "}
+        {conflict[side] === undefined ? "without it" : <code>{brief(conflict[side], 2000) || '""'}</code>}
+      </label>
+    ))}
+  </fieldset>
+)
+
+const withoutOrigin = ({ _template, ...definition }: Definition) => definition
+
+function MergePreview({ open, ...sides }: { before: Definition; after: Definition; open: number }) {
+  const [before, after] = useMemo(
+    () => [sides.before, sides.after].map(withoutOrigin),
+    [sides.before, sides.after],
+  )
+  const changed = useMemo(() => diffDefinitions(before, after), [before, after])
+  const title = open
+    ? `The update changes, with ${pluralize(open, "choice")} to be made`
+    : "The update changes"
+  return (
+    <>
+      <div className="canvas draft-picture" role="group" aria-label="Graph of the update">
+        <Canvas
+          definition={changed.union}
+          look={(step) => diffStepStyle(changed, step)}
+          edgeClass={(edge) => changed.edges.get(edgeKey(edge)) ?? ""}
+        />
+      </div>
+      <div className="draft-sides">
+        <ChangeSummary title={title} before={before} after={after} />
+      </div>
+    </>
+  )
+}

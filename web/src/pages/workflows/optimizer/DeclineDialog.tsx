@@ -1,0 +1,46 @@
+/** No to a suggestion, with a reason for the others. */
+
+import { useState } from "react"
+import { apiPath, post } from "../../../api"
+import { Dialog } from "../../../components/basics"
+import { Form } from "../../../components/Form"
+import { TextField } from "../../../components/fields/SimpleFields"
+import type { OptimizerState, Suggestion } from "./types"
+import { renderSuggestionText } from "./descriptions"
+
+export interface SuggestionDialogProps {
+  one: Suggestion
+  /** As it was when the dialog was opened. */
+  of: OptimizerState
+  onDone: () => void
+  onClose: () => void
+}
+
+export function DeclineDialog({ one, of: { id }, onDone, onClose }: SuggestionDialogProps) {
+  const [reason, setReason] = useState("")
+  const decline = async () => {
+    await post(apiPath("workflows", id, "suggestions", `${one.number}`, "decline"), { reason })
+    onDone()
+    return "Declined"
+  }
+  return (
+    <Dialog title={`No to suggestion ${one.number}`} onClose={onClose}>
+      <Form work={decline} onDone={onClose}>
+        <p>
+          <b className="strong">{renderSuggestionText(one.title)}</b> comes back only when its evidence has
+          doubled.
+        </p>
+        <TextField
+          label="Reason"
+          maxLength={1000}
+          value={reason}
+          onText={setReason}
+          hint="Others see it among the earlier ones."
+        />
+        <footer>
+          <button className="primary">Decline it</button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}

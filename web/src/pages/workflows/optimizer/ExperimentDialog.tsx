@@ -1,0 +1,195 @@
+/** Has suggestions tried by a release, once the node has said how long that takes. */
+
+import { useEffect, useState } from "react"
+import { apiPath, post, Problem } from "../../../api"
+import { refetchAll } from "../../../live"
+import { renderInlineCode, Dialog, Collapsible, ProblemNote } from "../../../components/basics"
+import { Form } from "../../../components/Form"
+import { CheckField, TextField } from "../../../components/fields/SimpleFields"
+import { percent, parseIntervalSeconds, parseReleaseSteps } from "../../../releases/labels"
+import { duration } from "../../../format"
+import { DetailList } from "./SuggestionCard"
+import type { SuggestionDialogProps } from "./DeclineDialog"
+import type { ExperimentPlan } from "./types"
+import {
+  formatList,
+  nameSuggestions,
+  approximateDuration,
+  renderSuggestionText,
+  describePlanDuration,
+} from "./descriptions"
+
+const DEBOUNCE_MS = 400 // somebody types
+
+/** What would come of `bodyOf()`, which throws for what is mistyped. The last plan stays while `asked` is answered. */
+function usePlan(path: string, bodyOf: () => object, dependencies: unknown[]) {
+  const question = JSON.stringify(dependencies)
+  const [result, setResult] = useState<{ question?: string; plan?: ExperimentPlan; problem?: Problem }>({})
+  const [retries, setRetries] = useState(0)
+  useEffect(() => {
+    const stop = new AbortController()
+    const fetchPlan = async () => {
+      try {
+        setResult({ question, plan: await post<ExperimentPlan>(path, bodyOf(), { signal: stop.signal }) })
+      } catch (problem) {
+        if (!stop.signal.aborted) setResult({ question, problem: problem as Problem })
+      }
+    }
+    const timer = setTimeout(fetchPlan, result.question ? DEBOUNCE_MS : 0)
+    return () => {
+      clearTimeout(timer)
+      stop.abort()
+    }
+  }, [question, retries])
+  return { ...result, isCurrent: result.question === question, again: () => setRetries(retries + 1) }
+}
+
+export function ExperimentDialog({
+  one,
+  of: { id, version, suggestions },
+  onDone,
+  onClose,
+}: SuggestionDialogProps) {
+  const [numbers, setNumbers] = useState([one.number])
+  const [steps, setSteps] = useState("")
+  const [every, setEvery] = useState("")
+  const [min, setMin] = useState("")
+  const [key, setKey] = useState("")
+  const [reason, setReason] = useState("")
+  const path = apiPath("workflows", id, "suggestions")
+  const bodyOf = () => ({
+    numbers,
+    steps: steps.trim() ? parseReleaseSteps(steps) : undefined,
+    every_s: every.trim() ? parseIntervalSeconds(every) : undefined,
+    min: min ? Number(min) : undefined,
+    by_key: key.trim() || undefined,
+  })
+  const { plan, problem, isCurrent, again } = usePlan(`${path}/plan`, bodyOf, [
+    numbers,
+    steps,
+    every,
+    min,
+    key,
+  ])
+  const others = suggestions.filter((other) => other !== one && other.state === "open")
+  const selected = suggestions.filter(({ number }) => numbers.includes(number))
+  const start = async () => {
+    await post(`${path}/try`, { ...bodyOf(), reason })
+    refetchAll()
+    onDone()
+    return `Trying ${nameSuggestions(numbers)}`
+  }
+  return (
+    <Dialog title={`Try ${nameSuggestions(numbers)}`} onClose={onClose}>
+      <Form work={start} onDone={onClose}>
+        <p>
+          <b className="strong">{renderSuggestionText(one.title)}</b> becomes a version that gets a growing
+          share of the starts. It stays if it keeps its promise beside version {version}; if not, it turns
+          back by itself.
+        </p>
+        <div className={`plan ${isCurrent ? "" : "outdated"}`} role="status" aria-busy={!isCurrent}>
+          {plan ? (
+            <PlanSummary plan={plan} />
+          ) : (
+            !problem && <p className="note">It is being worked out how long that takes…</p>
+          )}
+        </div>
+        <ProblemNote problem={problem} />
+        {problem instanceof Problem && problem.isPassing && (
+          <p>
+            <button type="button" onClick={again}>
+              Ask again
+            </button>
+          </p>
+        )}
+        <dl className="said">
+          <DetailList name="Costs" texts={selected.flatMap(({ costs }) => costs)} />
+        </dl>
+        <TextField
+          label="Reason"
+          placeholder="kept with the move"
+          maxLength={1000}
+          value={reason}
+          onText={setReason}
+        />
+        {others.length > 0 && (
+          <Collapsible
+            title={`Try others with it${numbers.length > 1 ? `: ${formatList(numbers.slice(1))}` : ""}`}
+          >
+            {others.map((other) => (
+              <CheckField
+                key={other.number}
+                label={
+                  <>
+                    {other.number} {renderSuggestionText(other.title)}
+                  </>
+                }
+                value={numbers.includes(other.number)}
+                onChange={(is) =>
+                  setNumbers(
+                    is ? [...numbers, other.number] : numbers.filter((number) => number !== other.number),
+                  )
+                }
+              />
+            ))}
+          </Collapsible>
+        )}
+        <Collapsible title="Steps of the release">
+          <TextField
+            label="Steps"
+            value={steps}
+            onText={setSteps}
+            placeholder={plan?.steps.join(", ")}
+            hint="Percent of the starts."
+          />
+          <div className="abreast">
+            <TextField
+              label="Interval"
+              value={every}
+              onText={setEvery}
+              placeholder={plan && duration(plan.every_s * 1000)}
+              hint="The least time of a step."
+            />
+            <TextField
+              label="Minimum"
+              type="number"
+              min={1}
+              value={min}
+              onText={setMin}
+              hint="Judged executions to go on."
+            />
+          </div>
+          <TextField
+            label="Key"
+            value={key}
+            onText={setKey}
+            placeholder="inputs.customer"
+            hint="Starts with the same value stay on one side. Empty: each is drawn alone."
+          />
+        </Collapsible>
+        <footer>
+          <button className="primary" disabled={!plan || !isCurrent}>
+            {numbers.length > 1 ? "Try them" : "Try it"}
+          </button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}
+
+function PlanSummary({ plan }: { plan: ExperimentPlan }) {
+  const { rounds, steps, warnings } = plan
+  return (
+    <div className={`note ${warnings.length ? "wait" : ""}`}>
+      <strong>{describePlanDuration(plan)}</strong> Its steps are {formatList(steps.map(percent))}, and it
+      gives up after {approximateDuration(plan.gives_up_after_s)}.
+      {rounds.length > 1 &&
+        ` One after the other, so that it is known which has helped: ${rounds.map(formatList).join(", then ")}.`}
+      {warnings.map((text) => (
+        <div key={text} className="wait">
+          {renderInlineCode(text)}
+        </div>
+      ))}
+    </div>
+  )
+}

@@ -1,0 +1,85 @@
+/** What came of earlier suggestions, and how often each kind has kept its promises. */
+
+import { useState } from "react"
+import { formatUtcTime, formatTime, words } from "../../../format"
+import { href } from "../../../route"
+import { nameOf } from "../../../session"
+import type { SuggestionOutcome, OptimizerState } from "./types"
+import { renderPrediction, renderSuggestionText, describeTrackRecord } from "./descriptions"
+
+const INITIAL_ROWS = 10
+
+/** Each with its words, and the state whose colour it has. */
+const OUTCOME_STYLES: Record<string, [string, string] | undefined> = {
+  kept: ["kept", "completed"],
+  broken: ["promise broken", "failed"],
+  worse: ["did worse", "failed"],
+  turned_back: ["turned back", "failed"],
+  unproven: ["live, unproven", "suspect"],
+}
+
+export function PastSuggestions({ of: { id, outcomes, kinds } }: { of: OptimizerState }) {
+  const [isAll, setAll] = useState(false)
+  const tried = kinds.filter(({ tried }) => tried)
+  if (!outcomes.length && !tried.length) return null
+  return (
+    <section className="card" aria-label="Earlier suggestions">
+      <h2>What earlier ones have brought</h2>
+      {outcomes.length ? (
+        <ol className="outcomes">
+          {(isAll ? outcomes : outcomes.slice(0, INITIAL_ROWS)).map((one) => (
+            <OutcomeRow key={`${one.number} ${one.at}`} id={id} one={one} />
+          ))}
+        </ol>
+      ) : (
+        <p className="hint">None of this workflow has been tried or declined.</p>
+      )}
+      {outcomes.length > INITIAL_ROWS && (
+        <p>
+          <button className="link" onClick={() => setAll(!isAll)}>
+            {isAll ? "Only the newest" : `All ${outcomes.length}`}
+          </button>
+        </p>
+      )}
+      {tried.length > 0 && (
+        <p className="line">
+          <small>In all workflows:</small>
+          {tried.map((one) => (
+            <span key={one.kind} className="tag">
+              {words(one.kind)}: {describeTrackRecord(one)}
+              {one.is_hidden && ", suggested no more"}
+            </span>
+          ))}
+        </p>
+      )}
+    </section>
+  )
+}
+
+function OutcomeRow({ id, one }: { id: string; one: SuggestionOutcome }) {
+  const [label, status] = OUTCOME_STYLES[one.outcome] ?? [words(one.outcome), "cancelled"]
+  const isUserText = one.outcome === "declined" // by a person: no marks in it mean anything
+  return (
+    <li>
+      <span className={`status is-${status}`}>
+        <i aria-hidden="true" />
+        {label}
+      </span>
+      <div>
+        <span className="figure hint">{one.number}</span>{" "}
+        <span className="strong">{renderSuggestionText(one.title)}</span>
+        {one.text && <p>{isUserText ? `“${one.text}”` : renderSuggestionText(one.text)}</p>}
+        <p className="hint">Promised: {renderPrediction(one.promised)}</p>
+      </div>
+      <small>
+        {!!one.version && (
+          <>
+            <a href={href(["workflows", id], { version: `${one.version}` })}>version {one.version}</a>,{" "}
+          </>
+        )}
+        <time title={formatUtcTime(one.at)}>{formatTime(one.at)}</time>
+        {one.by && ` by ${nameOf(one.by)}`}
+      </small>
+    </li>
+  )
+}

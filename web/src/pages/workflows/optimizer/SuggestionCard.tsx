@@ -1,0 +1,190 @@
+/** One suggestion in full: what it promises and costs, the change on the graph, and its evidence. */
+
+import { ChartColumn, FlaskConical } from "lucide-react"
+import { type ReactNode, useMemo } from "react"
+import { apiPath, type Json } from "../../../api"
+import { brief, shellQuote, words } from "../../../format"
+import { Canvas } from "../../../graph/Canvas"
+import { isLongNumber } from "../../../json"
+import { useQuery } from "../../../live"
+import {
+  renderInlineCode,
+  CommandLine,
+  CopyButton,
+  Collapsible,
+  ProblemNote,
+} from "../../../components/basics"
+import { Changes } from "../../../components/diff/Changes"
+import {
+  diffDefinitions,
+  edgeKey,
+  diffStepStyle,
+  summarizeDiff,
+} from "../../../components/diff/definitionDiff"
+import { href } from "../../../route"
+import { IfPermitted } from "../../../session"
+import type { Evidence, SuggestionDetails, OptimizerState, Suggestion } from "./types"
+import { renderPrediction, renderSuggestionText, describeTrackRecord } from "./descriptions"
+
+const FEW_STEPS = 5
+const CELL_MAX = 300 // letters
+
+export const StateTag = ({ of: { state } }: { of: Suggestion }) =>
+  state !== "open" && (
+    <span className={`tag standing ${state === "trying" ? "is-being_released" : "is-waiting"}`}>
+      {state === "trying" ? "being tried" : "tried next"}
+    </span>
+  )
+
+interface SuggestionCardProps {
+  one: Suggestion
+  of: OptimizerState
+  /** Why nothing can be tried at present. */
+  hindrance: string | undefined
+  onAsk: (verb: "try" | "decline") => void
+}
+
+export function SuggestionCard({ one, of: { id, version, kinds }, hindrance, onAsk }: SuggestionCardProps) {
+  const number = `${one.number}`
+  return (
+    <article className="card" aria-label={`Suggestion ${number}`}>
+      <header>
+        <h2>{renderSuggestionText(one.title)}</h2>
+        <StateTag of={one} />
+        {one.state === "open" && (
+          <IfPermitted may="workflows:write">
+            <div className="actions">
+              {hindrance && <small>{hindrance}</small>}
+              <button onClick={() => onAsk("decline")}>No…</button>
+              <button className="primary" disabled={!!hindrance} onClick={() => onAsk("try")}>
+                <FlaskConical size={14} aria-hidden="true" /> Try…
+              </button>
+            </div>
+          </IfPermitted>
+        )}
+      </header>
+      <dl className="said">
+        <DetailRow name="Promises">
+          <span className="strong">{renderPrediction(one.promise.text)}</span> <em>in 90 of 100 cases</em>
+        </DetailRow>
+        <DetailList name="Could differ" texts={one.could_differ} look="wait" />
+        <DetailList name="Costs" texts={one.costs.length ? one.costs : ["nothing that is known"]} />
+        <DetailList name="Assumes" texts={one.assumes} />
+        <DetailRow name="Auto">
+          {one.needs_person ? (
+            <>
+              leaves it out:{" "}
+              {one.could_differ.includes(one.needs_person)
+                ? "for what could differ"
+                : renderInlineCode(one.needs_person)}
+            </>
+          ) : (
+            "may try it: it changes no result"
+          )}
+        </DetailRow>
+        <DetailRow name="Kind">
+          {words(one.kind)}: {describeTrackRecord(kinds.find(({ kind }) => kind === one.kind))}
+        </DetailRow>
+      </dl>
+      <Patch path={apiPath("workflows", id, "suggestions", number)} />
+      <section aria-label="Evidence">
+        <header>
+          <h3>Evidence{one.evidence.version !== version && `, of version ${one.evidence.version}`}</h3>
+          <a
+            className="button quiet"
+            href={href(["analytics"], { tab: "sql", workflow: id, suggestion: number })}
+          >
+            <ChartColumn size={14} aria-hidden="true" /> Open in Analytics
+          </a>
+        </header>
+        <p>{renderInlineCode(one.evidence.text)}</p>
+        <EvidenceTable of={one.evidence} />
+        <Collapsible title="The query">
+          <div className="command to-copy">
+            <span>{one.evidence.sql}</span>
+            <CopyButton text={one.evidence.sql} label="Copy the query" />
+          </div>
+        </Collapsible>
+        <Collapsible title="As a patch, for a definition in Git">
+          <CommandLine text={`thaiyyal-node optimize show ${shellQuote(id)} ${number} --patch`} />
+        </Collapsible>
+      </section>
+    </article>
+  )
+}
+
+const DetailRow = ({ name, children }: { name: string; children: ReactNode }) => (
+  <div>
+    <dt>{name}</dt>
+    <dd>{children}</dd>
+  </div>
+)
+
+export const DetailList = ({ name, texts, look }: { name: string; texts: string[]; look?: string }) =>
+  texts.length > 0 && (
+    <div>
+      <dt>{name}</dt>
+      {texts.map((text, index) => (
+        <dd key={index} className={look}>
+          {renderInlineCode(text)}
+        </dd>
+      ))}
+    </div>
+  )
+
+/** A number stands for the same edits as long as it is open, so they are asked for once. */
+function Patch({ path }: { path: string }) {
+  const { data, error } = useQuery<SuggestionDetails>(path, { live: false })
+  const changed = useMemo(() => data && diffDefinitions(data.before, data.after), [data])
+  return (
+    <section aria-label="The change">
+      <h3>{data && changed ? `Version ${data.version} with it: ${summarizeDiff(changed)}` : "The change"}</h3>
+      <ProblemNote problem={error} />
+      {!error && (
+        <div className={`patched ${(changed?.union.nodes?.length ?? 0) > FEW_STEPS ? "tall" : ""}`}>
+          {changed && (
+            <Canvas
+              definition={changed.union}
+              look={(step) => diffStepStyle(changed, step)}
+              edgeClass={(edge) => changed.edges.get(edgeKey(edge)) ?? ""}
+              isInText
+            />
+          )}
+        </div>
+      )}
+      {changed && <Changes of={changed} />}
+    </section>
+  )
+}
+
+const isNumber = (value: Json) => typeof value === "number" || isLongNumber(value)
+
+function EvidenceTable({ of: { columns, rows } }: { of: Evidence }) {
+  const alignments = columns.map((_, index) => (rows.some((row) => isNumber(row[index])) ? "numeric" : ""))
+  return (
+    <div className="scroll evidence" role="region" aria-label="Rows of the evidence" tabIndex={0}>
+      <table className="plain">
+        <thead>
+          <tr>
+            {columns.map((name, index) => (
+              <th key={index} scope="col" className={alignments[index]}>
+                {name}
+              </th>
+            ))}
+          </tr>
+        </thead>
+        <tbody>
+          {rows.map((row, line) => (
+            <tr key={line}>
+              {row.map((value, index) => (
+                <td key={index} className={`mono ${alignments[index]}`}>
+                  {value === null ? <em>NULL</em> : brief(value, CELL_MAX)}
+                </td>
+              ))}
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </div>
+  )
+}

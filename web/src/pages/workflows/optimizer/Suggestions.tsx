@@ -1,0 +1,201 @@
+/** The tab of a workflow's suggestions: those that are open, the chosen one in full, and what came of earlier ones. */
+
+import { RefreshCw } from "lucide-react"
+import { useEffect, useRef, useState } from "react"
+import { apiPath, post, type Problem } from "../../../api"
+import { ago, formatTime, sentence, pluralize } from "../../../format"
+import { type Query, usePolling, useNow } from "../../../live"
+import { renderInlineCode, Empty, ProblemNote } from "../../../components/basics"
+import { type Labels, percent, runningRelease } from "../../../releases/labels"
+import { href, updateQueryParams, useRoute } from "../../../route"
+import { nameOf } from "../../../session"
+import { AutoOptimizeSwitch } from "./AutoOptimizeSwitch"
+import { SuggestionCard, StateTag } from "./SuggestionCard"
+import { DeclineDialog } from "./DeclineDialog"
+import { PastSuggestions } from "./PastSuggestions"
+import type { OptimizerState, Suggestion, Experiment } from "./types"
+import { ExperimentDialog } from "./ExperimentDialog"
+import { nameSuggestions, renderPrediction, renderSuggestionText, explainNoSuggestions } from "./descriptions"
+import "./suggestions.css"
+
+interface SuggestionsProps {
+  id: string
+  asked: Query<OptimizerState>
+  known: Labels | undefined
+}
+
+export default function Suggestions({ id, asked: { data, error, reload }, known }: SuggestionsProps) {
+  usePolling(reload, 3000, !!data?.trying)
+  return (
+    <div className="suggestions" role="tabpanel" aria-label="Suggestions">
+      <ProblemNote problem={error} />
+      {data?.missing ? (
+        <Empty title="Nothing can be suggested here">{renderInlineCode(sentence(data.missing))}</Empty>
+      ) : (
+        data && <SuggestionsContent key={id} of={data} known={known} reload={reload} />
+      )}
+    </div>
+  )
+}
+
+/** Has the rules look: by itself once for each version, if what is stored is stale or empty, as the command does. */
+function useAnalysis({ id, version, is_stale, suggestions }: OptimizerState, reload: () => void) {
+  const [isLooking, setLooking] = useState(false)
+  const [problem, setProblem] = useState<Problem>()
+  const look = () => {
+    if (isLooking) return
+    setLooking(true)
+    setProblem(undefined)
+    post(apiPath("workflows", id, "suggestions", "look"))
+      .then(reload, setProblem)
+      .finally(() => setLooking(false))
+  }
+  useEffect(() => {
+    if (is_stale || !suggestions.length) look()
+  }, [version])
+  return { look, isLooking, problem }
+}
+
+function SuggestionsContent({
+  of,
+  known,
+  reload,
+}: {
+  of: OptimizerState
+  known: Labels | undefined
+  reload: () => void
+}) {
+  const { id, version, suggestions, trying } = of
+  const selectedNumber = Number(useRoute().query.get("suggestion"))
+  const chosen = selectedNumber ? suggestions.find(({ number }) => number === selectedNumber) : suggestions[0]
+  const { look, isLooking, problem } = useAnalysis(of, reload)
+  // A dialog keeps what it was opened for, whatever a look or somebody else does meanwhile.
+  const [dialog, setDialog] = useState<{ verb: "try" | "decline"; one: Suggestion; of: OptimizerState }>()
+  const now = useNow(10_000)
+  const top = useRef<HTMLParagraphElement>(null)
+  const onDone = () => {
+    reload()
+    setTimeout(() => top.current?.focus()) // whoever works by keys had a button, which goes
+  }
+  const isReleasing = !!known && !!runningRelease(known)
+  const [title, text] = explainNoSuggestions(of)
+  return (
+    <>
+      <header>
+        <p className="hint" ref={top} tabIndex={-1}>
+          <span role="status">{isLooking && "The rules are looking…"}</span>
+          {!isLooking &&
+            of.looked_at &&
+            `Looked ${ago(of.looked_at, now).replace(/^now/, "just now")} at version ${version}${of.executions ? `, and ${pluralize(of.executions, "execution")} of it` : ""}.`}
+        </p>
+        <div className="actions">
+          <button className="quiet" aria-disabled={isLooking} onClick={look}>
+            <RefreshCw size={13} aria-hidden="true" /> Look again
+          </button>
+          <AutoOptimizeSwitch of={of} onDone={reload} />
+        </div>
+      </header>
+      <ProblemNote problem={problem} />
+      {of.auto.ended && <p className="note wait">Auto has gone off: {renderInlineCode(of.auto.ended)}</p>}
+      {of.auto.hindered && (
+        <p className="note wait">Auto does nothing for now: {renderInlineCode(of.auto.hindered)}</p>
+      )}
+      {of.problems.map((one) => (
+        <p key={one} className="note wait">
+          {renderInlineCode(one)}
+        </p>
+      ))}
+      {trying && <RunningExperiment trying={trying} hasRelease={isReleasing} />}
+      {suggestions.length ? (
+        <div className="open-ones">
+          <ol aria-label="Open suggestions">
+            {suggestions.map((one) => (
+              <li key={one.number}>
+                <button
+                  aria-current={one === chosen}
+                  onClick={() => updateQueryParams({ suggestion: `${one.number}` })}
+                >
+                  <span className="figure hint">{one.number}</span>
+                  <span className="strong">
+                    {renderSuggestionText(one.title)} <StateTag of={one} />
+                  </span>
+                  <small>{renderPrediction(one.promise.text)}</small>
+                </button>
+              </li>
+            ))}
+          </ol>
+          {chosen ? (
+            <SuggestionCard
+              key={`${chosen.number} ${version}`}
+              one={chosen}
+              of={of}
+              hindrance={
+                trying
+                  ? "It can be tried when the present ones are through."
+                  : isReleasing
+                    ? "It can be tried when the release has ended."
+                    : undefined
+              }
+              onAsk={(verb) => setDialog({ verb, one: chosen, of })}
+            />
+          ) : (
+            <Empty title={`Suggestion ${selectedNumber} is not open`}>
+              {of.outcomes.some(({ number }) => number === selectedNumber)
+                ? "What came of it stands below."
+                : "The executions may not speak for it any more."}
+            </Empty>
+          )}
+        </div>
+      ) : (
+        (!isLooking || of.looked_at) && (
+          <Empty title={title}>
+            {text}{" "}
+            {of.executions > 0 && <a href={href(["analytics"], { workflow: id })}>Where its time goes</a>}
+          </Empty>
+        )
+      )}
+      <PastSuggestions of={of} />
+      {dialog?.verb === "try" && (
+        <ExperimentDialog
+          {...dialog}
+          onDone={() => {
+            updateQueryParams({ suggestion: `${dialog.one.number}` })
+            onDone()
+          }}
+          onClose={() => setDialog(undefined)}
+        />
+      )}
+      {dialog?.verb === "decline" && (
+        <DeclineDialog
+          {...dialog}
+          onDone={() => {
+            updateQueryParams({ suggestion: undefined })
+            onDone()
+          }}
+          onClose={() => setDialog(undefined)}
+        />
+      )}
+    </>
+  )
+}
+
+/** Its release, with what it waits for and the buttons that stop it, stands above the tabs. */
+function RunningExperiment({ trying, hasRelease }: { trying: Experiment; hasRelease: boolean }) {
+  const { numbers, waiting, to_version: version, started_by: by } = trying
+  return (
+    <section className="note being-tried" aria-label="Being tried">
+      <p>
+        <strong>
+          Trying {nameSuggestions(numbers)}
+          {version > 0 && ` as version ${version}, on ${percent(trying.share)} of the starts`}.
+        </strong>{" "}
+        {!hasRelease && trying.waits_for && renderSuggestionText(sentence(`Waits for ${trying.waits_for}`))}
+        {waiting.length > 0 && ` Then ${nameSuggestions(waiting)}.`}
+      </p>
+      <small>
+        Begun {formatTime(trying.started_at)} by {by ? nameOf(by) : "auto"}. What has not kept its promise by{" "}
+        {formatTime(trying.gives_up_at)} is turned back.
+      </small>
+    </section>
+  )
+}
