@@ -1,4 +1,4 @@
-/** What the node is asked, and what it answers. Everything goes to the node that served the page. */
+/** The API client and its response types. Every request goes to the node that served the page. */
 
 import { fromJson } from "./json"
 
@@ -30,7 +30,7 @@ export interface StepError {
   code: string
   message: string
   node: string | null
-  /** Of what failed in a loop: the step and its item, from 0 (`share[137]`), and how that begins. */
+  /** For a failure in a loop, the step and its zero-based item index (`share[137]`). `item` previews the item. */
   place?: string
   item?: string
 }
@@ -49,7 +49,7 @@ export interface ExecutionSummary {
   steps_done: number
 }
 
-/** What attempts have used. */
+/** The resources that attempts have used. */
 export interface Usage {
   wall_s: number
   cpu_s: number
@@ -70,7 +70,7 @@ export interface Step {
   finished_at: string | null
   error: StepError | null
   waits_for: string | null
-  /** In a moment: the execution that it has started. */
+  /** The child execution that the step started. Set only in time travel. */
   child?: string
   usage?: Usage | null
 }
@@ -89,7 +89,7 @@ export interface Write {
   resolve: string | null
 }
 
-/** 80 of 100 come between the two. */
+/** An estimated time range that contains the actual time in 80% of cases. */
 export interface EtaRange {
   earliest: string
   latest: string
@@ -97,7 +97,7 @@ export interface EtaRange {
 
 export interface Execution extends Omit<ExecutionSummary, "error_message"> {
   workflow_version: number | null
-  /** By which it got its version. */
+  /** The label that selected the workflow version. */
   workflow_label?: string
   node_results: Record<string, Json>
   final_output: Json
@@ -109,7 +109,7 @@ export interface Execution extends Omit<ExecutionSummary, "error_message"> {
   origin?: string
   expected_end?: EtaRange
   waited_for_regions_s?: number
-  /** The schedule that has started it, and the time that it covers. */
+  /** The schedule that started the execution, and the time interval that it covers. */
   started_by?: { kind: "schedule"; name: string; time: string; since: string }
 }
 
@@ -147,11 +147,11 @@ export interface InputDeclaration {
   default?: Json
   description?: string
   title?: string
-  /** An old name of `title`, and the only one at level 1. */
+  /** An alias of `title`. Language version 1 accepts only this name. */
   label?: string
   choices?: Json[] | null
   format?: string | null
-  /** Of a form's question: the ports for which it has to be answered. */
+  /** In an approval form, the ports for which this field is required. */
   required_when?: string | string[]
   class?: string | string[]
 }
@@ -176,7 +176,7 @@ export interface Workflow {
   created_at: string
   steps_total: number
   signers?: string[]
-  /** Those that point to this version. */
+  /** The labels that point to this version. */
   labels?: string[]
   turned_back?: boolean
   live_version?: number | null
@@ -187,19 +187,19 @@ export interface Workflow {
 
 export const ENDED: ReadonlySet<string> = new Set(["completed", "failed", "cancelled", "terminated"])
 
-/** It has run nothing: it holds a trigger's message that its workflow does not take. */
+/** Return whether the execution ran no step and only stores a trigger message that its workflow rejected. */
 export const holdsMessage = ({ error }: Execution) => error?.code === "message_refused" && !error.node
 
 export interface ProblemLocation {
   path: string
   message: string
-  line?: number | null // in a text of YAML
-  position?: number | null // in the text at `path`: code points, from 0
+  line?: number | null // The line in the YAML source.
+  position?: number | null // The zero-based offset, in code points, into the string at `path`.
   advice?: string
   code?: string
 }
 
-/** A refusal of the node: what, why, and what to do, as its problem document says. */
+/** An API error, with the code, detail and advice of its problem document. */
 export class Problem extends Error {
   constructor(
     readonly status: number,
@@ -207,33 +207,39 @@ export class Problem extends Error {
     detail: string,
     readonly advice = "",
     readonly places: ProblemLocation[] = [],
-    /** All of the document: some codes have fields of their own. */
+    /** The whole problem document, because some error codes have extra fields. */
     readonly fields: Record<string, unknown> = {},
   ) {
     super(detail)
   }
 
-  /** Whether the same may be answered in a moment: the node was away, had no leader, or wanted another login. */
+  /** Whether a retry may succeed: the node was unreachable, busy or without a leader, or it required a new login. */
   get isPassing() {
     if (this.wantsFreshLogin) return false
     return this.status === 0 || this.status === 401 || this.status === 429 || this.status >= 500
   }
 
-  /** The login is good, but too old for this by a rule. A renewed one is as old: only the issuer's page helps. */
+  /**
+   * Whether a policy requires a more recent login. Renewing the token does not help; the user must log in at the
+   * issuer again.
+   */
   get wantsFreshLogin() {
     return this.code === "login_too_old"
   }
 }
 
-/** Several rules may ask for the same: `1 of finance` is said once. */
+/**
+ * Join approver requirements with "and". Duplicates are dropped, because several policies may require the same
+ * approvers.
+ */
 export const joinApprovers = (approvers: string[]) => [...new Set(approvers)].join(" and ")
 
-/** A change that others have to agree to first: the node keeps it as a request, and has done nothing yet. */
+/** Thrown when a call needs four-eyes approval. The node has stored it as a change request and has not applied it. */
 export class ApprovalRequired extends Problem {
   constructor(
     readonly request: string,
     approvers: string[],
-    /** The cluster does not carry it out: its body or its answer holds a secret. */
+    /** Whether the caller must resend the call after approval, because its request or response contains a secret. */
     readonly sendAgain = false,
   ) {
     const again = " Then send the same again, within a day: the cluster does not carry it out by itself."
@@ -245,7 +251,7 @@ export class ApprovalRequired extends Problem {
   }
 }
 
-/** An answer that says so; other answers of this status tell of executions and nodes. */
+/** Parse a 202 response that reports a change request. Return undefined for other 202 responses. */
 export function parseApprovalRequired(responseBody: unknown): ApprovalRequired | undefined {
   const { request, waits_for: approvers, send_again } = (responseBody ?? {}) as Record<string, unknown>
   return typeof request === "string" && Array.isArray(approvers)
@@ -258,7 +264,7 @@ const LOGIN = "thaiyyal.login"
 const TENANT = "thaiyyal.tenant"
 const TENANT_HEADER = "X-Thaiyyal-Tenant"
 
-/** The token that the node does not take any more: it is not sent again and again. */
+/** The token that the node has rejected, remembered so that it is not sent again. */
 let rejectedToken: string | null | undefined
 
 function setSessionItem(name: string, value: string | null) {
@@ -266,7 +272,10 @@ function setSessionItem(name: string, value: string | null) {
   else sessionStorage.removeItem(name)
 }
 
-/** The token lives as long as the tab, and travels in a header only: no cookie, so nothing to forge a request with. */
+/**
+ * The login state of this tab. The token lasts as long as the tab, and is sent in a header rather than a cookie,
+ * which prevents cross-site request forgery.
+ */
 export const session = {
   get token() {
     return sessionStorage.getItem(TOKEN)
@@ -277,25 +286,29 @@ export const session = {
     setSessionItem(TOKEN, value)
     setSessionItem(LOGIN, null)
   },
-  /** Which tenant to look at, for those who may choose. */
+  /** The selected tenant, for users who can access several. */
   get tenant() {
     return sessionStorage.getItem(TENANT)
   },
   set tenant(value: string | null) {
     setSessionItem(TENANT, value)
   },
-  /** Called when the node wants a login, or another one. */
+  /** Called when the node requires a new login. */
   onRefused: () => {},
-  /** Called when another tab has logged in for this one, too. */
+  /** Called when another tab shares a new token with this one. */
   onRenewed: () => {},
 }
 
-/** In what somebody has pasted: the token, or the link that the command prints. Letters that no header can carry come
- * from chats and mails: quotes, line ends, spaces without width. */
+/**
+ * Extract the token from pasted text, which is either a token or a login link.
+ *
+ * Characters that are invalid in a header are removed. Chat and email programs add curly quotes, line breaks and
+ * zero-width spaces.
+ */
 export const extractToken = (text: string) =>
   (/[?&]token=([\w.-]+)/.exec(text)?.[1] ?? text).replace(/[^\x21-\x7e]/g, "")
 
-/** What the node answers to who has logged in at the issuer. */
+/** The node's response to a successful SSO login. */
 export interface Login {
   token: string
   expires_in_s: number
@@ -310,7 +323,7 @@ interface StoredLogin {
 const readStoredLogin = () => JSON.parse(sessionStorage.getItem(LOGIN) ?? "null") as StoredLogin | null
 
 const PREVIOUS_TOKENS_MAX = 20
-/** Tokens that this login has had: a tab that was at the issuer meanwhile knows it by one of them. */
+/** Previous tokens of this login. A tab that returns from the issuer may still identify the login by one of them. */
 let previousTokens: string[] = []
 const loginEvents = new EventTarget()
 
@@ -322,7 +335,7 @@ function applyLogin({ token, refresh_token, expires_in_s }: Login) {
   loginEvents.dispatchEvent(new Event("taken"))
 }
 
-/** Other tabs that have the same login: an issuer may take a refresh token only once. */
+/** Shares new tokens with other tabs of the same login, because an issuer may accept a refresh token only once. */
 const tabs = typeof document === "undefined" ? null : new BroadcastChannel(LOGIN)
 tabs?.addEventListener(
   "message",
@@ -334,7 +347,7 @@ tabs?.addEventListener(
   },
 )
 
-/** Until what it returns is called: somebody has proved in another tab who they are. */
+/** Call `listener` when the user re-authenticates in another tab. Return a function that unsubscribes. */
 export function onFreshLogin(listener: () => void) {
   loginEvents.addEventListener("fresh", listener)
   return () => loginEvents.removeEventListener("fresh", listener)
@@ -349,26 +362,30 @@ export function saveLogin(login: Login, { isFresh = false, isNew = false } = {})
   if (isNew && before !== login.token) revokeToken(before)
 }
 
-const RENEW_MS = 10_000 // before the end of a token: a request takes its time
+const RENEW_MS = 10_000 // A token is renewed this long before it expires, to leave time for the request.
 let renewing: Promise<unknown> | null = null
 
-/** Whether there is another token now. */
+/** Renew the token, and return whether this call obtained a new one. */
 async function renew({ refresh_token, ends_at }: StoredLogin): Promise<boolean> {
   try {
     saveLogin(await fetchUnauthenticated<Login>("/v1/login:renew", { refresh_token }))
     return true
   } catch (error) {
-    if (readStoredLogin()?.ends_at !== ends_at) return false // another tab has brought one meanwhile
+    if (readStoredLogin()?.ends_at !== ends_at) return false // Another tab has renewed it.
     if (!(error as Problem).isPassing) setSessionItem(LOGIN, null)
     else if (ends_at < Date.now()) throw error
     return false
   }
 }
 
-const BROADCAST_DELAY_MS = 3000 // by then all tabs have what one has told them
+const BROADCAST_DELAY_MS = 3000 // Time for a broadcast to reach all tabs.
 
-/** One tab asks, and the others get its answer: an issuer that is shown a refresh token twice ends the whole login, and
- * a node prevents that only among those who ask the same node. Pages that came by plain HTTP have no locks. */
+/**
+ * Renew the token in one tab only; the other tabs receive the result.
+ *
+ * An issuer that sees a refresh token twice ends the whole login, and a node can prevent that only for the requests
+ * that it receives itself. Web Locks are not available over plain HTTP.
+ */
 function renewInOneTab(login: StoredLogin): Promise<unknown> {
   if (!navigator.locks) return renew(login)
   const over = new AbortController()
@@ -383,7 +400,7 @@ function renewInOneTab(login: StoredLogin): Promise<unknown> {
   }).finally(() => over.abort())
 }
 
-/** Called before each request. All wait for the one that asks for another token. */
+/** Renew the token if it is about to expire. Called before each request; concurrent requests share one renewal. */
 async function stayLoggedIn() {
   const login = readStoredLogin()
   if (!login?.refresh_token || login.ends_at - Date.now() > RENEW_MS) return
@@ -412,7 +429,7 @@ export function endLogin() {
   revokeToken(session.token)
 }
 
-/** Of what is there to log in, and so needs no login. A POST if there is a body. */
+/** Call a login endpoint, which needs no token. The method is POST if there is a body. */
 export async function fetchUnauthenticated<T>(path: string, body?: unknown): Promise<T> {
   const response = await fetch(path, body === undefined ? {} : jsonPostInit(body)).catch(() => {
     throw new Problem(0, "unreachable", "The node does not answer.", "Try it again in a moment.")
@@ -422,12 +439,19 @@ export async function fetchUnauthenticated<T>(path: string, body?: unknown): Pro
 }
 
 export interface RequestOptions extends RequestInit {
-  /** Why marked values are to be opened, which the node records; it may be empty. Without it they come as masks. */
+  /**
+   * The reason for revealing classified values, which the node records. It may be empty. If omitted, the values are
+   * masked.
+   */
   reason?: string
 }
 
-/** The answer as it comes. Throws a Problem for what the node refuses, and while it is away; Waiting for what others
- * have to agree to, so that nobody takes it for done. */
+/**
+ * Send an authenticated request and return the raw response.
+ *
+ * Throws a `Problem` if the node rejects the request or is unreachable. Throws `ApprovalRequired` if the call became
+ * a change request, so that callers cannot mistake it for a success.
+ */
 export async function apiFetch(path: string, { reason, ...init }: RequestOptions = {}): Promise<Response> {
   await stayLoggedIn()
   const { token } = session
@@ -475,7 +499,7 @@ export async function apiFetch(path: string, { reason, ...init }: RequestOptions
 }
 
 async function problemOf(response: Response): Promise<Problem> {
-  const problem = await response.json().catch(() => ({})) // a proxy in between may answer with a page
+  const problem = await response.json().catch(() => ({})) // A proxy may respond with HTML.
   return new Problem(
     response.status,
     problem.code ?? "unknown",
@@ -499,7 +523,7 @@ export async function ownerOfToken<T>(token: string): Promise<T> {
   throw await problemOf(response)
 }
 
-/** Throws unless the caller may look at this tenant; what is on the screen stays of the present one. */
+/** Throw unless the caller can access the tenant. The selected tenant does not change. */
 export const checkTenantAccess = (name: string) =>
   apiFetch("/v1/whoami", { headers: { [TENANT_HEADER]: name } })
 
@@ -521,7 +545,7 @@ export async function send<T>(
 export const post = <T = unknown>(path: string, body: unknown = {}, options?: RequestOptions) =>
   send<T>("POST", path, body, options)
 
-/** What the node finds in a workflow that is written in YAML, and that workflow. */
+/** Validate a YAML workflow on the node, and return the parsed definition with its errors and warnings. */
 export async function readYaml(text: string) {
   const init = { method: "POST", headers: { "Content-Type": "application/yaml" }, body: text }
   const responseBody = await (await apiFetch("/v1/workflows:validate", init)).text()
@@ -532,22 +556,26 @@ export async function readYaml(text: string) {
   }
 }
 
-/** A big value goes to the node's store; what comes back stands for it in inputs, signals and results. Of the type that
- * the blob has; with `format: "bytes"` it is a file. */
+/**
+ * Upload a large value to the payload store, and return a reference for use in inputs, signals and results.
+ *
+ * The blob's type is sent as the content type. With `format: "bytes"`, the value is stored as a file.
+ */
 export async function upload(value: Blob, query: { format?: "bytes"; name?: string } = {}) {
-  const isForm = value.type.startsWith("multipart/") // saved mails and pages: the node would look for fields in them
+  // Saved emails and web pages have this type, and the node would parse them as forms.
+  const isForm = value.type.startsWith("multipart/")
   const init = { method: "PUT", body: isForm ? new Blob([value]) : value }
   const { payload } = await (await apiFetch(`/v1/payloads?${new URLSearchParams(query)}`, init)).json()
   return { $payload: payload as string }
 }
 
-/** Of one thing that is to happen once, however often it is sent. */
+/** Return a random key that makes a request take effect once, even if it is resent. */
 export const newIdempotencyKey = () =>
   Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, "0")).join(
     "",
   )
 
-/** A path from parts that may hold any character. */
+/** Build an API path, URL-encoding each segment. */
 export const apiPath = (...parts: string[]) => "/v1/" + parts.map(encodeURIComponent).join("/")
 
 interface ServerEvent {
@@ -556,12 +584,18 @@ interface ServerEvent {
   data: string
 }
 
-/** Server-sent events by fetch, which can carry the token. Returns when the stream has ended; 204 gives nothing. */
+/**
+ * Yield server-sent events until the stream ends. Uses `fetch`, which can send the token. A 204 response yields
+ * nothing.
+ */
 export async function* events(path: string, signal: AbortSignal): AsyncGenerator<ServerEvent> {
   yield* eventsOf(await apiFetch(path, { signal }))
 }
 
-/** `silence_ms`: a stream that brings not even a comment for so long counts as ended. */
+/**
+ * Parse the server-sent events of a response. The stream ends if nothing, not even a comment, arrives for
+ * `silence_ms`.
+ */
 export async function* eventsOf({ body }: Response, silence_ms?: number): AsyncGenerator<ServerEvent> {
   if (!body) return
   const reader = body.pipeThrough(new TextDecoderStream()).getReader()
@@ -571,7 +605,7 @@ export async function* eventsOf({ body }: Response, silence_ms?: number): AsyncG
     const { done, value } = await reader.read().finally(() => clearTimeout(timer))
     if (done) return
     rest += value
-    if (!value.includes("\n")) continue // one event may have megabytes
+    if (!value.includes("\n")) continue // One event can be megabytes long.
     const blocks = rest.split("\n\n")
     rest = blocks.pop()!
     for (const block of blocks) {

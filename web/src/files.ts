@@ -1,21 +1,21 @@
-/** Files in values: `{"$bytes": …}` in JSON, with their type and name where these are known. */
+/** Helpers for file values, which appear in JSON as `{"$bytes": …}` with an optional type and name. */
 
 import { apiFetch, apiPath, type Json, upload } from "./api"
 import { bytes, count } from "./format"
 import { type FileValue, fromJson, isFile, isLongNumber, isStored, sizeOf } from "./json"
 import type { MaskedDataReader } from "./masks/reader"
 
-/** Bigger ones go to the node's store before the request, which may have 10 MiB, and has a third more in base64. */
+/** Larger files are uploaded to the payload store first. A request is limited to 10 MiB, and base64 adds a third. */
 const INLINE_MAX = 2 ** 20
-/** Of one value, as the node has it, with room for the file's type and name. */
+/** The node's size limit for one value, less an allowance for the file's type and name. */
 export const VALUE_MAX = 64 * 2 ** 20 - 1024
 
-/** What is shown of a file, and how its content is had. */
+/** A file's metadata, and a function that returns its content. */
 export interface FileInfo {
   name: string
   type: string
   size: number
-  /** As what it can be shown in place. */
+  /** The image media type, if the file can be previewed inline. */
   picture: string | undefined
   content: () => BlobPart
 }
@@ -28,13 +28,13 @@ const PICTURES: [type: string, begin: RegExp][] = [
 ]
 export const SVG = "image/svg+xml"
 
-/** By how it begins: what a file says of itself may be wrong. */
+/** Detect the image type from the first bytes, because the declared type may be wrong. */
 function pictureType(firstBytes: string, type: string): string | undefined {
   const found = PICTURES.find(([, pattern]) => pattern.test(firstBytes))?.[0]
   return found ?? (type.startsWith(SVG) ? SVG : undefined)
 }
 
-/** A name for a file that has none, from its type: `file.pdf`. */
+/** Derive a default file name from a media type, such as `file.pdf`. */
 function nameFor(type: string): string {
   const [, ending = "bin"] =
     /^\w+\/([a-z0-9]{2,4})(?=$|[ ;]|\+xml)/.exec(type.replace("/plain", "/txt")) ?? []
@@ -59,7 +59,7 @@ function decodeBase64(base64: string): Uint8Array<ArrayBuffer> {
   return content
 }
 
-/** The parts of a value that are such ones, `most` of them. */
+/** Return up to `limit` nested values that match the predicate. */
 export function findNested<T extends Json>(
   value: Json | undefined,
   matches: (part: Json) => part is T,
@@ -75,16 +75,16 @@ export function findNested<T extends Json>(
   return found
 }
 
-/** Saved as it is, under its name. The type stays away: nothing of it is ever opened as a page of this node. */
+/** Download a file under its name. The media type is omitted, so the browser never opens it as a page of this origin. */
 export function save({ name, content }: Pick<FileInfo, "name" | "content">) {
   const link = document.createElement("a")
   link.href = URL.createObjectURL(new Blob([content()]))
   link.download = name
   link.click()
-  setTimeout(() => URL.revokeObjectURL(link.href), 60_000) // by then the browser has it
+  setTimeout(() => URL.revokeObjectURL(link.href), 60_000) // The download has started by then.
 }
 
-/** Throws for what is too big, with both sizes. */
+/** Throw an error that states both sizes if `size` exceeds the limit. */
 export function checkSize(size: number, limit = VALUE_MAX, holder = "a value") {
   if (size <= limit) return
   const shown = bytes(size) === bytes(limit) ? (exact: number) => `${count(exact)} B` : bytes
@@ -99,7 +99,10 @@ const base64Of = (content: Blob) =>
     reader.readAsDataURL(content)
   })
 
-/** A chosen file as a value: small ones are in it, big ones in the node's store. A definition has to hold them. */
+/**
+ * Convert a selected file to a value. Small files are inlined and large ones are uploaded. Files in a definition
+ * must be inlined.
+ */
 export async function fileToValue(file: File, isDefinition = false): Promise<Json> {
   if (isDefinition) checkSize(file.size, INLINE_MAX, "a file in a definition")
   checkSize(file.size)
@@ -107,8 +110,12 @@ export async function fileToValue(file: File, isDefinition = false): Promise<Jso
   return { $bytes: await base64Of(file), ...(file.type && { type: file.type }), name: file.name }
 }
 
-/** A value as a request can carry it: where its files are big together, or others lie in the node's store already, they
- * go there first. One that names others has room for 32 KiB besides. */
+/**
+ * Make a value fit in a request by uploading its files to the payload store if necessary.
+ *
+ * The threshold is lower if the value already references payloads, because such a value can contain only 32 KiB of
+ * other data.
+ */
 export async function uploadFilesIfLarge(value: Json): Promise<Json> {
   const size = findNested(value, isFile).reduce((sum, file) => sum + sizeOf(file), 0)
   return size > (findNested(value, isStored, 1).length ? SMALL_FILE_MAX : INLINE_MAX)
@@ -118,7 +125,10 @@ export async function uploadFilesIfLarge(value: Json): Promise<Json> {
 
 const SMALL_FILE_MAX = 1024
 
-/** One after the other: the node takes some uploads at once, and has other guests. */
+/**
+ * Replace all but small files with payload references. Uploads are sequential, because the node limits concurrent
+ * uploads across all clients.
+ */
 async function uploadFiles(value: Json): Promise<Json> {
   if (typeof value !== "object" || value === null || isLongNumber(value)) return value
   if (isFile(value)) {
@@ -141,14 +151,14 @@ const fileMetadataOf = (response: Response): { name: string; type: string } | un
     : undefined
 }
 
-/** Where a big value is fetched, by its name. */
+/** Return the download URL of a stored payload. */
 export const payloadUrl = (name: string) => `${apiPath("payloads", name)}?format=plain`
 
-/** What a big value in the node's store is called; undefined: it is no file. */
+/** Fetch the file name and type of a stored payload. Return undefined if it is not a file. */
 export const fetchPayloadMetadata = async (url: string, signal: AbortSignal, reason?: string) =>
   fileMetadataOf(await apiFetch(url, { method: "HEAD", signal, reason }))
 
-/** A big value out of the node's store. */
+/** Download a stored payload as a value or a file. */
 export async function fetchPayload(
   url: string,
   reader: MaskedDataReader,

@@ -1,4 +1,4 @@
-/** Times, sizes and values as people read them. */
+/** Formats times, sizes and values for display. */
 
 import type { EtaRange, Json } from "./api"
 import { isFile, isStored, sizeOf } from "./json"
@@ -16,7 +16,7 @@ export const executionDuration = (
       : (ms(execution.finished_at) || now) - ms(execution.created_at),
   )
 
-/** 340 µs, 12 ms, 4.2 s, 3 m 20 s, 2 h 5 m, 4 d 3 h */
+/** Format a duration, for example "340 µs", "4.2 s", "3 m 20 s" or "4 d 3 h". */
 export function duration(milliseconds: number): string {
   if (!Number.isFinite(milliseconds)) return "–"
   if (milliseconds <= 0) return "0 ms"
@@ -35,7 +35,7 @@ export function duration(milliseconds: number): string {
   return `${Math.floor(seconds / size)} ${big}${rest ? ` ${rest} ${small}` : ""}`
 }
 
-/** now, 40 s ago, 8 m ago: the biggest unit is enough for what is past */
+/** Format a past time using only its largest unit: "now", "40 s ago" or "8 m ago". */
 export function ago(time: string, now: number): string {
   const seconds = Math.floor((now - Date.parse(time)) / 1000)
   if (seconds < 1) return "now"
@@ -52,7 +52,7 @@ const clock = new Intl.DateTimeFormat(undefined, {
 })
 const day = new Intl.DateTimeFormat(undefined, { day: "numeric", month: "short" })
 
-/** 14:03:22 today, 12 Nov 14:03:22 before */
+/** Format a time as "14:03:22" if it is today, and as "12 Nov 14:03:22" otherwise. */
 export function formatTime(time: string | number | null | undefined): string {
   if (!time) return "–"
   const date = new Date(time)
@@ -62,7 +62,10 @@ export function formatTime(time: string | number | null | undefined): string {
 
 const minutes = new Intl.DateTimeFormat(undefined, { hour: "2-digit", minute: "2-digit", hourCycle: "h23" })
 
-/** 14:05 to 14:20, rounded outwards; with seconds where it is near or narrow, and with its days unless that is today. */
+/**
+ * Format a time range, rounded outwards: "14:05 to 14:20". Seconds are shown if the range is narrow or ends soon,
+ * and dates if it is not today.
+ */
 export function formatEtaRange({ earliest, latest }: EtaRange, now = Date.now()): string {
   const isFine = ms(latest) - Math.max(now, ms(earliest)) < 120_000
   const unit = isFine ? 1000 : 60_000
@@ -75,7 +78,7 @@ export function formatEtaRange({ earliest, latest }: EtaRange, now = Date.now())
 export const formatUtcTime = (time: string | number) =>
   new Date(time).toISOString().replace("T", " ").replace("Z", " UTC")
 
-/** The end of an execution's id: enough to tell it from others, and the commands take it too. */
+/** Return the suffix of an execution ID. It is enough to identify the execution, and the CLI accepts it. */
 export const shortId = (id: string) => id.slice(-10)
 
 const numberFormat = new Intl.NumberFormat("en")
@@ -87,16 +90,16 @@ export function bytes(size: number): string {
   return `${(size / 1024 ** power).toFixed(1)} ${["", "KiB", "MiB", "GiB", "TiB"][power]}`
 }
 
-/** 1 step, 2 steps */
+/** Format a count with its noun: "1 step", "2 steps". */
 export const pluralize = (value: number, what: string) => `${count(value)} ${what}${value === 1 ? "" : "s"}`
 
-/** Of a file its name and size say most, of a big value in the node's store its size. */
+/** Summarize a file by its name and size, and a stored payload by its size. Other values are unchanged. */
 function summarizePayload(value: Json): Json {
   if (isFile(value)) return `${value.name || value.type || "file"} (${bytes(sizeOf(value))})`
   return isStored(value) && value.bytes ? `(${bytes(value.bytes)})` : value
 }
 
-/** A value in a few characters, for a line. */
+/** Return a preview of a value that is at most `width` characters long. */
 export function brief(value: Json | undefined, width = 60): string {
   if (value === undefined) return ""
   const whole = summarizePayload(value)
@@ -110,10 +113,10 @@ export const words = (name: string) => name.replaceAll("_", " ")
 export const sentence = (text: string) =>
   text.replace(/^./, (first) => first.toUpperCase()).replace(/\.?$/, ".")
 
-/** A call of the API as people say it: `startExecution` is start execution. */
+/** Convert an API operation ID to words: `startExecution` becomes "start execution". */
 export const describeOperation = (operation: string) =>
   operation.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`)
 
-/** One word of a command, whatever it holds, for a POSIX shell. */
+/** Quote a string as one argument for a POSIX shell. */
 export const shellQuote = (word: string) =>
   /^[\w@:/.-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`

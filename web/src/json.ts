@@ -1,30 +1,30 @@
-/** JSON that loses no digit: a double holds some 16, and ids of other systems have more. */
+/** JSON handling that preserves long numbers. A double holds about 16 digits, and external IDs can have more. */
 
 import type { Json } from "./api"
 
 declare global {
   interface JSON {
-    /** Newer than the library of types: what `stringify` writes as it is. */
+    /** Wraps text that `stringify` writes verbatim. TypeScript's standard library does not declare it yet. */
     rawJSON?: (text: string) => { [key: string]: Json }
     isRawJSON?: (value: unknown) => value is { rawJSON: string }
   }
 }
 
-/** Only a text with such a number is looked at more closely. */
+/** Matches numbers that may not fit in a double. Text without a match takes the fast path. */
 const LONG_NUMBER = /\d{16}|\de\+?\d{3}/i
 
-/** The digits that count: 1.50e3 and 1500 have the same. */
+/** Return the significant digits of a number. They are the same for 1.50e3 and 1500. */
 const significantDigits = (text: string) =>
   text
     .replace(/e.*/i, "")
     .replace(/\D/g, "")
     .replace(/^0+|0+$/g, "")
 
-/** Whole numbers are written without an exponent: 1000000000000000000000 is no 1e+21. */
+/** Return whether a parsed number serializes back to its source. An integer must not gain an exponent, as in 1e+21. */
 const roundTrips = (value: number, source: string) =>
   /[.e]/i.test(source) ? significantDigits(`${value}`) === significantDigits(source) : `${value}` === source
 
-/** As JSON.parse. A number that a double would change stays as it was written, also when it is sent again. */
+/** Parse JSON like `JSON.parse`, but preserve numbers that a double would change, so that they are sent back exactly. */
 export function fromJson(text: string): Json {
   const { rawJSON } = JSON
   if (!rawJSON || !LONG_NUMBER.test(text)) return JSON.parse(text)
@@ -33,16 +33,19 @@ export function fromJson(text: string): Json {
   )
 }
 
-/** A number with all its digits, as `fromJson` gives it. */
+/** Return whether the value is a number that `fromJson` preserved as text. */
 export const isLongNumber = (value: Json | undefined): value is { rawJSON: string } =>
   JSON.isRawJSON?.(value) ?? false
 
-/** What is in a field: texts as they are, everything else as JSON. */
+/** Return the text for an input field: a string as it is, nothing for null, and other values as JSON. */
 export const textOf = (value: Json | undefined): string =>
   value === undefined || value === null ? "" : typeof value === "string" ? value : JSON.stringify(value)
 
-/** The first whole number that steps would get as another one, and that one. Level 2 keeps them all, and what has no
- * place in level 1 is refused by the node. */
+/**
+ * Find the first integer that would reach steps rounded, and return it with its rounded value.
+ *
+ * Language version 2 preserves all integers. In version 1, the node itself rejects numbers that overflow a double.
+ */
 export function findRoundedInteger(
   text: string,
   languageVersion: number,
@@ -57,7 +60,7 @@ export function findRoundedInteger(
   return undefined
 }
 
-/** A big value that the node has left in its store: its name, and in answers its size. */
+/** Return whether the value is a reference to the payload store. In responses, a reference includes the size. */
 export const isStored = (value: Json | undefined): value is { $payload: string; bytes?: number } =>
   typeof value === "object" && value !== null && !Array.isArray(value) && typeof value.$payload === "string"
 
@@ -71,7 +74,10 @@ const BASE64 = /^[A-Za-z0-9+/]*={0,2}$/
 const isLabel = (value: Json | undefined) =>
   value === undefined || value === null || typeof value === "string"
 
-/** A file, as the node judges it: an object that only looks similar stays one. Long texts are looked at from both ends. */
+/**
+ * Return whether the node would treat the value as a file rather than a plain object. Only the ends of long base64
+ * strings are checked.
+ */
 export function isFile(value: Json | undefined): value is FileValue {
   if (typeof value !== "object" || value === null || Array.isArray(value)) return false
   const { $bytes: text, type, name } = value
@@ -88,7 +94,7 @@ export function isFile(value: Json | undefined): value is FileValue {
 export const sizeOf = ({ $bytes }: FileValue) =>
   ($bytes.length / 4) * 3 - ($bytes.slice(-2).split("=").length - 1)
 
-/** A value of an answer as it is sent again: what is stored is named by its name alone. */
+/** Prepare a response value for resending by removing the sizes from its payload references. */
 export function sendable(value: Json): Json {
   if (typeof value !== "object" || value === null || isLongNumber(value)) return value
   if (Array.isArray(value)) return value.map(sendable)

@@ -1,16 +1,19 @@
-/** Data that stays fresh: every query on the screen is asked again when the cluster's state has changed. */
+/** Live queries: every query on the screen is refetched when the cluster's state changes. */
 
 import { useCallback, useEffect, useRef, useState } from "react"
 import { events, get, Problem } from "./api"
 
-/** So long until those ask again whom the node does not tell of changes. */
+/** The polling interval for users who cannot access the change stream. */
 const POLL_INTERVAL_MS = 10_000
 
 type Listener = () => void
 const listeners = new Set<Listener>()
 let following: AbortController | null = null
 
-/** One stream of "something changed" for the whole page; none while nobody looks, as browsers allow few to a host. */
+/**
+ * Follow the change stream. The page shares one stream and closes it while hidden, because browsers limit
+ * connections per host.
+ */
 async function followChanges(signal: AbortSignal) {
   while (!signal.aborted) {
     let pause_ms = 1000
@@ -26,7 +29,7 @@ async function followChanges(signal: AbortSignal) {
   }
 }
 
-/** Everything on the screen is asked for once more. */
+/** Refetch every live query on the screen. */
 export const refetchAll = () => {
   for (const listener of [...listeners]) listener()
 }
@@ -52,7 +55,7 @@ export function onChange(listener: Listener): () => void {
   updateSubscription()
   return () => {
     listeners.delete(listener)
-    setTimeout(updateSubscription, 100) // the next page subscribes in the same moment
+    setTimeout(updateSubscription, 100) // The next page is about to subscribe.
   }
 }
 
@@ -62,7 +65,11 @@ export interface Query<T> {
   reload: () => void
 }
 
-/** What `path` answers, kept fresh; null asks nothing. At most one question at a time, `gap_ms` apart. `by` asks it. */
+/**
+ * Fetch `path` with the function `by`, and keep the result up to date. A null path fetches nothing.
+ *
+ * At most one request is in flight, and requests are at least `gap_ms` apart.
+ */
 export function useQuery<T>(path: string | null, { live = true, gap_ms = 500, by = get } = {}): Query<T> {
   const [result, setResult] = useState<{ path: string | null; data?: T; error?: Problem }>({ path })
   const load = useRef<Listener>(() => {})
@@ -88,7 +95,8 @@ export function useQuery<T>(path: string | null, { live = true, gap_ms = 500, by
           data: before.path === path ? before.data : undefined,
           error: problem,
         }))
-        again ||= problem.status === 0 || (!live && problem.isPassing) // no change tells those when to ask
+        // No change event would trigger a retry in these cases.
+        again ||= problem.status === 0 || (!live && problem.isPassing)
       }
       setTimeout(() => {
         busy = false
@@ -111,7 +119,7 @@ export function useQuery<T>(path: string | null, { live = true, gap_ms = 500, by
   return { data: current.data, error: current.error, reload }
 }
 
-/** For what changes with time alone: it is asked for again while somebody looks. */
+/** Call `reload` periodically while the page is visible, for data that changes without a change event. */
 export function usePolling(reload: () => void, every_ms: number, isEnabled = true) {
   useEffect(() => {
     if (!isEnabled) return
@@ -120,7 +128,7 @@ export function usePolling(reload: () => void, every_ms: number, isEnabled = tru
   }, [reload, every_ms, isEnabled])
 }
 
-/** Whether somebody can see the page. Streams are closed meanwhile: browsers allow few connections to one host. */
+/** Return whether the page is visible. Hidden pages close their streams, because browsers limit connections per host. */
 export function useVisible(): boolean {
   const [isVisible, setVisible] = useState(document.visibilityState === "visible")
   useEffect(() => {
@@ -131,7 +139,7 @@ export function useVisible(): boolean {
   return isVisible
 }
 
-/** The present time, again every `every_ms`; for durations that grow. */
+/** Return the current time, updated every `every_ms`, for showing running durations. */
 export function useNow(every_ms = 1000, running = true): number {
   const [now, setNow] = useState(Date.now)
   useEffect(() => {

@@ -1,5 +1,9 @@
-/** To the company's issuer (OpenID Connect) and back. The node talks to it, and checks what comes back; the secret that
- * this takes stays in the tab meanwhile. */
+/**
+ * The browser side of an SSO (OIDC) login: the redirect to the issuer and back.
+ *
+ * The node talks to the issuer and validates its response. The secret verifier is stored in the tab during the
+ * redirect.
+ */
 
 import { fetchUnauthenticated, saveLogin, type Login, Problem } from "./api"
 import { markActive } from "./sessions"
@@ -13,8 +17,12 @@ interface PendingLogin {
   isAside: boolean
 }
 
-/** The tab leaves, and comes back to the page that is shown now. `isAside`: another tab does, as this one holds what must
- * not be lost; that takes a click. `isFresh`: the issuer asks even whom it knows still. Throws a Problem. */
+/**
+ * Redirect to the issuer, and return to the current page afterwards. Throws a `Problem`.
+ *
+ * `isAside` uses a new tab to preserve unsaved input in this one, which browsers allow only after a click. `isFresh`
+ * forces the user to re-authenticate.
+ */
 export async function goToIssuer({ isAside, isFresh }: Pick<PendingLogin, "isAside" | "isFresh">) {
   const tab = isAside ? window.open("") : window
   if (!tab) throw new Problem(0, "page", "The browser has opened no tab for that.", "Let this page open one.")
@@ -30,7 +38,7 @@ export async function goToIssuer({ isAside, isFresh }: Pick<PendingLogin, "isAsi
   }
 }
 
-/** What an issuer has added to the address: behind the #, where no server sees it, or in the query. */
+/** Return the parameters that the issuer added to the URL's fragment (which no server sees) or query string. */
 export function parseRedirectParams({
   hash,
   search,
@@ -55,7 +63,7 @@ export function describeRefusal({ error, error_description }: Record<string, str
   return `The login was refused. ${text ? `The issuer reported "${text}". ` : ""}${advice}`
 }
 
-/** Why nobody is logged in; "" when all is well, or nobody came back. */
+/** Complete the login after a redirect. Return an error message, or "" if it succeeded or there was no redirect. */
 async function finishLogin(): Promise<string> {
   const added = parseRedirectParams(location)
   if (!added) return ""
@@ -72,15 +80,16 @@ async function finishLogin(): Promise<string> {
       isNew: true,
     })
     markActive()
-    if (isFresh && isAside) window.close() // the form is in the other tab; where a browser refuses, this one has the page
+    // The form is in the other tab. If the browser refuses to close this one, it shows the same page.
+    if (isFresh && isAside) window.close()
     return ""
   } catch (problem) {
     return describeProblem(problem as Problem)
   }
 }
 
-/** In two sentences. */
+/** Format a problem as its message followed by its advice. */
 export const describeProblem = ({ message, advice }: Problem) => `${message.replace(/\.$/, "")}. ${advice}`
 
-/** As soon as the page is loaded, before anything reads its address. */
+/** The result of `finishLogin`, which runs at page load, before anything else reads the URL. */
 export const redirectLoginResult = typeof location === "undefined" ? Promise.resolve("") : finishLogin()

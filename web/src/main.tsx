@@ -1,6 +1,6 @@
 import { Component, type ReactNode, StrictMode } from "react"
 import { createRoot } from "react-dom/client"
-// Each page has styles of its own, which come after those that all share.
+// The shared styles must be imported before the styles of each page.
 import "@xyflow/react/dist/base.css"
 import "./style/base.css"
 import "./style/frame.css"
@@ -14,7 +14,7 @@ import { href, useRoute } from "./route"
 import { SessionGate } from "./session"
 import { Shell } from "./shell"
 
-/** A fault of ours on one page leaves the others usable. */
+/** Catches rendering errors, so that a bug in one page leaves the others usable. */
 class ErrorBoundary extends Component<{ children: ReactNode }, { error?: Error }> {
   state: { error?: Error } = {}
   static getDerivedStateFromError = (error: Error) => ({ error })

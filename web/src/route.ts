@@ -1,4 +1,4 @@
-/** Pages live behind the `#`: every path of the server stays the API's, and a reload needs no rule in the node. */
+/** Hash-based routing. It leaves every server path to the API, and a reload needs no rewrite rule in the node. */
 
 import { useSyncExternalStore } from "react"
 
@@ -10,7 +10,10 @@ interface Route {
 let cachedHash: string | undefined
 let route: Route
 
-/** An address that was cut off in the middle of a letter is wrong, and no reason to show nothing at all. */
+/**
+ * Decode a URL segment. A malformed one, as in a truncated URL, is returned unchanged so that the page still
+ * renders.
+ */
 function decodeSegment(part: string): string {
   try {
     return decodeURIComponent(part)
@@ -19,7 +22,7 @@ function decodeSegment(part: string): string {
   }
 }
 
-/** The same object as long as the address is the same. */
+/** Return the current route. The same object is returned until the URL changes. */
 function read(): Route {
   if (location.hash !== cachedHash) {
     cachedHash = location.hash
@@ -41,7 +44,7 @@ export const useRoute = (): Route => useSyncExternalStore(subscribe, read)
 
 type Query = Record<string, string | null | undefined> | URLSearchParams
 
-/** The address of a page; parts may hold any character, empty query values are left out. */
+/** Build the URL of a page. Segments are encoded, and empty query values are omitted. */
 export function href(parts: string[], query: Query = {}): string {
   const entries = query instanceof URLSearchParams ? [...query] : Object.entries(query)
   const text = new URLSearchParams(
@@ -56,8 +59,12 @@ export function go(parts: string[], query: Query = {}, { replace = false } = {})
   else location.hash = target
 }
 
-/** The same page with other values in its query: those of the address now, not of the picture that was clicked, as a
- * filter is taken when its field is left for a button. */
+/**
+ * Change query parameters of the current page.
+ *
+ * This reads the current URL rather than the last render, because clicking a button may have just applied a filter
+ * on blur.
+ */
 export function updateQueryParams(changes: Record<string, string | undefined>) {
   const { parts, query } = read()
   const next = new URLSearchParams(query)

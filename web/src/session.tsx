@@ -1,4 +1,4 @@
-/** Who is here, and what they may do: what is not permitted is not shown. The node decides all the same. */
+/** The current user and their permissions. The console hides what is not permitted, and the node enforces it. */
 
 import {
   createContext,
@@ -36,7 +36,7 @@ export type Permission =
 
 interface CurrentUser {
   subject: string
-  /** The same after a new login. */
+  /** An identifier of the user that is stable across logins. */
   person: string
   method: string
   tenant: string
@@ -54,15 +54,15 @@ const SessionContext = createContext<Session | null>(null)
 
 export const useSession = () => useContext(SessionContext)!
 
-/** `token:2975d1 (laptop)` is the laptop, `local:ann` is ann. */
+/** Return a subject's display name: "laptop" for `token:2975d1 (laptop)`, and "ann" for `local:ann`. */
 export function nameOf(subject: string): string {
-  if (subject.startsWith("link (")) return subject // it went to this address; who used it is not known
+  if (subject.startsWith("link (")) return subject // A signed link identifies its recipient, but not who used it.
   return /\((.+)\)$/.exec(subject)?.[1] ?? subject.replace(/^\w+:/, "")
 }
 
 export const usePermission = (permission: Permission) => useSession().who.permissions.includes(permission)
 
-/** Shows its content to those who may. */
+/** Renders its children only if the user has the permission. */
 export function IfPermitted({ may, children }: { may: Permission; children: ReactNode }) {
   return usePermission(may) ? children : null
 }
@@ -88,7 +88,7 @@ export function SessionGate({ children }: { children: ReactNode }) {
     try {
       const next = await get<CurrentUser>("/v1/whoami")
       const before = last.current
-      if (before && before.tenant !== next.tenant) location.reload() // nothing of one is shown to another
+      if (before && before.tenant !== next.tenant) location.reload() // Never show one tenant's data to another.
       last.current = next
       setWho(next)
       setProblem(undefined)
@@ -104,7 +104,7 @@ export function SessionGate({ children }: { children: ReactNode }) {
       setFailed(failure)
       if (!firstLink) return loadUser() // A login link is confirmed or cancelled first.
     })
-    // The link pasted into a tab that shows the console loads no page: only what stands behind the # changes.
+    // Pasting a link into an open console changes only the URL fragment, and does not reload the page.
     const onLink = () => {
       const token = takeTokenOfLink()
       if (token) setLink(token)
@@ -121,7 +121,7 @@ export function SessionGate({ children }: { children: ReactNode }) {
   }, [loadUser, isRefused, problem])
 
   const login = async (text: string) => {
-    if (problem?.status === 403) session.tenant = null // it may be the tenant that this login does not have
+    if (problem?.status === 403) session.tenant = null // The new login may lack access to the selected tenant.
     await logIn(extractToken(text))
     await loadUser()
   }
@@ -165,16 +165,16 @@ export function SessionGate({ children }: { children: ReactNode }) {
 
 const PERMISSIONS_REFRESH_MS = 5000
 
-/** Roles for a time begin and end, and rules change: what somebody may do is asked again like all that is shown. */
+/** Provides the session and keeps its permissions up to date, because temporary grants and policies change. */
 function SessionProvider({ who, leave, children }: Session & { children: ReactNode }) {
   const { data } = useQuery<CurrentUser>("/v1/whoami", { gap_ms: PERMISSIONS_REFRESH_MS })
   const now = data?.subject === who.subject ? data : who
-  // Most answers are the same, and nothing is drawn anew for them.
+  // Most responses are identical, so avoid re-rendering for them.
   const value = useMemo(() => ({ who: now, leave }), [JSON.stringify(now), leave])
   return <SessionContext value={value}>{children}</SessionContext>
 }
 
-/** A token that ends takes nothing away: what somebody was writing stays below, until they are back. */
+/** Shows the login form over the page, so that unsaved input survives an expired token. */
 function LoginOverlay({ children }: { children: ReactNode }) {
   const dialog = useRef<HTMLDialogElement>(null)
   const open = () => dialog.current?.showModal()
@@ -241,15 +241,15 @@ function LinkConfirmation({ token, onClose }: LinkProps) {
 interface LoginProps {
   onLogin: (token: string) => Promise<void>
   wrong: string
-  /** Why the issuer has not logged somebody in. */
+  /** The error message of a failed SSO login. */
   failed: string
-  /** Something is below that must not be lost: the issuer's page gets a tab of its own. */
+  /** Whether the form covers a page that must be preserved. If so, the issuer opens in a new tab. */
   isAbove: boolean
-  /** The login that there is is too old for everything. */
+  /** Whether the current login is too old for any request, so the user must re-authenticate. */
   isFresh: boolean
 }
 
-/** By the company's issuer, where the node has one, or by a token. */
+/** The login form. It accepts an API token, and offers SSO if the node has an issuer. */
 function Login({ onLogin, wrong, failed, isAbove, isFresh }: LoginProps) {
   const [token, setToken] = useState("")
   const [issuer, setIssuer] = useState<string | null>(null)
@@ -257,7 +257,7 @@ function Login({ onLogin, wrong, failed, isAbove, isFresh }: LoginProps) {
   useEffect(() => {
     fetchUnauthenticated<{ issuer: string | null }>("/v1/login").then(
       (found) => setIssuer(found.issuer),
-      () => {}, // a token can be tried all the same
+      () => {}, // Token login is still available.
     )
   }, [])
   const leave = () => {

@@ -1,4 +1,4 @@
-/** The frame of every page: where one can go, how the cluster is, light or dark, and the keys. */
+/** The layout around every page: navigation, cluster status, theme switch and keyboard shortcuts. */
 
 import { LogOut, Moon, Search, Sun } from "lucide-react"
 import { type ReactNode, useEffect, useState, useSyncExternalStore } from "react"
@@ -37,7 +37,7 @@ function onSystemTheme(changed: () => void) {
   return () => DARK.removeEventListener("change", changed)
 }
 
-/** That of the system, also when it changes in the evening, until somebody chooses one. */
+/** Return the theme and a function that toggles it. The theme follows the system until the user picks one. */
 function useTheme(): [Theme, () => void] {
   const [chosen, setTheme] = useState(localStorage.getItem("thaiyyal.theme") as Theme | null)
   const isDark = useSyncExternalStore(onSystemTheme, () => DARK.matches)
@@ -53,7 +53,7 @@ function useTheme(): [Theme, () => void] {
   return [theme, toggle]
 }
 
-/** g then a letter goes to a page, / to the filter, Ctrl-K opens the palette. */
+/** Install the global shortcuts: `g` and a letter opens a page, `/` focuses the filter, and Ctrl-K opens the palette. */
 function useKeyboardShortcuts(openPalette: () => void) {
   useEffect(() => {
     let wentAt = 0
@@ -64,7 +64,7 @@ function useKeyboardShortcuts(openPalette: () => void) {
         return
       }
       if (isTyping(event) || event.ctrlKey || event.metaKey || event.altKey) return
-      if (document.querySelector("dialog[open]")) return // another page would take away what is in its fields
+      if (document.querySelector("dialog[open]")) return // Navigating would discard the dialog's input.
       if (event.key === "?") openPalette()
       if (["j", "k"].includes(event.key) && document.activeElement === document.body) {
         const rows = document.querySelector<HTMLElement>("[data-rows]")
@@ -84,7 +84,10 @@ function useKeyboardShortcuts(openPalette: () => void) {
   }, [openPalette])
 }
 
-/** A page in another tab is logged in as this one is: browsers hand the token on only to what a page itself opens. */
+/**
+ * Open new tabs with `window.open`, so that they stay logged in. Browsers copy session storage only to tabs that the
+ * page opens.
+ */
 function useNewTabs() {
   useEffect(() => {
     const open = (event: MouseEvent) => {
@@ -107,7 +110,7 @@ function useNewTabs() {
   }, [])
 }
 
-/** A file that misses its field would be opened in place of the page, and all that was typed be gone. */
+/** Ignore files dropped outside a drop zone. The browser would otherwise open the file and discard unsaved input. */
 function useFileDropGuard() {
   useEffect(() => {
     const blockDrop = (event: DragEvent) => {
@@ -132,7 +135,7 @@ export function Shell({ children }: { children: ReactNode }) {
   useKeyboardShortcuts(openPalette)
   useFileDropGuard()
   useNewTabs()
-  // A fresh login that has failed leaves the old one, so no form for a login tells of it.
+  // A failed re-authentication leaves the old login in place, so there is no login form to show the error.
   useEffect(
     () => void redirectLoginResult.then((failure) => failure && showToast(failure, { bad: true })),
     [],
@@ -224,7 +227,7 @@ function UserMenu() {
   )
 }
 
-/** Everything on the screen is of one tenant: another one begins with a fresh page. */
+/** Switches the tenant and reloads the page, so that no data of the previous tenant remains on screen. */
 function TenantDialog({ tenant, onClose }: { tenant: string; onClose: () => void }) {
   const [name, setName] = useState(tenant)
   const switchTenant = async () => {

@@ -1,4 +1,4 @@
-/** Counts over time as small bars: what ended well, with what failed on top. */
+/** A small bar chart of started executions over time, with failures overlaid. */
 
 import { formatUtcTime } from "../format"
 

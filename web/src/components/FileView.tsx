@@ -1,4 +1,4 @@
-/** A file where a value is shown: to be saved under its name, and pictures in place. */
+/** Shows a file value as a download button, with an inline preview for images. */
 
 import { Download } from "lucide-react"
 import { useEffect, useMemo, useState } from "react"
@@ -38,7 +38,10 @@ export function SaveButton({ name, onSave }: { name: string; onSave: () => void 
   )
 }
 
-/** As an <img>, which runs no script. Nor does an SVG elsewhere: once it is drawn, its address leads nowhere. */
+/**
+ * Previews an image in an `<img>`, which runs no scripts. An SVG's URL is revoked after loading, so it cannot be
+ * opened as a page either.
+ */
 function Picture({ held, type }: { held: FileInfo; type: string }) {
   const [url, setUrl] = useState<string>()
   useEffect(() => {

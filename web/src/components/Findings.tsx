@@ -1,4 +1,4 @@
-/** What the node says about a definition, each with the step that it is about. */
+/** Shows a definition's validation errors and warnings, each with its step. */
 
 import { renderInlineCode } from "./basics"
 import type { ValidationIssue, ValidationResult } from "./useValidation"
@@ -7,13 +7,13 @@ const SHOWN_MAX = 20
 
 type FindingLists = Partial<Pick<ValidationResult, "faults" | "obstacles" | "warnings">>
 
-/** What weighs most comes first. */
+/** Return all findings, most severe first. */
 const allOf = ({ faults = [], obstacles = [], warnings = [] }: FindingLists = {}) => [
   ...[...faults, ...obstacles].map((one) => ({ ...one, look: "bad" })),
   ...warnings.map((one) => ({ ...one, look: "wait" })),
 ]
 
-/** With the name of its field, where the message does not say it. */
+/** Render a finding's message, prefixed with its field unless the message already names it. */
 function describeFinding({ step, path, message }: ValidationIssue) {
   const place = step ? path.replace(/^data\.?/, "") : path
   const lacksSubject = !!place && /^(is|has|must) /.test(message)
@@ -45,7 +45,7 @@ export function Findings({ verdict, onChoose }: FindingsProps) {
   )
 }
 
-/** What is said of one step, beside its settings. */
+/** Shows the findings of one step, next to its settings. */
 export function StepFindings({ verdict, step }: { verdict: FindingLists | undefined; step: string }) {
   return allOf(verdict)
     .filter((one) => one.step === step)
@@ -56,7 +56,7 @@ export function StepFindings({ verdict, step }: { verdict: FindingLists | undefi
     ))
 }
 
-/** How each step is marked on the canvas. */
+/** Return the error or warning to show on each step of the canvas. */
 export function stepMarkersOf(
   verdict: FindingLists | undefined,
 ): Map<string, { problem?: string; warning?: string }> {

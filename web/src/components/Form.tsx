@@ -1,10 +1,13 @@
-/** What a dialog asks: sent once however often one clicks, and kept as it is when the node refuses it. */
+/** A form that ignores repeated clicks while submitting, and preserves its input if the node rejects it. */
 
 import { type ReactNode, useEffect, useRef, useState } from "react"
 import { newIdempotencyKey, type Problem, ApprovalRequired } from "../api"
 import { ProblemNote, showToast } from "./basics"
 
-/** The key of what is sent. The same once more, after no answer, has the same: then it happens once. */
+/**
+ * Return a function that gives a request body its idempotency key. Resending the same body reuses the key, so it
+ * takes effect once.
+ */
 export function useIdempotencyKey() {
   const last = useRef({ text: "", key: "" })
   return (body: unknown) => {
@@ -14,12 +17,14 @@ export function useIdempotencyKey() {
   }
 }
 
-/** Whoever works by keys had the button, which is gone. */
+/** Move the focus to the link, because the focused submit button has been removed. */
 const focusLink = (box: HTMLElement | null) => box?.querySelector("a")?.focus()
 
 interface FormProps {
-  /** Does it; gets the value of the button that was chosen. What it gives is said at the edge of the window; nothing
-   * where there is more to do in the form. */
+  /**
+   * Submits the form, given the value of the clicked button. Returns the text of a toast, or "" to leave the form
+   * open.
+   */
   work: (button: string) => Promise<string>
   onDone: () => void
   children: ReactNode
@@ -28,10 +33,11 @@ interface FormProps {
 export function Form({ work, onDone, children }: FormProps) {
   const [problem, setProblem] = useState<Problem>()
   const [isBusy, setBusy] = useState(false)
-  const isSubmitting = useRef(false) // a second click may come before the first one is drawn
+  const isSubmitting = useRef(false) // A second click can arrive before the next render.
   const form = useRef<HTMLFormElement>(null)
   useEffect(() => {
-    if (problem) form.current?.lastElementChild?.scrollIntoView({ block: "nearest" }) // below a long form
+    // In a long form, the error may be off screen.
+    if (problem) form.current?.lastElementChild?.scrollIntoView({ block: "nearest" })
   }, [problem])
   const run = async (button: string) => {
     if (isSubmitting.current) return
@@ -51,7 +57,7 @@ export function Form({ work, onDone, children }: FormProps) {
     setBusy(false)
   }
   if (problem instanceof ApprovalRequired && !problem.sendAgain)
-    // sent again it would be another request
+    // Hide the form, because resubmitting would create another change request.
     return (
       <div ref={focusLink}>
         <ProblemNote problem={problem} />
@@ -63,7 +69,7 @@ export function Form({ work, onDone, children }: FormProps) {
       aria-busy={isBusy}
       onSubmit={(event) => {
         event.preventDefault()
-        event.stopPropagation() // React would hand it on to the form that has opened this one's dialog
+        event.stopPropagation() // React would bubble it to the form that opened this dialog.
         const button = (event.nativeEvent as SubmitEvent).submitter
         void run(button instanceof HTMLButtonElement ? button.value : "")
       }}

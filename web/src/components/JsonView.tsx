@@ -1,4 +1,4 @@
-/** A value as a tree. Branches are drawn when they are opened, and long ones in pieces: a value of megabytes is fine. */
+/** Shows a JSON value as a tree. Branches render on demand and in chunks, so values can be megabytes in size. */
 
 import { Route } from "lucide-react"
 import { createContext, type ReactNode, useContext, useEffect, useState } from "react"
@@ -12,7 +12,10 @@ import { CopyButton, showToast } from "./basics"
 import { FileView, FileInfoView, SaveButton } from "./FileView"
 import { hasChangesIn, memberOf, type Trace } from "./valueTrace"
 
-/** Who may only answer a question gets its big values at an address of the question. */
+/**
+ * Builds payload URLs. Approval pages override it, because an approver may have access only through the approval's
+ * own URL.
+ */
 export const PayloadUrlContext = createContext(payloadUrl)
 
 const ENTRIES_PER_CHUNK = 100
@@ -22,7 +25,7 @@ interface JsonViewProps {
   value: Json
   open?: number
   name?: string
-  /** With it, parts that have changed are marked, and a click on one asks where it comes from. */
+  /** If set, changed values are highlighted, and clicking a value requests its lineage. */
   trace?: Trace
 }
 
@@ -47,7 +50,7 @@ export function JsonView({ value, open = 2, name = "value", trace }: JsonViewPro
   )
 }
 
-/** The files in a value that is shown in a line, and what is too big for an answer. */
+/** Shows the files and stored payloads inside a value, next to its one-line preview. */
 export function FilesOf({ value }: { value: Json | undefined }) {
   const isOne = (part: Json): part is Json => isFile(part) || isStored(part)
   return findNested(value, isOne, 20).map((part, index) => <Value key={index} value={part} open={0} />)
@@ -92,7 +95,7 @@ function Value({ value, open, trace }: ValueProps) {
   return <Branch value={value} open={open} trace={trace} />
 }
 
-/** No `button`: its text could neither be marked nor break across lines. */
+/** Requests a value's lineage on click. It is not a `button`, whose text could not be selected or wrapped. */
 function LineageTrigger({
   trace,
   className,
@@ -124,7 +127,7 @@ function LineageTrigger({
   )
 }
 
-/** `isClosed`: what has changed inside is not seen. */
+/** Flags a changed value. If `isClosed`, it also flags changes hidden inside the collapsed branch. */
 function ChangeMarker({ trace, isClosed = false }: { trace?: Trace; isClosed?: boolean }) {
   if (!trace) return null
   const change = trace.changes.get(trace.name)
@@ -151,7 +154,7 @@ function Text({ text, trace }: { text: string; trace?: Trace }) {
   )
 }
 
-/** A big value stays in the payload store until somebody wants it; of a file, its name is told before. */
+/** Loads a large value from the payload store on demand. A file's name is fetched in advance. */
 function StoredPayload({ name, size, trace }: { name: string; size: number; trace?: Trace }) {
   const url = useContext(PayloadUrlContext)(name)
   const reader = useReader()
@@ -160,7 +163,7 @@ function StoredPayload({ name, size, trace }: { name: string; size: number; trac
   const [isLoading, setLoading] = useState(false)
   useEffect(() => {
     const stop = new AbortController()
-    fetchPayloadMetadata(url, stop.signal, reader.reason).then(setMetadata, () => {}) // it can be loaded all the same
+    fetchPayloadMetadata(url, stop.signal, reader.reason).then(setMetadata, () => {}) // The value can still be loaded.
     return () => stop.abort()
   }, [url, reader])
   if (found)
@@ -233,7 +236,8 @@ function Branch({ value, open, trace }: ValueProps & { value: Json[] | { [key: s
       <ul>
         {entries.slice(0, shown).map(([key, item]) => {
           const part = trace && { ...trace, name: memberOf(trace.name, isList ? Number(key) : key) }
-          const isContainer = typeof item === "object" && item !== null && !isLongNumber(item) // asked about by its key
+          // A container's key opens its lineage.
+          const isContainer = typeof item === "object" && item !== null && !isLongNumber(item)
           return (
             <li key={key}>
               <LineageTrigger trace={isContainer ? part : undefined} className="key">

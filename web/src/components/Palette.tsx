@@ -1,4 +1,4 @@
-/** Ctrl-K: any page, workflow or execution by a few letters. */
+/** The Ctrl-K command palette, which jumps to a page, workflow or execution. */
 
 import { useEffect, useMemo, useState } from "react"
 import type { Workflow } from "../api"
@@ -13,7 +13,7 @@ const WORKFLOWS = listOf<Workflow>("workflows")
 export function Palette({ onClose }: { onClose: () => void }) {
   const [text, setText] = useState("")
   const [chosen, setChosen] = useState(0)
-  const [isAwaited, setAwaited] = useState(false) // Enter came before the workflows were there
+  const [isAwaited, setAwaited] = useState(false) // Enter was pressed before the workflows loaded.
   const { rows: workflows, isWhole } = useAllRows("/v1/workflows", WORKFLOWS)
   const { permissions } = useSession().who
   const results = useMemo(() => {

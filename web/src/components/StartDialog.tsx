@@ -1,4 +1,4 @@
-/** Start a workflow: a form made of the inputs that it declares. */
+/** A dialog that starts a workflow, with a form generated from its declared inputs. */
 
 import { useState } from "react"
 import {
@@ -23,20 +23,20 @@ export type Values = Record<string, Json>
 
 interface InputFieldsProps {
   definition: Definition
-  /** What is not declared stays as it is. */
+  /** The input values. Undeclared ones are preserved. */
   values: Values
   onChange: (values: Values) => void
-  /** Those of a refused start: `inputs.NAME` stands at its field, until that is changed. */
+  /** The errors of a rejected start. An error at `inputs.NAME` is shown on that field until it is edited. */
   problems?: ProblemLocation[]
-  /** The values go into a definition, which has to hold its files itself. */
+  /** Whether the values are saved in a definition, in which files must be inlined. */
   isDefinition?: boolean
 }
 
-/** The inputs of a workflow: a field for each that it declares, else one for all of them. */
+/** Renders a field for each declared input, or a single JSON field if the workflow declares none. */
 export function InputFields({ definition, values, onChange, problems, isDefinition }: InputFieldsProps) {
   const declared = inputsOf(definition)
   const [dismissed, setDismissed] = useState<ProblemLocation[]>([])
-  const [all, setAll] = useState<{ of: Values; shown: Json | undefined }>() // as it was typed, until it is an object
+  const [all, setAll] = useState<{ of: Values; shown: Json | undefined }>() // The typed value, which may not be an object yet.
   const putAll = (shown: Json | undefined) => {
     const isObject = typeof shown === "object" && shown && !Array.isArray(shown) && !isUnfinished(shown)
     const of = isObject ? (shown as Values) : {}
@@ -85,12 +85,12 @@ const NO_OBJECT = 'Inputs are an object with a name for each: {"amount": 5}'
 interface StartDialogProps {
   /** The version that is shown, with its definition. */
   workflow: Workflow
-  /** By which it was asked for. */
+  /** The label or version number by which the workflow was requested. */
   pin?: string
   onClose: () => void
 }
 
-/** `customer:acme, region:eu`; throws for what is none. */
+/** Parse tags such as `customer:acme, region:eu`. Throws for a tag without a value. */
 function parseTags(text: string): Record<string, string> {
   const pairs = text.split(",").map((tag) => tag.trim())
   return Object.fromEntries(
@@ -104,7 +104,7 @@ function parseTags(text: string): Record<string, string> {
 
 export function StartDialog({ workflow, pin: shownBy = "", onClose }: StartDialogProps) {
   const { id, version, live_version, newest_version, labels = [] } = workflow
-  // By its number, the live version would pass by a release, and a rollback since the page was drawn.
+  // Do not pin the live version by number, which would bypass a release or a rollback made since the page loaded.
   const [first] = useState(() =>
     typeof pinOf(shownBy) === "string" ? shownBy : version === live_version ? "" : `${version}`,
   )
@@ -117,7 +117,7 @@ export function StartDialog({ workflow, pin: shownBy = "", onClose }: StartDialo
   const [priority, setPriority] = useState(5)
   const keyOf = useIdempotencyKey()
   const start = async () => {
-    const declared = new Map(inputsOf(definition)) // what was typed for another version has no field
+    const declared = new Map(inputsOf(definition)) // Drop values that were typed for another version.
     const given = Object.entries(values).filter(([name]) => !declared.size || declared.has(name))
     const body = {
       workflow_id: id,

@@ -1,4 +1,4 @@
-/** Rows of one height, of which only those on the screen exist. Stays where it is when rows come in above. */
+/** A virtualized table with fixed-height rows. The visible rows stay in place when others are inserted above. */
 
 import { useVirtualizer } from "@tanstack/react-virtual"
 import { pluralize } from "../format"
@@ -14,7 +14,7 @@ interface CountProps {
   children?: ReactNode
 }
 
-/** How many rows there are, below a table; while there are more, which ones these are. */
+/** The row count below a table. If more rows exist, it says which ones are loaded. */
 export function Count({ of, rows, hasMore, first, children }: CountProps) {
   if (!rows) return null
   return (
@@ -33,7 +33,7 @@ interface TableProps<T> {
   id: (row: T) => string
   cells: (row: T) => ReactNode
   onOpen: (row: T) => void
-  /** In pixels, where a row has several lines. */
+  /** The row height in pixels, for rows with several lines. */
   rowHeight?: number
   marked?: ReadonlySet<string>
   onMark?: (row: T, isRange: boolean) => void

@@ -1,4 +1,4 @@
-/** The small things that every page is made of. */
+/** Basic components shared by all pages, such as dialogs, tabs, error notes and toasts. */
 
 import { ChevronRight, Copy, X } from "lucide-react"
 import { type ReactNode, useEffect, useRef, useState } from "react"
@@ -30,13 +30,13 @@ export function Empty({ title, children }: { title: string; children?: ReactNode
 
 export { renderInlineCode }
 
-/** The way to a change that others have to agree to. */
+/** Return the link to a pending change request. */
 const linkOf = ({ request }: ApprovalRequired): Link => ({
   title: `Request ${request}`,
   target: href(["decisions", request]),
 })
 
-/** What helps where a login is too old for something. In a form the issuer gets another tab: what is typed stays. */
+/** Prompts the user to re-authenticate. Inside a form or dialog, the issuer opens in a new tab to preserve the input. */
 function FreshLogin({ problem }: { problem: Problem }) {
   const { who } = useSession()
   const [resolved, setResolved] = useState<Problem>()
@@ -101,12 +101,12 @@ export function ProblemNote({ problem }: { problem: Problem | undefined }) {
   )
 }
 
-/** Browsers give the clipboard only to pages that came by TLS or from this machine; the old way works anywhere. */
+/** Copy text to the clipboard. Falls back to `execCommand`, because the Clipboard API requires HTTPS or localhost. */
 export async function copy(text: string, beside: HTMLElement) {
   if (navigator.clipboard) return navigator.clipboard.writeText(text)
   const field = document.createElement("textarea")
   field.value = text
-  beside.after(field) // within its dialog: what is outside cannot be selected
+  beside.after(field) // Text outside a modal dialog cannot be selected.
   field.select()
   const isDone = document.execCommand("copy")
   field.remove()
@@ -139,7 +139,7 @@ export const CommandLine = ({ text }: { text: string }) => (
   </div>
 )
 
-/** An execution's id, short to read; what is copied is all of it. */
+/** Shows a shortened execution ID, with a button that copies the full ID. */
 export function ExecutionId({ id, href }: { id: string; href?: string }) {
   const short = shortId(id)
   return (
@@ -158,7 +158,7 @@ export function ExecutionId({ id, href }: { id: string; href?: string }) {
   )
 }
 
-/** A text of the node, with the executions that it names as links. */
+/** Renders text with its execution IDs as links. */
 export const Linked = ({ text }: { text: string }) =>
   text
     .split(/\b([0-9a-f]{26})\b/)
@@ -188,11 +188,12 @@ export function Dialog({ title, onClose, children, wide }: DialogProps) {
       ref={dialog}
       className={wide ? "wide" : ""}
       aria-label={title}
-      onClose={({ target }) => target === dialog.current && onClose()} // React tells it of one that it has opened, too
+      onClose={({ target }) => target === dialog.current && onClose()} // Ignore nested dialogs.
       onInput={() => setDirty(true)}
       onCancel={(event) => {
         const isForm = !!dialog.current?.querySelector("form")
-        if (event.target !== dialog.current || !isForm || !isDirty || isConfirming) return // files not chosen cancel, too
+        // A dismissed file picker also fires this event.
+        if (event.target !== dialog.current || !isForm || !isDirty || isConfirming) return
         event.preventDefault()
         setConfirming(true)
       }}
@@ -219,7 +220,7 @@ export function Dialog({ title, onClose, children, wide }: DialogProps) {
   )
 }
 
-/** What a list leaves out, where all of it would be too long to draw. */
+/** Shows how many items a truncated list omits. */
 export const More = ({ left, of }: { left: number; of: string }) =>
   left > 0 && (
     <p className="hint">
@@ -271,7 +272,7 @@ export function Fact({ name, children }: { name: string; children: ReactNode }) 
   )
 }
 
-/** What is folded is not made before somebody opens it: it may ask the node for something. */
+/** A collapsible section. Its children are mounted only while it is open, because they may fetch data. */
 export function Collapsible({
   title,
   open = false,
@@ -293,14 +294,14 @@ export function Collapsible({
   )
 }
 
-// --- messages at the edge of the window ------------------------------------------------------------------------
+// --- toasts ---
 
 interface Toast {
   id: number
   text: string
   bad?: boolean
   link?: Link
-  /** What the text tells of. */
+  /** The error that the text describes. */
   problem?: Problem
 }
 
@@ -312,11 +313,14 @@ interface Link {
 let show: (message: Toast) => void = () => {}
 let lastToastId = 0
 
-/** A line at the edge of the window, gone after a moment. */
+/** Show a short message that disappears automatically. */
 export const showToast = (text: string, options: Omit<Toast, "id" | "text"> = {}) =>
   show({ id: ++lastToastId, text, ...options })
 
-/** Do something, and say what came of it; an empty `done` is not said. True when it was done. */
+/**
+ * Run an action, show `done` or its error in a toast, and return whether it succeeded. An empty `done` shows
+ * nothing.
+ */
 export async function runWithToast(done: string, work: () => Promise<unknown>): Promise<boolean> {
   try {
     await work()
@@ -340,7 +344,7 @@ export function Toasts() {
       setShown((before) => [...before.slice(-3), message])
       setTimeout(
         () => setShown((before) => before.filter(({ id }) => id !== message.id)),
-        message.bad || message.link ? 9000 : 2000 + message.text.length * 50, // as long as it takes to read
+        message.bad || message.link ? 9000 : 2000 + message.text.length * 50, // Long enough to read.
       )
     }
   }, [])

@@ -1,7 +1,7 @@
-/** Keys of a page are not for who writes in a field. */
+/** Detects typing in a field, during which a page's keyboard shortcuts must not fire. */
 
 export function isTyping(event: Event) {
-  const [target] = event.composedPath() // of a field in a shadow root, the event's target is the box around it
+  const [target] = event.composedPath() // For a field in a shadow root, `event.target` is the host element.
   return (
     target instanceof HTMLElement &&
     (target.isContentEditable || /^(INPUT|TEXTAREA|SELECT)$/.test(target.tagName))

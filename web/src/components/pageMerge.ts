@@ -1,15 +1,21 @@
-/** How a part of a list that was asked for again takes its place. Pure. */
+/** Merges a refetched page into the loaded rows of a list. */
 
-/** `marks` say which row each page began with, so that any part can be asked for again; `next` is the cursor after the
- * last row, null when there are no more. */
+/**
+ * The loaded part of a list.
+ *
+ * `marks` holds each page's first row and cursor, so that any page can be refetched. `next` is the cursor after the
+ * last row, or null at the end.
+ */
 export interface LoadedRows<T extends { id: string }> {
   rows: T[]
   marks: { id: string; cursor: string }[]
   next: string | null
 }
 
-/** Fresh rows in the place of those that they renew. What follows the last of these stays; if none is known any more,
- * there may be a gap, and what follows is dropped. */
+/**
+ * Replace the rows from `start` with a refetched page, retaining the rows after the overlap. Without an overlap
+ * there may be a gap, so later rows are dropped.
+ */
 export function mergeRefetchedPage<T extends { id: string }>(
   loaded: LoadedRows<T>,
   start: number,

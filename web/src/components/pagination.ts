@@ -1,5 +1,7 @@
-/** Lists that the node gives in pages. One that is scrolled grows, and stays fresh: the part on the screen is asked again
- * when something has changed. */
+/**
+ * Hooks for paginated lists. Scrolling loads more rows, and the visible page is refetched when the cluster's state
+ * changes.
+ */
 
 import { useCallback, useEffect, useRef, useState } from "react"
 import { get, type Json, type Problem } from "../api"
@@ -7,15 +9,15 @@ import { onChange } from "../live"
 import { type LoadedRows, mergeRefetchedPage } from "./pageMerge"
 
 const PAGE_SIZE = 200
-const NEXT_PAGE_SIZE = 500 // when somebody scrolls: the most that the API gives
+const NEXT_PAGE_SIZE = 500 // Used when scrolling. This is the API's maximum.
 const GAP_MS = 700
 
 type PageResponse = Record<string, Json | undefined> & { cursor: string | null }
 
-/** The rows of a page; the same function each time. */
+/** Extracts the rows from a page. It must be the same function on every render. */
 type RowExtractor<T> = (response: PageResponse) => T[]
 
-/** The list of this name in an answer, whose rows have ids. */
+/** Return an extractor for the response field `name`, whose rows have IDs. */
 export const listOf =
   <T>(name: string): RowExtractor<T> =>
   (response) =>
@@ -34,10 +36,10 @@ export interface Rows<T> {
 }
 
 interface RowsOptions {
-  /** Only what was accepted in the last seconds, counted anew each time. */
+  /** Limits the list to items accepted within this many seconds before each request. */
   age_s?: number
   gap_ms?: number
-  /** What asks for a page. */
+  /** The function that fetches a page. */
   by?: typeof get
 }
 
@@ -83,7 +85,10 @@ export function useRows<T extends { id: string }>(
         ),
       )
     }
-    /** Until there is more than is seen: a page of a search may be empty and still have a cursor. */
+    /**
+     * Load pages until the rows extend past the viewport. A page of search results can be empty and still have a
+     * cursor.
+     */
     const extend = async () => {
       if (isExtending) return
       isExtending = true
@@ -95,7 +100,7 @@ export function useRows<T extends { id: string }>(
         ) {
           const page = await fetchPage(next, NEXT_PAGE_SIZE)
           const { rows, marks, next: current } = latest.current
-          if (current !== next) continue // the rows before it were renewed meanwhile
+          if (current !== next) continue // The preceding rows were refetched in the meantime.
           const [first] = page.rows
           const known = new Set(rows.map(({ id }) => id))
           put({
@@ -148,7 +153,7 @@ export function useRows<T extends { id: string }>(
   return { rows: known.rows, isLoading, hasMore: known.next !== null, error, onView, reload }
 }
 
-/** All of a list, page by page, once: for who looks for something in it. */
+/** Load every page of a list once, so that it can be searched in the browser. */
 export function useAllRows<T>(path: string, rowsIn: RowExtractor<T>): { rows: T[]; isWhole: boolean } {
   const [found, setFound] = useState<{ rows: T[]; isWhole: boolean }>({ rows: [], isWhole: false })
   useEffect(() => {

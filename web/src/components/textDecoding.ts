@@ -1,15 +1,15 @@
-/** The text of a file, whatever it was saved as. */
+/** Decodes a file as text, detecting its encoding. */
 
 export interface FileText {
   text: string
-  /** What its reader should know: empty where there was no doubt. */
+  /** A warning for the user if the encoding is uncertain, and otherwise empty. */
   note: string
 }
 
 const ENCODING_WARNING = "It is not UTF-8, so it was read as Windows-1252: have a look at its accents."
 const SAMPLE_BYTES = 4096
 
-/** How often a 0 stands at even and at odd places: latin texts in UTF-16 have one beside each letter. */
+/** Count the zero bytes at even and odd offsets. Latin text in UTF-16 has one in each character. */
 function countZeroBytes(bytes: Uint8Array): [even: number, odd: number] {
   const counts: [number, number] = [0, 0]
   bytes.subarray(0, SAMPLE_BYTES).forEach((byte, index) => {
@@ -29,7 +29,7 @@ function encodingOf(bytes: Uint8Array): string {
   return "utf-8"
 }
 
-/** UTF-8 or UTF-16, with a byte-order mark or without, else Windows-1252; undefined for what is no text. */
+/** Decode UTF-8 or UTF-16, with or without a byte-order mark, or else Windows-1252. Return undefined for binary data. */
 export function tryDecodeText(bytes: Uint8Array): FileText | undefined {
   let found: FileText
   try {
@@ -37,11 +37,11 @@ export function tryDecodeText(bytes: Uint8Array): FileText | undefined {
   } catch {
     found = { text: new TextDecoder("windows-1252").decode(bytes), note: ENCODING_WARNING }
   }
-  const isText = !found.text.includes("\0") && !found.text.startsWith("%PDF-") // a short PDF may have no zeros
+  const isText = !found.text.includes("\0") && !found.text.startsWith("%PDF-") // A short PDF may have no zero bytes.
   return isText ? found : undefined
 }
 
-/** The same; throws for what is no text. */
+/** Decode text like `tryDecodeText`, but throw for binary data. */
 export function decodeText(bytes: Uint8Array): FileText {
   const found = tryDecodeText(bytes)
   if (!found) throw new Error("it is no text. An input of type bytes takes any file.")

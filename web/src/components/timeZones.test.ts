@@ -16,7 +16,7 @@ test("when clocks change, a time is skipped or comes twice", () => {
     "2026-10-25T02:30:00+02:00",
     "2026-10-25T02:30:00+01:00",
   ])
-  expect(timestampsOf("2026-04-05T01:45", "Australia/Lord_Howe")).toHaveLength(2) // by half an hour
+  expect(timestampsOf("2026-04-05T01:45", "Australia/Lord_Howe")).toHaveLength(2) // Clocks go back half an hour.
 })
 
 test("a moment is shown as the clocks of a zone show it", () => {

@@ -1,4 +1,4 @@
-/** What clocks show in a zone, and the moments that this means, in RFC 3339. */
+/** Converts between local times in a time zone and RFC 3339 timestamps. */
 
 const MINUTE = 60_000
 const DAY = 24 * 60 * MINUTE
@@ -7,7 +7,7 @@ export const browserTimeZone = () => Intl.DateTimeFormat().resolvedOptions().tim
 
 export const zones = () => [...new Set(["UTC", ...Intl.supportedValuesOf("timeZone")])]
 
-/** Minutes by which a zone is ahead of UTC at a moment. RFC 3339 has no place for the seconds of old local times. */
+/** Return a zone's UTC offset in minutes at an instant. RFC 3339 cannot express the seconds of historical offsets. */
 function offsetAt(instant: number, timeZone: string): number {
   const shown = new Intl.DateTimeFormat("en-US", { timeZone, timeZoneName: "longOffset" }).format(instant)
   const [, sign, hours, minutes] = /GMT([+-])(\d\d):(\d\d)/.exec(shown) ?? []
@@ -19,7 +19,10 @@ function formatOffset(offset: number): string {
   return `${offset < 0 ? "-" : "+"}${new Date(Math.abs(offset) * MINUTE).toISOString().slice(11, 16)}`
 }
 
-/** When clocks in a zone show `2026-10-25T02:30`: once; twice, in order, when they are put back; never, when they skip it. */
+/**
+ * Return the timestamps of a local time such as `2026-10-25T02:30`, in order. There are two if clocks go back over
+ * it, and none if they skip it.
+ */
 export function timestampsOf(clock: string, zone: string): string[] {
   const whole = clock.length === 16 ? `${clock}:00` : clock
   const asUtc = Date.parse(`${whole}Z`)
@@ -30,7 +33,7 @@ export function timestampsOf(clock: string, zone: string): string[] {
     .map((offset) => whole + formatOffset(offset))
 }
 
-/** What clocks in a zone show at a moment, with seconds where it has some; empty for a text that is no moment. */
+/** Return a timestamp's local time in a zone, omitting zero seconds. Return "" if the timestamp is invalid. */
 export function localTimeAt(text: string, zone: string): string {
   const instant = /^\d{4}-\d\d-\d\dT.+(Z|[+-]\d\d:\d\d)$/i.test(text) ? Date.parse(text) : NaN
   if (Number.isNaN(instant)) return ""

@@ -1,22 +1,26 @@
-/** Calls that make a token are not carried out when others have agreed: whoever asked sends the same again. The
- * tab keeps their fields, so that nobody has to remember them. Not for bodies that hold a secret. */
+/**
+ * Saves token requests that need four-eyes approval, so that their forms can be prefilled.
+ *
+ * The cluster does not create a token on approval; the requester must send the same request again. The body is
+ * stored in the tab, so do not use this for bodies that contain a secret.
+ */
 
 import { post, ApprovalRequired } from "../api"
 import { useRoute } from "../route"
 
 const storageKeyOf = (request: string) => `thaiyyal.asked.${request}`
 
-/** The body of this request, if it was sent in this tab. */
+/** Return the body of a change request, if it was sent from this tab. */
 export const savedRequestBody = <T>(request: string) =>
   JSON.parse(sessionStorage.getItem(storageKeyOf(request)) ?? "null") as T | null
 
-/** The body of the request that the address names: `?again=rq-17`. */
+/** Return the saved body of the change request named in the URL, as in `?again=rq-17`. */
 export function useResubmittedBody<T>() {
   const request = useRoute().query.get("again")
   return request ? savedRequestBody<T>(request) : null
 }
 
-/** The text of the token. */
+/** Create a token and return its text. If approval is required, save the body and rethrow. */
 export async function makeToken(path: string, body: unknown): Promise<string> {
   try {
     return (await post<{ text: string }>(path, body)).text

@@ -1,4 +1,4 @@
-/** What the node says about a definition, a moment after it was changed, by step and field. */
+/** Validates a definition on the node shortly after each edit, and maps the issues to steps and fields. */
 
 import { useEffect, useMemo, useState } from "react"
 import { type Definition, type Json, type ProblemLocation, post, type Problem } from "../api"
@@ -8,30 +8,30 @@ import { onChange } from "../live"
 import { inputsOf, isUnfinished } from "./fields/Fields"
 
 export interface ValidationIssue {
-  step: string // empty: the workflow itself
-  /** The name in the step's `data`; of the workflow itself, the whole path. */
+  step: string // Empty for an issue of the workflow itself.
+  /** The key in the step's `data`, or the full path for an issue of the workflow itself. */
   field: string
-  /** All that follows the step: `data.cases[1].when`, `policy.queue`; of the workflow itself `inputs.size.default`. */
+  /** The path within the step (`data.cases[1].when`, `policy.queue`) or within the workflow (`inputs.size.default`). */
   path: string
   message: string
-  /** Of the character at fault in the field's text: code points, from 0. */
+  /** The zero-based offset of the error in the field's text, in code points. */
   position?: number
 }
 
 export interface ValidationResult {
-  /** It cannot be saved. */
+  /** Errors that prevent saving. */
   faults: ValidationIssue[]
-  /** It is right, and this cluster would not run it at present. Each message ends with what to do. */
+  /** The reasons that this cluster cannot run a valid definition right now. Each message ends with advice. */
   obstacles: ValidationIssue[]
   warnings: ValidationIssue[]
-  /** False: it is about the definition as it was before the last change, or the node has not answered. */
+  /** False if the result predates the last edit, or if the node has not responded. */
   isCurrent: boolean
 }
 
-/** `nodes[3].data.condition` -> the step at that place, and its field. */
+/** Resolve a problem's path, such as `nodes[3].data.condition`, to a step and a field. */
 export function toValidationIssue(place: ProblemLocation, definition: Definition): ValidationIssue {
   const found = locateIssue(place, definition)
-  const name = `'${found.step}' ` // it stands before the message already
+  const name = `'${found.step}' ` // The step's name is already shown before the message.
   const message = found.message.startsWith(name) ? found.message.slice(name.length) : found.message
   return {
     ...found,
@@ -54,7 +54,7 @@ function locateIssue({ path, message }: ProblemLocation, definition: Definition)
 
 const UNFINISHED = "is no JSON yet"
 
-/** Where in a value somebody is still writing. */
+/** Return the paths of the incomplete JSON inside a value. */
 function unfinishedAt(value: unknown, path: string): string[] {
   if (isUnfinished(value as Json)) return [path]
   if (typeof value !== "object" || value === null) return []
@@ -63,7 +63,7 @@ function unfinishedAt(value: unknown, path: string): string[] {
   )
 }
 
-/** Fields that somebody is still writing: the node would take what stands there for an object. */
+/** Return an issue for each field with incomplete JSON. The node would accept its wrapper as an ordinary object. */
 export function unfinishedIn(definition: Definition): ValidationIssue[] {
   const of = (step: string, path: string, what: string): ValidationIssue => {
     const field = step ? (/^data\.(\w+)/.exec(path)?.[1] ?? "") : path
@@ -85,14 +85,14 @@ export function unfinishedIn(definition: Definition): ValidationIssue[] {
 
 const texts = new WeakMap<object, string>()
 
-/** A key changes one step: the text of the others is known. */
+/** Serialize part of a definition, cached by identity, because a keystroke changes only one step. */
 function cachedJson(part: unknown, shaped: () => unknown): string {
   if (typeof part !== "object" || part === null) return JSON.stringify(part)
   if (!texts.has(part)) texts.set(part, JSON.stringify(shaped()))
   return texts.get(part)!
 }
 
-/** Without what only the canvas reads: a step that is moved needs no new check. */
+/** Serialize a definition without its canvas-only fields, so that moving a step does not trigger validation. */
 function serializeForValidation({ _notes, nodes, edges, ...rest }: Definition): string {
   const steps = nodes?.map((node) => cachedJson(node, () => ({ ...node, position: undefined })))
   const members = [
@@ -106,7 +106,7 @@ function serializeForValidation({ _notes, nodes, edges, ...rest }: Definition): 
 const NO_ISSUES: ValidationIssue[] = []
 const DEBOUNCE_MS = 350
 const RETRY_MS = 2000
-/** What a node was started with, or has installed, is no change of the cluster's state: nobody tells of it. */
+/** Polling is needed because a node's startup options and installed software produce no change events. */
 const POLL_INTERVAL_MS = 20_000
 
 type IssueLists = Omit<ValidationResult, "isCurrent">
@@ -129,7 +129,10 @@ async function validate(text: string, cluster: boolean): Promise<IssueLists & { 
   }
 }
 
-/** With `cluster` also whether the cluster would run it at present, which is asked again when that changes. */
+/**
+ * Validate a definition. With `cluster`, also check that the cluster can run it, and check again when the cluster
+ * changes.
+ */
 export function useValidation(
   definition: Definition | undefined,
   cluster = false,
@@ -145,7 +148,7 @@ export function useValidation(
     if (!text || !isFinished) return
     let isActive = true
     let isDue = false
-    let cooldownUntil = Infinity // a check is under way, or about to begin
+    let cooldownUntil = Infinity // Infinity while a check is running or about to start.
     let last = ""
     const schedule = (ms: number) => {
       clearTimeout(timer)
@@ -153,7 +156,7 @@ export function useValidation(
     }
     const check = async () => {
       if (last && document.hidden) {
-        isDue = false // it is asked when somebody looks again
+        isDue = false // Checked when the page is visible again.
         return schedule(POLL_INTERVAL_MS)
       }
       const startedAt = performance.now()
@@ -164,7 +167,7 @@ export function useValidation(
       const serialized = JSON.stringify(lists)
       if (serialized !== last) setFound({ text: isPassing ? undefined : text, lists })
       last = serialized
-      // a busy cluster changes all the time, and a big drawing takes the node a while
+      // Throttle, because a busy cluster changes constantly and a large workflow is slow to validate.
       const cooldown_ms = Math.max(RETRY_MS, 10 * (performance.now() - startedAt))
       cooldownUntil = performance.now() + cooldown_ms
       if (isPassing) schedule(RETRY_MS)

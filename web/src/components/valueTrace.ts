@@ -1,22 +1,22 @@
-/** A value that an expression gives: each part of it has an expression too, by which it is asked about. Pure. */
+/** Builds the expressions that identify the nested parts of a value, for lineage and change highlighting. */
 
 import type { Json } from "../api"
 
 export interface Trace {
-  /** The expression for all of the value. */
+  /** The expression for the whole value. */
   name: string
-  /** By `canonical` names. Without `before` it had no value. */
+  /** The changes, keyed by `canonicalExpression`. `before` is absent for a new value. */
   changes: ReadonlyMap<string, { before?: Json }>
   onAsk: (expression: string) => void
 }
 
 export const isName = (key: string) => /^[A-Za-z_][A-Za-z0-9_]*$/.test(key)
 
-/** `order.total`, `order["first name"]`, `rows[2]` */
+/** Build a member expression, such as `order.total`, `order["first name"]` or `rows[2]`. */
 export const memberOf = (name: string, key: string | number) =>
   typeof key === "string" && isName(key) ? `${name}.${key}` : `${name}[${JSON.stringify(key)}]`
 
-/** As `memberOf` writes it, however its keys were quoted and escaped. */
+/** Normalize the quoting and escaping of an expression's keys to match `memberOf`. */
 export const canonicalExpression = (name: string) =>
   name.replace(/\[("(?:[^"\\]|\\.)*")\]|\.([\w$]+)/g, (_, quoted?: string, bare = "") =>
     memberOf("", quoted ? JSON.parse(quoted) : bare),

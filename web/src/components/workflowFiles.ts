@@ -1,4 +1,4 @@
-/** Files with workflows: of the Thaiyyal editor, or written by hand in JSON or YAML. */
+/** Reads workflow files, either exported from the Thaiyyal editor or written in JSON or YAML. */
 
 import { type Definition, type Json, type ProblemLocation, post, readYaml } from "../api"
 import { fromJson, isLongNumber, textOf } from "../json"
@@ -10,25 +10,25 @@ export const WORKFLOW_FILE_TYPES = ".json,.yaml,.yml,.py,application/json,applic
 
 interface ParsedWorkflow {
   definition: Definition
-  /** What is odd about the text itself: the definition that came of it does not show it any more. */
+  /** Warnings about the source text that cannot be derived from the parsed definition. */
   doubts: ValidationIssue[]
 }
 
-/** The workflow in a file, to be drawn. */
+/** Read a file as a definition that the canvas can show. */
 export async function readWorkflowFile(file: File): Promise<ParsedWorkflow> {
   const { text, note } = decodeText(new Uint8Array(await file.arrayBuffer()))
   const { definition, doubts } = await parseWorkflowText(text, file.name)
   return { definition, doubts: note ? [{ step: "", field: "", path: "", message: note }, ...doubts] : doubts }
 }
 
-/** The workflow that a text is, to be drawn. `name`: where it comes from. */
+/** Parse text as a definition that the canvas can show. `name` identifies the source in warnings. */
 export async function parseWorkflowText(text: string, name: string): Promise<ParsedWorkflow> {
   const { definition, doubts } = await read(text, name)
   const deduplicated = withUniqueIds(definition)
   return { ...deduplicated, doubts: [...deduplicated.doubts, ...doubts] }
 }
 
-/** Throws what is wrong with it; the node reads YAML, as its commands do. */
+/** Parse JSON or YAML, and throw if it is invalid. The node parses YAML, so that the result matches the CLI. */
 async function read(text: string, name: string): Promise<ParsedWorkflow> {
   if (/^\s*[{[]/.test(text)) return normalizeDefinition(fromJson(text))
   const { workflow, problems, warnings } = await readYaml(text)
@@ -51,7 +51,7 @@ async function read(text: string, name: string): Promise<ParsedWorkflow> {
 const isList = (value: unknown): value is object[] =>
   Array.isArray(value) && value.every((one) => typeof one === "object" && one !== null)
 
-/** Level 1 reads its keys in any letter case; the canvas knows one. */
+/** Normalize the case of keys. Language version 1 ignores their case, but the canvas does not. */
 function normalizeKeyCase<T>(found: T, keys: string[]): T {
   const names = new Map(keys.map((key) => [key.toLowerCase(), key]))
   return Object.fromEntries(
@@ -59,7 +59,7 @@ function normalizeKeyCase<T>(found: T, keys: string[]): T {
   ) as T
 }
 
-/** `id: 1` and `sourceHandle: true` are soon written, and are drawn as the texts that were meant. */
+/** Convert scalars to strings, with a warning. `id: 1` and `sourceHandle: true` are easy mistakes to make. */
 function coerceToStrings<T>(found: T, keys: string[], where: string, doubts: ValidationIssue[]): T {
   return keys.reduce((one, key) => {
     const value = (one as Record<string, Json | undefined>)[key]
@@ -74,7 +74,7 @@ function coerceToStrings<T>(found: T, keys: string[], where: string, doubts: Val
 const EDGE_KEYS = ["source", "target", "sourceHandle", "condition"]
 const NO_STEPS = "It has no `nodes`, so nothing runs: is it a workflow?"
 
-/** What the node takes as a workflow, in the form that is drawn. Throws for all else. */
+/** Convert a workflow that the node accepts to the form that the canvas needs. Throws for other values. */
 export function normalizeDefinition(found: unknown): ParsedWorkflow {
   if (typeof found !== "object" || found === null || Array.isArray(found))
     throw new Error("it is no object, as workflows are")
@@ -99,7 +99,7 @@ export function normalizeDefinition(found: unknown): ParsedWorkflow {
   }
 }
 
-/** The canvas tells steps apart by their ids: of those with the same, or none, it would show one, and change all. */
+/** Replace missing and duplicate step IDs. The canvas would otherwise show one of those steps and edit all of them. */
 export function withUniqueIds(definition: Definition): ParsedWorkflow {
   const known = new Set(definition.nodes!.map(({ id }) => id))
   const seen = new Set<string>()
@@ -128,7 +128,7 @@ export function openInEditor(file: File) {
   go(["editor"], { draft: "new" })
 }
 
-/** The file that another page has handed over, once. */
+/** Return and clear the file that another page passed to `openInEditor`. */
 export function takePendingFile(): File | undefined {
   const file = pendingFile
   pendingFile = undefined

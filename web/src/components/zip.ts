@@ -1,4 +1,7 @@
-/** Some texts as one ZIP file, uncompressed: a page cannot save a folder. For less than 4 GiB and names in ASCII. */
+/**
+ * Builds an uncompressed ZIP archive of texts, because a page cannot save a folder. It must be under 4 GiB, with
+ * ASCII file names.
+ */
 
 const CRCS = Uint32Array.from({ length: 256 }, (_, crc) => {
   for (let bit = 0; bit < 8; bit++) crc = crc & 1 ? 0xedb88320 ^ (crc >>> 1) : crc >>> 1
@@ -10,7 +13,7 @@ const crc32 = (content: Uint8Array) =>
 const uint16 = (value: number) => [value & 255, (value >>> 8) & 255]
 const uint32 = (value: number) => [...uint16(value), ...uint16(value >>> 16)]
 const VERSION = uint16(20)
-const DOS_EPOCH = uint32(0x21 << 16) // 1980-01-01: equal texts give equal bytes
+const DOS_EPOCH = uint32(0x21 << 16) // 1980-01-01. A fixed date makes the output reproducible.
 
 export function zipOf(texts: Record<string, string>): Uint8Array<ArrayBuffer> {
   const encoder = new TextEncoder()

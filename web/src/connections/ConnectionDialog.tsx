@@ -1,4 +1,4 @@
-/** Make a connection or change it, and test it before it is saved. What is typed ends with the dialog. */
+/** A dialog to create or edit a connection, and to test it before saving. Closing it discards unsaved input. */
 
 import { useEffect, useRef, useState } from "react"
 import { apiPath, type Json, type Problem, send } from "../api"
@@ -24,13 +24,13 @@ import { ConnectionTestResults, type ConnectionTestState } from "./ConnectionTes
 const ALLOW = "allow "
 
 interface ConnectionDialogProps {
-  /** The one to change, and what its test has said. */
+  /** The connection to edit. `tried` holds its test results. */
   connection?: Connection
   tried?: ConnectionTestResult[]
-  /** Of a new one. Without a type it is chosen here. */
+  /** The type of a new connection. If omitted, the user selects it in the dialog. */
   type?: string
   name?: string
-  /** The dialog may stay open after it. */
+  /** Called after each save. The dialog may stay open. */
   onSaved?: (connection: Connection) => void
   onClose: (saved?: Connection) => void
 }
@@ -86,7 +86,7 @@ export function ConnectionDialog(props: ConnectionDialogProps) {
         await updateAllowlist(name, { add: [button.slice(ALLOW.length)] })
       }
       const nodes = await testConnection(name, button === "test" ? body : undefined)
-      setTesting(edit === edits.current ? { nodes } : {}) // else it is of what does not stand there any more
+      setTesting(edit === edits.current ? { nodes } : {}) // Discard the results if the form was edited during the test.
       if (edit === edits.current) setFaults(fieldErrorsOfTest(nodes))
     } catch (refusal) {
       const found = fieldErrorsOfProblem(refusal as Problem)
@@ -102,7 +102,7 @@ export function ConnectionDialog(props: ConnectionDialogProps) {
   return (
     <Dialog title={title} onClose={close} wide>
       <Form work={work} onDone={close}>
-        <button hidden /* the first, which Enter in a field means */ />
+        <button hidden /* Enter in a field triggers the first button. */ />
         {!base && (
           <div className="settings">
             <TextField

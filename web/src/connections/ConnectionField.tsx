@@ -1,4 +1,4 @@
-/** The connection of a step or a trigger: one of those that fit, or a new one. */
+/** A field that selects an existing connection of the right type for a step or trigger, or creates one. */
 
 import { Plus } from "lucide-react"
 import { type ReactNode, useEffect, useId, useState } from "react"
@@ -17,7 +17,7 @@ interface ConnectionFieldProps {
   required: boolean
   hint?: ReactNode
   problem?: string
-  /** Beside the label. */
+  /** Controls shown next to the label. */
   tools?: ReactNode
 }
 
@@ -37,7 +37,7 @@ export function ConnectionField({
   const { rows, isLoading, hasMore, error, onView } = useRows(path, CONNECTIONS)
   useEffect(() => onView(0, Infinity), [onView])
   const [dialog, setDialog] = useState<"new" | "edit">()
-  const [saved, setSaved] = useState<Connection>() // until the list has it
+  const [saved, setSaved] = useState<Connection>() // Used until the list includes it.
   useEffect(() => setSaved(undefined), [rows])
   const test = useConnectionTest(value)
   const chosen = saved?.name === value ? saved : rows.find(({ name }) => name === value)

@@ -1,4 +1,4 @@
-/** What each node says that has tried a connection. */
+/** Shows each node's result of a connection test. */
 
 import { type ReactNode, useRef, useState } from "react"
 import type { Problem } from "../api"
@@ -13,7 +13,7 @@ export interface ConnectionTestState {
   problem?: Problem
 }
 
-/** Of a connection as it is saved. `run` may allow an address first. */
+/** Test a saved connection. `run` optionally adds a host to the connection's allowlist first. */
 export function useConnectionTest(name: string) {
   const [state, setState] = useState<ConnectionTestState & { name?: string }>({})
   const latestRun = useRef(0)
@@ -38,7 +38,7 @@ export function useConnectionTest(name: string) {
 }
 
 interface ConnectionTestResultsProps extends ConnectionTestState {
-  /** The button that helps. */
+  /** Renders the button that fixes a failure. */
   remedy: (failure: ConnectionTestResult) => ReactNode
 }
 
@@ -63,7 +63,7 @@ export function ConnectionTestResults({ isBusy, nodes, problem, remedy }: Connec
   )
 }
 
-/** Of a saved one; `onCorrect` opens its form. */
+/** Shows the test results of a saved connection. `onCorrect` opens its edit form. */
 export function SavedConnectionTestResults({
   of,
   onCorrect,

@@ -1,4 +1,4 @@
-/** What the API says of connections, and what a form sends to it. */
+/** Types and requests of the connections API. */
 
 import { apiPath, post, type Problem } from "../api"
 import type { Schema, Values } from "../packages/api"
@@ -13,10 +13,10 @@ export interface ConnectionType {
 export interface Connection {
   name: string
   type: string
-  /** `file`: a named client of the node's `--http-clients`. */
+  /** `file` means that it is defined in the node's `--http-clients` file. */
   source: "cluster" | "file"
   fields: Values
-  /** The names of those that are set. */
+  /** The names of the secret fields that are set. */
   secrets: string[]
   allowed: string[]
   changed_at: string | null
@@ -29,30 +29,30 @@ export interface ConnectionTestResult {
   ok: boolean
   text: string
   ms: number
-  /** The one to correct. */
+  /** The field that caused the failure. */
   field: string | null
-  /** The address that an admin would have to allow. */
+  /** The destination that an administrator must allow. */
   allow: string | null
 }
 
 export const CONNECTIONS = (response: Record<string, unknown>) =>
   (response.items as Connection[]).map((one) => ({ ...one, id: one.name }))
 
-/** From each node; with `unsaved` as it would be after that change. */
+/** Test a connection from each node. With `unsaved`, test it as if those changes were saved. */
 export const testConnection = async (name: string, unsaved?: { type: string; fields: Values }) =>
   (await post<{ nodes: ConnectionTestResult[] }>(apiPath("connections", name, "test"), unsaved)).nodes
 
 export const updateAllowlist = (name: string, change: { add?: string[]; remove?: string[] }) =>
   post<Connection>(apiPath("connections", name, "allowed"), change)
 
-/** Only what differs is sent: what somebody else has changed meanwhile stays. */
+/** Return only the changed fields, so that saving preserves another user's edits to the other fields. */
 export function changesOf(before: Values, after: Values): Values {
   const names = Object.keys({ ...before, ...after })
   const changed = names.filter((name) => JSON.stringify(before[name]) !== JSON.stringify(after[name]))
   return Object.fromEntries(changed.map((name) => [name, after[name] ?? null]))
 }
 
-/** By `name`, `type` and `fields.NAME`. */
+/** Error messages, keyed by `name`, `type` or `fields.NAME`. */
 export type FieldErrors = ReadonlyMap<string, string>
 
 export const fieldErrorsOfTest = (nodes: ConnectionTestResult[] = []): FieldErrors =>
@@ -63,7 +63,7 @@ export const fieldErrorsOfTest = (nodes: ConnectionTestResult[] = []): FieldErro
 export const fieldErrorsOfProblem = ({ places = [] }: Problem): FieldErrors =>
   new Map(places.map(({ path, message }) => [/^fields\.\w+/.exec(path)?.[0] ?? path, message]))
 
-/** Nodes that say the same are one line, with the time of the slowest; failures first. */
+/** Group the nodes with identical results, failures first. Each group has the duration of its slowest node. */
 export function groupTestResults(
   nodes: ConnectionTestResult[],
 ): (ConnectionTestResult & { nodes: string[] })[] {

@@ -1,4 +1,4 @@
-/** Drafts to go on with, and the question before one is discarded. */
+/** The list of a user's drafts, and the dialog that confirms discarding one. */
 
 import { Trash2 } from "lucide-react"
 import { useState } from "react"

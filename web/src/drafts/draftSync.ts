@@ -1,18 +1,22 @@
-/** Between the browser's copies of drafts and the cluster: sends after a pause, fetches what is newer, and makes two
- * drafts of one that was changed in both places. */
+/**
+ * Synchronizes the browser's local drafts with the cluster.
+ *
+ * Local changes are uploaded after a pause, and newer revisions are downloaded. A draft that was changed in both
+ * places is split into two drafts.
+ */
 
 import { apiPath, type Json, Problem } from "../api"
 import { bytes } from "../format"
 import { type LocalDraft, trimHistory, type DraftSummary, type LocalDraftStore } from "./localDraftStore"
 
 export const DRAFT_BYTES_MAX = 1024 * 1024
-const HISTORY_OVERHEAD_BYTES = 1000 // of the history, around its steps
+const HISTORY_OVERHEAD_BYTES = 1000 // the JSON around the history entries
 const REVISIONS_MAX = 20
 const DEBOUNCE_MS = 2000 // after the last change
-const DEBOUNCE_MAX_MS = 10_000 // between two sends while somebody goes on
-const BYTES_PER_MS = 30 // a big one waits longer: every voter writes it to its log
+const DEBOUNCE_MAX_MS = 10_000 // the longest debounce during continuous editing
+const BYTES_PER_MS = 30 // throttles large drafts, because every voter writes them to its log
 const UNREACHABLE_RETRY_MS = 3000
-const REJECTED_RETRY_MS = 30_000 // twice as long each time: each refusal is a line of the audit log
+const REJECTED_RETRY_MS = 30_000 // doubles each time, because every rejection adds an audit log entry
 const REJECTED_RETRY_MAX_MS = 1_800_000
 
 export interface RemoteDraftSummary extends DraftSummary {
@@ -30,12 +34,12 @@ interface RemoteDraft extends RemoteDraftSummary {
   history: { past?: Json; future?: Json; origin?: Json; hash?: Json } | null
 }
 
-/** Throws a Problem. A body is a text of JSON. */
+/** Sends an API request whose `body` is JSON text. Throws a `Problem` on failure. */
 export type DraftApiCall = <T>(method: "GET" | "PUT" | "DELETE", path: string, body?: string) => Promise<T>
 
 interface UploadState {
   timer?: ReturnType<typeof setTimeout>
-  /** When the first change came that is not sent. */
+  /** The time of the oldest change that has not been uploaded. */
   since?: number
   notBefore: number
   refusals: number
@@ -57,7 +61,7 @@ function buildUploadBody(copy: LocalDraft, replaces: string[]): string {
 }
 
 export class DraftSync {
-  /** Who may not write workflows has drafts in the browser alone. */
+  /** Whether uploads are enabled. A user who may not write workflows has only local drafts. */
   isOn = false
   private readonly turns = new Map<string, UploadState>()
   private queue: Promise<unknown> = Promise.resolve()
@@ -67,26 +71,26 @@ export class DraftSync {
     private readonly call: DraftApiCall,
   ) {}
 
-  /** Why the cluster has not got it. */
+  /** Return the reason why the draft could not be uploaded, if any. */
   trouble = (id: string) => this.turns.get(id)?.trouble
 
-  /** The copy has changed, and has about so many bytes. */
+  /** Schedule the upload of a changed draft. `size` is its approximate size in bytes. */
   changed(id: string, size: number) {
     const [upload, now] = [this.turnOf(id), Date.now()]
     upload.since ??= now
     if (size > DRAFT_BYTES_MAX)
-      this.hurry(id) // to say so
+      this.hurry(id) // reports the size error immediately
     else this.plan(id, Math.min(DEBOUNCE_MS, upload.since + DEBOUNCE_MAX_MS - now))
   }
 
-  /** Whoever drew looks elsewhere, and may go on at another machine. */
+  /** Upload without the usual delay, because the user has left and may continue on another machine. */
   hurry(id: string) {
     const upload = this.turnOf(id)
     if (!upload.refusals) upload.notBefore = 0
     this.plan(id, 0)
   }
 
-  /** Saved or discarded. `revision`: one that the cluster has, and that was seen. */
+  /** Delete a draft that was saved or discarded. `revision` is a remote revision that the user has seen. */
   end(id: string, revision?: string): Promise<void> {
     const { replaces } = this.shelf.sent(id)
     this.shelf.end(id, [...new Set([...replaces, ...(revision ? [revision] : [])])].slice(-REVISIONS_MAX))
@@ -94,13 +98,13 @@ export class DraftSync {
       await this.tellEnd(id)
       for (const [other, upload] of this.turns) {
         if (!upload.refusals) continue
-        upload.notBefore = 0 // there is room again
+        upload.notBefore = 0 // the deletion has freed quota
         this.plan(other, 0)
       }
     })
   }
 
-  /** Brings the copies in line with what the cluster has listed, which may be some seconds old. */
+  /** Reconcile the local drafts with the cluster's listing, which may be a few seconds old. */
   agree({ drafts, discarded }: DraftListing): Promise<void> {
     const { shelf } = this
     return this.inTurn(async () => {
@@ -116,15 +120,15 @@ export class DraftSync {
           shelf.end(id, [])
           shelf.remove(id)
         } else if (!remote || remote.changed_at < sent.at!) await this.sendAgain(id)
-        else await this.take(id).catch(() => {}) // with the next list
+        else await this.take(id).catch(() => {}) // retried with the next listing
       }
     })
   }
 
-  /** A copy of one that the cluster has. Throws a Problem. */
+  /** Download a draft into the local store. Throws a `Problem` on failure. */
   fetch = (id: string) => this.inTurn(() => this.take(id))
 
-  /** Throws a Problem. */
+  /** List the user's drafts in the cluster. Throws a `Problem` on failure. */
   list = () => this.call<DraftListing>("GET", "/v1/drafts")
 
   private turnOf(id: string): UploadState {
@@ -163,7 +167,7 @@ export class DraftSync {
     const sent = shelf.sent(id)
     const all = [...new Set([...sent.replaces, copy.head.revision])]
     const replaces = all.length > REVISIONS_MAX ? [all[0], ...all.slice(1 - REVISIONS_MAX)] : all
-    shelf.note(id, { ...sent, replaces }) // it may arrive, and its answer not
+    shelf.note(id, { ...sent, replaces }) // the upload may succeed even if its response is lost
     const body = buildUploadBody(copy, replaces)
     upload.notBefore = Date.now() + body.length / BYTES_PER_MS
     try {
@@ -186,7 +190,7 @@ export class DraftSync {
     }
   }
 
-  /** Has another machine changed or ended it? Else the cluster has something else against it. */
+  /** Return whether another machine has changed or deleted the draft. If not, the conflict has another cause. */
   private async isOvertaken(id: string, replaces: string[]): Promise<boolean> {
     const { drafts, discarded } = await this.list().catch((): DraftListing => ({ drafts: [], discarded: [] }))
     return discarded.includes(id) || drafts.some((one) => one.id === id && !replaces.includes(one.revision))
@@ -200,7 +204,7 @@ export class DraftSync {
     this.shelf.note(id, { revision, at: changed_at, replaces: [revision, ...later] })
   }
 
-  /** The cluster may have lost what it had confirmed, as by a restore. */
+  /** Upload a draft again if the cluster has lost a confirmed revision, for example in a restore. */
   private async sendAgain(id: string) {
     const listing = await this.list().catch(() => undefined)
     if (!listing || listing.discarded.includes(id) || !this.shelf.isSent(id)) return
@@ -231,14 +235,14 @@ export class DraftSync {
     )
   }
 
-  /** What another machine has drawn since stays. */
+  /** Delete the known revisions of a draft from the cluster. A newer revision from another machine is preserved. */
   private async tellEnd(id: string) {
     const { replaces, isEnded } = this.shelf.sent(id)
     if (!isEnded) return
     try {
       if (replaces.length) await this.call("DELETE", `${apiPath("drafts", id)}?revisions=${replaces}`)
     } catch (error) {
-      if (error instanceof Problem && error.isPassing) return // with the next list
+      if (error instanceof Problem && error.isPassing) return // retried with the next listing
     }
     this.shelf.remove(id)
   }

@@ -1,31 +1,31 @@
-/** The browser's copies of drafts, by tenant and person. What its storage does not take stays in this tab's memory. */
+/** Stores drafts in the browser, by tenant and user. A draft that does not fit stays in this tab's memory. */
 
 import { newIdempotencyKey } from "../api"
 
 const PREFIX = "thaiyyal.draft"
 const RETENTION_MS = 30 * 86_400_000
-const DRAFT_CHARS_MAX = 1_500_000 // with its way back: a browser has room for some five million
-const FALLBACK_CHARS_MAX = 100_000 // the same where that has run out
+const DRAFT_CHARS_MAX = 1_500_000 // includes the undo history; browsers allow about five million in total
+const FALLBACK_CHARS_MAX = 100_000 // the limit when the storage is full
 
-/** What lists show of a draft. */
+/** The metadata of a draft, as shown in lists. */
 export interface DraftSummary {
   id: string
-  /** Of what it was begun from; null for a new workflow. */
+  /** The workflow that the draft is based on, or null for a new workflow. */
   workflow_id: string | null
   version: number | null
-  /** Of that version: one that is redrawn keeps its number. */
+  /** The hash of the base version. A layout-only change does not give a version a new number. */
   hash?: string
   name: string
   steps_total: number
   changed_at: string
   revision: string
-  /** `execution ID`, `example NAME`. */
+  /** The source that the draft was created from: `execution ID` or `example NAME`. */
   origin?: string
-  /** The last revision of another tab that this one goes on from. */
+  /** The latest revision from another tab that this revision builds on. */
   from?: string
 }
 
-/** Texts of JSON; the steps back and forth with the nearest first. */
+/** A draft with its undo and redo history as JSON text. The nearest history entry comes first. */
 export interface LocalDraft {
   head: DraftSummary
   workflow: string
@@ -33,23 +33,23 @@ export interface LocalDraft {
   future: string[]
 }
 
-/** What the cluster has of a draft, as far as this browser knows. */
+/** The state of a draft in the cluster, as far as this browser knows. */
 export interface DraftSyncState {
-  /** The revision that it has confirmed, and when by its clock. */
+  /** The revision that the cluster has confirmed. `at` is the time by the cluster's clock. */
   revision?: string
   at?: string
-  /** Those that it may have and that the copy here goes on from. */
+  /** The revisions that the cluster may have, and that the local copy supersedes. */
   replaces: string[]
-  /** It was saved or discarded here, and the cluster is still to be told. */
+  /** Whether the draft was saved or discarded locally, and must still be deleted from the cluster. */
   isEnded?: boolean
 }
 
-/** Tabs hear of what is written; `movedTo`: the draft goes on under another id. */
+/** A callback for changes to a draft in any tab. `movedTo` is set when the draft gets a new ID. */
 export type DraftListener = (id: string, update?: { isEnded?: boolean; movedTo?: string }) => void
 
 export const newId = () => newIdempotencyKey().slice(0, 16)
 
-/** With as much of the way back and forth as fits into `most`, by `sizeOf`. */
+/** Return the draft with as much undo and redo history as fits into `sizeMax`, measured by `sizeOf`. */
 export function trimHistory(
   copy: LocalDraft,
   sizeMax: number,
@@ -74,7 +74,7 @@ export function trimHistory(
 const serializeDraft = ({ head, workflow, past, future }: LocalDraft) =>
   [JSON.stringify(head), workflow, past.length, ...past, ...future].join("\n")
 
-/** Browsers may forbid even the look at it. */
+/** Return `otherwise` if `work` throws. Browsers can deny even read access to their storage. */
 function tryOrDefault<T>(work: () => T, otherwise: T): T {
   try {
     return work()
@@ -102,7 +102,12 @@ export function countUnsentDrafts(): number {
   return copies.filter(([, owner, , id]) => !new LocalDraftStore(decodeURIComponent(owner)).isSent(id)).length
 }
 
-/** A copy and what was sent of it have a key each: a tab that has sent never writes over what another has drawn. */
+/**
+ * The local drafts of one user.
+ *
+ * A draft and its sync state have separate storage keys, so a tab that records an upload never overwrites another
+ * tab's edits.
+ */
 export class LocalDraftStore {
   private readonly memory = new Map<string, string>()
   private readonly listeners = new Set<DraftListener>()
@@ -122,7 +127,7 @@ export class LocalDraftStore {
 
   tell: DraftListener = (id, update) => [...this.listeners].forEach((listener) => listener(id, update))
 
-  /** Another tab has written this. */
+  /** Handle a `storage` event from another tab. */
   hear(key: string | null, text: string | null) {
     if (!key?.startsWith(this.prefix)) return
     const [kind, id] = key.slice(this.prefix.length).split(" ")
@@ -136,7 +141,7 @@ export class LocalDraftStore {
       : undefined
   }
 
-  /** The one that was changed last is the first. */
+  /** Return the summaries of all local drafts, most recently changed first. */
   heads(): DraftSummary[] {
     const heads = this.ids("copy").flatMap((id) => this.head(id) ?? [])
     return heads.sort((one, other) => Date.parse(other.changed_at) - Date.parse(one.changed_at))
@@ -149,7 +154,7 @@ export class LocalDraftStore {
     return { head, workflow, past: steps.slice(0, Number(back)), future: steps.slice(Number(back)) }
   }
 
-  /** `sent`: it has come from the cluster. */
+  /** Store a draft. Pass `sent` if it was downloaded from the cluster. */
   put(copy: LocalDraft, sent?: DraftSyncState) {
     const key = `copy ${copy.head.id}`
     const text = serializeDraft(trimHistory(copy, DRAFT_CHARS_MAX))
@@ -163,10 +168,10 @@ export class LocalDraftStore {
     else this.tell(copy.head.id)
   }
 
-  /** Would it be here after a reload? */
+  /** Return whether the draft would survive a reload. */
   isStored = (id: string) => !this.memory.has(`copy ${id}`)
 
-  /** Has the cluster what is here? */
+  /** Return whether the cluster has confirmed the local revision. */
   isSent = (id: string) => {
     const { revision } = this.sent(id)
     return !!revision && revision === this.head(id)?.revision
@@ -180,7 +185,11 @@ export class LocalDraftStore {
     )
   }
 
-  /** Beside its copy: an older one that is left in the storage must not pass for what was sent later. */
+  /**
+   * Record the sync state in the same place as the draft: in storage or in memory.
+   *
+   * Otherwise, an older copy that is left in storage could be mistaken for a later upload.
+   */
   note(id: string, sent: DraftSyncState) {
     const [key, text] = [`sent ${id}`, JSON.stringify(sent)]
     if (this.isStored(id) && this.write(key, text)) this.memory.delete(key)
@@ -188,13 +197,13 @@ export class LocalDraftStore {
     this.tell(id, { isEnded: sent.isEnded })
   }
 
-  /** Saved or discarded; `replaces`: what the cluster is to drop. */
+  /** Delete a saved or discarded draft locally. `replaces` lists the revisions to delete from the cluster. */
   end(id: string, replaces: string[]) {
     this.erase(`copy ${id}`)
     this.note(id, { replaces, isEnded: true })
   }
 
-  /** Ids of those whose end the cluster has not confirmed. */
+  /** Return the IDs of the drafts whose deletion the cluster has not confirmed. */
   ended = () => this.ids("sent").filter((id) => this.sent(id).isEnded)
 
   remove(id: string) {
@@ -203,7 +212,7 @@ export class LocalDraftStore {
     this.tell(id)
   }
 
-  /** The copy goes on as a draft of its own. */
+  /** Turn the local copy into a separate draft, and return its new ID. */
   move(id: string): string {
     const [copy, movedTo] = [this.copy(id)!, newId()]
     this.erase(`copy ${id}`)
@@ -218,7 +227,7 @@ export class LocalDraftStore {
       if (Date.parse(changed_at) + RETENTION_MS <= now) this.remove(id)
   }
 
-  /** Drops the oldest copy of what the cluster has. */
+  /** Evict the oldest draft that the cluster also has. Return whether there was one. */
   private makeRoom(exceptId: string): boolean {
     const evictable = this.heads().findLast(
       ({ id }) => id !== exceptId && this.isStored(id) && this.isSent(id),

@@ -1,4 +1,4 @@
-/** The drafts of whoever is logged in, for pages. */
+/** React hooks and helpers that give pages access to the drafts of the logged-in user. */
 
 import { useEffect, useReducer } from "react"
 import { apiFetch, get, Problem, session } from "../api"
@@ -9,7 +9,7 @@ import { usePermission, useSession } from "../session"
 import { type DraftApiCall, DraftSync, type DraftListing } from "./draftSync"
 import { type DraftSummary, LocalDraftStore } from "./localDraftStore"
 
-const REQUEST_TIMEOUT_MS = 60_000 // the next draft waits for it
+const REQUEST_TIMEOUT_MS = 60_000 // requests are queued, so a slow one blocks the next
 const LIST_GAP_MS = 2000
 
 export interface DraftServices {
@@ -20,8 +20,12 @@ export interface DraftServices {
 const ownerOf = ({ tenant, person, subject }: { tenant: string; person?: string; subject: string }) =>
   `${tenant}/${person ?? subject}`
 
-/** Somebody else may log in at a page whose login has run out, and another tenant is chosen before the page is loaded
- * anew: nothing is sent in their name, or to that tenant. */
+/**
+ * Return a function that calls the API only while `owner` is logged in.
+ *
+ * Another user can log in after a session expires, and the tenant can change before the page reloads. Drafts must
+ * not be sent as that user or to that tenant.
+ */
 export function createDraftApiCall(owner: string): DraftApiCall {
   const caller = () => `${session.tenant} ${session.token}`
   let verifiedCaller = caller()
@@ -43,7 +47,7 @@ export function createDraftApiCall(owner: string): DraftApiCall {
 
 const servicesByOwner = new Map<string, DraftServices>()
 
-/** It stays when the page is left for another, and sends on. */
+/** Return the owner's draft services. They outlive navigation, so that pending uploads continue. */
 function getDraftServices(owner: string): DraftServices {
   const known = servicesByOwner.get(owner)
   if (known) return known
@@ -56,7 +60,7 @@ function getDraftServices(owner: string): DraftServices {
   return services
 }
 
-/** Is there a drawing in this tab's memory alone? */
+/** Return whether any draft exists only in this tab's memory, and would be lost on a reload. */
 export const hasMemoryOnlyDrafts = (shelf: LocalDraftStore) =>
   shelf.heads().some(({ id }) => !shelf.isStored(id) && !shelf.isSent(id))
 
@@ -66,7 +70,7 @@ export function useDraftServices(): DraftServices {
   return services
 }
 
-/** Those of the browser and of the cluster, the one that was changed last first. */
+/** Return the local and remote drafts as one list, most recently changed first. */
 export function mergeDraftLists(shelf: LocalDraftStore, listing: DraftListing | undefined): DraftSummary[] {
   const local = shelf.heads()
   const known = new Set([...local.map(({ id }) => id), ...shelf.ended()])
@@ -74,14 +78,15 @@ export function mergeDraftLists(shelf: LocalDraftStore, listing: DraftListing | 
   return all.sort((one, other) => Date.parse(other.changed_at) - Date.parse(one.changed_at))
 }
 
-/** The person's drafts, kept fresh; meanwhile the browser's copies follow the cluster. */
+/** Return a live list of the user's drafts, and synchronize the local copies with the cluster. */
 export function useDrafts({ shelf, courier }: DraftServices): DraftSummary[] {
   const { data } = useQuery<DraftListing>(courier.isOn ? "/v1/drafts" : null, { gap_ms: LIST_GAP_MS })
   const [, redraw] = useReducer((count: number) => count + 1, 0)
   useEffect(
     () =>
       shelf.listen((id, update) => {
-        if (data && update?.isEnded) data.drafts = data.drafts.filter((one) => one.id !== id) // until the next list
+        // Hide the deleted draft until the next listing arrives.
+        if (data && update?.isEnded) data.drafts = data.drafts.filter((one) => one.id !== id)
         redraw()
       }),
     [shelf, data],

@@ -1,4 +1,4 @@
-/** A definition, drawn; read only. Who uses it says how each step looks. */
+/** A read-only graph of a workflow definition. The caller decides how each step looks. */
 
 import { Background, Controls, type Edge, MiniMap, ReactFlow } from "@xyflow/react"
 import { useMemo, useRef } from "react"
@@ -17,15 +17,15 @@ import {
 import { findDetourY } from "./edgeDetour"
 import { isShallowEqual, NODE_TYPES, stepGeometry, type StepData, type StepNodeType } from "./StepNode"
 
-const MINIMAP_THRESHOLD = 60 // with more steps than this a small map helps
+const MINIMAP_THRESHOLD = 60 // graphs with more steps get a minimap
 
 interface CanvasProps {
   definition: Definition
   look: (step: string) => Partial<StepData>
   edgeClass?: (edge: WorkflowEdge) => string
-  /** Written on the edge. A graph with these is only read, so Tab does not stop in it. */
+  /** Returns the label of an edge. A graph with edge labels is not interactive, so Tab skips it. */
   edgeLabel?: (edge: WorkflowEdge) => string
-  /** It stands in a page that scrolls, and leaves the wheel and Tab to that. */
+  /** Whether the graph is embedded in a scrolling page. If so, it does not capture the mouse wheel or Tab. */
   isInText?: boolean
   chosen?: string
   onChoose?: (step: string | undefined) => void
@@ -43,11 +43,11 @@ export function Canvas({ definition, look, edgeClass, edgeLabel, isInText, chose
       const hasErrorPort = !ports.includes(ERROR_PORT) && edges.some((edge) => portOf(edge) === ERROR_PORT)
       const label = typeof node.data?.label === "string" ? node.data.label : node.id
       const data = { type: node.type ?? "", label, ports, hasErrorPort, isErrorJoined: hasErrorPort }
-      const { measured: _, ...shape } = stepGeometry(data) // it is fitted into view once it is measured
+      const { measured: _, ...shape } = stepGeometry(data) // React Flow fits the view after it has measured
       return { id: node.id, type: "step", position: positions.get(node.id)!, ...shape, data }
     })
   }, [definition, positions, steps])
-  // A step that looks as before is the same object as before: then React Flow draws only those that have changed.
+  // Reuse the objects of unchanged steps, so that React Flow renders only the changed ones.
   const nodeCache = useRef(
     new Map<string, { look: Partial<StepData>; base: StepNodeType; node: StepNodeType }>(),
   )

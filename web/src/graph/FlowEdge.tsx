@@ -1,4 +1,4 @@
-/** An edge: a curve ahead, and around the corner where it goes back to the next line. */
+/** Renders graph edges: a curve for a forward edge, and right angles for one that wraps to the next row. */
 
 import { BaseEdge, type EdgeProps, getBezierPath, getSmoothStepPath, Position } from "@xyflow/react"
 import { memo } from "react"
@@ -8,20 +8,20 @@ import type { StepRunDisplay } from "./StepNode"
 
 type EdgeEndpoints = Pick<EdgeProps, `${"source" | "target"}${"X" | "Y" | "Position"}`>
 
-/** Its path, and its middle. */
+/** Return the SVG path of an edge and its midpoint. */
 function routeEdge(ends: EdgeEndpoints, hasLabel = false) {
   if (ends.sourcePosition === Position.Bottom)
     return getSmoothStepPath({ ...ends, borderRadius: 10, offset: 13 })
   const isBack = ends.targetX < ends.sourceX
   if (!isBack) return getBezierPath(ends)
   const { sourceX, sourceY, targetX, targetY } = ends
-  // Within one line it would lie behind the steps: it goes below them, the further the longer it is.
+  // The steps of a row would hide a backward edge, so route it below them. Longer edges run lower.
   const isInLine = hasLabel && Math.abs(sourceY - targetY) < HEIGHT * 1.5
   const centerY = isInLine ? Math.max(sourceY, targetY) + HEIGHT * 0.7 + (sourceX - targetX) / 30 : undefined
   return getSmoothStepPath({ ...ends, borderRadius: 14, offset: 24, centerY })
 }
 
-/** Down to the height `y`, along it, and up again. */
+/** Return a path that descends to `y`, runs horizontally, and rises to the target, with its midpoint. */
 function routeDetour(
   { sourceX, sourceY, targetX, targetY }: EdgeEndpoints,
   y: number,
@@ -33,13 +33,13 @@ function routeDetour(
 
 export const edgePath = (ends: EdgeEndpoints): string => routeEdge(ends)[0]
 
-/** The port that a result names. */
+/** Return the output port that a step's result selects, if any. */
 export const portTaken = (result: Json | undefined) =>
   result && typeof result === "object" && !Array.isArray(result) && typeof result.path === "string"
     ? result.path
     : undefined
 
-/** The class of an edge that leaves by `port`: whether it has carried something, or will not. */
+/** Return the CSS class of an edge from `port`: "taken", "unused", or empty if neither applies. */
 export function edgeStatusClass(
   port: string | null,
   source: StepRunDisplay | undefined,
@@ -47,7 +47,7 @@ export function edgeStatusClass(
 ): string {
   const [sourceStatus, targetStatus] = [source?.status, target?.status]
   const isTaken =
-    (sourceStatus === "completed" || sourceStatus === "failed") && // an error port or a guard takes a failure
+    (sourceStatus === "completed" || sourceStatus === "failed") && // an error port or a guard handles a failure
     targetStatus !== undefined &&
     targetStatus !== "skipped" &&
     targetStatus !== "pending" &&

@@ -1,4 +1,4 @@
-/** A step as it is drawn everywhere: in an execution, in a definition, in the editor. */
+/** The graph node of a step, shared by the execution view, the definition view and the editor. */
 
 import { Handle, type Node, type NodeProps, Position } from "@xyflow/react"
 import {
@@ -31,18 +31,18 @@ import { duration } from "../format"
 import { Masked } from "../masks/Masked"
 import { ERROR_PORT, heightOf, portPosition, portName, WIDTH } from "./layout"
 
-/** What a run has made of a step. */
+/** The state of a step in a run, as shown on its graph node. */
 export interface StepRunDisplay {
   status?: StepStatus
-  note?: string // what it waits for
+  note?: string // what the step is waiting for
   took?: number | null
-  value?: string // its last one, in short
+  value?: string // a preview of the latest result
   error?: string
-  port?: string // by which it was left
+  port?: string // the output port that was taken
   isPinned?: boolean
-  isStale?: boolean // changed since
+  isStale?: boolean // the step was edited after the run
   attempt?: number
-  runs?: string // 3/5 of a loop
+  runs?: string // loop progress, such as 3/5
 }
 
 export interface StepData extends StepRunDisplay, Record<string, unknown> {
@@ -52,12 +52,12 @@ export interface StepData extends StepRunDisplay, Record<string, unknown> {
   hasErrorPort?: boolean
   isErrorJoined?: boolean
   isCritical?: boolean
-  /** At a breakpoint. */
+  /** Whether the step is paused at a breakpoint. */
   isHeld?: boolean
   mark?: "added" | "removed" | "changed"
-  /** How slow it is beside the others, from 0 to 4. */
+  /** The step's slowness relative to the others, from 0 to 4. */
   heat?: number
-  /** Of data, in a few words. */
+  /** A short summary of the step's data classes. */
   classes?: string
   problem?: string
   warning?: string
@@ -67,7 +67,7 @@ export interface StepData extends StepRunDisplay, Record<string, unknown> {
 export type StepNodeType = Node<StepData, "step">
 
 const ICONS: [RegExp, LucideIcon][] = [
-  [/\./, Plug], // of a package
+  [/\./, Plug], // a step type from a package
   [/^http/, Globe],
   [/^(condition|switch|split|partition)$/, GitFork],
   [/^(join|parallel)$/, GitMerge],
@@ -90,7 +90,11 @@ const ICONS: [RegExp, LucideIcon][] = [
 export const iconOf = (type: string): LucideIcon =>
   ICONS.find(([pattern]) => pattern.test(type))?.[1] ?? Layers
 
-/** Its size and where its ports are. Told so, React Flow measures nothing, and follows when ports come and go. */
+/**
+ * Return the size of a step and the positions of its ports.
+ *
+ * With these, React Flow does not measure the node, and it notices when ports are added or removed.
+ */
 export function stepGeometry({ ports, hasErrorPort }: Pick<StepData, "ports" | "hasErrorPort">) {
   const size = { width: WIDTH, height: heightOf(ports) }
   const source = (port: string, position: Position) =>
@@ -174,7 +178,7 @@ export function StepView({ id, data, selected, children }: StepViewProps) {
           type="source"
           position={Position.Right}
           isConnectable={isEditable}
-          style={{ top: portPosition(port, ports).y - 1 }} // less its border
+          style={{ top: portPosition(port, ports).y - 1 }} // minus the border
         >
           {portName(port, ports) && <span className="port">{portName(port, ports)}</span>}
         </Handle>
@@ -195,7 +199,7 @@ export function StepView({ id, data, selected, children }: StepViewProps) {
   )
 }
 
-/** A step that is moved is not drawn again. */
+/** Compare node props without the position, so that moving a step does not render it again. */
 export const isSameStep = (a: NodeProps<StepNodeType>, b: NodeProps<StepNodeType>) =>
   a.data === b.data && a.selected === b.selected
 
@@ -206,7 +210,6 @@ export const NODE_TYPES = {
   ),
 }
 
-/** Whether two looks say the same. */
 export const isShallowEqual = (a: object, b: object) =>
   Object.entries(a).every(([name, value]) => (b as Record<string, unknown>)[name] === value) &&
   Object.keys(a).length === Object.keys(b).length

@@ -1,10 +1,10 @@
-/** Where an edge goes around the steps between its ends: one that lies behind a step seems to lead through it. */
+/** Routes an edge around the steps between its ends. Otherwise it would appear to lead through them. */
 
 import type { Box } from "./layout"
 
 const CLEARANCE = 26
 
-/** The height at which it passes below them; undefined: none is in its way. */
+/** Return the y coordinate at which the edge passes below its obstacles, or undefined if there are none. */
 export function findDetourY(source: Box, target: Box, all: Box[]): number | undefined {
   const [left, right] = [source.x + source.width, target.x]
   const [from, to] = [source, target].map(({ y, height }) => y + height / 2)

@@ -1,4 +1,4 @@
-/** Where steps stand, as they were drawn or in layers from left to right, and the ports that they have. */
+/** Computes the positions of steps, either saved or laid out from left to right, and their ports. */
 
 import { Graph, layout } from "@dagrejs/dagre"
 import type { Definition, WorkflowEdge, WorkflowNode } from "../api"
@@ -6,9 +6,9 @@ import type { Definition, WorkflowEdge, WorkflowNode } from "../api"
 export const WIDTH = 196
 export const HEIGHT = 52
 
-const CHAR_WIDTH = 6 // width of one in the name of a port
-const PORT_SPACING = 20 // from one port to the next
-const PORT_NAME_MAX = 16 // letters of a port that are shown
+const CHAR_WIDTH = 6 // the width of one character in a port name
+const PORT_SPACING = 20
+const PORT_NAME_MAX = 16 // longer port names are truncated
 
 export const GAP = { x: 56, y: 22 } // between two steps
 
@@ -33,7 +33,7 @@ export function boundingBox(boxes: Box[]): Box {
   return { x, y, width: right - x, height: bottom - y }
 }
 
-/** The place of `wanted`, or the first one below it where it touches nothing. */
+/** Return the position of `preferred`, or the first one below it that is clear of the `taken` boxes. */
 export function findFreePosition(preferred: Box, taken: Box[]): Point {
   const { x, width, height } = preferred
   let { y } = preferred
@@ -46,8 +46,12 @@ export function findFreePosition(preferred: Box, taken: Box[]): Point {
 export const isPoint = (at: Partial<Point> | undefined): at is Point =>
   Number.isFinite(at?.x) && Number.isFinite(at?.y)
 
-/** The positions of the definition. A step that has none, or that of another, stands behind one that leads to it;
- * where that is so for half of them, all get a layout. */
+/**
+ * Return the position of every step, using the saved positions where possible.
+ *
+ * A step without a position is placed after a predecessor, and one on top of another step is moved down. If that
+ * applies to at least half of the steps, the whole graph is laid out again.
+ */
 export function positionsOf(definition: Definition): Positions {
   const [nodes, edges, level] = [
     definition.nodes ?? [],
@@ -93,18 +97,22 @@ function sizesOf(nodes: WorkflowNode[], edges: WorkflowEdge[], level: number): S
 
 const DAGRE_STEPS_MAX = 300
 
-/** In layers from left to right, every step behind those that it follows. */
+/** Lay out the steps in layers from left to right, each after its predecessors. Long graphs wrap into rows. */
 export function autoLayout(nodes: WorkflowNode[], edges: WorkflowEdge[], level = 2): Positions {
   const positions = wrapIntoRows(singleRowLayout(nodes, edges, level))
   return new Map([...positions].map(([id, { x, y }]) => [id, { x: Math.round(x), y: Math.round(y) }]))
 }
 
-/** The same, however wide it gets: an edge that goes back then belongs to a cycle. */
+/** Lay out the steps without wrapping, so that a backward edge always belongs to a cycle. */
 export const singleRowLayout = (nodes: WorkflowNode[], edges: WorkflowEdge[], level = 2): Positions =>
   (nodes.length > DAGRE_STEPS_MAX ? fastLayout : dagreLayout)(nodes, edges, sizesOf(nodes, edges, level))
 
-/** Layers by the longest way to a step, and each step near the middle of its sources: milliseconds for thousands of
- * steps, for which dagre takes seconds. Steps of a cycle, which no valid workflow has, stand in the last layer. */
+/**
+ * Assign layers by the longest path to each step, and place each step near the middle of its sources.
+ *
+ * This takes milliseconds for thousands of steps, where dagre takes seconds. Steps in a cycle, which no valid
+ * workflow has, go into the last layer.
+ */
 function fastLayout(nodes: WorkflowNode[], edges: WorkflowEdge[], sizes: Sizes): Positions {
   const sources = new Map<string, string[]>(nodes.map(({ id }) => [id, []]))
   const targets = new Map<string, string[]>(nodes.map(({ id }) => [id, []]))
@@ -151,12 +159,12 @@ function dagreLayout(nodes: WorkflowNode[], edges: WorkflowEdge[], sizes: Sizes)
   const graph = new Graph()
   graph.setGraph({ rankdir: "LR", nodesep: GAP.y, ranksep: GAP.x, marginx: 12, marginy: 12 })
   graph.setDefaultEdgeLabel(() => ({}))
-  const own = (id: string) => `step ${id}` // its tables are plain objects, and have a `constructor` already
+  const own = (id: string) => `step ${id}` // dagre uses plain objects, where an ID like `constructor` would clash
   for (const { id } of nodes) graph.setNode(own(id), { width: WIDTH, height: sizes.get(id)!.height })
   // dagre puts the target of the last edge on top
   for (const { source, target } of edges.toReversed()) {
     if (!sizes.has(source) || !sizes.has(target)) continue
-    const width = sizes.get(source)!.gap - GAP.x // for the names of its ports
+    const width = sizes.get(source)!.gap - GAP.x // space for the port names
     graph.setEdge(own(source), own(target), width ? { width, height: 14, labelpos: "c" as const } : {})
   }
   layout(graph)
@@ -168,10 +176,10 @@ function dagreLayout(nodes: WorkflowNode[], edges: WorkflowEdge[], sizes: Sizes)
   )
 }
 
-const CANVAS_ASPECT_RATIO = 2.4 // width to height that a canvas has, about
+const CANVAS_ASPECT_RATIO = 2.4 // the approximate ratio of width to height
 const ROW_GAP = 70
 
-/** A long chain as lines of a text, one below the other: in one line its steps would be too small to read. */
+/** Wrap a long graph into rows, because its steps would be too small to read in a single row. */
 function wrapIntoRows(positions: Positions): Positions {
   const all = [...positions.values()]
   const width = Math.max(0, ...all.map(({ x }) => x)) + WIDTH
@@ -196,9 +204,9 @@ function wrapIntoRows(positions: Positions): Positions {
 
 // --- ports ---
 
-/** The port without a name: its edges are taken whenever the step has succeeded. */
+/** The unnamed port. Its edges are taken whenever the step succeeds. */
 export const DEFAULT_PORT = ""
-/** Every step of level 2 has it. It is drawn below the step, and so is none of `portsOf`. */
+/** The error port of every step in language version 2. It is drawn below the step, so `portsOf` omits it. */
 export const ERROR_PORT = "error"
 
 type OutgoingEdge = Pick<WorkflowEdge, "source" | "target" | "sourceHandle" | "condition">
@@ -209,14 +217,14 @@ export function groupBySource<Edge extends { source: string }>(edges: Edge[]): M
   return outgoing
 }
 
-/** By the old name, too. */
+/** Return the source port of an edge, from `sourceHandle` or the legacy `condition` field. */
 export const portOf = (edge: OutgoingEdge) => edge.sourceHandle ?? edge.condition ?? null
 
-/** The port that leads to the body of a loop. At level 1 loops have none. */
+/** Return the port that leads to a loop's body. Loops in language version 1 have none. */
 export const bodyPortOf = ({ type }: WorkflowNode, level: number) =>
   level !== 2 ? undefined : type === "for_each" ? "item" : type === "while_loop" ? "body" : undefined
 
-/** At which port of its source an edge is drawn: `done` of a loop is the one without a name. */
+/** Return the port at which an edge is drawn. On a loop, the unnamed port is shown as `done`. */
 export const drawnPortOf = (edge: OutgoingEdge, source: WorkflowNode, level: number) =>
   portOf(edge) || (bodyPortOf(source, level) ? "done" : DEFAULT_PORT)
 
@@ -244,8 +252,12 @@ function ownPortsOf(node: WorkflowNode, level: number): string[] {
   ]
 }
 
-/** The ports at the right of a step: those of its type and settings, and those that the edges `leaving` it name. There
- * is one at least, and the one without a name is the first. */
+/**
+ * Return the ports on the right side of a step.
+ *
+ * They come from the step's type and settings, and from its outgoing edges. There is at least one port, and the
+ * unnamed port comes first.
+ */
 export function portsOf(node: WorkflowNode, outgoing: OutgoingEdge[], level: number): string[] {
   const named = outgoing.map((edge) => drawnPortOf(edge, node, level))
   const own = ownPortsOf(node, level)
@@ -257,12 +269,12 @@ export function portsOf(node: WorkflowNode, outgoing: OutgoingEdge[], level: num
   return [...ports]
 }
 
-/** The same and `error`: all by which an edge may leave. */
+/** Return all output ports of a step, including the error port. */
 export const allPortsOf = (node: WorkflowNode, outgoing: OutgoingEdge[], level: number) => [
   ...new Set([...portsOf(node, outgoing, level), ...(level === 2 ? [ERROR_PORT] : [])]),
 ]
 
-/** Those that have edges change places as the steps stand that they lead to, so that the lines do not cross. */
+/** Return the ports, with the connected ones sorted by their targets' positions so that edges do not cross. */
 export function portsInOrder(
   node: WorkflowNode,
   outgoing: OutgoingEdge[],
@@ -280,7 +292,7 @@ export function portsInOrder(
   return ports.map((port) => (heights.has(port) ? used.shift()! : port))
 }
 
-/** Where the next step is joined: at the first port that has no edge yet, and that can be taken. */
+/** Return the port for a newly added successor: the first one that has no edge and can be taken. */
 export function nextPortOf(node: WorkflowNode, outgoing: OutgoingEdge[], level: number): string {
   const used = new Set(outgoing.map((edge) => drawnPortOf(edge, node, level)))
   const waits = node.type === "approval" || node.type === "wait_signal"
@@ -288,11 +300,11 @@ export function nextPortOf(node: WorkflowNode, outgoing: OutgoingEdge[], level: 
   return ports.find((port) => !used.has(port)) ?? continuationPortOf(node, level)
 }
 
-/** By which a step goes on to what has followed in its place. */
+/** Return the port that connects an inserted step to the rest of the workflow. */
 export const continuationPortOf = (node: WorkflowNode, level: number) =>
   bodyPortOf(node, level) ? "done" : portsOf(node, [], level)[0]
 
-/** As it is written beside the step. */
+/** Return the label that is shown next to a port. */
 export function portName(port: string, ports: string[]): string {
   if (port === DEFAULT_PORT) return ports.length > 1 ? "always" : ""
   return port.length > PORT_NAME_MAX ? `${port.slice(0, PORT_NAME_MAX - 1)}…` : port
@@ -300,11 +312,11 @@ export function portName(port: string, ports: string[]): string {
 
 export const heightOf = (ports: string[]) => Math.max(HEIGHT, ports.length * PORT_SPACING)
 
-/** From a step to the next: the names of its ports stand there. */
+/** Return the horizontal gap after a step, including space for its port names. */
 export const gapAfter = (ports: string[]) =>
   GAP.x + Math.max(...ports.map((port) => portName(port, ports).length)) * CHAR_WIDTH
 
-/** From the upper left corner of its step. */
+/** Return the position of a port, relative to the top-left corner of its step. */
 export function portPosition(port: string, ports: string[]): Point {
   const [place, height] = [ports.indexOf(port), heightOf(ports)]
   return place < 0 ? { x: WIDTH / 2, y: height } : { x: WIDTH, y: ((place + 0.5) * height) / ports.length }

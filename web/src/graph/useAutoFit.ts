@@ -1,11 +1,11 @@
-/** The whole graph stays in view when its canvas changes its size, until somebody has moved it. */
+/** Fits the whole graph into view whenever the canvas is resized, until the user pans or zooms. */
 
 import type { ReactFlowInstance, Viewport } from "@xyflow/react"
 import { useEffect, useRef } from "react"
 
 export const FIT_VIEW_OPTIONS = { padding: { top: 36, right: 36, bottom: 36, left: 64 }, maxZoom: 1 }
-export const UNCULLED_STEPS_MAX = 3000 // steps: up to here, moving the whole drawing is quicker than choosing what is seen
-export const LOW_DETAIL_ZOOM = 0.3 // below this zoom a step is a block in the colour of its state
+export const UNCULLED_STEPS_MAX = 3000 // up to this size, panning the whole graph is faster than culling
+export const LOW_DETAIL_ZOOM = 0.3 // below this zoom, a step is a plain block in its status colour
 
 export function useAutoFit() {
   const frame = useRef<HTMLDivElement>(null)

@@ -1,4 +1,4 @@
-/** A text with its masks as grey words. */
+/** Renders text with its masks shown as grey tags. */
 
 import { Fragment, type ReactNode } from "react"
 import { isClass, mayReveal, useDataClasses } from "./dataClasses"
@@ -19,7 +19,7 @@ const titleOf = (mask: Mask) =>
 
 interface MaskedProps {
   text: string | null | undefined
-  /** Stands around it, unless all of it is one mask. */
+  /** The quotation mark to put around the text, unless the whole text is one mask. */
   quote?: string
 }
 

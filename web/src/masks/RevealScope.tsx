@@ -1,4 +1,4 @@
-/** *Show*: opens the masks of one page, or of a part of it, until that is left. */
+/** The Show action, which reveals the masked values of a page or panel until the user leaves it. */
 
 import { Eye, EyeOff } from "lucide-react"
 import { createContext, type ReactNode, use, useCallback, useMemo, useState } from "react"
@@ -11,16 +11,16 @@ import { ClassTags } from "./Masked"
 import type { Mask } from "./masks"
 import { MaskedDataReader } from "./reader"
 
-/** As the audit log has it. */
+/** Matches the length limit of the audit log. */
 const REASON_MAX = 200
 
 const ReaderContext = createContext(new MaskedDataReader())
 const RevealContext = createContext({ masks: [] as Mask[], show: (_reason: string | undefined) => {} })
 
-/** That of the `Showing` around it; elsewhere one that opens nothing. */
+/** Return the reader of the enclosing `RevealScope`. Outside a scope, the reader reveals nothing. */
 export const useReader = () => use(ReaderContext)
 
-/** Closes what *Show* has opened. */
+/** Return a function that masks the revealed values again. */
 export function useHide() {
   const { show } = use(RevealContext)
   return () => show(undefined)
@@ -37,7 +37,8 @@ export function RevealScope({ children }: { children: ReactNode }) {
       return all.size > before.length ? [...all.values()] : before
     })
   }, [])
-  const reason = given?.person === person ? given.reason : undefined // the page stays when somebody else logs in
+  // The page stays mounted when another user logs in.
+  const reason = given?.person === person ? given.reason : undefined
   const reader = useMemo(() => new MaskedDataReader(reason, note), [reason, note])
   const seen = useMemo(
     () => ({ masks, show: (reason?: string) => setGiven({ person, reason }) }),
@@ -50,7 +51,10 @@ export function RevealScope({ children }: { children: ReactNode }) {
   )
 }
 
-/** There only where it would open something. `all`: what a list is of, for a button that opens the whole list. */
+/**
+ * The Show button, rendered only if there is something to reveal. If it reveals a whole list, `all` names the list's
+ * items.
+ */
 export function ShowButton({ all }: { all?: string }) {
   const { masks, show } = use(RevealContext)
   const { isOpen, reason } = useReader()
@@ -117,7 +121,7 @@ function ShowDialog({
 
 interface ReasonProps {
   classes: string[]
-  /** The node has asked for one. */
+  /** Whether the node requires a reason. */
   isOwed?: boolean
   reason: string
   onText: (reason: string) => void

@@ -1,4 +1,4 @@
-/** The tenant's classes of data. They are asked for once something looks like a mask, for all who show one. */
+/** A shared cache of the tenant's data classes, loaded when some text first looks like a mask. */
 
 import { useEffect, useSyncExternalStore } from "react"
 import { get, type Json, type Problem } from "../api"
@@ -16,7 +16,7 @@ export interface DataClass {
 export const BUILT_IN = ["personal", "payment", "health"]
 const FRESH_MS = 10_000
 
-/** Undefined while the node has not told them: who may only answer a question is never told. */
+/** Undefined until loaded. Users who can only respond to approvals are not permitted to load them. */
 let known: DataClass[] | undefined
 let hasLoadFailed = false
 let last = { at: 0, asked: Promise.resolve() }
@@ -44,7 +44,7 @@ function subscribe(listener: () => void) {
   return () => void listeners.delete(listener)
 }
 
-/** Their names. Draws again when there is news of them. */
+/** Return the names of the data classes, and re-render when they are reloaded. */
 export function useDataClasses(isEnabled = true): string[] {
   useSyncExternalStore(subscribe, () => (isEnabled ? version : -1))
   useEffect(() => void (isEnabled && loadDataClasses()), [isEnabled])
@@ -56,13 +56,13 @@ export const classNamed = (name: string) => known?.find((one) => one.name === na
 export const isClass = (name: string) =>
   known ? !!classNamed(name) : hasLoadFailed || BUILT_IN.includes(name)
 
-/** Where it is not known, it is worth a try. */
+/** Return whether the user can reveal a mask. Unknown data classes are assumed to be readable. */
 export const mayReveal = ({ classes, why }: Mask) =>
   !why && classes.every((name) => classNamed(name)?.may_read ?? true)
 
 export const hasMasks = (value: Json | undefined) => maskedParts(value, isClass).length > 0
 
-/** Throws where a value that is to be sent still has a mask that its form was filled with. */
+/** Throw if a value about to be submitted still contains a mask that its form was prefilled with. */
 export function checkUnmasked(sent: Json | undefined, filledWith: Json | undefined) {
   const masks = new Set(maskedParts(filledWith, isClass).map(([, mask]) => mask))
   const left = maskedParts(sent, isClass).filter(([, mask]) => masks.has(mask))

@@ -1,18 +1,21 @@
-/** Masks: the texts that stand for marked values, `[payment, personal]` or `[payment, erased 2026-06-01]`. Pure. */
+/**
+ * Pure functions for masks: the placeholders for classified values, such as `[payment, personal]` or
+ * `[payment, erased 2026-06-01]`.
+ */
 
 import type { Json } from "../api"
 import { isLongNumber } from "../json"
 
 export interface Mask {
   text: string
-  /** Where it begins in the text around it. */
+  /** The mask's offset in the surrounding text. */
   at: number
   classes: string[]
-  /** Why the right to see these is not enough; empty: it is. */
+  /** The reason that permission to read these data classes is not enough to reveal the value. Empty if it is enough. */
   why: string
 }
 
-/** `[info]` in a line of a log is no mask. */
+/** Checks whether a name is a data class, so that `[info]` in a log line is not mistaken for a mask. */
 export type IsClass = (name: string) => boolean
 
 const NAME = "[a-z][a-z0-9_-]{0,31}"
@@ -41,7 +44,7 @@ type Branch = Record<string, Json>
 const isBranch = (value: Json | undefined): value is Branch =>
   typeof value === "object" && value !== null && !isLongNumber(value)
 
-/** The parts of a value that are masks, each with its dotted name. */
+/** Return the masks nested in a value, as pairs of dotted path and mask. */
 export function maskedParts(value: Json | undefined, isClass: IsClass, name = ""): [string, string][] {
   if (!isBranch(value)) return isMask(value, isClass) ? [[name, value as string]] : []
   return Object.entries(value).flatMap(([key, part]) =>
@@ -49,7 +52,10 @@ export function maskedParts(value: Json | undefined, isClass: IsClass, name = ""
   )
 }
 
-/** Lines of a log move up, and a step fails anew: what is in such an object is the same while these fields are. */
+/**
+ * The fields that identify an object across responses. Its position does not, because log lines shift and a step can
+ * fail again.
+ */
 const IDENTITY_FIELDS = [
   "id",
   "seq",
@@ -68,7 +74,7 @@ const identityOf = (value: Json) =>
     ? JSON.stringify(IDENTITY_FIELDS.map((name) => value[name]))
     : ""
 
-/** Below these fields of an answer all names are users' own, and say nothing of that kind. */
+/** Response fields that contain user data. Keys inside them are never treated as identity fields. */
 const USER_DATA_FIELDS = new Set([
   "node_results",
   "final_output",
@@ -81,8 +87,12 @@ const USER_DATA_FIELDS = new Set([
   "fields",
 ])
 
-/** A copy of an answer. `by` gets each part with a name for its place that is the same in later answers, masked or not,
- * and gives what is to stand there; undefined to go into it. */
+/**
+ * Return a copy of a response with some nested values replaced.
+ *
+ * `replace` receives each value with a path that is stable across responses, whether masked or not. It returns the
+ * replacement, or undefined to descend into the value.
+ */
 export function mapResponse(
   response: Json,
   replace: (part: Json, stablePath: string) => Json | undefined,

@@ -1,18 +1,22 @@
-/** How one page reads what may be marked. Each answer with an opened value costs a record, so pages poll with masks even
- * after *Show*, and ask for values only when a new mask has come. These are in memory only, and go with the reader. */
+/**
+ * Fetches a page's data that may contain classified values.
+ *
+ * The node records every response that reveals a value. Pages therefore poll for masked data even after Show, and
+ * request the real values only when a new mask appears. Revealed values exist only in the reader's memory.
+ */
 
 import { apiFetch, type RequestOptions, type Json, jsonPostInit } from "../api"
 import { fromJson } from "../json"
 import { isClass, loadDataClasses, mayReveal } from "./dataClasses"
 import { mapResponse, type Mask, masksIn, mayHaveMasks } from "./masks"
 
-/** By place: what was there in place of which text. */
+/** Revealed values with the masked text that they replace, keyed by their stable path. */
 type RevealedValues = Map<string, { masked: string; value: Json }>
 
 export class MaskedDataReader {
   private readonly opened = new Map<string, RevealedValues>()
 
-  /** `reason`: as in `Asking`. */
+  /** See `RequestOptions` for the meaning of `reason`. */
   constructor(
     readonly reason?: string,
     private readonly onMasks: (masks: Mask[]) => void = () => {},
@@ -22,7 +26,7 @@ export class MaskedDataReader {
     return this.reason !== undefined
   }
 
-  /** Tells the page of the masks in a text, and gives them. */
+  /** Find the masks in a text, report them to the page, and return them. */
   async note(text: string): Promise<Mask[]> {
     if (!mayHaveMasks(text)) return []
     await loadDataClasses()
@@ -31,12 +35,17 @@ export class MaskedDataReader {
     return masks
   }
 
-  /** With masks, also after *Show*. */
+  /** Fetch masked data, even after Show. */
   async masked<T>(path: string, signal?: AbortSignal): Promise<T> {
     return (await this.answer(path, { signal })).value as T
   }
 
-  /** `ticking`: what is left out of the JSON after *Show*, as it would make a text with a mask new at each poll. */
+  /**
+   * Fetch data, with its values revealed after Show.
+   *
+   * After Show, matches of `volatilePattern` are removed from the JSON, because they would make a masked text look
+   * new on every poll.
+   */
   readonly get = async <T>(path: string, signal?: AbortSignal, volatilePattern?: RegExp): Promise<T> => {
     const { value, masks } = await this.answer(path, { signal }, volatilePattern)
     if (!this.isOpen || !masks.some(mayReveal)) return value as T
@@ -46,7 +55,7 @@ export class MaskedDataReader {
       return undefined
     })
     const pathWithoutWait = path.replace(/&wait_s=[\d.]+/, "")
-    const key = pathWithoutWait.replace(/&since=[^&]+/, "") // of a list of the last hour, which moves on
+    const key = pathWithoutWait.replace(/&since=[^&]+/, "") // `since` keeps changing in a sliding time window.
     let opened: RevealedValues = this.opened.get(key) ?? new Map()
     if ([...revealable].some(([stablePath, masked]) => opened.get(stablePath)?.masked !== masked)) {
       const whole = (await this.answer(pathWithoutWait, { signal, reason: this.reason }, volatilePattern))
@@ -65,7 +74,7 @@ export class MaskedDataReader {
     ) as T
   }
 
-  /** Of a question that has a body. Nothing polls these, so after *Show* values are asked for at once. */
+  /** Send a query that has a body. These are not polled, so after Show the real values are requested directly. */
   async post<T>(path: string, body: unknown, signal?: AbortSignal): Promise<T> {
     return (await this.answer(path, { ...jsonPostInit(body), signal, reason: this.reason })).value as T
   }

@@ -1,4 +1,4 @@
-/** A password or a key. It is never shown, and stands in no attribute of the page. */
+/** An input for a password or key. The value is never displayed or written to a DOM attribute. */
 
 import { FileUp, X } from "lucide-react"
 import { type ReactNode, useId, useRef, useState } from "react"
@@ -10,9 +10,9 @@ const BYTES_MAX = 64 * 1024
 
 interface SecretFieldProps {
   label: string
-  /** Undefined: as it was. Null: none any more. */
+  /** Called with undefined to leave the stored secret unchanged, and with null to clear it. */
   onChange: (value: string | null | undefined) => void
-  /** The node has one. */
+  /** Whether the node already stores a value. */
   isSet: boolean
   required: boolean
   hint?: ReactNode
@@ -22,10 +22,10 @@ interface SecretFieldProps {
 export function SecretField({ label, onChange, isSet, required, hint, problem }: SecretFieldProps) {
   const id = useId()
   const chooser = useRef<HTMLInputElement>(null)
-  /** Stands in the place of the input, which holds one line only. Empty: it was taken back. */
+  /** A summary shown instead of the input, which can hold only one line. Empty after the user removes the value. */
   const [title, setTitle] = useState<string>()
   const [refusal, setRefusal] = useState("")
-  const latest = useRef(onChange) // others are typed in while a file is read
+  const latest = useRef(onChange) // Other fields can change while a file is being read.
   latest.current = onChange
   const setSecret = (summary: string, value: string | null | undefined) => {
     setTitle(summary)
@@ -81,7 +81,7 @@ export function SecretField({ label, onChange, isSet, required, hint, problem }:
         <input
           id={id}
           type="password"
-          autoComplete="new-password" // else browsers fill in the login of the console
+          autoComplete="new-password" // Stops browsers from autofilling the console's login.
           autoFocus={title === ""}
           required={required && !isSet}
           placeholder={isSet && !errorMessage ? "stays as it is" : ""}

@@ -1,4 +1,7 @@
-/** The fields of a connection or a trigger, from its schema. Unlike those of a step they take no templates. */
+/**
+ * The form fields of a connection or trigger, generated from its schema. Unlike step fields, they do not accept
+ * templates.
+ */
 
 import { useId, useState } from "react"
 import type { Json } from "../api"
@@ -14,9 +17,9 @@ import { type Schema, typesOf, type Values } from "./api"
 import { SecretField } from "./SecretField"
 import "./packages.css"
 
-/** Fewer than so many are not worth a fold. */
+/** The minimum number of fields for a collapsed section. */
 const FOLDED_MIN = 3
-/** Texts that lie in files. */
+/** Matches the fields whose text usually comes from a file. */
 const FILE_CONTENT_FIELDS = /^ca$|certificate|host_key|known_hosts/
 
 interface SettingsProps {
@@ -24,7 +27,7 @@ interface SettingsProps {
   values: Values
   onChange: (name: string, value: Json | undefined) => void
   problemAt: (name: string) => string | undefined
-  /** Those that the node has. */
+  /** The names of the secrets that the node already stores. */
   secrets?: string[]
 }
 
@@ -32,7 +35,7 @@ export function Settings({ schema, values, onChange, problemAt, secrets }: Setti
   const { properties = {}, required = [] } = schema
   const [wasSet] = useState(() => Object.keys(values))
   const names = Object.keys(properties).filter((name) => !properties[name]["x-connection"])
-  // Authors write what is seldom needed last.
+  // Package authors list rarely used fields last.
   const last = names.findLastIndex(
     (name) => required.includes(name) || properties[name]["x-secret"] || name === "tls",
   )
@@ -89,7 +92,7 @@ export const labelOf = (name: string) => words(name.replace(/_s$/, " in seconds"
 
 interface SettingProps {
   name: string
-  /** In the place of its name. */
+  /** A label to show instead of the name. */
   title?: string
   schema: Schema
   required: boolean
@@ -126,7 +129,7 @@ export function Setting({
       try {
         return type.includes("string") ? typed : JSON.parse(typed)
       } catch {
-        return typed // the node says what it has to be
+        return typed // The node reports the expected type.
       }
     }
     const hint = type.includes("string") ? text.hint : renderInlineCode(`${description} In JSON.`)

@@ -1,4 +1,7 @@
-/** What the API says of packages. Their texts are their authors', and are only ever shown as text. */
+/**
+ * Types and helpers of the packages API. Descriptions come from package authors, so they are only ever rendered as
+ * text.
+ */
 
 import type { Json } from "../api"
 import { useQuery } from "../live"
@@ -7,7 +10,7 @@ import type { Schema } from "../pages/editor/fields/SchemaForm"
 export type { Schema }
 export type Values = Record<string, Json>
 
-/** A step, a trigger or a type of connection. */
+/** The description of a step type, trigger or connection type in a package. */
 export interface ComponentDescription {
   does: string
   schema: Schema
@@ -26,7 +29,7 @@ export interface PackageNodeStatus {
   reason: string
 }
 
-/** One version. */
+/** One version of a package. */
 export interface Package extends Record<ComponentKind, string[]> {
   pin: string
   name: string
@@ -47,7 +50,7 @@ export interface PackageDetails extends Package {
   needed_total: number
 }
 
-/** All versions, by name and the newest first: one answer holds as many as a cluster does. */
+/** Fetch all package versions, sorted by name and then newest first. They always fit in one response. */
 export function usePackages(options?: Parameters<typeof useQuery>[1]) {
   const { data, ...rest } = useQuery<{ packages: Package[] }>("/v1/packages", { gap_ms: 2000, ...options })
   return { packages: data?.packages, ...rest }
@@ -57,7 +60,7 @@ export const typesOf = ({ type }: Schema) => [type ?? []].flat().filter((one) =>
 
 const KINDS: Record<string, string> = { string: "text", integer: "whole number", boolean: "true or false" }
 
-/** `whole number`, `array of text` */
+/** Describe a schema's type in words, such as "whole number" or "array of text". */
 export function describeSchemaType(schema: Schema): string {
   if (schema["x-connection"]) return `connection to ${schema["x-connection"]}`
   if (schema["x-secret"]) return "secret"
@@ -73,7 +76,7 @@ export function describeSchemaType(schema: Schema): string {
   )
 }
 
-/** Undefined takes it away. */
+/** Return a copy with the field set, or with it removed if `value` is undefined. */
 export function withField(values: Values, name: string, value: Json | undefined): Values {
   const { [name]: _, ...others } = values
   return value === undefined ? others : { ...values, [name]: value }

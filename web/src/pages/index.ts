@@ -1,19 +1,23 @@
-/** The pages of the console. Each folder here is one: `queues/` has all addresses that begin with `#/queues`.
- * Its `Page.tsx` exports `page` and the component; `id` is what its address has behind the name. */
+/**
+ * The registry of console pages.
+ *
+ * Each folder with a `Page.tsx` is a page: `queues/` handles all URLs that start with `#/queues`. `Page.tsx` exports
+ * `page` and, as its default, the component. The component's `id` is the part of the URL after the page name.
+ */
 
 import type { LucideIcon } from "lucide-react"
 import type { FC } from "react"
 import type { Permission } from "../session"
 
 export interface Page {
-  place: number // the lowest stands first
+  place: number // sort order, lowest first
   title: string
   route?: string // The first segment of the page's URL. The default is the name of its folder.
-  key?: string // goes there, after g
-  icon?: LucideIcon // without one it is in the palette only, not in the navigation
-  may: Permission // who may not is not shown the way
-  Count?: FC // beside its title in the navigation: how much waits there
-  Alarm?: FC // above every page, while something there must not be overlooked
+  key?: string // keyboard shortcut, pressed after "g"
+  icon?: LucideIcon // a page without an icon appears in the command palette, but not in the navigation
+  may: Permission // links to the page are hidden from users without this permission
+  Count?: FC // navigation badge with the number of pending items
+  Alarm?: FC // banner shown above every page while this page needs attention
 }
 
 const pages = import.meta.glob<Page>("./**/Page.tsx", { eager: true, import: "page" })

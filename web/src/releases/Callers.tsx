@@ -1,4 +1,4 @@
-/** What another version asks of those who start the workflow, and whom that breaks. */
+/** Shows how another version changes a workflow's inputs, and which callers that would break. */
 
 import { useCallback } from "react"
 import { apiPath, type Definition, post } from "../api"
@@ -12,13 +12,13 @@ const SHOWN_MAX = 20
 export interface Compatibility {
   required: string[]
   gone: string[]
-  /** Not `certain`: it may still start, and stops nothing. */
+  /** The affected callers. One that is not `certain` may still work, and does not block the change. */
   callers: { caller: string; workflow_id: string | null; step: string; why: string; certain: boolean }[]
-  /** Those that whoever asks may not read. */
+  /** The number of broken callers that the user is not permitted to see. */
   hidden_callers: number
 }
 
-/** Of a version or a drawing in the place of what `label` points to; nothing is asked without one. */
+/** Check a version or definition against the version that `label` points to. No request is sent without `next`. */
 export function useCompatibility(id: string, next: number | Definition | undefined, label: string) {
   const by = useCallback(
     async <T,>(path: string, signal?: AbortSignal) => {
@@ -44,7 +44,7 @@ export const ForceCheckbox = (field: { value: boolean; onChange: (isForced: bool
 interface CallersProps {
   found: Compatibility | undefined
   isForced: boolean
-  /** Absent where no label moves yet. */
+  /** Omitted if the action does not move a label yet. */
   onForced?: (isForced: boolean) => void
 }
 

@@ -1,4 +1,4 @@
-/** Which version of a workflow is started: that of a label, or always the same. */
+/** A field that selects the workflow version to start, by label or by number. */
 
 import { apiPath, type Workflow } from "../api"
 import { useQuery } from "../live"
@@ -18,7 +18,7 @@ export const versionOptions = (known: Labels | undefined, versions: Workflow[]) 
     return [`${one.version}`, `Version ${one.version}${status ? ` (${status})` : ""}`]
   })
 
-/** Its value is a number, a label, or empty for live. */
+/** Selects a version. The value is a version number, a label, or "" for the live version. */
 export function PinField({ id, ...field }: { id: string } & Omit<SelectFieldProps, "options" | "label">) {
   const { data: known } = useQuery<Labels>(apiPath("workflows", id, "labels"), { live: false })
   const { data } = useQuery<Versions>(versionsUrl(id), { live: false })

@@ -1,4 +1,4 @@
-/** Labels of a workflow, its release, and the words for them. Pure. */
+/** Types and pure helpers for a workflow's labels and canary releases. */
 
 import { apiPath, type Workflow } from "../api"
 
@@ -6,9 +6,9 @@ export const LIVE = "live"
 
 export interface Label {
   name: string
-  /** During a release the old one. */
+  /** The version that the label points to. During a release, this is the old version. */
   version: number
-  /** Where a rollback leads. */
+  /** The version that a rollback would restore. */
   before: number | null
 }
 
@@ -20,10 +20,10 @@ export interface CanaryMetrics {
   dead_letters: number
   terminated: number
   slow: number
-  /** Starts whose inputs the other version would have taken. */
+  /** The number of starts rejected for inputs that the other version would have accepted. */
   refused: number
   under_way: number
-  /** Of the judged ones: from before the release. */
+  /** The number of analyzed executions that predate the release. */
   earlier: number
   interval: [low: number, high: number]
 }
@@ -58,7 +58,7 @@ export interface LabelMove {
   to_version: number | null
   share: number
   at: string
-  /** Empty: the cluster itself. */
+  /** Empty if the cluster moved the label automatically. */
   by: string
   reason: string
 }
@@ -67,31 +67,31 @@ export interface Labels {
   id: string
   newest_version: number
   labels: Label[]
-  /** The running one, or the last. */
+  /** The running release, or else the most recent one. */
   release: Release | null
   /** Newest first. */
   moves: LabelMove[]
 }
 
-/** `pin`: a number or a label; without one, what is live. */
+/** Return the API path of a version. `pin` is a number or a label, and defaults to the live version. */
 export const versionUrl = (id: string, pin?: string | number | null) =>
   apiPath("workflows", id) + (pin ? `?version=${encodeURIComponent(pin)}` : "")
 
-/** What a field or an address has, as the node takes it. */
+/** Convert the text of a field or URL to a version number, a label, or undefined for the live version. */
 export const pinOf = (text: string) =>
   /^\d+$/.test(text) ? Number(text) : text === LIVE ? undefined : text || undefined
 
 export const labelOf = ({ labels }: Labels, name = LIVE) => labels.find((one) => one.name === name)
 
-/** The release that has not ended; with a `label`, only if it moves that. */
+/** Return the unfinished release, if there is one. With `label`, return it only if it is for that label. */
 export const runningRelease = ({ release }: Labels, label?: string) =>
   release && !release.ended_at && (!label || release.label === label) ? release : undefined
 
-/** The `if_version` of a move: it is made only while the label is where it was shown. */
+/** Return the `if_version` precondition, which makes a move fail if the label has moved since it was shown. */
 export const expectedVersion = (known: Labels, label: string) =>
   runningRelease(known, label)?.new.version ?? labelOf(known, label)?.version ?? 0
 
-/** The versions that are or were live, as far back as moves are kept. */
+/** Return the versions that are or were live, as far back as the label history is retained. */
 export const everLive = (known: Labels) =>
   known.moves
     .filter(({ label }) => label === LIVE)
@@ -101,7 +101,7 @@ export const everLive = (known: Labels) =>
 
 export type VersionStatus = "live" | "being released" | "held" | "turned back"
 
-/** Nothing for a version that others have followed. */
+/** Return a version's status, or undefined if it has been superseded. */
 export function versionStatusOf(
   known: Labels,
   { version, turned_back }: Workflow,
@@ -113,13 +113,13 @@ export function versionStatusOf(
   return version > live && !everLive(known).includes(version) ? "held" : undefined
 }
 
-/** `5 %`, `33.3 %`; what is nearly none or all is not rounded to that. */
+/** Format a percentage, such as "33.3 %". Values close to 0 or 100 get more decimals. */
 export function percent(value: number): string {
   const rounded = Number(value.toFixed(1))
   return `${rounded % 100 ? rounded : Number(value.toFixed(3))}\u00a0%`
 }
 
-/** `version 7`, `version 7, and 8 for 5 %` */
+/** Describe a label's target: "version 7", or "version 7, and 8 for 5 %". */
 export function describeLabelTarget(known: Labels, { name, version }: Label): string {
   const release = runningRelease(known, name)
   if (!release) return `version ${version}`
@@ -147,7 +147,7 @@ export function describeLabelMove({ action, from_version: from, to_version: to, 
   return descriptions[action] ?? `${action} ${transition}`
 }
 
-/** Of `5%, 25%`: 5, 25, 100. Throws for what are no growing shares. */
+/** Parse "5%, 25%" as `[5, 25, 100]`. Throws unless the percentages increase and are at most 100. */
 export function parseReleaseSteps(text: string): number[] {
   const steps = text
     .split(/[\s,;%]+/)
@@ -160,7 +160,7 @@ export function parseReleaseSteps(text: string): number[] {
 
 const SECONDS: Record<string, number> = { s: 1, m: 60, h: 3600, d: 86_400 }
 
-/** Of `15m`, `1h 30m`. Throws for what is no time. */
+/** Parse a duration such as "15m" or "1h 30m" into seconds. Throws if it is invalid. */
 export function parseIntervalSeconds(text: string): number {
   const part = /(\d+(?:\.\d+)?) *(s|min|m|h|d)/g
   const seconds = [...text.matchAll(part)].reduce((sum, [, size, unit]) => sum + +size * SECONDS[unit[0]], 0)

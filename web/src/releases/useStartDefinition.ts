@@ -1,12 +1,16 @@
-/** What a start by a name has to fit. */
+/** Fetches the definition whose inputs a start request must satisfy. */
 
 import { useCallback } from "react"
 import { apiPath, type Definition, get, type Workflow } from "../api"
 import { useQuery } from "../live"
 import { type Labels, runningRelease, versionUrl } from "./labels"
 
-/** The definition that `pin` names. During a release it has the inputs of both versions: either may get the start, and
- * one that the new version refuses counts against it. */
+/**
+ * Fetch the definition that `pin` refers to.
+ *
+ * During a release, it has the inputs of both versions. Either one may receive the start, and a start that the new
+ * version rejects counts against it.
+ */
 export function useStartDefinition(id: string, pin: number | string | null | undefined) {
   const by = useCallback(
     async <T>(path: string, signal?: AbortSignal) => {

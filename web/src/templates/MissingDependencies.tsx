@@ -1,4 +1,4 @@
-/** What a workflow would lack, each with what mends it. */
+/** Lists the missing dependencies of a workflow, each with a way to fix it. */
 
 import { type ReactNode, useState } from "react"
 import { apiPath, send } from "../api"
@@ -14,7 +14,7 @@ interface MissingDependenciesProps {
   template: Template
   lacks: MissingDependency[]
   onMended: () => void
-  /** The way to a workflow that it calls. */
+  /** Renders the link for a missing sub-workflow. */
   toWorkflow: (name: string) => ReactNode
 }
 

@@ -1,4 +1,4 @@
-/** A field for each parameter, by its schema. One that is left empty keeps what the template has. */
+/** The fields for a template's parameters. An empty field uses the template's own value. */
 
 import type { Json } from "../api"
 import { ConnectionField } from "../connections/ConnectionField"
@@ -46,7 +46,11 @@ export function Parameters({ parameters, answers, onChange, faults }: Parameters
   return <div className="settings">{parameters.map(field)}</div>
 }
 
-/** What a form needs of a schema; the node checks all of it. No answer is a secret: they are stored readable. */
+/**
+ * Return the part of a parameter's schema that the form needs. The server validates against the full schema.
+ *
+ * No parameter is shown as a secret, because the values are stored in plain text.
+ */
 function formSchemaOf({ schema, description, example, ...parameter }: Parameter): Schema {
   return {
     type: schema.type,

@@ -1,4 +1,4 @@
-/** How each sample has ended. */
+/** Lists the test result of each sample. */
 
 import "./templates.css"
 

@@ -1,4 +1,4 @@
-/** What the API says of templates. Their texts are their authors', and are only ever shown as text. */
+/** The API types for templates. Their text comes from third-party authors, so it is never rendered as HTML. */
 
 import { apiPath, type Definition, type Json, type Problem, type StepError, type Workflow } from "../api"
 import type { Schema } from "../packages/api"
@@ -32,7 +32,7 @@ export interface TemplateSummary extends TemplateRef {
   signer: { fingerprint: string; comment: string } | null
   needs: TemplateRequirements
   ready: boolean
-  /** Of a connection `name` is its type. */
+  /** The unmet requirements. For a connection, `name` is the connection type. */
   missing: { kind: "package" | "connection" | "python"; name: string }[]
   graph: {
     nodes: { id: string; type: string }[]
@@ -49,7 +49,7 @@ export interface Parameter {
   required: boolean
   default?: Json
   example?: Json
-  /** The type of the connection that it names; `*`: not known. */
+  /** The type of the connection that the parameter names, or `*` if it is unknown. */
   connection?: string
 }
 
@@ -76,7 +76,7 @@ export interface MissingDependency {
   why: string
 }
 
-/** Of `use` and `update`. */
+/** The response of the `use` and `update` routes. */
 export interface InstantiatedTemplate {
   id: string
   workflow: Definition
@@ -86,7 +86,7 @@ export interface InstantiatedTemplate {
   registered: Workflow | null
 }
 
-/** One step in one round of a trial. */
+/** One run of a step in a test run. A step in a loop has one for each iteration. */
 export interface StepRun {
   id: string
   path: number[]
@@ -108,11 +108,11 @@ export interface SampleOutcome {
   differences: { place: string; message: string }[]
   steps: StepRun[]
   steps_total: number
-  /** Places in the workflow's `edges`. */
+  /** The edges that were taken, as indexes into the workflow's `edges`. */
   edges: number[]
 }
 
-/** What a workflow is made from, and what has become of that. */
+/** The template that a workflow was created from, and the current state of that template. */
 export interface TemplateOrigin {
   id: string
   version: number
@@ -126,13 +126,13 @@ export const templateApiPath = ({ catalogue, name }: TemplateRef) => apiPath("te
 export const templateHref = ({ catalogue, name }: TemplateRef) => href(["templates", catalogue, name])
 export const fullName = ({ catalogue, name }: TemplateRef) => `${catalogue}/${name}`
 
-/** `0 6 * * *`, `every 5m`, `kafka.messages` */
+/** Return a short description of a schedule's trigger, such as `every 5m`. */
 export function describeTrigger({ when }: Schedule): string {
   const [kind = "", value] = Object.entries(when).find(([key]) => key !== "zone" && key !== "from") ?? []
   return kind === "hook" ? "a web hook" : typeof value === "string" ? `${kind} ${value}` : kind
 }
 
-/** What a refusal says against answers, by the names of their parameters. */
+/** Return the validation errors in an API error, by parameter name. */
 export const parameterErrors = (problem: Problem | undefined): ReadonlyMap<string, string> =>
   new Map(
     (problem?.places ?? [])

@@ -1,12 +1,16 @@
-/** What `use` or `update` would do. */
+/** Previews the result of a template's `use` or `update` route. */
 
 import { useEffect, useState } from "react"
 import { post, type Problem } from "../api"
 import { usePackages } from "../packages/api"
 
-const DEBOUNCE_MS = 400 // somebody types
+const DEBOUNCE_MS = 400
 
-/** Asked anew for another `body`, when the cluster's packages change, and by `again`; the last answer stays meanwhile. */
+/**
+ * Repeat the dry run when `body` or the cluster's packages change, or when `again` is called.
+ *
+ * The previous result remains available in the meantime.
+ */
 export function useDryRun<T>(path: string, body: object) {
   const [refreshCount, setRefreshCount] = useState(0)
   const { packages, error } = usePackages()

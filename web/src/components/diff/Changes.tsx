@@ -1,4 +1,4 @@
-/** The fields that differ between two definitions, and the lines that differ between two texts. */
+/** Shows the fields that differ between two definitions, or the lines that differ between two texts. */
 
 import { brief } from "../../format"
 import { More } from "../basics"
@@ -56,7 +56,7 @@ const LINE_STYLES: Record<DiffLine["kind"], [sign: string, look: string, said: s
   added: ["+", "after", "added: "],
 }
 
-/** Each line with how it has changed; long parts that are the same are left out. */
+/** Shows a line-by-line diff, with long unchanged sections collapsed. */
 export function TextChanges({ before, after }: { before: string; after: string }) {
   return (
     <pre className="command lines" tabIndex={0} role="region" aria-label="Lines that would change">

@@ -1,4 +1,7 @@
-/** What a new version changes of `class` and `subject`, as node/language/classification/changes.py tells it to commands. Pure. */
+/**
+ * Finds the changes to `class` and `subject` between two versions. It mirrors the Python comparison that the CLI
+ * shows.
+ */
 
 import type { Definition, Json, WorkflowNode } from "../../api"
 import { textOf } from "../../json"
@@ -6,14 +9,14 @@ import { textOf } from "../../json"
 export interface ClassificationChange {
   what: string
   step: string
-  /** Empty: not given. */
+  /** Empty if not set. */
   before: string
   after: string
-  /** Everybody reads what may have been masked. */
+  /** Whether the value is declassified, so that everyone can read data that may have been masked. */
   letsGo: boolean
 }
 
-/** A mark is one text, or several. */
+/** Normalize a classification tag, which is one string or several, to a list. */
 export const namesOf = (tag: unknown): string[] => [tag ?? []].flat().map((one) => textOf(one as Json))
 
 function classificationOf({ language, subject, inputs, nodes }: Definition) {
@@ -42,7 +45,10 @@ const computationKey = ({ id, type, data }: WorkflowNode, { edges }: Definition)
       .map((edge) => [edge.source, edge.sourceHandle ?? edge.condition]),
   ])
 
-/** Those that let go come first: also steps that did so before, and compute something else. */
+/**
+ * Return the classification changes, declassifications first. These include steps that already declassified their
+ * result and now compute something else.
+ */
 export function diffClassification(older: Definition, newer: Definition): ClassificationChange[] {
   const [old, present] = [classificationOf(older), classificationOf(newer)]
   return [...new Set([...old.keys(), ...present.keys()])]

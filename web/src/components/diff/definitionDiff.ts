@@ -1,4 +1,4 @@
-/** What has changed between two definitions: both in one graph, and every field. Pure. */
+/** Pure functions that compare two definitions, producing a combined graph and a list of changed fields. */
 
 import { pluralize } from "../../format"
 import { isLongNumber } from "../../json"
@@ -9,14 +9,14 @@ import { byTarget, isReordered, keyOrders } from "./keyOrder"
 export type DiffStatus = "added" | "removed" | "changed"
 
 export interface FieldChange {
-  step: string // empty: of the workflow itself
+  step: string // Empty for a field of the workflow itself.
   field: string
   before: Json | undefined
   after: Json | undefined
 }
 
 export interface DefinitionDiff {
-  /** The new definition, with what is gone in its old place. */
+  /** The new definition, plus the removed steps and edges in their old positions. */
   union: Definition
   steps: Map<string, DiffStatus>
   edges: Map<string, DiffStatus>
@@ -25,19 +25,19 @@ export interface DefinitionDiff {
 }
 
 const IGNORED = new Set(["nodes", "edges", "position", "width", "height", "selected", "measured", "dragging"])
-/** Of the template that a workflow is made from: its version and the answers say what has changed. */
+/** Opaque template fields to hide. The template's version and parameter values already show what changed. */
 const UNREADABLE = new Set(["_template.base", "_template.hash"])
 
 export const edgeKey = (edge: WorkflowEdge) =>
   `${edge.source}\0${edge.sourceHandle ?? edge.condition ?? ""}\0${edge.target}`
 
-/** Of an edge's key: `check`, or with its port `check.true`. */
+/** Return the source in an edge key: `check`, or `check.true` if it has a port. */
 export const sourceOf = (key: string) => key.split("\0", 2).filter(Boolean).join(".")
 
 const isObject = (value: unknown): value is Record<string, Json> =>
   typeof value === "object" && value !== null && !Array.isArray(value) && !isLongNumber(value as Json)
 
-/** Fields that differ, with their dotted names; objects are opened, arrays are compared whole. */
+/** Return the changed fields by dotted path. Objects are compared recursively, and arrays as a whole. */
 export function diffFields(
   before: unknown,
   after: unknown,
@@ -53,7 +53,7 @@ export function diffFields(
   return [{ step, field: path, before: before as Json, after: after as Json }]
 }
 
-/** What stands in another order, where that changes what the workflow does. */
+/** Yield the changes of order that affect the workflow's behavior. */
 function* reordered(...sides: [Definition, Definition]): Iterable<FieldChange> {
   const [oldIds, ids] = sides.map(({ nodes }) => (nodes ?? []).map(({ id }) => id))
   if (isReordered(oldIds, ids)) yield { step: "", field: "order of steps", before: oldIds, after: ids }
@@ -106,13 +106,13 @@ export function diffDefinitions(before: Definition, after: Definition): Definiti
   return { union, steps, edges, changes, marks: diffClassification(before, after) }
 }
 
-/** How a step is drawn in the graph of both. */
+/** Return a step's appearance in the combined graph. */
 export function diffStepStyle({ steps, marks }: DefinitionDiff, id: string) {
   const own = marks.find(({ step }) => step === id)
   return { mark: steps.get(id), classes: own && `${own.what.split(" ")[0]}: ${own.after || "not given"}` }
 }
 
-/** In a line: `1 field changed, 2 edges added`. */
+/** Summarize a diff in one line, such as "1 field changed, 2 edges added". */
 export function summarizeDiff({ changes, steps, edges }: DefinitionDiff): string {
   const count = (marks: Map<string, DiffStatus>, status: DiffStatus, what: string) => {
     const found = [...marks.values()].filter((mark) => mark === status).length

@@ -1,8 +1,8 @@
-/** Where the order in a definition counts. Pure. */
+/** Pure functions that compare and merge the parts of a definition whose order matters. */
 
 import type { Definition } from "../../api"
 
-/** Whether the keys that both have are in another order. */
+/** Return whether the keys that both lists share are in a different order. */
 export function isReordered(before: string[], after: string[]): boolean {
   const [had, have] = [new Set(before), new Set(after)]
   const left = before.filter((key) => have.has(key))
@@ -10,13 +10,18 @@ export function isReordered(before: string[], after: string[]): boolean {
   return left.length !== right.length || right.some((key, place) => key !== left[place])
 }
 
-/** All keys of both: in my order if I have changed it, else in theirs. What only the other side has stays before the
- * key that follows it there. As `_in_order` in node/language/versions/three_way_merge.py. */
+/**
+ * Three-way merge the key orders `base`, `mine` and `theirs`. Must match the Python merge in workflow/versions.
+ *
+ * The order of `mine` wins if it differs from `base`; otherwise `theirs` wins. A key that only the other side has
+ * stays before the key that follows it there.
+ */
 export function mergeKeyOrder(...sides: Iterable<string>[]): string[] {
   const [base, mine, theirs] = sides.map((side) => [...side])
   const [leading, other] = isReordered(base, mine) ? [mine, theirs] : [theirs, mine]
   const places = new Map(base.map((key, place) => [key, place]))
-  // A new key stays on its side of the old ones: where each has replaced one operand, they do not change places.
+  // New keys retain their position relative to the old ones, so operands are not swapped when each side replaces
+  // one.
   const ranked = (run: string[]) => {
     let rank = base.length
     return run
@@ -33,7 +38,7 @@ export function mergeKeyOrder(...sides: Iterable<string>[]): string[] {
   )
 }
 
-/** The keys that are not `shared`, by the shared one that follows them; null: the end. */
+/** Group the keys that are not in `shared` by the next shared key, or by null at the end of the list. */
 function runsOf(keys: string[], shared: Set<string>) {
   const runs = new Map<string | null, string[]>()
   const run: string[] = []
@@ -44,7 +49,7 @@ function runsOf(keys: string[], shared: Set<string>) {
   return runs.set(null, run)
 }
 
-/** Of edges with their keys: the keys by the step that gets them as inputs, in the order of its operands. */
+/** Group edge keys by target step, preserving the order of each step's operands. */
 export function byTarget(edges: Iterable<readonly [string, { target: string }]>) {
   const found = new Map<string, string[]>()
   for (const [key, { target }] of edges) {
@@ -54,8 +59,10 @@ export function byTarget(edges: Iterable<readonly [string, { target: string }]>)
   return found
 }
 
-/** Keys that may become columns or elements of XML, by the JSON of `[step, ...path]`. As `key_orders` in
- * node/language/versions/fingerprint.py. */
+/**
+ * Return the order of keys that may become columns or XML elements, keyed by the JSON of `[step, ...path]`. Mirrors
+ * `key_orders` in workflow/versions.
+ */
 export function keyOrders({ language, nodes, inputs }: Definition): Record<string, string[]> {
   const isOrderSensitive = nodes?.some((node) => {
     if (node?.type !== "format" || !node.data) return false

@@ -1,17 +1,17 @@
-/** Which lines differ between two texts. Pure. */
+/** Computes the line-by-line diff of two texts. */
 
 export interface DiffLine {
   kind: "same" | "removed" | "added"
   text: string
 }
 
-/** Lines that are the same, and far from any change. */
+/** A run of unchanged lines that is omitted from the diff. */
 export interface Gap {
   left: number
 }
 
 const CONTEXT_LINES = 3
-const TABLE_MAX = 4_000_000 // entries; of longer texts the part that differs is shown as replaced
+const TABLE_MAX = 4_000_000 // With more table entries, the differing section is shown as replaced.
 
 const linesOf = (text: string) => {
   const lines = text.split(/\r\n?|\n/)
@@ -41,11 +41,11 @@ export function lineDifference(before: string, after: string): (DiffLine | Gap)[
   ])
 }
 
-/** By the longest lines that both have in the same order. */
+/** Diff two lists of lines by their longest common subsequence. */
 function diffByLcs(old: string[], next: string[]): DiffLine[] {
   const width = next.length + 1
   if ((old.length + 1) * width > TABLE_MAX) return [...withKind(old, "removed"), ...withKind(next, "added")]
-  const common = new Uint16Array((old.length + 1) * width) // texts that fit the table have fewer lines
+  const common = new Uint16Array((old.length + 1) * width) // `TABLE_MAX` ensures that lengths fit in 16 bits.
   for (let i = old.length - 1; i >= 0; i--)
     for (let j = next.length - 1; j >= 0; j--)
       common[i * width + j] =

@@ -1,4 +1,4 @@
-/** Fields whose values are named beforehand: one of them, or several. */
+/** Fields for selecting one or several predefined values. */
 
 import { useId } from "react"
 import type { Json } from "../../api"
@@ -10,7 +10,7 @@ interface ChoiceProps {
   choices: Json[]
   value: Json | undefined
   onChange: (value: Json | undefined) => void
-  /** What holds while nothing is chosen. */
+  /** The default value, which applies if nothing is selected. */
   preset?: Json
   hint?: string
   problem?: string
@@ -21,7 +21,7 @@ const choiceLabel = (choice: Json) => (choice === true ? "yes" : choice === fals
 const isSame = (one: Json) => (other: Json) => JSON.stringify(one) === JSON.stringify(other)
 
 export function SingleChoiceField({ choices, value, onChange, preset, ...others }: ChoiceProps) {
-  // the text "1" is not the number 1, and the empty text is not "nothing"
+  // Use JSON as the option keys if plain text is ambiguous: "1" versus 1, or "" versus no selection.
   const isPlain = new Set(["", ...choices.map(textOf)]).size > choices.length
   const keyOf = isPlain ? textOf : (choice: Json) => JSON.stringify(choice)
   const nothing =

@@ -1,11 +1,11 @@
-/** Fields that are folded, unless something is said there, or is wrong. */
+/** A group of fields that is collapsed unless one of them has a value or an error. */
 
 import { type ReactNode, useState } from "react"
 import { Collapsible } from "../basics"
 
 interface CollapsibleFieldsProps {
   title: ReactNode
-  /** When the form is opened. */
+  /** Whether a field had a value when the form was opened. */
   isSaid?: boolean
   isWrong: boolean
   children: ReactNode
@@ -19,7 +19,7 @@ export function CollapsibleFields({ title, isSaid, isWrong, children }: Collapsi
     if (isWrong) setErrorCount(errorCount + 1)
   }
   return (
-    // Each refusal opens it. What is mended there stays open, with the cursor where it is.
+    // Each new error expands the group. Fixing the error neither collapses it nor moves the cursor.
     <Collapsible key={errorCount} title={title} open={isSaid || errorCount > 0}>
       {children}
     </Collapsible>

@@ -1,4 +1,4 @@
-/** A date with its time of day and its zone. The value is RFC 3339, with the offset that the zone has then. */
+/** A field for a date, time and time zone. Its value is an RFC 3339 timestamp with the zone's offset at that time. */
 
 import { useEffect, useId, useMemo, useRef, useState } from "react"
 import type { Json } from "../../api"

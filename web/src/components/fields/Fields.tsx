@@ -1,4 +1,4 @@
-/** Fields of forms: a value in JSON, a number, and a field for each kind of declared input. */
+/** Form fields for JSON values, lists, numbers, and each type of declared input. */
 
 import { createContext, useContext, useEffect, useId, useRef, useState } from "react"
 import type { Definition, InputDeclaration, Json } from "../../api"
@@ -12,7 +12,7 @@ import { FileAbbreviator } from "./fileAbbreviator"
 import { TextField } from "./SimpleFields"
 import { TextArea } from "./TextArea"
 
-/** Text as a value; undefined while it is no JSON. */
+/** Parse JSON, or return undefined if it is invalid. */
 function tryParseJson(text: string): Json | undefined {
   try {
     return fromJson(text)
@@ -31,21 +31,24 @@ function jsonErrorOf(text: string): string {
   }
 }
 
-/** The language level of the workflow that gets the values: it says which numbers are kept whole. */
+/** The language version of the workflow that receives the values. It determines which numbers lose precision. */
 export const LanguageVersionContext = createContext(2)
 
 const describeRounding = (changed: ReturnType<typeof findRoundedInteger>) =>
   changed &&
   `${changed[0]} has more digits than a number keeps: steps get ${changed[1]}. In double quotes it stays whole, as a text.`
 
-/** What somebody has begun to write in a definition, and is no JSON yet: it stays, and nothing is saved meanwhile. */
+/**
+ * Return whether the value wraps incomplete JSON that the user is typing. The definition retains the text, but
+ * cannot be saved with it.
+ */
 export const isUnfinished = (value: Json | undefined): value is { $unfinished: string } =>
   typeof value === "object" &&
   value !== null &&
   !Array.isArray(value) &&
   typeof value.$unfinished === "string"
 
-/** What is no JSON, and was hardly meant to be: `20s`, `Dear Ann`, `{{ inputs.name }}`. */
+/** Return whether the text is a plain string rather than an attempt at JSON: `20s`, `Dear Ann`, `{{ inputs.name }}`. */
 const isPlain = (text: string) => /^\s*(\{\{|[^\s{["])/.test(text) && tryParseJson(text) === undefined
 
 const toFieldText = (value: Json | undefined) =>
@@ -60,7 +63,7 @@ const toFieldText = (value: Json | undefined) =>
 interface JsonFieldProps {
   label: string
   value: Json | undefined
-  /** Gets undefined when there is no text, and while it is no JSON. */
+  /** Receives undefined if the text is empty or, outside a definition, invalid JSON. */
   onChange: (value: Json | undefined) => void
   hint?: string
   problem?: string
@@ -68,13 +71,16 @@ interface JsonFieldProps {
   rows?: number
   required?: boolean
   placeholder?: string
-  /** A definition holds its values itself, templates too, and what is unfinished. */
+  /**
+   * Whether the value is part of a definition. If so, it is never uploaded, and may be a template or incomplete
+   * JSON.
+   */
   isDefinition?: boolean
-  /** Whether only an array or an object will do. */
+  /** Whether the value must be an array or an object. */
   isStructure?: boolean
 }
 
-/** JSON as text; a plain text needs no quotes. */
+/** A text area for a JSON value. Plain strings need no quotes. */
 export function JsonField(props: JsonFieldProps) {
   const { value, onChange, isDefinition, isStructure, rows = 4, ...others } = props
   const languageVersion = useContext(LanguageVersionContext)
@@ -82,7 +88,7 @@ export function JsonField(props: JsonFieldProps) {
   const [text, setText] = useState(() => toFieldText(files.shorten(value)))
   const [lastValue, setLastValue] = useState(value)
   if (value !== lastValue) {
-    setLastValue(value) // somebody else has changed it: an undo, another file
+    setLastValue(value) // Changed externally, such as by an undo.
     setText(toFieldText(files.shorten(value)))
   }
   const isText = (given: string) => isPlain(given) && (!isStructure || (isDefinition && given.includes("{{")))
@@ -127,12 +133,12 @@ interface LinesFieldProps {
 }
 
 export function linesOf(text: string): Json | undefined {
-  const lines = text.split(/\r?\n/).filter((line) => line.trim()) // files of Windows are dropped here, too
+  const lines = text.split(/\r?\n/).filter((line) => line.trim()) // Dropped files may use CRLF.
   const isTemplate = lines.length === 1 && /^\s*\{\{.*\}\}\s*$/.test(text)
   return isTemplate ? text : lines.length ? lines : undefined
 }
 
-/** A list of texts: one in each line, or a template for all of them. */
+/** A field for a list of strings, entered one per line or as a single template. */
 export function LinesField({ value, onChange, hint, ...others }: LinesFieldProps) {
   const shown = () => (Array.isArray(value) ? value.map(textOf).join("\n") : textOf(value))
   const [text, setText] = useState(shown)
@@ -151,7 +157,7 @@ export function LinesField({ value, onChange, hint, ...others }: LinesFieldProps
   return <TextArea {...others} text={text} onText={put} rows={2} hint={told} />
 }
 
-/** A number as it was typed, with all its digits; a text that is none is given as it is. */
+/** Parse a number without losing digits. Text that is not a number is returned unchanged. */
 export function numberOf(text: string): Json | undefined {
   const found = text.trim()
   if (!found) return undefined
@@ -168,11 +174,14 @@ interface NumberFieldProps {
   problem?: string
   required?: boolean
   placeholder?: string
-  /** There a template may stand in its place. */
+  /** Whether a template is allowed instead of a number. */
   isDefinition?: boolean
 }
 
-/** No `type="number"`: browsers round it, turn it with the wheel, and give nothing for what they cannot read. */
+/**
+ * A text input for numbers. With `type="number"`, browsers would round the value, change it on scroll, and hide
+ * invalid text.
+ */
 export function NumberInput({
   id,
   value,
@@ -219,7 +228,7 @@ export function NumberInput({
   )
 }
 
-/** What a workflow declares. In YAML `amount:` alone is a null, and says nothing but the name. */
+/** Return a workflow's declared inputs. A bare `amount:` in YAML is null, and becomes an empty declaration. */
 export const inputsOf = ({ inputs }: Definition) =>
   Object.entries(inputs ?? {}).map(([name, declaration]): [string, InputDeclaration] => [
     name,
@@ -231,21 +240,21 @@ interface InputFieldProps {
   declaration: InputDeclaration
   value: Json | undefined
   onChange: (value: Json | undefined) => void
-  /** What the node has refused. It keeps no form from being sent again. */
+  /** An error from the node. It does not block resubmitting the form. */
   problem?: string
   isDefinition?: boolean
-  /** Whether a template may stand in the place of a value of any type. */
+  /** Whether a template is allowed instead of a value of any type. */
   hasTemplates?: boolean
 }
 
 const isTemplate = (value: Json | undefined) => typeof value === "string" && value.includes("{{")
 
-/** Files may be written by anybody: what is no text is not shown. */
+/** Return "" for anything but a string, because an imported file can contain any value. */
 const onlyText = (value: unknown) => (typeof value === "string" ? value : "")
 
 export const titleOf = ({ title, label }: InputDeclaration) => onlyText(title) || onlyText(label)
 
-/** A declared field, of a workflow's inputs or of a form: one that fits its type. Left empty, the default holds. */
+/** Renders the field that suits a declared workflow input or form field. If it is left empty, the default applies. */
 export function InputField(props: InputFieldProps) {
   const { name, declaration, value, onChange, problem, isDefinition, hasTemplates } = props
   const id = useId()

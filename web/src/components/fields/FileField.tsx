@@ -1,4 +1,4 @@
-/** A field for a file as it is: chosen, or dropped on it. */
+/** A field for a binary file, which the user selects or drops. */
 
 import { X } from "lucide-react"
 import { useEffect, useId, useRef, useState } from "react"
@@ -21,7 +21,7 @@ interface FileFieldProps {
 export function FileField({ label, value, onChange, hint, problem, required, isDefinition }: FileFieldProps) {
   const id = useId()
   const input = useRef<HTMLInputElement>(null)
-  const [loaded, setLoaded] = useState<{ value: Json; title: string }>() // what lies in the store has no name here
+  const [loaded, setLoaded] = useState<{ value: Json; title: string }>() // A payload reference has no file name.
   const fileInfo = isFile(value) ? fileInfoOf(value) : undefined
   const title = fileInfo
     ? `${fileInfo.name}, ${bytes(fileInfo.size)}`
@@ -32,7 +32,7 @@ export function FileField({ label, value, onChange, hint, problem, required, isD
   const [refusal, setRefusal] = useState("")
   useEffect(() => input.current?.setCustomValidity(busy), [busy])
 
-  const latest = useRef(onChange) // others are typed in while a file is on its way
+  const latest = useRef(onChange) // Other fields can change during an upload.
   latest.current = onChange
   const loadFile = async (file: File) => {
     setRefusal("")

@@ -1,4 +1,4 @@
-/** A filter of a list: taken with Enter, or when the field is left. */
+/** An input for a list filter, which is applied on Enter or on blur. */
 
 interface FilterFieldProps {
   name: string

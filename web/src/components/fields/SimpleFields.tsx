@@ -1,4 +1,4 @@
-/** Fields of the form, each with its hint, or with what is wrong. */
+/** Text, select and checkbox fields, each with a hint or an error message. */
 
 import { type InputHTMLAttributes, type ReactNode, useId } from "react"
 import { renderInlineCode } from "../inlineCode"

@@ -1,4 +1,4 @@
-/** A field for texts of any length: it grows with what is in it, and takes the text of a file, dropped or chosen. */
+/** A text area that grows with its content, and can load text from a dropped or selected file. */
 
 import { FileUp, X } from "lucide-react"
 import { type ChangeEvent, type ReactNode, useEffect, useId, useRef, useState } from "react"
@@ -9,7 +9,7 @@ import { renderInlineCode } from "../inlineCode"
 import { fileDropHandlers } from "./fileDrop"
 import { tryDecodeText, decodeText } from "../textDecoding"
 
-/** More characters than these are slow to type in: they go to the node's store, where the value may lie there. */
+/** Longer texts are slow to edit, so they are uploaded to the payload store if the field allows it. */
 const SHOWN_MAX = 200_000
 const ROWS_MAX = 14
 
@@ -18,31 +18,31 @@ interface TextAreaProps {
   text: string
   onText: (text: string) => void
   hint?: ReactNode
-  /** What is wrong with it. A form is not sent while there is something. */
+  /** A validation error, which blocks submitting the form. */
   problem?: string
-  /** What the node had against it. It may be sent again. */
+  /** An error from the node, which does not block resubmitting. */
   refused?: string
-  /** What its writer should know all the same. */
+  /** A warning, which does not block submitting. */
   warning?: ReactNode
   type?: "text/plain" | "application/json"
-  /** Expressions and JSON, in letters of one width. */
+  /** Whether to use a monospace font, for expressions and JSON. */
   isCode?: boolean
-  /** Usually one line: Enter sends the form, Shift Enter begins another line. */
+  /** Whether the text is usually one line. If so, Enter submits the form and Shift+Enter adds a line. */
   isLine?: boolean
-  /** Whether files have a button; they can be dropped in any case. */
+  /** Whether to show a button for selecting a file. Files can always be dropped. */
   hasFiles?: boolean
-  /** Where big values may lie in the store: gets what stands for one, and undefined when it is taken away. */
+  /** Enables uploads of large values. Receives the payload reference, or undefined when it is removed. */
   onStored?: (value: Json | undefined) => void
-  /** What to call the value that lies there from the beginning. */
+  /** The label for an initial value that is already in the payload store. */
   storedAs?: string
-  /** Whether that may be a file as it is, too: one that is no text. */
+  /** Whether binary files are accepted too. */
   takesBytes?: boolean
   rows?: number
   required?: boolean
   placeholder?: string
 }
 
-/** Browsers show and give every line end as \n. */
+/** Convert line endings to LF, as browsers do in a text area. */
 const normalizeNewlines = (text: string) => text.replace(/\r\n?/g, "\n")
 
 export function TextArea(props: TextAreaProps) {
@@ -61,7 +61,7 @@ export function TextArea(props: TextAreaProps) {
     setStored("")
     onText(next)
   }
-  const latest = useRef(onStored) // others are typed in while a file is on its way
+  const latest = useRef(onStored) // Other fields can change during an upload.
   latest.current = onStored
   const loadFile = async (file: File) => {
     setRefusal("")

@@ -1,4 +1,4 @@
-/** The files of a value that is edited as text, by how they begin: nobody edits base64, and it would fill the field. */
+/** Abbreviates the files in a value that is edited as text, because their base64 would fill the field. */
 
 import type { Json } from "../../api"
 import { isFile, isLongNumber } from "../../json"
@@ -8,7 +8,7 @@ const SHOWN_BASE64 = 200
 export class FileAbbreviator {
   private readonly whole = new Map<string, string>()
 
-  /** `iVBORw0KGgoAAAANSUhE… (1)`, which is no base64. */
+  /** Replace long file contents with placeholders such as `iVBORw0KGgoAAAANSUhE… (1)`, which are not valid base64. */
   shorten(value: Json | undefined): Json | undefined {
     return mapObjects(value, (one) => {
       if (!isFile(one) || one.$bytes.length <= SHOWN_BASE64) return undefined
@@ -19,7 +19,7 @@ export class FileAbbreviator {
     })
   }
 
-  /** What is wrong with a text that has such a beginning from elsewhere. */
+  /** Return an error message if the text has a placeholder that this instance did not create, and otherwise "". */
   faultIn(text: string): string {
     const lost = [...text.matchAll(/"\$bytes": *"([^"]*…[^"]*)"/g)].some(
       ([, short]) => !this.whole.has(short),
@@ -27,7 +27,7 @@ export class FileAbbreviator {
     return lost ? "Of a file in it there is only the beginning: copy it from where it is shown whole." : ""
   }
 
-  /** What was shortened, whole again. */
+  /** Replace the placeholders with the original file contents. */
   restore(value: Json | undefined): Json | undefined {
     if (!this.whole.size) return value
     return mapObjects(value, (one) => {
@@ -37,7 +37,7 @@ export class FileAbbreviator {
   }
 }
 
-/** A copy in which `change` has replaced the objects that it gives something for. */
+/** Return a copy in which each object is replaced by the result of `change`, unless that is undefined. */
 function mapObjects(
   value: Json | undefined,
   change: (one: { [key: string]: Json }) => Json | undefined,

@@ -1,4 +1,4 @@
-/** Files that are dropped on a field. Its style is `takes-files`. */
+/** Event handlers that let a field accept dropped files. Use them with the CSS class `takes-files`. */
 
 import type { DragEvent } from "react"
 

@@ -1,4 +1,4 @@
-/** Roles that somebody has for a time, with why: given by those who manage access, asked for by everybody. */
+/** Temporary role grants and their reasons. Access managers create them, and anyone can request one. */
 
 import { useState } from "react"
 import { apiPath, post, send } from "../../api"
@@ -15,7 +15,12 @@ import { type Grant, ROLE_OPTIONS } from "./permissions"
 import { Suspended } from "./Suspended"
 
 const NONE: Grant[] = []
-/** After an urgent call it gives no role, and lets calls go before the agreement that some rules ask for. */
+/**
+ * Return the rules or workflows that a grant applies to.
+ *
+ * A grant that results from an urgent call has no role. It lets calls run before the approval that its rules
+ * require.
+ */
 const describeScope = ({ rules, workflows }: Grant) =>
   (rules?.length ? rules.map((rule) => `rule ${rule}`) : workflows).join(", ") || "everything"
 

@@ -1,4 +1,4 @@
-/** Who may do what: API tokens, roles for a time, rules, and the answer to one question. */
+/** The Access page: API tokens, temporary grants, policies and the permission check. */
 
 import { KeyRound, Plus } from "lucide-react"
 import { useState } from "react"

@@ -1,4 +1,4 @@
-/** May somebody, or a step, do something, and why? The question is part of the address: send it to somebody. */
+/** Checks whether a user or step has a permission, and explains why. The inputs are in the URL, so it can be shared. */
 
 import { type SubmitEvent, useState } from "react"
 import { useQuery } from "../../live"
@@ -54,7 +54,7 @@ export function PermissionCheck() {
   const isOperateAction = asked.permission === "executions:operate"
   const set = (name: keyof CheckParams) => (value: string) =>
     setAsked((before) => ({ ...before, [name]: value }))
-  /** One thing can be asked about, not two. */
+  /** Set one resource and clear the others, because a check applies to a single resource. */
   const setResource = (kind: ResourceKind) => (value: string) =>
     setAsked((before) => ({ ...before, workflow: "", secret: "", queue: "", class: "", [kind]: value }))
   const submit = (event: SubmitEvent) => {

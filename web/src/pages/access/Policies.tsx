@@ -1,4 +1,4 @@
-/** The rules as they were written, and the editor for them: what is wrong stands beside the text, with its line. */
+/** The editor for Cedar policies. Errors appear next to the text, with their line numbers. */
 
 import { useEffect, useRef, useState } from "react"
 import { type Problem, post, send, ApprovalRequired } from "../../api"
@@ -83,7 +83,7 @@ interface Draft {
   base: PolicyDocument
 }
 
-/** What was typed stays while one looks at another page. */
+/** Unsaved edits, stored outside the component so that they survive navigation to another page. */
 const drafts = new Map<Scope, Draft>()
 addEventListener("beforeunload", (event) => drafts.size > 0 && event.preventDefault())
 
@@ -115,7 +115,7 @@ function PolicyEditor({ scope, latest }: { scope: Scope; latest: PolicyDocument 
         const calls = await post<PolicyDryRun>("/v1/access/rules:plan", { text })
         const steps = await post<StepPolicyDryRun>("/v1/access/reach:plan", { text }).catch(
           (problem: Problem) => {
-            if (problem.status !== 409) throw problem // else some nodes are of an earlier release
+            if (problem.status !== 409) throw problem // 409 means that some nodes run an older release
             return undefined
           },
         )
@@ -132,7 +132,7 @@ function PolicyEditor({ scope, latest }: { scope: Scope; latest: PolicyDocument 
         : "There are no rules any more"
     } catch (error) {
       const problem = error as Problem
-      if (problem instanceof ApprovalRequired) discard() // the request has the text
+      if (problem instanceof ApprovalRequired) discard() // the change request now contains the text
       const found = lineProblems(problem.places)
       if (found.some(({ line }) => line)) {
         setProblems(found)
@@ -228,7 +228,7 @@ const EXAMPLE = `@id("payouts") @agree("1 of finance")
 forbid (principal, action == Action::"workflows:write",
   resource == Workflow::"payout");`
 
-/** What is tried for steps says that better. */
+/** The start of a note that is hidden when the dry run for steps explains the same in more detail. */
 const SANDBOX_NOTE_PREFIX = "Python steps run behind walls"
 
 interface PolicyDryRun {
@@ -251,7 +251,7 @@ interface PolicyDryRun {
 type Outcome = "yes" | "no" | "held"
 const OUTCOME_LABELS = { yes: "permitted", no: "refused", held: "waits for others" }
 
-/** What would have been decided otherwise, had these rules been there. */
+/** Lists the past calls that the draft rules would have decided differently. */
 function DryRunResult({
   trial: { since, calls, without_groups: callersWithoutGroups, changes },
 }: {
@@ -302,7 +302,7 @@ function DryRunResult({
   )
 }
 
-/** What rules about steps mean beyond what each of them says. */
+/** Shows the side effects of step rules that are not obvious from the individual rules. */
 function Notes({ notes }: Pick<PolicyDocument, "notes">) {
   return notes.map((note) => (
     <p key={note} className="hint">
@@ -311,7 +311,7 @@ function Notes({ notes }: Pick<PolicyDocument, "notes">) {
   ))
 }
 
-/** Those that were saved, in a line each. */
+/** A table of the saved rules. */
 function ActiveRules({ rules }: Pick<PolicyDocument, "rules">) {
   if (!rules.length) return <p className="hint">There are no rules yet.</p>
   return (

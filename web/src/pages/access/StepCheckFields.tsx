@@ -1,8 +1,8 @@
-/** What can be asked about a step. */
+/** Form fields for checking the permissions of a step. */
 
 import { TextField } from "../../components/fields/SimpleFields"
 
-/** By action: in words, what its thing is called, and one such. */
+/** Maps each action to its label, the label of its resource field, and an example resource. */
 export const STEP_ACTIONS: Record<string, [string, string, string]> = {
   connect: ["a step: connect", "to this host and port", "api.bank.example:443"],
   secret: ["a step: read a secret", "of this name", "refund_db"],

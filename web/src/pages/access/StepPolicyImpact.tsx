@@ -1,4 +1,4 @@
-/** What rules that are tried would do to steps: what they lose of what they have used, and whether walls come. */
+/** Shows how draft policies would affect steps: the access they would gain or lose, and whether they are sandboxed. */
 
 import { count, formatTime, pluralize } from "../../format"
 import { More } from "../../components/basics"

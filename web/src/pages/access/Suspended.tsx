@@ -1,4 +1,4 @@
-/** Marks a token or grant that a restore or recovery suspended, and lets an admin confirm it. */
+/** Labels a token or grant that a restore or recovery suspended, and lets an admin confirm it. */
 
 import { apiPath, send } from "../../api"
 import { runWithToast } from "../../components/basics"

@@ -1,4 +1,4 @@
-/** API tokens: a program or a person with each. Their text is seen once. */
+/** Lists, creates and revokes API tokens. Each token identifies one program or person. */
 
 import { useState } from "react"
 import { apiPath, send } from "../../api"
@@ -132,7 +132,7 @@ const TTLS: [string, string][] = [
   [`${365 * DAY_S}`, "1 year"],
 ]
 
-/** Gives the token its text, which no other answer has. */
+/** Creates a token and shows its secret, which cannot be retrieved again. */
 export function TokenDialog({ onClose }: { onClose: () => void }) {
   const { who } = useSession()
   const previousRequest = useResubmittedBody<{
@@ -149,13 +149,14 @@ export function TokenDialog({ onClose }: { onClose: () => void }) {
   const [isDocumentsOnly, setDocumentsOnly] = useState(!!previousRequest?.documents_only)
   const [text, setText] = useState<string>()
   const create = async () => {
+    // older nodes reject `documents_only`
     const body = {
       name: name.trim(),
       role,
       tenant,
       ttl_s: Number(ttl),
       documents_only: isDocumentsOnly || undefined,
-    } // older nodes refuse the field
+    }
     setText(await makeToken("/v1/access/tokens", body))
     return "Token made"
   }

@@ -1,4 +1,4 @@
-/** Who may do what, as the node says it and as people read it. Pure. */
+/** API types for roles and permissions, and pure functions that describe them to users. */
 
 import { joinApprovers, type ProblemLocation } from "../../api"
 import type { Permission } from "../../session"
@@ -16,7 +16,7 @@ export const ROLE_OPTIONS: [Role, string][] = [
 
 export type ResourceKind = "workflow" | "secret" | "queue" | "class"
 
-/** What may be asked about: in words, and the things that rules may tell apart there. */
+/** The permissions that can be checked, each with its label and the resource kinds that rules can distinguish. */
 export const PERMISSIONS: [Exclude<Permission, "look">, string, ResourceKind[]][] = [
   ["executions:read", "see executions", ["workflow"]],
   ["executions:start", "start workflows", ["workflow"]],
@@ -54,27 +54,27 @@ export interface PermissionResult {
   rules: string[]
   agree: string[]
   problem: string | null
-  /** A login no older than this would do. */
+  /** The action would be permitted with a login that is at most this old. */
   max_age_s?: number | null
-  /** Signatures would satisfy the rules that forbid it, which name these. */
+  /** The signers that the forbidding rules name. Set if signatures would satisfy those rules. */
   signers?: string[] | null
-  /** Of a step: what else decides, or may surprise. */
+  /** Caveats and other factors that affect the result for a step. */
   notes?: string[]
   role: string
   grants: Grant[]
 }
 
-/** One without an @id has the id `rule 3`, and is not called a rule twice. */
+/** Format a list of rule IDs. A rule without `@id` has an ID such as `rule 3`, so its prefix is not repeated. */
 const formatRuleNames = (rules: string[]) =>
   `${rules.length > 1 ? "rules" : "rule"} ${rules.map((id) => id.replace(/^rule (?=\d)/, "")).join(", ")}`
 
-/** The same of a step, which has no role. */
+/** Explain the result of a permission check for a step, which has no role. */
 export function explainStepResult(result: PermissionResult): string {
   if (result.problem || result.rules.length) return explainResult(result)
   return result.answer === "yes" ? "No rule speaks of it." : "No rule permits it."
 }
 
-/** Why the answer is so, in a sentence. */
+/** Explain the result of a permission check in one sentence. */
 export function explainResult({
   answer,
   rules,
@@ -99,19 +99,19 @@ export function explainResult({
 }
 
 export interface LineProblem {
-  /** From 1; 0: of the whole text. */
+  /** The 1-based line number, or 0 if the error applies to the whole text. */
   line: number
   message: string
 }
 
-/** What is wrong in a text of rules, each with its line. */
+/** Convert policy validation errors to messages with line numbers. */
 export const lineProblems = (places: ProblemLocation[]): LineProblem[] =>
   places.map(({ path, message }) => {
     const line = Number(/^line (\d+)$/.exec(path)?.[1] ?? 0)
     return { line, message: line || !path ? message : `${path}: ${message}` }
   })
 
-/** Where a line begins and ends in its text. */
+/** Return the start and end offsets of a line in the text. */
 export function lineRange(text: string, line: number): [number, number] {
   const lines = text.split("\n")
   const start = lines.slice(0, line - 1).reduce((sum, one) => sum + one.length + 1, 0)

@@ -1,4 +1,4 @@
-/** The frame of the page: its tabs, and which executions they are about. All of that is in the address. */
+/** The layout of the Analytics page. The selected tab and the execution filters are stored in the URL. */
 
 import { Download, RefreshCw } from "lucide-react"
 import { lazy, Suspense, useEffect, useState } from "react"
@@ -84,7 +84,12 @@ export default function Analytics() {
   )
 }
 
-/** Without a workflow in the address it is the one with the most executions; anomalies are then of all. */
+/**
+ * Renders a tab that analyzes a workflow, with its filters.
+ *
+ * If the URL names no workflow, the one with the most executions is selected. The Anomalies tab covers all workflows
+ * instead.
+ */
 function WorkflowTab({ tab }: { tab: Insight }) {
   const scope = scopeOf(useRoute().query)
   const { data, error } = useAnalyticsQuery<DataCompleteness & { workflows: WorkflowActivity[] }>(

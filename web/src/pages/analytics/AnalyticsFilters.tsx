@@ -1,4 +1,4 @@
-/** The line in which workflow, version and period are chosen, and what is compared. */
+/** The filter bar that selects the workflow, version, period and type of comparison. */
 
 import { type ReactNode, useId } from "react"
 import { pluralize } from "../../format"
@@ -18,7 +18,7 @@ const PERIOD_OPTIONS: Option[] = [
   ["90d", "Last 90 days"],
   ["365d", "Last 365 days"],
 ]
-const ANOMALY_PERIOD_COUNT = 4 // they are of 31 days at most
+const ANOMALY_PERIOD_COUNT = 4 // anomaly detection covers at most 31 days
 const BETWEEN = "between"
 const WEEK_MS = 7 * 86_400_000
 const VERSIONS_SQL = `select version, count(*) from executions where workflow = $workflow and kind = 'run'
@@ -123,7 +123,7 @@ export function AnalyticsFilters({
   )
 }
 
-/** `whole`: what it is called where no period means all the time, and not seven days. */
+/** Selects the period. Pass `whole` as the label of the default option if that is all time, rather than seven days. */
 function PeriodFilter({ scope, whole, lasts }: { scope: AnalyticsScope; whole: string; lasts: Option[] }) {
   const { last, since, until } = scope
   const isBetween = !!since || (!!until && !last)
@@ -200,7 +200,7 @@ export function FilterInput({ label, ...input }: { label: string } & React.Compo
   )
 }
 
-/** Fields that count once they are sent: half a date is no question. */
+/** A form that applies its filters only on submit, so that a half-typed date does not start a query. */
 export function FilterForm({
   onSend,
   children,

@@ -1,4 +1,4 @@
-/** Hours in which a step was slower, or failed more often, than in the same hours of the weeks before. */
+/** Lists the hours in which a step was slower, or failed more often, than in the same hour of previous weeks. */
 
 import { count, pluralize } from "../../format"
 import { Empty } from "../../components/basics"

@@ -1,4 +1,4 @@
-/** Small charts. Each is stretched to its box, so its words are HTML beside the drawing. */
+/** Small SVG charts. Each SVG is stretched to fill its container, so the labels are HTML outside of it. */
 
 import type { ReactNode } from "react"
 import type { Format } from "./format"
@@ -37,12 +37,12 @@ function Frame({ label, range: [low, high], format, ends, isLow, children }: Fra
 }
 
 interface ColumnChartProps extends Omit<FrameProps, "range" | "children"> {
-  /** The class of each layer, from the bottom. */
+  /** The CSS class of each stacked layer, from bottom to top. */
   tones: string[]
   columns: { title: string; values: number[] }[]
 }
 
-const COLUMNS_MIN = 12 // fewer would be blocks
+const COLUMNS_MIN = 12 // limits the column width when there are only a few columns
 
 export function ColumnChart({ tones, columns, ...frame }: ColumnChartProps) {
   const high = Math.max(...columns.map(({ values }) => values.reduce((sum, value) => sum + value, 0))) || 1
@@ -71,7 +71,7 @@ export function ColumnChart({ tones, columns, ...frame }: ColumnChartProps) {
 
 const DOTS_MAX = 200
 
-/** Lines differ by their dashes too. */
+/** A line chart whose series differ in dash pattern as well as in color. */
 export function LineChart({ label, plot, format }: { label: string; plot: Plot; format: Format }) {
   const { lines, ends, range } = plot
   const coordinatesOf = ({ x, y }: { x: number; y: number }) =>
@@ -105,7 +105,7 @@ export function LineChart({ label, plot, format }: { label: string; plot: Plot; 
   )
 }
 
-/** Shares of a whole side by side, beside the numbers that they stand for. */
+/** A stacked bar that shows fractions of a total. It is decorative, so show the numbers next to it. */
 export const ProportionBar = ({ parts }: { parts: [tone: string, share: number][] }) => (
   <span className="strip" aria-hidden="true">
     {parts.map(

@@ -1,4 +1,4 @@
-/** Two versions or two periods: first the answer in a sentence, then where it comes from, then the figures. */
+/** Compares two versions or two periods. Shows a one-sentence summary, the causes, and the detailed numbers. */
 
 import { Fragment } from "react"
 import { pluralize } from "../../format"
@@ -168,7 +168,7 @@ function Row({
   )
 }
 
-/** Each has a scale of its own: it shows whether zero is in it. */
+/** Draws a confidence interval to show whether it includes zero. Each interval has its own scale. */
 function ConfidenceInterval({ of: { low, high, difference } }: { of: Difference }) {
   if (low === null || high === null || difference === null) return null
   const x = (value: number) => 50 + (value / (Math.max(-low, high) || 1)) * 46

@@ -1,4 +1,4 @@
-/** The executions that the page is about, as a file. */
+/** The dialog that downloads the selected executions as a file. */
 
 import { useState } from "react"
 import { Dialog } from "../../components/basics"
@@ -41,7 +41,7 @@ export function ExportDialog({ scope, onClose }: { scope: AnalyticsScope; onClos
     const { text, headers } = await download(path)
     const fresh = JSON.parse(headers.get("X-Thaiyyal-Export") ?? "null") as DataCompleteness | null
     if (!fresh || (!fresh.gaps.length && !fresh.withheld?.length)) return text
-    setSaved({ ...fresh, text }) // the dialog stays, so that the gaps are read
+    setSaved({ ...fresh, text }) // leave the dialog open so that the user sees the data gaps
     return ""
   }
   return (

@@ -1,4 +1,4 @@
-/** What has ended, in figures. The page is fetched when somebody first opens it. */
+/** The Analytics page: statistics about finished executions. Its code is loaded on first use. */
 
 import { ChartColumn } from "lucide-react"
 import { lazy, Suspense } from "react"

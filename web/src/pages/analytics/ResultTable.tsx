@@ -1,4 +1,4 @@
-/** The rows of a query, of which only those on the screen exist. Whatever a cell holds is shown as text. */
+/** A virtualized table of query results. Every value is rendered as plain text. */
 
 import { useVirtualizer } from "@tanstack/react-virtual"
 import { useMemo, useRef } from "react"
@@ -7,9 +7,9 @@ import { cellText, isNumeric } from "./chartData"
 import type { ResultSet } from "./types"
 
 const ROW_HEIGHT = 27
-const WIDTH_MAX = 60 // letters; a longer text takes several lines
+const WIDTH_MAX = 60 // in characters; longer text wraps
 const PADDING = 3
-const CELL_LENGTH_MAX = 2000 // letters of a cell
+const CELL_LENGTH_MAX = 2000 // in characters
 
 function truncate(text: string): string {
   if (text.length <= CELL_LENGTH_MAX) return text

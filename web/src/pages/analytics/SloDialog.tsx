@@ -1,4 +1,4 @@
-/** The form of a goal. */
+/** The dialog that creates or edits an SLO. */
 
 import { useState } from "react"
 import { apiPath, send, type Workflow } from "../../api"
@@ -16,7 +16,7 @@ const SPAN_S_MAX = 366 * 86_400
 
 interface SloDialogProps {
   known: Slo | undefined
-  /** Of a new one. */
+  /** The workflow to preselect for a new SLO. */
   workflow: string
   taken: string[]
   onSaved: () => void

@@ -1,4 +1,4 @@
-/** The goals: how much of its budget each has left, how fast that burns, and its last breach. */
+/** Lists the SLOs, each with its remaining error budget, burn rates and latest breach. */
 
 import { Pencil, Plus, Trash2 } from "lucide-react"
 import { useState } from "react"
@@ -14,7 +14,7 @@ import { AnalyticsResult, DeleteDialog, StatsTable } from "./components"
 import type { DataCompleteness, Slo } from "./types"
 import { ExecutionLink } from "./TimeBreakdown"
 
-const REFRESH_MS = 15_000 // as often as the voters look
+const REFRESH_MS = 15_000 // the interval at which the voters evaluate SLOs
 const STATES = ["burning", "missed", "met", "idle"]
 const MISS_LABELS = { failed: "failed", slow: "ended too late", late: "under way and too late" }
 

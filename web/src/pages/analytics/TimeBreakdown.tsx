@@ -1,4 +1,4 @@
-/** Where the time of a workflow goes: by kind, over the period, and by step. */
+/** Breaks down the duration of a workflow's executions by category, over time, and by step. */
 
 import { useState } from "react"
 import { count, pluralize } from "../../format"
@@ -75,7 +75,7 @@ function BreakdownResult({ found }: { found: TimeResponse }) {
   )
 }
 
-/** A case of an imported log has no page. */
+/** Links to an execution. A case from an imported event log has no page, so its ID is shown as text. */
 export const ExecutionLink = ({ id }: { id: string }) =>
   /^[0-9a-f]{26}$/.test(id) ? <ExecutionId id={id} href={href(["executions", id])} /> : id
 

@@ -1,4 +1,4 @@
-/** The rows of a query as texts, bars and lines. */
+/** Converts query result rows to text, bar chart data and line chart data. */
 
 import type { Json } from "../../api"
 import { isLongNumber, textOf } from "../../json"
@@ -11,13 +11,13 @@ export const isNumeric = ({ type }: Column) =>
   /^(U?(TINY|SMALL|BIG|HUGE)INT|U?INTEGER|FLOAT|DOUBLE|DECIMAL\(.*\)|INTERVAL)$/.test(type)
 const isTime = ({ type }: Column) => /^(DATE|TIMESTAMP\w*)$/.test(type)
 
-/** With all its digits. */
+/** Format a cell without losing any digits. */
 export const cellText = (value: Json) => (value === null ? "NULL" : textOf(value))
 
-/** For drawing only: it may have lost digits. */
+/** Convert a cell to a number. Use it only for display, because it may lose precision. */
 const numberOf = (value: Json) => (value === null ? NaN : Number(isLongNumber(value) ? value.rawJSON : value))
 
-/** To be read at a glance: whole numbers keep every digit, others six. */
+/** Format a value for quick reading. Integers are exact, and other numbers are rounded to about six digits. */
 export function formatMetric(value: Json): string {
   if (typeof value !== "number" && !isLongNumber(value)) return cellText(value)
   const text = cellText(value)
@@ -29,7 +29,7 @@ export function formatMetric(value: Json): string {
   )
 }
 
-/** A time without the zeros at its end. */
+/** Format an axis label. Trailing zero components are removed from timestamps. */
 const labelOf = (value: Json, column: Column) =>
   isTime(column)
     ? cellText(value)
@@ -37,7 +37,7 @@ const labelOf = (value: Json, column: Column) =>
         .replace("T", " ")
     : cellText(value)
 
-/** Of a name and a number that is not negative; undefined: the rows are of another form. */
+/** Convert rows of a name and a non-negative number to bars. Return undefined if the rows do not fit. */
 export function barsOf({ columns, rows }: ResultSet) {
   if (columns.length !== 2 || !isNumeric(columns[1]) || rows.length > BARS_MAX) return undefined
   const values = rows.map(([, value]) => numberOf(value) || 0)
@@ -51,14 +51,18 @@ export function barsOf({ columns, rows }: ResultSet) {
 }
 
 export interface Plot {
-  /** `x` is from 0 to 1. */
+  /** The series. `x` is normalized to the range 0 to 1. */
   lines: { name: string; points: { x: number; y: number; title: string }[] }[]
   range: [low: number, high: number]
   ends: [string, string]
 }
 
-/** The first column is across. Each further one is a line; or the second names the line, and the third has its numbers.
- * Undefined: the rows are of another form. */
+/**
+ * Convert rows to line chart data. Return undefined if the rows do not fit.
+ *
+ * The first column is the x-axis. Either each other column is a series, or the second column names the series and
+ * the third has its values.
+ */
 export function plotOf({ columns: [xColumn, ...others], rows: all }: ResultSet): Plot | undefined {
   const isNamed = others.length === 2 && !isNumeric(others[0]) && isNumeric(others[1])
   if (!isNamed && !(others.length && others.every(isNumeric))) return undefined

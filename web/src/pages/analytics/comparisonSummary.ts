@@ -1,11 +1,15 @@
-/** A comparison in sentences, as `analytics compare` has them: the answer, and where it comes from. */
+/** Summarizes a comparison as a headline and a list of causes, with the same wording as `analytics compare`. */
 
 import { count } from "../../format"
 import { type Format, numberText, secondsText, formatSigned } from "./format"
 import type { ComparisonResponse, Difference, StepComparison } from "./types"
 
 const CAUSES_MAX = 5
-/** Of the greatest cause. With many executions the least change can be told, and would bury what matters. */
+/**
+ * The smallest cause to report, as a fraction of the largest one or of the total change.
+ *
+ * With many executions even tiny changes are statistically significant, and they would hide the important ones.
+ */
 const CAUSE_SHARE_MIN = 0.05
 
 export const isSignificant = ({ verdict }: Difference) => verdict === "higher" || verdict === "lower"
@@ -22,14 +26,18 @@ export function headlineOf({ workflow, a, b, mean_s: mean }: ComparisonResponse)
   return `${name} is ${mean.verdict === "higher" ? "slower" : "faster"}: a mean of ${formatComparison(secondsText, mean)}${part}.`
 }
 
-/** More big orders are no slower version. */
+/**
+ * Return whether the mean changed because of how often steps run, rather than how long they take.
+ *
+ * For example, a higher share of large orders does not mean that the version is slower.
+ */
 export const isCausedByMixOnly = ({ mean_s: mean, split }: ComparisonResponse) =>
   isSignificant(mean) &&
   split?.mix.verdict === mean.verdict &&
   !isSignificant(split.slower) &&
   Math.abs(split.mix.difference!) > Math.abs(mean.difference!) / 2
 
-/** What has changed the mean execution, by so many seconds; the greatest first. */
+/** Return the causes of the change in mean duration, each with its effect in seconds, largest first. */
 export function causesOf({
   mean_s: mean,
   steps,
@@ -59,14 +67,14 @@ export function causesOf({
 function causeOf(step: StepComparison, mean: Difference) {
   const text = describeStepChange(step)
   if (text || !isSignificant(mean)) return { seconds: step.slower_s + step.mix_s, text }
-  // It is as before, and one beside it is not.
+  // This step is unchanged, but a parallel step has changed.
   const how = step.mix_s > 0 ? "more" : "less"
   return { seconds: step.mix_s, text: `${step.step}: executions wait ${how} for it` }
 }
 
 function describeStepChange(step: StepComparison): string {
   const { time_per_attempt_s: time, attempts_per_execution: frequency } = step
-  // Beside a loop with many more items, that each takes a little longer is not the news.
+  // Omit a speed change that is negligible compared to the mix, as when a loop has many more items.
   const isSpeedRelevant =
     isSignificant(time) && Math.abs(step.slower_s) >= Math.abs(step.mix_s) * CAUSE_SHARE_MIN
   const changes = [

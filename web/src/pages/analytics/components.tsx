@@ -1,4 +1,4 @@
-/** What several tabs of the page have. */
+/** Components that the analytics tabs share. */
 
 import type { ReactNode } from "react"
 import { apiPath, send } from "../../api"
@@ -14,7 +14,7 @@ import type { DataCompleteness, WorkflowActivity } from "./types"
 
 export interface TabProps {
   scope: AnalyticsScope
-  /** What the tables have of its workflow. */
+  /** The summary of the selected workflow, if the analytics tables have data for it. */
   known: WorkflowActivity | undefined
 }
 
@@ -49,7 +49,7 @@ export const DataGapWarning = ({ of: { gaps, withheld = [] } }: { of: DataComple
     </ul>
   )
 
-/** An answer between its gaps and how fresh it is; or why there is none. */
+/** Renders a query's result with its data gaps and freshness, or its loading or error state. */
 export function AnalyticsResult<T extends DataCompleteness>(props: {
   to: AnalyticsQueryState<T>
   children: (answer: T) => ReactNode
@@ -102,7 +102,7 @@ export function NoExecutions({ scope: { workflow, version }, known }: TabProps) 
 
 interface StatsTableProps {
   label: string
-  /** Columns of numbers stand flush right; a name that begins with `<` is of one with words. */
+  /** Column headings. Columns are right-aligned for numbers; a `<` prefix makes a left-aligned text column. */
   head: string[]
   children: ReactNode
 }

@@ -1,9 +1,9 @@
-/** Work of which only so much is under way at once; the rest waits in the order in which it came. */
+/** Limits how many async jobs run at once. The others wait in FIFO order. */
 
 export function createLimiter(concurrency: number) {
   const waiting: (() => void)[] = []
   let running = 0
-  /** What is given up while it waits is never begun. */
+  /** A job that is aborted while it waits never starts. */
   return async <T>(work: () => Promise<T>, signal: AbortSignal): Promise<T> => {
     if (running < concurrency) running++
     else await new Promise<void>((resolve) => waiting.push(resolve))

@@ -1,4 +1,8 @@
-/** Questions to the tables. One may take a core for seconds, so none is asked again because the cluster has changed. */
+/**
+ * React hooks that query the analytics API.
+ *
+ * A query can use a CPU core for seconds, so queries are not repeated when the cluster state changes.
+ */
 
 import { createContext, useCallback, useContext, useEffect, useRef, useState } from "react"
 import { apiFetch, get, type Json, post, Problem } from "../../api"
@@ -9,10 +13,10 @@ import type { Dashboard, SavedQuery, SqlResponse } from "./types"
 import { createLimiter } from "./limiter"
 
 const RETRY_MS = 5000
-/** `queries_of_tenant_max`: a third would wait at the node, and be refused after 10 s. */
+/** Matches `queries_of_tenant_max`. A third concurrent query would wait on the node and be rejected after 10 s. */
 const runLimited = createLimiter(2)
 
-/** How often somebody has asked for all that is shown once more. */
+/** Counts the clicks on Refresh. Each increment reloads all queries on the page. */
 export const RefreshContext = createContext(0)
 
 export interface AnalyticsQueryState<T> {
@@ -22,7 +26,11 @@ export interface AnalyticsQueryState<T> {
   reload: () => void
 }
 
-/** What `work` gives, which `key` stands for; null asks nothing. An answer stays while the same is asked again. */
+/**
+ * Run `work` and return its result, which `key` identifies. A null key disables the request.
+ *
+ * The previous result stays available while the same key is reloaded.
+ */
 function useAsyncResult<T>(
   key: string | null,
   work: (signal: AbortSignal) => Promise<T>,
@@ -54,7 +62,7 @@ function useAsyncResult<T>(
 
 export type UrlParameters = Record<string, string | undefined>
 
-/** What is empty is left out. */
+/** Append the non-empty parameters to `path` as a query string. */
 export function withQueryString(path: string, parameters: UrlParameters = {}): string {
   const given = Object.entries(parameters).filter((entry): entry is [string, string] => !!entry[1])
   return given.length ? `${path}?${new URLSearchParams(given)}` : path
@@ -66,7 +74,7 @@ export const analyticsPath = (route: string, parameters?: UrlParameters) =>
 export const useAnalyticsQuery = <T>(path: string | null) =>
   useAsyncResult(path, (signal) => runLimited(() => get<T>(path!, signal), signal))
 
-/** Asks again so long after each answer, while somebody looks. */
+/** Reload a query `after_ms` after each response, while the page is visible. */
 export function useAutoRefresh({ isBusy, reload }: AnalyticsQueryState<unknown>, after_ms: number) {
   const isVisible = useVisible()
   useEffect(() => {
@@ -76,7 +84,12 @@ export function useAutoRefresh({ isBusy, reload }: AnalyticsQueryState<unknown>,
   }, [isVisible, isBusy, reload, after_ms])
 }
 
-/** Saves an answer as the file that it names, unless its dialog is closed before. `command` would do the same. */
+/**
+ * Return a function that downloads a response under the file name that the server gives.
+ *
+ * Unmounting the component cancels the download. `command` is the equivalent CLI command, which is suggested if the
+ * transfer fails.
+ */
 export function useDownload(command: string) {
   const stop = useRef<AbortController>(undefined)
   useEffect(() => () => stop.current?.abort(), [])
@@ -103,7 +116,7 @@ export const useSql = (sql: string | undefined, params: Params) =>
     runSql(sql!, params, signal),
   )
 
-/** One page holds all that a tenant may have. */
+/** Load all saved items of one kind. A single page is enough for the maximum that a tenant can have. */
 const useSavedItems = <T>(route: string) =>
   useAsyncResult(
     route,

@@ -1,4 +1,4 @@
-/** What the routes below /v1/analytics answer. Shares are of 1. */
+/** Response types of the `/v1/analytics` routes. Shares are fractions from 0 to 1. */
 
 import type { Json } from "../../api"
 
@@ -80,7 +80,7 @@ export interface PathStepStats {
   mean_s: number
 }
 
-/** Null: a case began, or ended. */
+/** Counts how often `target` directly followed `source`. Null stands for the start or end of a case. */
 export interface DirectlyFollows {
   source: string | null
   target: string | null
@@ -224,7 +224,7 @@ export interface TableSchema {
   columns: (Column & { about: string })[]
 }
 
-/** Of saved queries and dashboards. */
+/** Input attributes that validate the name of a saved query or dashboard. */
 export const NAME_VALIDATION = {
   pattern: "[A-Za-z0-9][A-Za-z0-9._\\-]{0,99}",
   title: "Letters, digits and . _ -",

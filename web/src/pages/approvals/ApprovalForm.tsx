@@ -1,4 +1,4 @@
-/** The fields of a question, and a button for each way in which it may go. */
+/** The form of an approval: its fields, and a button for each choice. */
 
 import { useRef, useState } from "react"
 import { flushSync } from "react-dom"
@@ -19,7 +19,7 @@ import {
 
 const NONE: ReadonlyMap<string, string> = new Map()
 
-/** No button is that of the form: Enter in a field would decide. */
+/** Renders the form without a submit button, so that pressing Enter in a field cannot decide by accident. */
 export function ApprovalForm({ question, onDone }: { question: ApprovalDetails; onDone: () => void }) {
   const [fields, choices] = [fieldsOf(question), choicesOf(question)]
   const [values, setValues] = useState<Record<string, Json | undefined>>({})
@@ -53,7 +53,7 @@ export function ApprovalForm({ question, onDone }: { question: ApprovalDetails; 
   const choose = async (choice: ApprovalChoice) => {
     if (isBusy) return
     flushSync(() => {
-      setFieldErrors(NONE) // they were said of another choice, maybe
+      setFieldErrors(NONE) // the errors may belong to a different choice
       setProblem(undefined)
     })
     if (!form.current?.reportValidity()) return

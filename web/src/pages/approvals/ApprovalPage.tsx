@@ -1,4 +1,4 @@
-/** One question of an execution: what it is about, the form to answer it, and what has become of it. */
+/** The page for one approval step: the data to review, the form and the outcome. */
 
 import { useEffect, useRef } from "react"
 import { apiPath, type Execution } from "../../api"
@@ -97,7 +97,7 @@ function ApprovalContent({ execution, step }: ApprovalPageProps) {
   )
 }
 
-/** Whoever works by keys, or listens, goes on from here when the page has come and when its form has gone. */
+/** The page heading. It takes the focus on load and when the form disappears, for keyboard and screen reader users. */
 function Heading({ question }: { question: ApprovalDetails }) {
   const { status, may_answer: mayAnswer } = question
   const heading = useRef<HTMLHeadingElement>(null)
@@ -150,7 +150,7 @@ function Facts({ question }: { question: ApprovalDetails }) {
   )
 }
 
-/** Who has said what. */
+/** Lists the response of each approver. */
 function ApproverResponses({ question }: { question: ApprovalDetails }) {
   const fields = fieldsOf(question)
   return question.decisions.map(({ by, at: time, answer }, place) => (
@@ -177,7 +177,7 @@ const STATUS_NOTES = {
   ended: "It waits for no answer any more.",
 }
 
-/** Who has decided what, and how its execution stands. */
+/** Shows the approvers' responses and the current status of the execution. */
 function Outcome({ question }: { question: ApprovalDetails }) {
   const { data: execution } = useQuery<Execution>(apiPath("executions", question.execution), { gap_ms: 1000 })
   return (
@@ -201,7 +201,7 @@ function Outcome({ question }: { question: ApprovalDetails }) {
   )
 }
 
-/** To what else waits: first that which has for the longest time. */
+/** Links to the list, and to the other approval that has waited longest. */
 function NextApprovalLinks({ question }: { question: ApprovalDetails }) {
   const own = approvalId({ ...question, execution_id: question.execution })
   const next = usePendingApprovals()?.approvals.findLast((one) => approvalId(one) !== own)

@@ -1,4 +1,4 @@
-/** One change that others have to agree to: what it would do, who has agreed, and the buttons to decide. */
+/** The page for one change request: the proposed change, who has approved it, and the available actions. */
 
 import { Check, X } from "lucide-react"
 import { useMemo, useState } from "react"
@@ -134,10 +134,10 @@ export function ChangeRequestPage({ id }: { id: string }) {
   )
 }
 
-/** Pages whose form makes a token, by the path of its call. */
+/** Maps each API path that creates a token to the page that has its form. */
 const TOKEN_PAGES: Record<string, string> = { "/v1/access/tokens": "access", "/v1/cluster/tokens": "cluster" }
 
-/** What is left to do for a call that the cluster does not carry out. */
+/** Explains that the requester must resubmit a call that the cluster does not run automatically after approval. */
 function ResubmitNote({ request }: { request: ChangeRequest }) {
   const { who } = useSession()
   const isOwn = request.by === who.subject
@@ -205,7 +205,7 @@ function ApproverTable({ request }: { request: ChangeRequest }) {
 }
 
 function ProposedChanges({ request }: { request: ChangeRequest }) {
-  // Each answer is another object, and a graph that is drawn anew forgets where one looked.
+  // Memoize by content: every response is a new object, and redrawing the graph would reset its viewport.
   const text = JSON.stringify([request.request, request.before])
   const content = useMemo(() => previewChange(request), [text])
   const { method, path, body } = request.request ?? { method: "", path: "", body: null }

@@ -1,4 +1,4 @@
-/** What has been said about a question, and the ways to say more: ask back, reply, hand it on. */
+/** The discussion of an approval, with actions to request information, reply or delegate. */
 
 import { useState } from "react"
 import { apiPath, post } from "../../api"
@@ -10,7 +10,7 @@ import { TextArea } from "../../components/fields/TextArea"
 import { nameOf } from "../../session"
 import type { ApprovalDetails, DiscussionEntry } from "./approvals"
 
-/** As the node has them. */
+/** These limits match those of the node. */
 const TEXT_MAX = 2000
 const NAME_MAX = 300
 

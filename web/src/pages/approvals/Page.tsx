@@ -1,4 +1,4 @@
-/** What waits for a decision: changes that others have to agree to, and approvals of executions. */
+/** The Approvals page: lists change requests and the approval steps of executions. */
 
 import { Scale } from "lucide-react"
 import { useMemo, useSyncExternalStore } from "react"
@@ -55,7 +55,7 @@ function onResize(changed: () => void) {
   return () => removeEventListener("resize", changed)
 }
 
-/** With who has agreed already. */
+/** Describe what a row is still waiting for, and who has already approved. */
 function describePending(row: ApprovalRow): string {
   if (isApproval(row) && row.may_reply) return "your reply"
   if (!isApproval(row) && needsResubmit(row)) return `${nameOf(row.by)} sends it again`

@@ -1,4 +1,4 @@
-/** Values for somebody who is to judge them, and need not know JSON: texts as texts, records as tables, pictures in place. */
+/** Displays values for approvers who may not know JSON: strings as text, records as tables, and images inline. */
 
 import { useContext, useEffect, useState } from "react"
 import type { Json } from "../../api"
@@ -9,12 +9,12 @@ import { useReader } from "../../masks/RevealScope"
 import { FileView, FileInfoView } from "../../components/FileView"
 import { JsonView, PayloadUrlContext } from "../../components/JsonView"
 
-/** What is bigger than these is shown as a tree, which opens piece by piece. */
+/** A value that exceeds these limits is shown as a collapsible JSON tree. */
 const ROWS_MAX = 50
 const COLUMNS_MAX = 8
 const DEPTH_MAX = 3
 const TEXT_MAX = 20_000
-/** So much of a value in the node's store is fetched without being asked for: a photo. */
+/** Stored payloads up to this size, such as photos, are loaded automatically. */
 const AUTO_FETCH_BYTES_MAX = 16 * 2 ** 20
 
 type Fields = Record<string, Json>
@@ -145,7 +145,7 @@ function FetchedValue({ name, value, payload, depth }: ValueProps & { payload: s
   const reader = useReader()
   useEffect(() => void fetchPayload(url, reader).then(setFound, () => setFound("failed")), [url, reader])
   if (!found) return <em>loading</em>
-  if (found === "failed") return <JsonView value={value} name={name} /> // it has a button that tries again
+  if (found === "failed") return <JsonView value={value} name={name} /> // this view has a retry button
   return "file" in found ? (
     <FileInfoView held={found.file} />
   ) : (

@@ -1,4 +1,4 @@
-/** What an approval asks, and what is made of its answers. Pure. */
+/** Types and pure helpers for approval steps, their forms and their responses. */
 
 import type { InputDeclaration, Json, ProblemLocation } from "../../api"
 import { duration, ms, words } from "../../format"
@@ -23,7 +23,7 @@ export interface ApprovalDetails {
   signal: string
   status: "waiting" | "decided" | "timed_out" | "ended"
   title: string | null
-  /** A long one lies in the node's store. */
+  /** The description. A long one is a reference to a stored payload. */
   text: Json
   show: { name: string; value: Json }[]
   form: ApprovalField[]
@@ -39,11 +39,11 @@ export interface ApprovalDetails {
   talk: DiscussionEntry[]
 }
 
-/** One of the buttons below a question. */
+/** A button on an approval form. */
 export interface ApprovalChoice {
   port: string
   label: string
-  /** What the answer says of it. */
+  /** The fields that this choice adds to the response. */
   says: Record<string, Json>
   look: "" | "primary" | "danger"
 }
@@ -53,7 +53,7 @@ export const headingOf = ({ title, step }: { title?: string | null; step: string
 
 export const toLabel = (name: string) => words(name).replace(/^./, (first) => first.toUpperCase())
 
-/** Named choices look alike: none of them is advised. */
+/** Return the buttons of an approval. Custom choices all have the same style, because none is recommended. */
 export const choicesOf = ({ choices }: Pick<ApprovalDetails, "choices">): ApprovalChoice[] =>
   choices
     ? choices.map((port) => ({ port, label: toLabel(port), says: { choice: port }, look: "" }))
@@ -62,7 +62,7 @@ export const choicesOf = ({ choices }: Pick<ApprovalDetails, "choices">): Approv
         { port: "approved", label: "Approve", says: { approved: true }, look: "primary" },
       ]
 
-/** Those of its form, and a comment, which every answer may have. */
+/** Return the form's fields plus a comment field, which every response may include. */
 export function fieldsOf(approval: Pick<ApprovalDetails, "form" | "choices">): ApprovalField[] {
   const comment: ApprovalField = { name: "comment", type: "string", format: "lines" }
   const form = approval.form.some(({ name }) => name === "comment")
@@ -80,24 +80,24 @@ export function fieldsOf(approval: Pick<ApprovalDetails, "form" | "choices">): A
   })
 }
 
-/** What is left empty is left out: then its default holds. */
+/** Build the response payload. Empty fields are omitted, so that their defaults apply. */
 export const buildResponse = (values: Record<string, Json | undefined>, { says }: ApprovalChoice): Json =>
   ({
     ...Object.fromEntries(Object.entries(values).filter(([, value]) => value !== undefined)),
     ...says,
   }) as Json
 
-/** What the node has said of these fields, as sentences. */
+/** Return the node's validation errors for these fields as sentences, by field name. */
 export function errorsByField(fields: ApprovalField[], places: ProblemLocation[]): Map<string, string> {
   const known = places.filter(({ path }) => fields.some(({ name }) => name === path))
   return new Map(known.map(({ path, message }) => [path, `This ${message}.`]))
 }
 
-/** `approved`, `rejected`, `chose Voucher` */
+/** Describe a response, such as "approved", "rejected" or "chose Voucher". */
 export const verdictOf = ({ choice, approved }: Record<string, Json>) =>
   typeof choice === "string" ? `chose ${toLabel(choice)}` : approved ? "approved" : "rejected"
 
-/** To whoever has answered; `question` is as it stood before. */
+/** Return the confirmation for an approver. Pass the approval as it was before their response. */
 export function confirmationMessage(
   { needed, decisions }: ApprovalDetails,
   { port, label, says }: ApprovalChoice,
@@ -109,12 +109,12 @@ export function confirmationMessage(
   return toLabel(port)
 }
 
-/** `in 2 d 3 h`; minutes are exact enough. */
+/** Format the remaining time to the minute, such as "in 2 d 3 h". */
 export function formatTimeLeft(until: string, now: number): string {
   const minutes = Math.floor((ms(until) - now) / 60_000)
   return minutes < 1 ? "any moment" : `in ${duration(minutes * 60_000)}`
 }
 
-/** Items of loops as people count them: `item 3`, `item 1.2`. */
+/** Format a loop path with 1-based indexes, such as "item 3" or "item 1.2". */
 export const formatLoopItem = (path: number[] = []) =>
   path.length ? `item ${path.map((at) => at + 1).join(".")}` : ""

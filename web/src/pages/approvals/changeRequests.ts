@@ -1,4 +1,4 @@
-/** What waits for somebody's decision: changes that others have to agree to, and approvals of executions. Pure. */
+/** Types and pure helpers for change requests, and for listing them together with pending approval steps. */
 
 import { joinApprovers, type Definition, type Json } from "../../api"
 import { describeOperation } from "../../format"
@@ -20,18 +20,18 @@ export interface ChangeRequest {
   outcome: string | null
   may_agree: boolean
   why_not: string | null
-  /** Why it was carried out before anybody had agreed. */
+  /** The reason given for running the call before it was approved. */
   urgent: string | null
-  /** The cluster does not carry it out: once it is agreed to, whoever asked sends the same again. */
+  /** Whether the requester must resubmit the call after approval, because the cluster does not run it automatically. */
   send_again: boolean
-  /** What the call answered when it was carried out; for whoever asked. */
+  /** The call's response once it has run. Only the requester receives it. */
   answer?: { status: number; body: Json } | null
   request?: { method: string; path: string; body: Json }
   before?: Json
   move?: LabelMove
 }
 
-/** What a call would do to a label of a workflow. */
+/** The change that a call would make to a workflow label. */
 export interface LabelMove {
   label: string
   from_version: number | null
@@ -40,21 +40,21 @@ export interface LabelMove {
   after: Definition | null
 }
 
-/** A step of an execution that whoever looks may decide. */
+/** An approval step that the current user may decide. */
 export interface PendingApproval {
   execution_id: string
   workflow_id: string
   step: string
-  /** Its place in the loops around it. */
+  /** The item index in each enclosing loop. */
   path: number[]
   signal: string
   title: string | null
   at: string
   until: string | null
-  /** It waits for whoever looks because somebody has asked them back. */
+  /** Whether it is listed because an approver requested information from the current user. */
   may_reply?: boolean
   agreed: string[]
-  /** So many have to decide yet, where several do. */
+  /** The number of approvals that are still required. */
   missing: number
 }
 
@@ -73,7 +73,7 @@ type ApprovalRef = Pick<PendingApproval, "execution_id" | "step" | "path">
 export const approvalId = ({ execution_id, step, path }: ApprovalRef) =>
   JSON.stringify([execution_id, step, path])
 
-/** The parts and the query of the address of its question. */
+/** Return the path segments and query parameters of an approval's page. */
 export const approvalRoute = ({
   execution_id,
   step,
@@ -83,28 +83,28 @@ export const approvalRoute = ({
   { path: path.join(",") },
 ]
 
-/** All have agreed, and nothing happens until whoever asked sends it again. */
+/** Return whether the request is approved, and is waiting for the requester to resubmit the call. */
 export const needsResubmit = ({ status, send_again }: ChangeRequest) => status === "agreed" && send_again
 
-/** `me`: the subject of whoever looks. */
+/** Return whether an item needs action from the user whose subject is `me`. */
 export const waitsFor = (me: string, one: ChangeRequest | PendingApproval) =>
   isApproval(one) || (one.status === "waiting" && one.may_agree) || (needsResubmit(one) && one.by === me)
 
-/** How many decisions wait for whoever looks. */
+/** Count the items that need action from the user `me`. */
 export const countPending = ({ decisions, approvals }: ApprovalsResponse, me: string) =>
   decisions.filter((one) => waitsFor(me, one)).length + approvals.length
 
-/** It has been done, and still lacks its agreement. */
+/** Return whether the call was run as urgent and still needs approval. */
 export const isUnapprovedUrgent = ({ urgent, status }: ChangeRequest) => !!urgent && status === "waiting"
 
-/** What waits for whoever looks stands first. */
+/** Merge change requests and approvals into one list. Items that need action from `me` come first. */
 export const rowsOf = ({ decisions, approvals }: ApprovalsResponse, me: string): ApprovalRow[] => [
   ...decisions.filter((one) => waitsFor(me, one)),
   ...approvals.map((one) => ({ ...one, id: approvalId(one) })),
   ...decisions.filter((one) => !waitsFor(me, one)),
 ]
 
-/** Of the schedule, calendar, small value, class, hold or tenant that a path is about. */
+/** Return the name of the resource in an API path, such as a schedule, calendar, key, data class or legal hold. */
 function resourceName(path = ""): string {
   const name =
     /^\/v1\/(?:schedules|calendars|kv|access\/quotas|data\/(?:classes|holds|marks))\/([^/?]+)/.exec(
@@ -117,7 +117,7 @@ function resourceName(path = ""): string {
   }
 }
 
-/** `register workflow payout`, `put rules`, `put schedule nightly: workflow payout` */
+/** Return a title such as "register workflow payout", "put rules" or "put schedule nightly: workflow payout". */
 export function titleOf({ operation, thing, request }: ChangeRequest): string {
   const [kind, ...name] = thing.split(" ")
   const call = `${describeOperation(operation)} ${resourceName(request?.path)}`.trim()
@@ -125,7 +125,7 @@ export function titleOf({ operation, thing, request }: ChangeRequest): string {
   return describeOperation(operation).includes(kind) ? `${call} ${name.join(" ")}` : `${call}: ${thing}`
 }
 
-/** The execution that a call has started, or has changed. */
+/** Return the ID of the execution that the call started or changed. */
 export function executionOf({ answer, request }: ChangeRequest): string | undefined {
   const body = isObject(answer?.body) ? answer.body : {}
   const inPath = /^\/v1\/executions\/(\w+)\//.exec(request?.path ?? "")?.[1]
@@ -136,7 +136,7 @@ export function executionOf({ answer, request }: ChangeRequest): string | undefi
 
 export type RequestAction = "agree" | "refuse" | "withdraw" | "urgent"
 
-/** What came of it: `before` is the request as it was shown. */
+/** Describe the result of an action. `before` is the request as the user saw it before the action. */
 export function describeActionResult(
   verb: RequestAction,
   before: ChangeRequest,
@@ -168,7 +168,7 @@ type ChangePreview =
 const isObject = (value: Json | undefined): value is Record<string, Json> =>
   typeof value === "object" && value !== null && !Array.isArray(value)
 
-/** What there is and what there would be, where the two can be compared: not once it is done. */
+/** Return the current and proposed values, if they can be compared. They cannot once the call has run. */
 export function previewChange({
   operation,
   request,
@@ -186,11 +186,11 @@ export function previewChange({
       kind: "workflow",
       before: isObject(before) ? (before as Definition) : {},
       after: body.workflow as Definition,
-      // The node lets a call wait only when its signatures are theirs, and of this workflow.
+      // The node has already verified that these signers signed this workflow.
       ...(Array.isArray(body.signers) && body.signers.length ? { signers: body.signers.map(String) } : {}),
     }
   if (request?.method === "PUT" && isObject(before) && isObject(body)) {
-    // These two say how it is sent, and are nothing that is kept.
+    // These two fields are request options, and are not part of the stored value.
     const { if_revision: _revision, key: _key, ...after } = body
     const { if_revision: _oldRevision, key: _oldKey, ...current } = before
     return { kind: "fields", before: current, after }

@@ -1,4 +1,4 @@
-/** How a request stands, how many wait for whoever looks, and what was done without an agreement. */
+/** The status badge of a request, the count of pending approvals, and the banner for unapproved urgent changes. */
 
 import { joinApprovers } from "../../api"
 import { count, formatTime, pluralize } from "../../format"
@@ -30,7 +30,7 @@ export const RequestStatusBadge = ({
   </span>
 )
 
-/** Beside the title of the page, in the navigation. */
+/** The navigation badge with the number of items that are waiting for the current user. */
 export function WaitingCount() {
   const latest = usePendingApprovals()
   const { who } = useSession()
@@ -44,7 +44,7 @@ export function WaitingCount() {
   )
 }
 
-/** Above every page of those who manage access. */
+/** Warns access managers, on every page, about urgent changes that still need approval. */
 export function UnapprovedChangeAlarm() {
   return usePermission("access:manage") ? <Alarm /> : null
 }

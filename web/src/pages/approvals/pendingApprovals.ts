@@ -1,5 +1,8 @@
-/** What every page shows of decisions. It is asked once for all who show it, and seldom: the node looks at each execution
- * for an answer. */
+/**
+ * A shared store of pending approvals and change requests, for the indicators on every page.
+ *
+ * All subscribers share one throttled request, because the node scans every execution to serve it.
+ */
 
 import { useSyncExternalStore } from "react"
 import { get } from "../../api"
@@ -15,13 +18,13 @@ let timer: ReturnType<typeof setTimeout> | undefined
 let unsubscribe = () => {}
 const listeners = new Set<() => void>()
 
-/** At once: whoever has decided something sees that it waits no more. */
+/** Reload immediately, so that an item stops appearing as pending as soon as the user has decided it. */
 export async function refreshApprovals() {
   clearTimeout(timer)
   timer = undefined
   requestedAt = Date.now()
   const number = ++requestCount
-  const next = await get<ApprovalsResponse>("/v1/decisions").catch(() => latest) // the next change asks again
+  const next = await get<ApprovalsResponse>("/v1/decisions").catch(() => latest) // retried on the next change
   if (number !== requestCount) return
   latest = next
   for (const listener of listeners) listener()

@@ -1,11 +1,16 @@
-/** How far the log reaches: its segments, the archive, the outside time, the disk, and what is gone. */
+/** Shows the audit log's storage status: segments, archive, trusted timestamps, disk usage and lost records. */
 
 import type { ReactNode } from "react"
 import { bytes, count, duration, pluralize } from "../../format"
 import { renderInlineCode, StatusMark } from "../../components/basics"
 import { type RecordRange, formatRanges, AuditTime } from "./components"
 
-/** The last three are told to who sees all tenants; `archive` and `stamps` where the nodes have one. */
+/**
+ * The status of the audit log.
+ *
+ * `disk`, `archive` and `stamps` are returned only to users who can see all tenants, and the last two only if they
+ * are configured.
+ */
 export interface AuditStatus {
   records: number
   segments: number

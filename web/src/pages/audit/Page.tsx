@@ -1,4 +1,4 @@
-/** Who did what: the records, where they are sent and kept, and what they show an auditor. */
+/** The Audit page: audit records, streams, the archive and compliance reports. */
 
 import { ScrollText } from "lucide-react"
 import { lazy, Suspense, useEffect } from "react"
@@ -19,7 +19,7 @@ export const page: Page = { place: 60, title: "Audit", key: "a", icon: ScrollTex
 
 const POLL_MS = 3000
 
-/** Lag and failures change while the cluster's state does not. */
+/** Poll `path` while the page is visible, because lag and failures change without any change in cluster state. */
 function usePolled<T>(path: string) {
   const query = useQuery<T>(path, { live: false })
   const isVisible = useVisible()

@@ -1,4 +1,4 @@
-/** One record, with its proof. */
+/** Shows one audit record, and lets the user download its inclusion proof. */
 
 import { Download } from "lucide-react"
 import { apiFetch, apiPath } from "../../api"

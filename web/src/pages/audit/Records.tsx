@@ -1,4 +1,4 @@
-/** The records, newest first, of the whole time. */
+/** The searchable list of all audit records, newest first. */
 
 import { useState } from "react"
 import { count, describeOperation } from "../../format"
@@ -17,7 +17,7 @@ const NONE: AuditRecord[] = []
 const idOf = ({ number }: AuditRecord) => `${number}`
 const set = (name: string, value: string) => updateQueryParams({ [name]: value })
 
-/** The table says `start execution`, and the API `startExecution`. */
+/** Convert a displayed action such as `start execution` to its API name, `startExecution`. */
 const operationOf = (displayName: string) =>
   displayName.replace(/ +(.)/g, (_, letter: string) => letter.toUpperCase())
 
@@ -132,11 +132,11 @@ export const Outcome = ({ outcome = "done" }: { outcome?: string }) => (
   <span className={outcome === "done" || outcome === "repeated" ? "" : "bad"}>{outcome}</span>
 )
 
-/** On the clocks of who looks; the address has the offset, so it means the same to whom it is sent. */
+/** A time filter in the user's time zone. The URL includes the UTC offset, so it means the same when shared. */
 function TimeFilter({ name, label, value }: { name: string; label: string; value: string }) {
   const [typed, setTyped] = useState({ clock: "", value: "" })
   const take = (clock: string) => {
-    const next = clock < "1971" ? "" : (timestampsOf(clock, browserTimeZone())[0] ?? "") // a year is 0002, 0020, 0202 first
+    const next = clock < "1971" ? "" : (timestampsOf(clock, browserTimeZone())[0] ?? "") // ignore half-typed years such as 0002, 0020 and 0202
     setTyped({ clock, value: next })
     set(name, next)
   }

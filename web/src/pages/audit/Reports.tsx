@@ -1,4 +1,4 @@
-/** A period by the controls of a standard: what holds, and each exception with the way to its record. */
+/** Compliance reports, which check a period against a standard's controls. Exceptions link to their audit records. */
 
 import { Download } from "lucide-react"
 import { type FormEvent, useEffect, useState } from "react"
@@ -83,7 +83,11 @@ type ReportParams = Record<"standard" | "from" | "to" | "tenant" | "organization
 const pathOf = ({ standard, from, to, tenant, organization }: ReportParams, ...more: string[]) =>
   `${apiPath("compliance", "reports", standard, ...more)}?${new URLSearchParams({ from, to, ...(tenant && { tenant }), ...(organization && { organization }) })}`
 
-/** The node works on it for some seconds with each request, and says how far it is. */
+/**
+ * Request `path` until the response has the field `name`, and return that field.
+ *
+ * The node works on the report for a few seconds per request, and responds with its progress.
+ */
 async function pollUntilReady<T>(
   path: string,
   name: string,

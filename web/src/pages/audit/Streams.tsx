@@ -1,4 +1,4 @@
-/** Where the log is sent, how far behind each stream is, and what did not arrive. */
+/** Lists the audit streams with their destinations, lag and undelivered records. */
 
 import { apiPath, post } from "../../api"
 import { ago, count, duration, pluralize, describeOperation } from "../../format"
@@ -17,7 +17,7 @@ import { type RecordRange, formatRanges, RecordLink } from "./components"
 
 export interface AuditStream {
   name: string
-  /** The tenant whose stream it is; null: the cluster's. */
+  /** The tenant that owns the stream, or null for a cluster-wide stream. */
   of: string | null
   to: string
   as: string

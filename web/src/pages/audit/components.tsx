@@ -1,4 +1,4 @@
-/** What several tabs of the page have. */
+/** Components and helpers that the audit tabs share. */
 
 import { count, formatUtcTime, formatTime } from "../../format"
 import { href, useRoute } from "../../route"
@@ -12,7 +12,7 @@ export const formatRanges = (ranges: RecordRange[]) =>
 
 const dateFormat = new Intl.DateTimeFormat(undefined, { dateStyle: "medium" })
 
-/** Of another year the day says more than the time. */
+/** Shows a timestamp, or only its date if it is from another year. */
 export function AuditTime({ time }: { time: string | number }) {
   const isOld = new Date(time).getFullYear() !== new Date().getFullYear()
   return (
@@ -20,7 +20,7 @@ export function AuditTime({ time }: { time: string | number }) {
   )
 }
 
-/** Opens a record above whatever the page shows. */
+/** A link that opens a record in a dialog over the current tab. */
 export function RecordLink({ number }: { number: number }) {
   const query = new URLSearchParams(useRoute().query)
   query.set("record", `${number}`)

@@ -1,5 +1,9 @@
-/** A search of the log. Records are only ever added, so what was searched is not searched again, as `useRows` would:
- * for a rare caller that is years of segments. */
+/**
+ * Searches the audit log incrementally.
+ *
+ * The log is append-only, so a range is not searched twice. `useRows` would repeat the whole search, which can scan
+ * years of segments for a rare caller.
+ */
 
 import { useCallback, useEffect, useRef, useState } from "react"
 import { apiFetch, type Problem } from "../../api"
@@ -22,19 +26,19 @@ export interface AuditRecord {
   count?: number
 }
 
-/** Newest first. With a cursor there may be more, also when there are none. */
+/** Matching records, newest first. A cursor means that there may be more, even if `records` is empty. */
 export interface AuditSearchResult {
   records: AuditRecord[]
   cursor: string | null
 }
 
 const FIRST_PAGE = 200
-const NEXT_PAGE = 500 // the most that the API gives
-const PREFETCH_ROWS = 100 // rows below those that are seen
+const NEXT_PAGE = 500 // the API's maximum page size
+const PREFETCH_ROWS = 100 // rows to load beyond the visible ones
 const REFRESH_GAP_MS = 2000
-const OVERLAP_S = 60 // a record may come into the log after its time
+const OVERLAP_S = 60 // a record can be appended later than its timestamp
 
-/** What is known, with the first page of a search of the latest time. If that does not reach it, it begins anew. */
+/** Prepend the first page of a newer search to the known results. If that would leave a gap, return only that page. */
 export function mergeNewer(known: AuditSearchResult, newer: AuditSearchResult): AuditSearchResult {
   const newest = known.records[0]?.number ?? 0
   const added = newer.records.filter(({ number }) => number > newest)
@@ -52,7 +56,7 @@ export function useAuditSearch(filter: string) {
   useEffect(() => {
     const stop = new AbortController()
     let found: AuditSearchResult | undefined
-    let searchedAt_s = 0 // by the node's clock; 0: it has not said
+    let searchedAt_s = 0 // on the node's clock; 0 if unknown
     let renewsAt = 0
     let isStale = true
     let isBusy = false
@@ -72,7 +76,7 @@ export function useAuditSearch(filter: string) {
     }
     const wantsMore = () =>
       !found || (!!found.cursor && found.records.length < view.current.last + PREFETCH_ROWS)
-    const wantsNewer = () => isStale && view.current.first === 0 // nothing moves under who has scrolled
+    const wantsNewer = () => isStale && view.current.first === 0 // do not shift rows once the user has scrolled
     const run = async () => {
       if (isBusy) return
       isBusy = true

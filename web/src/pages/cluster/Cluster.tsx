@@ -1,4 +1,4 @@
-/** The nodes: who leads, who votes, where and how far each is, and moving work off one. */
+/** The cluster page, which shows each node's role, region and latency, and lets operators drain nodes. */
 
 import { Plus } from "lucide-react"
 import { useState } from "react"
@@ -24,7 +24,7 @@ export default function ClusterPage() {
   const { data, error: membersError, reload } = useQuery<{ members: Member[] }>("/v1/cluster/members")
   const [isAdding, setAdding] = useState(!!useResubmittedBody())
   const members = data?.members ?? []
-  // A worker without a leader knows no members, and still sees the regions.
+  // Without a leader, a worker cannot list the members but can still list the regions.
   const hasRegions = members.some(({ region }) => region) || membersError?.status === 503
   const regionsQuery = useQuery<Regions>(hasRegions ? "/v1/regions" : null, { gap_ms: 1000 })
   usePolling(regionsQuery.reload, 2000, hasRegions)

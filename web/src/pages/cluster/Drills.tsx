@@ -1,4 +1,4 @@
-/** Drills: asking for one, the one that runs, and the reports of the last ones. */
+/** Region outage drills: the start dialog, the running drill, and recent reports. */
 
 import { useState } from "react"
 import { apiPath, post, send } from "../../api"
@@ -59,7 +59,7 @@ export function DrillDialog({
   )
 }
 
-/** `isHere`: the node that serves the page stands in its region. */
+/** Shows the running drill. `isHere` is true if the node that serves the page is in the drill's region. */
 export function RunningDrill({
   drill,
   isHere,

@@ -1,20 +1,20 @@
-/** A join token, as the command to run on the other host. It is shown once. */
+/** A dialog that creates a join token and shows it once, as the command to run on the new host. */
 
 import { useState } from "react"
 import { makeToken, useResubmittedBody } from "../../components/tokenRequests"
 import { CopyButton, Dialog } from "../../components/basics"
 import { Form } from "../../components/Form"
 
-/** As `checked_region` in node/language/policies/regions.py. */
+/** Must match the node's validation of region names. */
 const REGION_NAME = "[a-z0-9]([a-z0-9\\-]*[a-z0-9])?"
 const REGION_CHARS_MAX = 32
 
-/** By the role of the token: a witness joins as a voter. */
+/** The command's options for each token role. A witness joins with a voter token. */
 const ROLE_OPTIONS: Record<string, string> = { worker: " --role worker", voter: " --role witness" }
 
 interface JoinProps {
   address: string
-  /** Those that there are. */
+  /** The names of the existing regions. */
   regions: string[]
   onClose: () => void
 }

@@ -1,4 +1,4 @@
-/** One node, and what can be done with it. */
+/** A card with one node's status and actions. */
 
 import { apiPath, post, send } from "../../api"
 import { formatEtaRange, count, duration, formatTime, ms } from "../../format"
@@ -12,7 +12,7 @@ const SOON_MS = 14 * 86400_000
 interface CardProps {
   member: Member
   isAsked: boolean
-  /** Its region is, in a drill: it is not down, and comes back by itself. */
+  /** Whether a drill has silenced the node's region. The node is not down, and returns automatically. */
   isSilent: boolean
   onDone: () => void
 }
@@ -143,7 +143,7 @@ const RESOURCES = new Map([
   ["memory", "Memory"],
 ])
 
-/** What steps with `resources` have there, of what it offers them. */
+/** Shows the node's reserved and total capacity for steps that declare `resources`. */
 function Resources({ member: { offered, reserved, limits, why_watched } }: { member: Member }) {
   if (!offered) return null
   const text = (name: string, amount = 0) => count(name === "memory" ? +(amount / GIB).toFixed(2) : amount)

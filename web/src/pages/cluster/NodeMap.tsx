@@ -1,4 +1,4 @@
-/** Nodes around the one that leads, as far away as a message takes to them and back. */
+/** A diagram of the nodes around the leader, in which distance represents round-trip time. */
 
 import type { Member } from "./types"
 
@@ -6,7 +6,7 @@ const WIDTH = 340
 const HEIGHT = 190
 const RINGS_MS = [1, 10, 100]
 
-/** Logarithmic: from 0.1 ms in the middle to 200 ms at the edge. */
+/** Convert a round-trip time to a radius on a log scale, from 0.1 ms at the center to 200 ms at the edge. */
 const distance = (rtt_ms: number) => {
   const part = Math.log10(Math.max(0.1, Math.min(200, rtt_ms)) / 0.1) / Math.log10(2000)
   return 24 + part * (HEIGHT / 2 - 38)

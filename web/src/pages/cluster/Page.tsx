@@ -1,4 +1,4 @@
-/** The nodes and their regions. The page is fetched when somebody first opens it. */
+/** Registers the cluster page, which is loaded lazily. */
 
 import { Network } from "lucide-react"
 import { lazy, Suspense } from "react"

@@ -1,4 +1,4 @@
-/** Regions: whether the loss of any is survived, how far they are from each other, and draining one. */
+/** Shows the latency between regions and whether the cluster survives losing one, and lets operators drain a region. */
 
 import { type ReactNode, useState } from "react"
 import { apiPath, post } from "../../api"
@@ -89,7 +89,7 @@ interface RegionSectionProps {
   name: string
   view: Regions
   onDone: () => void
-  /** Its nodes. */
+  /** The cards of the region's nodes. */
   children: ReactNode
 }
 

@@ -1,4 +1,4 @@
-/** What the node says of members and regions, and words for it. */
+/** API types and formatting helpers for cluster members and regions. */
 
 import type { EtaRange } from "../../api"
 
@@ -28,7 +28,10 @@ export interface Member {
   certificate_expires_at?: string | null
   has_walls?: boolean | null
   why_no_walls?: string
-  /** To steps with `resources`: `cpu` in processors, `memory` in bytes, and what is counted. */
+  /**
+   * The capacity for steps that declare `resources`: `cpu` in cores, `memory` in bytes, and custom resources as
+   * counts.
+   */
   offered?: Record<string, number> | null
   reserved?: Record<string, number> | null
   limits?: "kernel" | "watched" | null
@@ -45,7 +48,7 @@ export interface Drain {
 }
 
 export interface Region {
-  /** Empty: the nodes that name none. */
+  /** Empty for the group of nodes that have no region. */
   name: string
   status: "up" | "partly_up" | "down" | "silent"
   nodes: number

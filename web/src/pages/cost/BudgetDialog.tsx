@@ -1,4 +1,4 @@
-/** The form of a budget. */
+/** The dialog that creates or edits a budget. */
 
 import { useState } from "react"
 import { apiPath, send } from "../../api"
@@ -22,7 +22,7 @@ const PRIORITIES = [..."987654321"].map((least): [string, string] => [
 
 interface BudgetDialogProps {
   known: Budget | undefined
-  /** Of a new one. */
+  /** The tenant to preselect for a new budget. */
   tenant: string
   taken: string[]
   onSaved: () => void

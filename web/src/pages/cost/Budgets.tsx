@@ -1,4 +1,4 @@
-/** The budgets: what each has spent, and when it will be used up. */
+/** Lists the budgets, each with its spending and a forecast of when it runs out. */
 
 import { Pencil, Plus, Trash2 } from "lucide-react"
 import { useState } from "react"
@@ -17,7 +17,7 @@ import { costPath } from "./scope"
 import type { Budget } from "./types"
 import { CostLoadingNote } from "./Spending"
 
-const REFRESH_MS = 10_000 // as often as the leader looks
+const REFRESH_MS = 10_000 // the interval at which the leader evaluates budgets
 const SHOWN_MAX = 500
 const STATES = ["used_up", "warned", "free", "unpriced"]
 
@@ -112,7 +112,7 @@ export function Budgets() {
   )
 }
 
-/** A month's by its day, a day's by its time. */
+/** Describe when the budget runs out: a date for a monthly budget, or a time for a daily one. */
 function describeExhaustion({ state, forecast, period }: Budget): string {
   if (state === "used_up") return "already"
   if (!forecast) return NO_VALUE

@@ -1,4 +1,4 @@
-/** The frame of the page: its tabs. Which one is open, and what it is about, is in the address. */
+/** The layout of the Cost page. The selected tab and the filters are stored in the URL. */
 
 import { Download, RefreshCw } from "lucide-react"
 import { useState } from "react"

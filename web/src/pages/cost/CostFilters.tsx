@@ -1,4 +1,4 @@
-/** The line in which period, tenant and workflow are chosen. */
+/** The filter bar that selects the period, tenant and workflow. */
 
 import { updateQueryParams } from "../../route"
 import { useSession } from "../../session"
@@ -23,7 +23,7 @@ export const optionsOf = (all: string, names: (string | undefined)[]): Option[] 
   ...[...new Set(names)].toSorted().flatMap((name): Option[] => (name ? [[name, name]] : [])),
 ]
 
-/** `lines`: by workflow, of the whole period. */
+/** Renders the filters. The options come from `lines`, the cost by workflow for the whole period. */
 export function CostFilters({ scope, lines }: { scope: CostScope; lines: CostLine[] }) {
   const { who } = useSession()
   const { last, month, since, until, tenant = "", workflow = "" } = scope

@@ -1,4 +1,4 @@
-/** The lines of a report as a table. They are shown as the node has rounded them, so they add up to its total. */
+/** Tables for a cost report. Amounts use the node's rounding, so that the lines add up to the total. */
 
 import { count } from "../../format"
 import { ExecutionId } from "../../components/basics"
@@ -17,11 +17,11 @@ const LINE_HINTS: Partial<Record<CostLine["what"], string>> = {
   not_in_tables: "(above all, executions that have not ended)",
 }
 
-/** The same for a workflow's lines of all days. */
+/** Return the key of a line's chart series. A workflow has the same key on every day. */
 export const seriesKey = ({ what, tenant, workflow_id }: CostLine) =>
   what === "used" ? JSON.stringify([tenant, workflow_id]) : what
 
-/** `drawn`: the keys of the workflows that have a colour. */
+/** Return the CSS color class of a line. `drawn` lists the keys of the workflows that have their own color. */
 export const colorClassOf = (line: CostLine, drawn: string[]) =>
   `cost-${line.what === "idle" ? "idle" : drawn.includes(seriesKey(line)) ? drawn.indexOf(seriesKey(line)) : "rest"}`
 
@@ -99,7 +99,11 @@ export function CostTable({
   )
 }
 
-/** A tenant leads to its workflows, a workflow to its steps, and an execution of the present tenant to its page. */
+/**
+ * Shows a line's name as a drill-down link.
+ *
+ * A tenant links to its workflows, a workflow to its steps, and an execution of the current tenant to its page.
+ */
 function LineName({ line, way }: { line: CostLine; way: string }) {
   const { query } = useRoute()
   const { who } = useSession()
@@ -116,7 +120,7 @@ function LineName({ line, way }: { line: CostLine; way: string }) {
   return by ? <a href={href(["cost"], below)}>{lineLabel(line)}</a> : lineLabel(line)
 }
 
-/** The latest first; used and idle side by side. */
+/** The cost per day, newest first, with separate columns for used and idle capacity. */
 export function DailyCostTable({ report: { lines, total, currency } }: { report: CostReport }) {
   const parts = total.idle === null ? [] : ["used", "idle"]
   const sum = (some: CostLine[]) =>

@@ -1,4 +1,4 @@
-/** The bill of what the page is about, as a file. */
+/** The dialog that downloads the selected costs as a FOCUS CSV file. */
 
 import { Dialog } from "../../components/basics"
 import { Form } from "../../components/Form"

@@ -1,4 +1,4 @@
-/** What it all costs. The page is fetched when somebody first opens it. */
+/** The Cost page: spending, budgets and rightsizing. Its code is loaded on first use. */
 
 import { Coins } from "lucide-react"
 import { lazy, Suspense } from "react"

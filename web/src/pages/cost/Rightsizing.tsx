@@ -1,4 +1,4 @@
-/** What steps ask for, what they need, and why; and how many nodes would do. */
+/** Compares the resources that steps request with their usage, and recommends step sizes and node counts. */
 
 import { useState } from "react"
 import { bytes, count, pluralize } from "../../format"
@@ -17,7 +17,7 @@ import type { NodeClassAdvice, StepSize } from "./types"
 import { CopyableSnippet } from "./Spending"
 
 const STEPS_SHOWN = 50
-/** What stands first is listed first. */
+/** The label of each verdict, in the order in which steps are listed. */
 const VERDICTS = {
   change: "change it",
   add: "give it resources",
@@ -175,7 +175,7 @@ function formatRequested({ asks }: StepSize): string {
   ].join(", ")
 }
 
-/** The memory of a step without `resources` is that of the runner that it shares. */
+/** Format a step's p99 usage. For a step without `resources`, the memory is that of its shared runner. */
 function formatUsage({ asks, cpu, memory_bytes: memory }: StepSize): string {
   if (!cpu || !memory) return NO_VALUE
   const processors = `${cpu.is_more ? "> " : ""}${numberText(Math.max(1, Math.ceil(cpu.p99 * 100 - 1e-9)) / 100)} cpu`

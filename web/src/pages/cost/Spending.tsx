@@ -1,4 +1,4 @@
-/** What was spent: day by day in a chart, and in a table by what one chooses. */
+/** Shows spending as a daily chart, and as a table with a selectable grouping. */
 
 import { useState } from "react"
 import { count, pluralize } from "../../format"
@@ -16,7 +16,7 @@ import { decimalPlaces, isZeroAmount, moneyText, fractionOf, sumText } from "./m
 import { costPath, daysOf, type CostScope } from "./scope"
 import type { CostLine, CostReport } from "./types"
 
-const SERIES_MAX = 5 // as many workflows have a colour
+const SERIES_MAX = 5 // the number of workflows that get their own color
 const GROUPINGS = ["workflow", "tenant", "day", "tag", "step", "execution"]
 const EXAMPLE_PRICES = `currency = "EUR"
 
@@ -135,7 +135,7 @@ export const CopyableSnippet = ({ text, label }: { text: string; label: string }
 
 function Totals({ report: { total, currency, lines } }: { report: CostReport }) {
   const money = (amounts: string[]) => `${sumText(amounts, decimalPlaces(total.rounded))} ${currency}`
-  const idle = lines.flatMap(({ what, rounded }) => (what === "idle" ? rounded : [])) // as the table has it
+  const idle = lines.flatMap(({ what, rounded }) => (what === "idle" ? rounded : [])) // rounded as in the table
   const part = (name: string, amount: string, shown = [amount]) => (
     <Fact name={name}>
       {money(shown)}{" "}
@@ -158,7 +158,7 @@ const abbreviateList = (names: string[]) =>
   names.slice(0, NAMED_MAX).join(", ") +
   (names.length > NAMED_MAX ? ` and ${count(names.length - NAMED_MAX)} more` : "")
 
-/** Why the total may be too low. */
+/** Warns that the total may be too low, because prices are missing or old days are no longer retained. */
 function MissingCostWarnings({ report: { unpriced, since, kept_since } }: { report: CostReport }) {
   const maySet = usePermission("cluster:admin")
   const nodes = unpriced.nodes.length

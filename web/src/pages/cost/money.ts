@@ -1,4 +1,8 @@
-/** Money is decimal text, and is counted in whole billionths. Floats are for drawing and for shares only. */
+/**
+ * Exact arithmetic for money.
+ *
+ * Amounts are decimal strings, and are added as integer billionths. Floats are used only for charts and percentages.
+ */
 
 const DIGITS = 9
 
@@ -7,12 +11,11 @@ function billionthsOf(amount: string): bigint {
   return BigInt(whole + part.padEnd(DIGITS, "0"))
 }
 
-/** Behind its point. */
 export const decimalPlaces = (amount: string) => amount.split(".")[1]?.length ?? 0
 
 export const isZeroAmount = (amount: string) => !billionthsOf(amount)
 
-/** 1,234.50: the sum of these, with so many digits; a half is rounded up. */
+/** Format the sum of the amounts, such as "1,234.50", rounded half up to `digits` decimal places. */
 export function sumText(amounts: string[], digits: number): string {
   const [last, one] = [10n ** BigInt(DIGITS - digits), 10n ** BigInt(digits)]
   const units = (amounts.reduce((sum, amount) => sum + billionthsOf(amount), 0n) + last / 2n) / last
@@ -22,9 +25,9 @@ export function sumText(amounts: string[], digits: number): string {
 
 export const moneyText = (amount: string, digits = decimalPlaces(amount)) => sumText([amount], digits)
 
-/** null: the whole is nothing. */
+/** Return `amount` as a fraction of `whole`, or null if `whole` is zero. */
 export const fractionOf = (amount: string, whole: string) => (isZeroAmount(whole) ? null : +amount / +whole)
 
-/** As the API takes it for a budget. */
+/** Return whether the API accepts the text as a budget amount. */
 export const isBudgetAmount = (text: string) =>
   /^(0|[1-9]\d{0,8})(\.\d{1,9})?$/.test(text) && !isZeroAmount(text)

@@ -1,4 +1,4 @@
-/** Which days and whose cost is asked about. The address has it under the names that the API takes. */
+/** The period, tenant and workflow of a cost report. The URL stores them under the API's parameter names. */
 
 import { type UrlParameters, withQueryString } from "../analytics/queries"
 
@@ -19,7 +19,7 @@ export const DAY_MS = 86_400_000
 
 export const dayText = (time: number) => new Date(time).toISOString().slice(0, 10)
 
-/** Of a report, those that are kept and have begun. */
+/** Return the days of a report that are within the retention period and not in the future. */
 export function daysOf(report: Record<"since" | "until" | "kept_since" | "as_of", string>): string[] {
   const first = Math.max(Date.parse(report.since), Date.parse(report.kept_since))
   const last = Math.min(Date.parse(report.until), Date.parse(report.as_of))

@@ -1,4 +1,4 @@
-/** What the routes under /v1/cost answer. Money is decimal text. */
+/** Response types of the `/v1/cost` routes. Amounts of money are decimal strings. */
 
 import type { DataCompleteness } from "../analytics/types"
 
@@ -12,13 +12,13 @@ export interface CostLine {
   execution_id?: string
   count?: number
   amount: string
-  /** Up or down, so that the lines add up to the total. */
+  /** The amount, rounded up or down so that the lines add up to the total. */
   rounded: string
 }
 
 export interface CostReport {
   by: string
-  /** null: there is no price list. */
+  /** Null if there is no price list. */
   currency: string | null
   since: string
   until: string
@@ -57,7 +57,7 @@ export interface Budget {
 
 interface MeasuredUsage {
   p99: number
-  /** `p99` is a limit that attempts have met. */
+  /** Whether attempts hit their limit, so that `p99` is only a lower bound. */
   is_more: boolean
 }
 
@@ -65,7 +65,7 @@ export interface StepSize {
   workflow: string
   version: number
   step: string
-  /** null: it takes a slot. */
+  /** The requested resources, or null if the step only occupies a slot. */
   asks: Record<string, number | string> | null
   attempts: number
   attempts_lacking: number

@@ -1,4 +1,4 @@
-/** Dead letters: steps that failed for good, alike ones together, and what can be decided about them. */
+/** The dead-letter queue page. It groups similar failures, and lets operators redrive, resolve or purge them. */
 
 import { Inbox } from "lucide-react"
 import { useEffect, useMemo, useState } from "react"
@@ -132,7 +132,7 @@ function DeadLettersPage() {
   })
   const now = useNow(5000)
   const [bulkAction, setBulkAction] = useState<"redrive" | "purge">()
-  /** What *Show* has opened in the panel is open in its row too. */
+  /** Return a row's error message, including any values that were revealed in the panel. */
   const messageOf = ({ id, error }: DeadLetter) => (opened?.id === id ? opened.error : error).message
   const set = (name: string, value: string | undefined) => updateQueryParams({ [name]: value })
   return (
@@ -439,7 +439,10 @@ interface BulkActionProps {
   onDone: () => void
 }
 
-/** First says how many it would be; up to the newest that was counted, so that later ones are not touched. */
+/**
+ * Redrives or purges all matching dead letters. It shows their count first, and leaves any that arrive later
+ * untouched.
+ */
 function BulkActionDialog({ verb, filter, onClose, onDone }: BulkActionProps) {
   const body = Object.keys(filter).length ? filter : { all: true }
   const [preview, setPreview] = useState<{ matched: number; up_to: string }>()

@@ -1,4 +1,4 @@
-/** `class` and `subject`: of inputs, of steps and of the workflow. */
+/** Fields for the data classification (`class` and `subject`) of inputs, steps and the workflow. */
 
 import { useState } from "react"
 import type { Json, WorkflowNode } from "../../api"
@@ -19,7 +19,7 @@ interface ClassificationFieldProps {
   hint: string
 }
 
-/** `none` stands alone. */
+/** A multi-select for data classes. `none` cannot be combined with another class. */
 export function DataClassField({ value, onChange, hint }: ClassificationFieldProps) {
   const names = namesOf(value)
   const choose = (next: Json | undefined) => {

@@ -1,4 +1,4 @@
-/** The editor, put together: draw a workflow, run it, save it as a new version. */
+/** The root component of the editor, where users build a workflow, run it, and save it as a new version. */
 
 import { Save } from "lucide-react"
 import { type ReactNode, useCallback, useEffect, useMemo, useState } from "react"
@@ -66,7 +66,7 @@ function EditorContent(start: EditorOptions) {
   )
   const schemas = schema?.$defs ?? NO_SCHEMAS
   const { query } = useRoute()
-  // An address may name any workflow beside `example`: only what is one runs by being opened.
+  // A URL can combine `example` with any workflow. Only a real example may run automatically on opening.
   const isExample = query.has("example") && !!start.beginning?.name.startsWith("example ")
   const openedExecution = query.get("execution") ?? undefined
   const running = useRunController(
@@ -99,7 +99,7 @@ function EditorContent(start: EditorOptions) {
   useEffect(() => {
     const onKey = (event: KeyboardEvent) => {
       if (!(event.ctrlKey || event.metaKey) || event.key.toLowerCase() !== "s") return
-      event.preventDefault() // in a field, too: the browser would save its page
+      event.preventDefault() // also inside a field, or the browser would offer to save the page
       if (document.querySelector("dialog[open]")) return
       if (canRun && mayWrite) setDialog("save")
       else if (faults.length) showToast(`Not saved: ${faults[0].step} ${faults[0].message}`, { bad: true })
@@ -108,7 +108,8 @@ function EditorContent(start: EditorOptions) {
     return () => removeEventListener("keydown", onKey)
   })
 
-  // The canvas stands outside: for a context that changes with each key, React looks through all that is inside it.
+  // The canvas stays outside these contexts. They change on every keystroke, and React then walks their whole
+  // subtree.
   const withContexts = (parts: ReactNode) => (
     <EditorContext value={editing}>
       <RunContext value={running}>
@@ -166,7 +167,7 @@ function EditorContent(start: EditorOptions) {
   )
 }
 
-/** The panel of what is chosen: steps, a note, an edge, or the workflow itself. */
+/** The properties panel for the selected steps, note or edge, or for the workflow if nothing is selected. */
 function SelectionPanel({ steps }: { steps: CanvasActions }) {
   const { drawing } = useEditor()
   const { rename, removeSteps } = steps
@@ -177,7 +178,7 @@ function SelectionPanel({ steps }: { steps: CanvasActions }) {
   if (step)
     return (
       <StepForm
-        key={drawing.steps.indexOf(step)} // not its id: who gives it another one goes on in the next field
+        key={drawing.steps.indexOf(step)} // not the step ID, so that a rename does not lose the focus
         node={step.data.node}
         onRename={(id) => rename(step.id, id)}
         onRemove={removeSteps}

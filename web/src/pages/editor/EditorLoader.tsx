@@ -1,5 +1,8 @@
-/** What the editor is opened with: a registered workflow, what an execution has run, an example, or nothing; and
- * the draft of it that goes on. */
+/**
+ * Loads the editor's initial workflow, and the draft to resume if there is one.
+ *
+ * The workflow is a registered version, the definition of an execution, an example, or empty.
+ */
 
 import { ReactFlowProvider } from "@xyflow/react"
 import { useEffect, useMemo } from "react"
@@ -49,7 +52,7 @@ function EditorSession({ id, query, onDraft }: EditorSessionProps) {
     const definition = example ? exampleNamed(example) : undefined
     return definition && { name: `example ${example}`, definition }
   }, [executed.data, testRun.data, id, execution, example])
-  // The version that has run was deleted, and its number may be another one's.
+  // The executed version may have been deleted, and its number reused by another version.
   const isVersionDeleted =
     !!id &&
     !!executed.data &&
@@ -69,7 +72,7 @@ function EditorSession({ id, query, onDraft }: EditorSessionProps) {
   const isMissing = id ? !registered.data : execution && (!executed.data || (mayBeTestRun && !testRun.data))
   if (isVersionDeleted || (id && execution && !query.has("draft") && !executed.data && !executed.error))
     return null
-  const isOrphanedDraft = problem?.status === 404 && found?.copy // a draft outlives what it was begun from
+  const isOrphanedDraft = problem?.status === 404 && found?.copy // a draft outlives its source
   if (!found || found.problem || (isMissing && !isOrphanedDraft))
     return <ProblemNote problem={found?.problem ?? (found && problem)} />
   return (

@@ -1,4 +1,4 @@
-/** The editor's page. All of it is a script of its own, which is fetched when somebody first opens it. */
+/** The editor page. Its code is a separate chunk that is loaded on first use. */
 
 import { lazy, Suspense } from "react"
 import type { Page } from ".."

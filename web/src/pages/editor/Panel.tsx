@@ -1,4 +1,4 @@
-/** The frame beside the canvas, for what is chosen. */
+/** The frame of the properties panel next to the canvas. */
 
 import { Trash2 } from "lucide-react"
 import type { ReactNode, SyntheticEvent } from "react"
@@ -14,7 +14,7 @@ export function Panel({
   onRemove?: () => void
   children: ReactNode
 }) {
-  // What is typed in a panel is one step back. A click or a dropped file may take it away, and so begins another.
+  // Typing in a panel is one undo step. A click or a dropped file may remove the typed text, so it starts a new one.
   const { settle } = useEditor()
   const settleAt = (selector: string) => (event: SyntheticEvent) => {
     if ((event.target as Element).closest(selector)) settle()

@@ -1,4 +1,4 @@
-/** The panel of the chosen step. */
+/** The properties panel of the selected step. */
 
 import { type ReactNode, useState } from "react"
 import type { WorkflowNode } from "../../api"
@@ -15,7 +15,7 @@ import { schemaOfStep } from "./steps/schemas"
 
 interface StepFormProps {
   node: WorkflowNode
-  /** Gives false where it was refused. */
+  /** Renames the step. Resolves to false if the rename was rejected. */
   onRename: (id: string) => Promise<boolean>
   onRemove: () => void
   edges: ReactNode

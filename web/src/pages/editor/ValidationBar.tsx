@@ -1,4 +1,4 @@
-/** Below the canvas: whether it runs, and what is wrong. */
+/** The status bar below the canvas, which shows validation errors and warnings. */
 
 import { Findings } from "../../components/Findings"
 import type { ValidationResult } from "../../components/useValidation"

@@ -1,4 +1,4 @@
-/** The panel of the workflow itself: its title, inputs, limits and language. */
+/** The properties panel of the workflow: its title, inputs, limits and language version. */
 
 import type { Definition, Json } from "../../api"
 import { textOf } from "../../json"

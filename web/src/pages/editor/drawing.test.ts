@@ -3,7 +3,7 @@ import type { Definition } from "../../api"
 import { definitionOf, drawingOf, freeId, idsOf } from "./drawing"
 import { withRenamedSteps } from "./canvas/stepRenames"
 
-/** As the original editor exports it. */
+/** A definition as the original editor exports it. */
 const exported: Definition = {
   nodes: [
     { id: "1", type: "number", data: { value: 5, label: "number 1" }, position: { x: 0, y: 0 } },
@@ -19,7 +19,7 @@ const exported: Definition = {
   edges: [
     { id: "reactflow__edge-1-2", source: "1", target: "2", targetHandle: null },
     { id: "reactflow__edge-2true-3", source: "2", target: "3", sourceHandle: "true", targetHandle: null },
-    { source: "2", target: "3", condition: "false" }, // by the old name
+    { source: "2", target: "3", condition: "false" }, // the legacy name of `sourceHandle`
     { source: "1", target: "3", sourceHandle: "" }, // a port that is never taken
   ],
 }

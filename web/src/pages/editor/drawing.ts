@@ -1,4 +1,8 @@
-/** A definition on the canvas, and back. What the canvas does not know (fields of other tools, policies) stays as it was. */
+/**
+ * Converts between a workflow definition and a `Drawing`, the editable form that the canvas uses.
+ *
+ * Fields that the canvas does not know, such as policies and the fields of other tools, are preserved.
+ */
 
 import type { Definition, Json, WorkflowEdge, WorkflowNode } from "../../api"
 import { type Point, portOf, type Positions, positionsOf } from "../../graph/layout"
@@ -8,12 +12,12 @@ export interface DrawnStep {
   position: Point
   data: { node: WorkflowNode }
   selected?: boolean
-  /** Of a loop: its body is not shown. */
+  /** Whether the step is a collapsed loop, whose body is hidden. */
   isFolded?: boolean
 }
 
 export interface DrawnEdge {
-  /** The canvas's own: edges of a definition need none. */
+  /** An ID that only the canvas uses. Edges in a definition do not need one. */
   id: string
   source: string
   target: string
@@ -25,7 +29,7 @@ export interface DrawnEdge {
 export interface Drawing {
   steps: DrawnStep[]
   edges: DrawnEdge[]
-  /** Everything of the definition but its steps and edges. */
+  /** The definition without its steps and edges. */
   rest: Definition
   chosenNotes?: string[]
 }
@@ -82,7 +86,12 @@ export function edgeOf({ source, target, sourceHandle, data: { edge } }: DrawnEd
 
 const definitionCache = new WeakMap<Definition, Definition>()
 
-/** What is not changed is the same object as the last time: a step, an edge, their lists, and after mere choosing all. */
+/**
+ * Convert a `Drawing` to a definition.
+ *
+ * Unchanged steps, edges and lists retain their object identity. So does the whole definition if only the selection
+ * has changed.
+ */
 export function definitionOf({ steps, edges, rest }: Drawing): Definition {
   const last = definitionCache.get(rest)
   const reuseIfEqual = <T>(next: T[], before?: T[] | null) =>
@@ -97,7 +106,7 @@ export function definitionOf({ steps, edges, rest }: Drawing): Definition {
   return next
 }
 
-/** A step with other settings; its id stays. */
+/** Replace the settings of the step that has the ID of `node`. */
 export function withStep(drawing: Drawing, node: WorkflowNode): Drawing {
   const steps = drawing.steps.map((step) => (step.id === node.id ? { ...step, data: { node } } : step))
   return { ...drawing, steps }
@@ -105,7 +114,7 @@ export function withStep(drawing: Drawing, node: WorkflowNode): Drawing {
 
 export const idsOf = ({ steps }: Drawing) => new Set(steps.map(({ id }) => id))
 
-/** `http`, then `http_2`, … */
+/** Return an unused ID: `http`, then `http_2`, and so on. */
 export function freeId(taken: ReadonlySet<string>, preferred: string): string {
   const name = taken.has(preferred) ? preferred.replace(/_\d+$/, "") : preferred
   let id = name
@@ -121,7 +130,7 @@ export function withPositions(drawing: Drawing, positions: Positions): Drawing {
   return { ...drawing, steps }
 }
 
-/** Pinned results follow their steps: `nameOf` gives the id that a step has from here on, or none where it is gone. */
+/** Update pinned results after steps change. `nameOf` returns a step's new ID, or undefined if it was removed. */
 export function remapPinnedResults(
   rest: Definition,
   nameOf: (step: string) => string | undefined,

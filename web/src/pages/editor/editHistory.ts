@@ -1,4 +1,4 @@
-/** A drawing with its way back and forth. Pure. */
+/** The editor's undo and redo history, as pure functions. */
 
 import type { Definition, Workflow } from "../../api"
 import { isPoint } from "../../graph/layout"
@@ -8,7 +8,7 @@ import { definitionOf, type Drawing, drawingOf, EMPTY_DEFINITION, withPositions 
 
 export const UNDO_STEPS_MAX = 100
 
-/** How it was. What was read from a draft is drawn only when somebody goes there: a hundred would take seconds. */
+/** One state in the history. Entries from a draft get their `Drawing` lazily, because 100 would take seconds. */
 export interface HistoryEntry {
   base: Workflow | undefined
   drawing?: Drawing
@@ -16,15 +16,20 @@ export interface HistoryEntry {
 }
 
 export interface EditHistory {
-  base: Workflow | undefined // the version that is changed, maybe without its payload; of a new workflow there is none
+  // The version being edited, possibly without its definition. It is undefined for a new workflow.
+  base: Workflow | undefined
   present: Drawing
   past: HistoryEntry[]
   future: HistoryEntry[]
-  name: string // of the last change
-  doubts?: ValidationIssue[] // about the file that was opened by it
+  name: string // the name of the last change
+  doubts?: ValidationIssue[] // warnings from the last change, such as a file import
 }
 
-/** Level 1 takes keys in any letter case and steps of one id, and the canvas does not. Throws for what is no workflow. */
+/**
+ * Normalize a definition for the canvas. Throws if the value is not a workflow.
+ *
+ * Language version 1 allows keys in any letter case and duplicate step IDs, but the canvas does not.
+ */
 export const normalizeForCanvas = (found: unknown) =>
   withUniqueIds(normalizeDefinition(found).definition).definition
 
@@ -39,7 +44,7 @@ export const createHistory = (
   name: "",
 })
 
-/** With each step where it stood, also on top of another. Throws for what is no workflow. */
+/** Build a `Drawing` with the exact saved positions, even if steps overlap. Throws if the value is not a workflow. */
 export function restoreDrawing(found: unknown): Drawing {
   const definition = normalizeForCanvas(found)
   const positioned = definition.nodes!.filter(({ position }) => isPoint(position))
@@ -50,7 +55,7 @@ export const definitionAt = (entry: HistoryEntry) => (entry.definition ??= defin
 const drawingAt = (entry: HistoryEntry) => entry.drawing ?? restoreDrawing(entry.definition)
 const currentEntry = ({ base, present }: EditHistory): HistoryEntry => ({ base, drawing: present })
 
-/** Changes under one `name` that follow each other are one step back. */
+/** Record a change. Consecutive changes with the same non-empty `name` form one undo step. */
 export function recordChange(
   history: EditHistory,
   name: string,

@@ -1,4 +1,4 @@
-/** What all parts of the editor know of the drawing, and how they change it. */
+/** The React context through which the editor's components read and change the workflow. */
 
 import { createContext, use } from "react"
 import type { Definition } from "../../api"
@@ -9,13 +9,13 @@ import type { Schema } from "./fields/SchemaForm"
 import type { StepType } from "./steps/catalogue"
 import type { EditHistory } from "./editHistory"
 
-/** Where the values beside the steps come from, after those that are pinned. */
+/** The source of the sample values that are shown for steps. Pinned results take precedence. */
 export interface SampleSource {
-  /** The newest first: the trials since the last run, and that. */
+  /** The IDs of the last full run and of the test runs since then, newest first. */
   execution?: string[]
-  /** In a loop: the number of the element. */
+  /** The index of the loop item. */
   item?: number
-  /** Another one whenever the execution has got further: values are asked for again. */
+  /** A key that changes whenever the execution advances, so that the values are fetched again. */
   progress: string
 }
 
@@ -24,18 +24,18 @@ export interface EditorState {
   drawing: Drawing
   definition: Definition
   level: 1 | 2
-  /** Those of this level. */
+  /** The step types of the workflow's language version. */
   types: StepType[]
-  /** Of expressions at level 2. */
+  /** The expression functions of language version 2. */
   functions: FunctionDoc[]
   schemas: Record<string, Schema>
   verdict: ValidationResult | undefined
   source: SampleSource
-  /** A step on the way back; changes under one `name` that follow each other are one. */
+  /** Applies an undoable change. Consecutive changes with the same `name` form one undo step. */
   change: (name: string, next: (before: Drawing) => Drawing, doubts?: ValidationIssue[]) => void
-  /** The drawing as it is stays a step of the way back, whatever the name of the next change. */
+  /** Ends the current undo step, so that the next change starts a new one regardless of its name. */
   settle: () => void
-  /** What is no step on the way back: choosing, and the moments of a drag. */
+  /** Applies a change without an undo step, such as a selection or an intermediate drag position. */
   setDrawing: (next: (before: Drawing) => Drawing) => void
   choose: (step: string) => void
   undo: () => void

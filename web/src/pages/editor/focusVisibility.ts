@@ -1,10 +1,10 @@
-/** Values, findings and the result of a run come late, and take room above the field that somebody types in. */
+/** Stops late content (values, validation messages, run results) from pushing the focused field out of view. */
 
 const FIELD_SELECTOR = "input, textarea, [contenteditable=true]"
 
-/** Keeps the field of this panel that has the focus in sight, until somebody scrolls. Gives what ends that. */
+/** Keep the panel's focused field visible until the user scrolls. Return a cleanup function. */
 export function keepFocusedFieldVisible(panel: HTMLElement): () => void {
-  let visibleRatio = 0 // how much of the field
+  let visibleRatio = 0
   let scrolledTo: number | undefined
   const observer = new IntersectionObserver(
     (entries) => {

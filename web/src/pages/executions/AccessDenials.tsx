@@ -1,4 +1,4 @@
-/** What the access rules have refused to a step, by which rule, and what would change it. */
+/** Lists the actions that access policies denied to a step, and how to permit them. */
 
 import { formatUtcTime, formatTime } from "../../format"
 import { CopyButton, More } from "../../components/basics"
@@ -18,7 +18,7 @@ export interface AccessDenial {
 
 const SHOWN_MAX = 20
 
-/** The node's sentence without the step's name, for where that stands before it. */
+/** Return the denial message without the step's name, for places that already show the name. */
 export const describeDenial = ({ text }: AccessDenial) => text.replace(/^step .*? (?=may not )/s, "")
 
 export function AccessDenials({ refusals }: { refusals: AccessDenial[] }) {

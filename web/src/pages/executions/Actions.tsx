@@ -1,4 +1,4 @@
-/** What can be done with an execution as a whole. */
+/** The buttons that act on a whole execution, such as Retry, Pause, Fork and Stop. */
 
 import { GitFork, Pause, Pencil, Play, RotateCcw, Square } from "lucide-react"
 import { lazy, Suspense, useState } from "react"
@@ -186,7 +186,7 @@ function StopDialog({
 
 const ForkDialog = lazy(() => import("./ForkDialog"))
 
-/** Its dialog, which is fetched when it is opened. */
+/** The fork dialog, loaded when it is first opened. */
 export const LazyForkDialog = (props: ForkProps) => (
   <Suspense>
     <ForkDialog {...props} />

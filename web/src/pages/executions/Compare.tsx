@@ -1,4 +1,4 @@
-/** Two executions side by side: where they went different ways, and where their values differ. */
+/** Compares the step statuses and results of two executions side by side. */
 
 import { useMemo, useState } from "react"
 import { apiPath, ENDED, type Execution, type ExecutionSummary } from "../../api"
@@ -15,7 +15,7 @@ import { summarizeByStep, replay, type StepStates, withReportedStatus } from "./
 import { useHistory } from "./useHistory"
 
 const ROWS_MAX = 500
-/** *Show* is for one execution. */
+/** Show applies to one execution only, so the other execution stays masked. */
 const MASKED = new MaskedDataReader()
 
 interface CompareProps {

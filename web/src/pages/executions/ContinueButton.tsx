@@ -1,4 +1,4 @@
-/** Steps that are held at breakpoints, and the button that lets them go on. */
+/** The description and Continue button for steps that are paused at breakpoints. */
 
 import { Play } from "lucide-react"
 import { apiPath, post } from "../../api"
@@ -8,11 +8,11 @@ import { IfPermitted } from "../../session"
 import { keyOf } from "./replay"
 import type { WaitReason } from "./Diagnosis"
 
-/** From `why`: the history does not tell when a breakpoint gets more time. */
+/** Describe a pause using the `why` endpoint, because the history does not record when a breakpoint is extended. */
 export const describeBreakpoint = ({ since, until }: WaitReason) =>
   `held at a breakpoint, since ${formatTime(since)}, until ${formatTime(until)}`
 
-/** Without `held`: all of them. */
+/** Continues the step given by `held`, or all paused steps if it is omitted. */
 export function ContinueButton({ execution, held }: { execution: string; held?: WaitReason }) {
   const body = { step: held?.step, path: held?.path, reason: "from the console" }
   const done = held ? `${keyOf(held.step, held.path)} goes on` : "All go on"

@@ -1,4 +1,4 @@
-/** Why an execution does not go on, in words, with the button that changes it. */
+/** Explains why an execution is not progressing, and offers the action that unblocks it. */
 
 import { CircleHelp } from "lucide-react"
 import { useCallback, useState } from "react"
@@ -31,16 +31,19 @@ export interface DiagnosisResponse {
   to_change: string
   reasons: WaitReason[]
   more: number
-  refused?: AccessDenial[] // not of nodes of an earlier release
+  refused?: AccessDenial[] // Older nodes omit this field.
   writes?: Write[] // Release 0.22.0 omits this field and the next.
   more_writes?: boolean
 }
 
-/** A step becomes unusually long, and the expected end moves, without any event. */
+/** Polling is needed because no event reports that a step is unusually slow or that the ETA has moved. */
 export const DIAGNOSIS_POLL_MS = 5000
 const MAY_OVERRUN_CODES = new Set(["running", "signal", "child"])
 
-/** Also of one that has ended: its steps may have been refused something. With masks, unless `by` opens them. */
+/**
+ * Fetch an execution's diagnosis. A finished execution has one too, as it may have access denials. Values are masked
+ * unless `by` reveals them.
+ */
 export function useDiagnosis(id: string, by = get) {
   const { data, reload } = useQuery<DiagnosisResponse>(apiPath("executions", id, "why"), { gap_ms: 1000, by })
   usePolling(
@@ -51,15 +54,15 @@ export function useDiagnosis(id: string, by = get) {
   return data
 }
 
-/** The seconds until a retry: they stand in one text with its error. */
+/** Matches the countdown to a retry, which is in the same string as the error message. */
 const COUNTDOWN = /(?<=is due at [\d :-]{19} UTC), in [\w.]+(?=")/g
 
 /** The node appends this sentence for clients that do not list the writes. */
 const IN_DOUBT_SENTENCE = /\. The write .* in doubt and may have taken effect\.$/
 
-const UPSTREAM_WAIT_CODES = new Set(["steps_before", "join"]) // these wait for others, whose own reason says more
+const UPSTREAM_WAIT_CODES = new Set(["steps_before", "join"]) // These steps wait for others, whose reasons are more useful.
 const CONNECTION_ERROR_CODES = new Set(["connection_failed", "connection_missing"])
-/** What holds an execution as a whole has no code. */
+/** Reasons that block the whole execution have no code, so a budget is recognized by its text. */
 const BY_BUDGET = /^the budgets? /
 export const isBreakpointReason = ({ code }: WaitReason) => code === "breakpoint"
 const runsAsUsual = ({ code, detail }: WaitReason) => code === "running" && !detail.longer_than
@@ -71,7 +74,7 @@ interface DiagnosisProps {
 }
 
 export function Diagnosis({ execution, onChoose }: DiagnosisProps) {
-  const [signalTarget, setSignalTarget] = useState<SignalTarget>() // here, so that it stays open when the reason has gone
+  const [signalTarget, setSignalTarget] = useState<SignalTarget>() // Stored here, so that the dialog stays open when the reason disappears.
   return (
     <>
       <Reasons execution={execution} onChoose={onChoose} onSignal={setSignalTarget} />
@@ -210,13 +213,13 @@ function Reasons({
   )
 }
 
-/** Whoever is shown *Decide…* has no use for the name of the signal. */
+/** Describe a wait reason. An approval's signal name is omitted, because the user responds with a button. */
 const describeReason = (reason: WaitReason) =>
   isBreakpointReason(reason)
     ? `is ${describeBreakpoint(reason)}`
     : reason.text.replace(`waiting for signal approval:${reason.step} `, "waiting for an answer ")
 
-/** What helps, where it can be done from here; else the words of the node. */
+/** Shows the action that resolves a wait, or the node's advice if the console has no such action. */
 function Remedy({
   reason,
   execution,

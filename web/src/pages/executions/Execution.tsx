@@ -1,4 +1,4 @@
-/** One execution: its graph in colour, its timeline, its history, and what can be done about it. */
+/** The page of one execution: its graph, timeline, history and actions. */
 
 import { GitFork } from "lucide-react"
 import { lazy, Suspense, useEffect, useMemo, useRef, useState } from "react"
@@ -49,11 +49,14 @@ const TABS = [
   ["logs", "Logs"],
   ["data", "Input and result"],
   ["compare", "Compare"],
-  ["origin", "Origin"], // once a value has been asked about
+  ["origin", "Origin"], // Shown once the user requests a value's lineage.
 ] as const
 type Tab = (typeof TABS)[number][0]
 
-/** The definition that it runs; of one that the node cannot give any more, its steps without their edges. */
+/**
+ * Fetch the execution's definition and inputs. If the definition is unavailable, fall back to its steps without
+ * edges.
+ */
 function useDefinition(
   id: string,
   execution: Execution | undefined,
@@ -65,7 +68,7 @@ function useDefinition(
   const version = execution?.workflow_version
   const previousVersion = useRef(version)
   useEffect(() => {
-    if (previousVersion.current && previousVersion.current !== version) reload() // it was migrated
+    if (previousVersion.current && previousVersion.current !== version) reload() // The execution was migrated.
     previousVersion.current = version
   }, [version, reload])
   const steps = execution?.steps
@@ -100,8 +103,8 @@ export function ExecutionPage({ id }: { id: string }) {
     (execution && holdsMessage(execution) ? "data" : "timeline")
   const chosen = position.step
 
-  // The present of a live execution is not computed: each of its events would ask for that anew.
-  // But what a held step would get is known in no other way.
+  // Time travel is not used for the present of a running execution, because every new event would trigger a
+  // recomputation. The exception is a step paused at a breakpoint, whose inputs are not available otherwise.
   const isChosenPaused = execution?.steps?.some((one) => one.id === chosen && isAtBreakpoint(one.waits_for))
   const targetEvent = position.at ?? (chosen && (!isLive || isChosenPaused) ? "last" : undefined)
   const timeTravel = useStateAtEvent(
@@ -111,7 +114,8 @@ export function ExecutionPage({ id }: { id: string }) {
       : undefined,
     execution?.finished_at ?? (isChosenPaused ? `held after ${execution?.steps_done}` : "live"),
   )
-  // For an instant graph and panel stay at the moment before, and say so: then all of them change together.
+  // While loading, the graph and panel briefly show the previous state and its event number, so that they update
+  // together.
   const previousState = timeTravel.isAsking && !timeTravel.isSlow ? timeTravel.moment : undefined
   const computed =
     previousState ?? (position.at === undefined && timeTravel.isAsking ? undefined : timeTravel.moment)
@@ -121,7 +125,7 @@ export function ExecutionPage({ id }: { id: string }) {
   const ofStep = computed?.step_values?.step === step ? computed : undefined
   const round = ofStep?.step_values?.path ?? (timeTravel.isUnrecorded ? undefined : position.round)
   const migrations = useMemo(() => events.filter(({ type }) => type === "execution_migrated"), [events])
-  /** The version that it had at the moment that is shown, if it has left that. */
+  /** The workflow version at the selected event, if the execution was migrated afterwards. */
   const versionAtEvent = past && Number(migrations.find((one) => one.seq > seq)?.detail?.from_version)
   const { data: workflowAtEvent } = useQuery<Workflow>(
     execution && versionAtEvent ? versionUrl(execution.workflow_id, versionAtEvent) : null,
@@ -156,7 +160,7 @@ export function ExecutionPage({ id }: { id: string }) {
   }, [critical])
 
   useEffect(() => {
-    // The end of an id is enough to find an execution; from here on it has all of it.
+    // An ID suffix is enough to find an execution. Redirect to the full ID.
     if (execution && execution.id !== id) go(["executions", execution.id], query, { replace: true })
   }, [execution, id, query])
   useEffect(() => {
@@ -191,7 +195,7 @@ export function ExecutionPage({ id }: { id: string }) {
   const showOrigin = (next: LineageQuery) => {
     setLineageQuery(next)
     updateQueryParams({ tab: "origin" })
-    if (matchMedia(NARROW).matches) choose(undefined) // its panel would cover the answer
+    if (matchMedia(NARROW).matches) choose(undefined) // The step panel would cover the lineage.
   }
   return (
     <div className="page fixed execution">
@@ -417,12 +421,12 @@ function RelatedExecution({ name, id }: { name: string; id: string }) {
   )
 }
 
-/** Edges that carried something are drawn strong, those on the critical path stronger. */
+/** Return an edge's CSS class. Edges that were taken are highlighted, and those on the critical path more strongly. */
 function edgeClass(
   edge: { source: string; target: string; sourceHandle?: string | null; condition?: string | null },
   execution: Execution,
   shown: ReturnType<typeof summarizeByStep>,
-  leadsTo: Map<string, string | undefined>, // each step of the critical path -> the one that it waited for
+  leadsTo: Map<string, string | undefined>, // Maps each step on the critical path to the step that it waited for.
 ): string {
   const source = {
     status: shown.get(edge.source)?.status,

@@ -1,5 +1,7 @@
-/** A new execution that takes over results of this one: all that do not follow a step, or all that there were at an
- * event. */
+/**
+ * A dialog that forks an execution. The fork reuses either the results that are not downstream of a step, or those
+ * that existed at an event.
+ */
 
 import { useMemo, useState } from "react"
 import { apiPath, type Definition, type Execution, type Json, post } from "../../api"
@@ -22,9 +24,9 @@ export interface ForkProps {
   inputs: Json
   definition: Definition | undefined
   step: string | undefined
-  /** The round of `step`. */
+  /** The loop iteration of `step`. */
   path?: number[]
-  /** From this event, and not from a step; `told`: what happened there. */
+  /** The event to fork from, instead of a step. `told` is its description. */
   event?: { seq: number; told: string }
   onClose: () => void
 }
@@ -44,7 +46,7 @@ export default function ForkDialog({
   onClose,
   ...props
 }: ForkProps) {
-  const [event] = useState(props.event) // a live execution goes on meanwhile
+  const [event] = useState(props.event) // Frozen, because a running execution gains events.
   const steps = definition?.nodes?.map(({ id }) => id) ?? []
   const targets = new Set(definition?.edges?.map(({ target }) => target))
   const [from, setFrom] = useState(
@@ -75,7 +77,7 @@ export default function ForkDialog({
     [event, from, round?.join(), edited, before, results, version, isPaused],
   )
   const lacking = validationError(edited, results)
-  const needsDryRun = !!(event || round) // a step in a round stands for the event before it
+  const needsDryRun = !!(event || round) // Forking from a step in a loop means forking from the event before it.
   const forecast = useForkDryRun(execution.id, lacking ? undefined : body)
   // A fork from a step does not depend on its dry run, so a failed dry run does not block it.
   const isReady = needsDryRun ? !!forecast.own?.answer : !!(lacking || forecast.own)
@@ -167,7 +169,7 @@ export default function ForkDialog({
   )
 }
 
-/** Why there is nothing to try yet. */
+/** Return the reason that the form is not ready for a dry run, or "" if it is ready. */
 function validationError(inputs: Json | undefined, results: SuppliedResult[]): string {
   if (inputs === undefined) return "Write the inputs as a JSON object; {} is none."
   if (results.some(({ step, value }) => !step.trim() || value === undefined))
@@ -180,7 +182,7 @@ interface SuppliedResultFieldsProps {
   results: SuppliedResult[]
   onChange: (results: SuppliedResult[]) => void
   steps: string[]
-  /** The step that is looked at. */
+  /** The selected step, which prefills the first result. */
   first: string
 }
 

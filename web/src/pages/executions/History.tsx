@@ -1,4 +1,4 @@
-/** Every event, as it is in the log. Choosing one shows the graph as it was then. */
+/** The table of an execution's events. Selecting an event shows the graph as it was at that point. */
 
 import { useMemo, useState } from "react"
 import type { HistoryEvent } from "../../api"

@@ -1,4 +1,4 @@
-/** What the steps of an execution printed and logged. */
+/** Shows the output and log lines of an execution's steps. */
 
 import { useEffect } from "react"
 import { apiPath } from "../../api"
@@ -21,7 +21,7 @@ interface Line {
   fields?: Record<string, unknown>
 }
 
-const POLL_INTERVAL_MS = 1500 // lines are in no log of the cluster, so that no change tells of them
+const POLL_INTERVAL_MS = 1500 // Step logs are not in the Raft log, so they trigger no change events.
 
 function useLines(id: string, isLive: boolean, step?: string) {
   const query = step === undefined ? "limit=5000" : `limit=200&step=${encodeURIComponent(step)}`
@@ -98,7 +98,7 @@ export function Logs({
   )
 }
 
-/** The last lines of one step, by attempt. */
+/** Shows the latest log lines of one step, grouped by attempt. */
 export function StepLogs({ id, step, isLive }: { id: string; step: string; isLive: boolean }) {
   const { lines, omitted, missing } = useLines(id, isLive, step)
   if (!lines?.length && missing) return <p className="hint">Logs may be missing. {missing}</p>

@@ -1,4 +1,4 @@
-/** Executions: what runs, what failed, and many at once. */
+/** The list of executions, with filters and bulk actions. */
 
 import { Bookmark, CircleGauge as Gauge, Plus, X } from "lucide-react"
 import { useCallback, useMemo, useRef, useState } from "react"
@@ -234,7 +234,7 @@ function ExecutionsPage() {
   )
 }
 
-/** Steps that were skipped, or ran in a loop, have no result of their own: nothing is missing. */
+/** A completed execution shows full progress, although skipped steps and loop bodies have no result of their own. */
 const isCompleted = ({ status }: ExecutionSummary) => status === "completed"
 
 const rowId = (row: ExecutionSummary) => row.id
@@ -292,7 +292,7 @@ function SavedFilters({ query }: { query: string }) {
   )
 }
 
-// --- many at once ----------------------------------------------------------------------------------------------
+// --- bulk actions ---
 
 const ACTIONS = [
   {

@@ -1,4 +1,4 @@
-/** Send a signal. An approval is answered on the page of its question. */
+/** A dialog that sends a signal. Approvals have their own page. */
 
 import { useState } from "react"
 import { apiPath, type Json, post } from "../../api"
@@ -8,7 +8,7 @@ import { JsonField } from "../../components/fields/Fields"
 import { Form, useIdempotencyKey } from "../../components/Form"
 
 export interface SignalTarget {
-  /** What is waited for; without it any name can be given. */
+  /** The signal that a step is waiting for, which prefills the name. */
   name?: string
 }
 
@@ -18,11 +18,11 @@ interface SignalProps extends SignalTarget {
 }
 
 interface SignalResponse {
-  /** Nodes before this field was there do not say it. */
+  /** Older nodes omit this field. */
   signal?: { taken: boolean; waits: string[] }
 }
 
-/** Sends it once, however often; tells whether a step has taken it. */
+/** Return a function that sends a signal idempotently and reports whether a step consumed it. */
 function useSignal(execution: string) {
   const keyOf = useIdempotencyKey()
   return async (name: string, value: Json) => {

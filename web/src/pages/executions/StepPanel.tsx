@@ -1,4 +1,4 @@
-/** One step of an execution: what it got, what it gave, every attempt, and what can be done with it. */
+/** The side panel for one step of an execution: its inputs, output, attempts and actions. */
 
 import { GitFork, SkipForward, X } from "lucide-react"
 import { useState } from "react"
@@ -32,12 +32,12 @@ interface StepPanelProps {
   states: StepStates
   bodies: LoopBodies
   sight: TimeTravelResult
-  /** The moment that is shown, if it has the values of this step. */
+  /** The state at the selected event, if it includes this step's values. */
   moment: StateAtEvent | undefined
   place: TimeTravelPosition
-  /** The round that is shown; none: all of them. */
+  /** The selected loop iteration, or undefined for all iterations. */
   path: number[] | undefined
-  /** Of a live execution whose present is shown: its latest event. */
+  /** The latest event number, if the present state of a running execution is shown. */
   latest: number | undefined
   lastEvent: number
   onGo: (place: TimeTravelPosition) => void
@@ -193,11 +193,14 @@ export function StepPanel(props: StepPanelProps) {
 
 interface StepInput {
   title: string
-  name?: string // its expression
+  name?: string // The expression that refers to the input.
   value: Json
 }
 
-/** Those of the moment. Without one, what the execution has now, where that is what the page shows or all there is. */
+/**
+ * Shows the step's values at the selected event. Falls back to the current results if the page shows the present or
+ * the event is not recorded.
+ */
 function InputsAndOutput({
   step,
   execution,
@@ -214,7 +217,7 @@ function InputsAndOutput({
   const isPresent =
     !values && (sight.isUnrecorded || (place.at === undefined && !(place.round && sight.isAsking)))
   const results = isPresent ? execution.node_results : {}
-  // At an earlier event there was less than there is now.
+  // A current result may not have existed yet at the selected event.
   const hasResult = (id: string) =>
     id in results && ["completed", "skipped"].includes(states.get(id)?.status ?? "")
   const titleOf = (name: string) => {
@@ -284,7 +287,7 @@ function InputsAndOutput({
   )
 }
 
-/** Of an approval that several people decide: who has, and how many are missing. */
+/** Shows who has approved a step that needs several approvers, and how many approvals are missing. */
 function ApprovalProgress({ states, needed }: { states: StepState[]; needed: number }) {
   const waiting = states.filter(({ status }) => status === "waiting").slice(0, ITERATIONS_MAX)
   return waiting.map(({ id, path, agreed }) => (
@@ -295,7 +298,7 @@ function ApprovalProgress({ states, needed }: { states: StepState[]; needed: num
   ))
 }
 
-/** Other executions and dead letters are a click away. */
+/** Renders the text as a link if it names a child execution or a dead letter. */
 function Linked({ text }: { text: string }) {
   const child = /^child ([0-9a-f]{26})$/.exec(text)?.[1]
   if (child) return <a href={href(["executions", child])}>execution {shortId(child)}</a>
@@ -341,7 +344,7 @@ function Failures({ states }: { states: StepState[] }) {
 }
 
 const ITERATIONS_MAX = 50
-const FAILURES_MAX = 20 // the latest
+const FAILURES_MAX = 20 // The most recent ones are shown.
 
 function Spans({ states }: { states: StepState[] }) {
   return (

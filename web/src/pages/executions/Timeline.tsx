@@ -1,4 +1,4 @@
-/** A line for each step, in time: when it was queued, ran, waited. */
+/** A Gantt chart that shows when each step was queued, running and waiting. */
 
 import { useVirtualizer } from "@tanstack/react-virtual"
 import { useMemo, useRef } from "react"

@@ -1,4 +1,4 @@
-/** The state of every step at any event of the history: what the slider shows, and what the timeline is drawn from. */
+/** Replays the history to get each step's state at any event, for the slider and the timeline. */
 
 import type { HistoryEvent, Step, StepStatus } from "../../api"
 
@@ -11,7 +11,7 @@ export interface Span {
   attempt: number
   text: string
   failed?: boolean
-  until?: number // of a retry: when the next attempt may begin
+  until?: number // For a retry, the earliest start of the next attempt.
 }
 
 interface Failure {
@@ -29,8 +29,8 @@ export interface StepState {
   spans: Span[]
   failures: Failure[]
   waitsFor: string
-  agreed: string[] // who has, of an approval that several people decide
-  seq: number // of the event that last changed it
+  agreed: string[] // The users who have approved, if the step needs several approvers.
+  seq: number // The event that last changed this state.
 }
 
 export type StepStates = Map<string, StepState>
@@ -38,7 +38,7 @@ export type StepStates = Map<string, StepState>
 export const keyOf = (step: string, path: number[] = []) =>
   path.length ? `${step}[${path.join(".")}]` : step
 
-/** At a breakpoint, by what a step waits for. */
+/** Return whether a step's wait reason is a breakpoint. */
 export const isAtBreakpoint = (waitsFor?: string | null) => !!waitsFor?.startsWith("breakpoint ")
 
 const ENDINGS = /^execution_(completed|failed|cancelled|terminated)$/
@@ -67,7 +67,7 @@ function close(state: StepState, at: number, failed = false) {
   const span = state.spans.at(-1)
   if (!span || span.to !== null) return
   if (span.kind === "retry" && span.until && at > span.until) {
-    // The history says when an attempt may begin and when it ended, not when it was handed out.
+    // The history records an attempt's earliest start and its end, but not when it was dispatched.
     span.to = span.until
     state.spans.push({
       kind: failed ? "run" : "queue",
@@ -115,7 +115,7 @@ function apply(states: StepStates, event: HistoryEvent) {
     })
   }
   switch (event.type) {
-    case "decision_counted": // and one who refuses ends it
+    case "decision_counted": // A rejection ends the step, so only approvals accumulate.
       if (detail.missing) state.agreed = [...state.agreed, String(detail.by)]
       break
     case "step_scheduled":
@@ -142,7 +142,7 @@ function apply(states: StepStates, event: HistoryEvent) {
       state.waitsFor = ""
       break
     }
-    case "loop_progress": // the steps of its body have no events of their own
+    case "loop_progress": // The steps in the loop body have no events of their own.
       for (const id of detail.steps as string[])
         stateOf(states, id, event.path ?? []).status = detail.done === detail.items ? "completed" : "running"
       break
@@ -187,7 +187,7 @@ function apply(states: StepStates, event: HistoryEvent) {
   }
 }
 
-/** States after the event `upTo`; Infinity: after all of them. `steps`: those of the version that it has then. */
+/** Return the step states after event `upTo`. `steps` holds the step IDs of the workflow version at that event. */
 export function replay(events: HistoryEvent[], upTo = Infinity, steps?: Set<string>): StepStates {
   const states: StepStates = new Map()
   for (const event of events) {
@@ -196,14 +196,17 @@ export function replay(events: HistoryEvent[], upTo = Infinity, steps?: Set<stri
     if (event.type === "execution_migrated" && steps)
       for (const state of states.values())
         if (!steps.has(state.id) && ["queued", "waiting"].includes(state.status)) {
-          close(state, Date.parse(event.time)) // no event will come for it
+          close(state, Date.parse(event.time)) // The migration removed the step, so no event will end it.
           state.status = "cancelled"
         }
   }
   return states
 }
 
-/** The history says what was, the execution's own answer what is: whether a step is with a worker right now. */
+/**
+ * Overlay the statuses that the node reports, because the history does not show whether a step is on a worker right
+ * now.
+ */
 export function withReportedStatus(states: StepStates, steps: Step[]): StepStates {
   const next = new Map(states)
   for (const step of steps) {
@@ -228,9 +231,9 @@ export function withReportedStatus(states: StepStates, steps: Step[]): StepState
 interface StepSummary {
   status: StepStatus
   attempt: number
-  runs: number // under how many loop paths it has been reached
+  runs: number // The number of loop iterations that reached the step.
   done: number
-  took: number | null // ms of running
+  took: number | null // The total run time in milliseconds.
   waitsFor: string
 }
 
@@ -246,7 +249,7 @@ const STATUS_PRIORITY: StepStatus[] = [
   "pending",
 ]
 
-/** One line for each step of the graph: loop bodies are put together, the state that matters most wins. */
+/** Summarize each step across its loop iterations. The most important status wins. */
 export function summarizeByStep(states: StepStates): Map<string, StepSummary> {
   const found = new Map<string, StepSummary>()
   for (const state of states.values()) {
@@ -273,8 +276,11 @@ export function summarizeByStep(states: StepStates): Map<string, StepSummary> {
   return found
 }
 
-/** The chain of steps that the end waited for: from the step that ended last, back by the inputs that came last. Times
- * are whole milliseconds: within one, the order of the history counts. */
+/**
+ * Return the critical path, tracing back from the last step to end through each step's latest input.
+ *
+ * Times are whole milliseconds, and ties are broken by the order of the history.
+ */
 export function criticalPath(states: StepStates, edges: { source: string; target: string }[]): Set<string> {
   const ends = new Map<string, { at: number; seq: number }>()
   const isLater = (one: { at: number; seq: number }, other: { at: number; seq: number } | undefined) =>

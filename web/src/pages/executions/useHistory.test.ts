@@ -14,7 +14,7 @@ test("events are complete although the node was away, and the execution has ende
   const all = [event(1), event(2), event(3)]
   let isLive = true
   let isUnreachable = true
-  let eventCount = 1 // events so far
+  let eventCount = 1
   vi.stubGlobal("fetch", async (path: string) => {
     if (isUnreachable) throw new TypeError("Failed to fetch")
     const after = Number(/after=(\d+)/.exec(path)![1])
@@ -22,7 +22,7 @@ test("events are complete although the node was away, and the execution has ende
       return Response.json({ events: all.slice(after, eventCount), next_after: null })
     eventCount = 3
     isLive = false
-    return new Response(`data: ${JSON.stringify(event(2))}\n\n`) // and the third is not told
+    return new Response(`data: ${JSON.stringify(event(2))}\n\n`) // The stream omits the third event.
   })
   let seen: number[] = []
   const stop = new AbortController()

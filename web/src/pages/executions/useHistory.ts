@@ -1,4 +1,4 @@
-/** Every event of an execution so far, then each as it happens. */
+/** Loads an execution's history, and then streams its new events. */
 
 import { useEffect, useRef, useState } from "react"
 import { apiPath, events as follow, type HistoryEvent } from "../../api"
@@ -8,7 +8,7 @@ import { mayReveal } from "../../masks/dataClasses"
 import { MaskedDataReader } from "../../masks/reader"
 
 const PAGE = 10_000
-const EVENTS_MAX = 100_000 // some 50 MB in the page; the beginning is what is kept
+const EVENTS_MAX = 100_000 // About 50 MB in memory. Later events are not loaded.
 const BATCH_MS = 100
 const RETRY_MS = 1000
 
@@ -17,13 +17,16 @@ const pause = (milliseconds: number) => new Promise((resolve) => setTimeout(reso
 interface ReadHistoryOptions {
   reader?: MaskedDataReader
   signal: AbortSignal
-  /** Undefined while nobody knows. One that has ended may live again, when somebody retries it. */
+  /** Returns undefined until the status is known. A finished execution can run again after a retry. */
   isLive: () => boolean | undefined
-  /** Gets all of them, and whether they came one by one. */
+  /** Receives all events so far, and whether the latest ones came from the stream. */
   onEvents: (events: HistoryEvent[], isStreamed: boolean) => void
 }
 
-/** Goes on until there are too many, or `signal` says so: the node may be away for a moment. */
+/**
+ * Read events until there are `EVENTS_MAX` or `signal` aborts. Errors are retried, because the node may be briefly
+ * unreachable.
+ */
 export async function readHistory(
   id: string,
   { signal, isLive, onEvents, reader = new MaskedDataReader() }: ReadHistoryOptions,
@@ -53,7 +56,8 @@ export async function readHistory(
     for await (const { event, data } of follow(path, signal)) {
       if (event === "problem") return
       if (!pending.length) setTimeout(show, BATCH_MS)
-      // A stream that opens values costs a record each time that it connects: this event is loaded instead.
+      // A stream that reveals values is recorded on every connection, so this event is fetched from the history
+      // instead.
       if ((await reader.note(data)).some(mayReveal) && reader.isOpen) return
       pending.push(fromJson(data) as unknown as HistoryEvent)
     }
@@ -62,10 +66,10 @@ export async function readHistory(
     try {
       if (!isLoaded) await load()
       const mayGrow = isLive() ?? true
-      isLoaded = !mayGrow // it may end while its stream is broken: then its last events are asked for
+      isLoaded = !mayGrow // If it ends while the stream is down, its last events must be fetched.
       if (mayGrow) await streamEvents()
     } catch {
-      // the page itself says what is wrong with the execution
+      // The page's own query displays the error.
     }
     do await pause(RETRY_MS)
     while (isLive() === undefined && !signal.aborted)

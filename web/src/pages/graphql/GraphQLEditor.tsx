@@ -1,5 +1,9 @@
-/** The field for a document. It is in a shadow root: there CodeMirror constructs a style sheet, which the page's policy
- * allows, where in the document it would write a <style> element. Its text belongs to the caller. */
+/**
+ * The editor for a GraphQL document. It is a controlled component, so the caller owns the text.
+ *
+ * It uses a shadow root, where CodeMirror constructs a style sheet. In the main document CodeMirror would add a
+ * `<style>` element, which the Content Security Policy blocks.
+ */
 
 import { isolateHistory } from "@codemirror/commands"
 import { forEachDiagnostic, linter, setDiagnosticsEffect } from "@codemirror/lint"
@@ -12,7 +16,7 @@ import { count } from "../../format"
 import { documentExtensions } from "./extensions"
 
 export interface EditorHandle {
-  /** Both from 1. */
+  /** Move the cursor to a 1-based line and column. */
   goTo: (line: number, column: number) => void
 }
 
@@ -21,7 +25,7 @@ interface EditorProps {
   text: string
   onText: (text: string) => void
   schema: GraphQLSchema | undefined
-  /** Ctrl and a click on a field. */
+  /** Called when the user Ctrl+clicks a field. */
   onLookUp: (type: string, field: string | undefined) => void
 }
 
@@ -41,7 +45,7 @@ function findingsOf({ state }: EditorView): Finding[] {
   return state.doc.toString().trim() ? found : []
 }
 
-/** Beside the list of what may follow. What stands between backticks is a name. */
+/** Render the description that appears next to the completion list. Text in backticks is shown as code. */
 function renderDescription(text: string | null | undefined): HTMLElement | null {
   if (!text) return null
   const box = document.createElement("div")
@@ -77,7 +81,7 @@ export function GraphQLEditor(props: EditorProps) {
         EditorView.contentAttributes.of({ "aria-label": "Document", tabindex: "0" }),
         EditorView.updateListener.of(({ docChanged, state, transactions, view }) => {
           const typed = docChanged ? state.doc.toString() : latest.current.text
-          // At once: the next key may be Ctrl Enter, which must not run the text before.
+          // Update synchronously: the next key may be Ctrl+Enter, which must not run the previous text.
           if (typed !== latest.current.text) flushSync(() => latest.current.onText(typed))
           if (transactions.some(({ effects }) => effects.some((one) => one.is(setDiagnosticsEffect))))
             setFindings(findingsOf(view))

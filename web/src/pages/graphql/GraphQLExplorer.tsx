@@ -1,4 +1,4 @@
-/** Ask the cluster by GraphQL: a document and its variables on one side, the answer or the schema on the other. */
+/** The GraphQL explorer: a document and its variables on one side, and the response or schema on the other. */
 
 import {
   buildClientSchema,
@@ -36,13 +36,17 @@ const TABS = [
 
 interface Workspace {
   draft: DocumentDraft
-  /** As an example or the schema has given it, before anybody typed. */
+  /** The draft as it was loaded from an example or the schema browser, before any edits. */
   given?: DocumentDraft
-  /** What somebody had typed when that came. */
+  /** The user's own draft, saved when another one replaced it. */
   aside?: DocumentDraft
 }
 
-/** While other pages are looked at. A document may hold secrets: it is in no storage of the browser, and in no address. */
+/**
+ * The editor's contents, which survive navigation to other pages.
+ *
+ * A document may contain secrets, so it is never written to the URL or to browser storage.
+ */
 let savedWorkspace: Workspace | undefined
 let cachedSchema: GraphQLSchema | undefined
 
@@ -110,7 +114,7 @@ function ExplorerContent() {
   const results = useRef<HTMLElement>(null)
   const goTo = useCallback((line: number, column: number) => editor.current?.goTo(line, column), [])
 
-  // While a text is half written, the choice stays as it was.
+  // While the document does not parse, use the last valid list of operations.
   const parsed = useMemo(() => parseOperations(text), [text])
   const [operations, setOperations] = useState(parsed ?? [])
   if (parsed && parsed !== operations) setOperations(parsed)
@@ -118,7 +122,7 @@ function ExplorerContent() {
   const operation = operations.find((one) => one.name === name) ?? operations[0]
   const values = useMemo(() => parseVariables(variables), [variables])
 
-  /** Nothing while it cannot be sent; then the field that is wrong has the focus. */
+  /** Build the request. If a field is invalid, focus it and return undefined. */
   function buildRequest(): GraphQLRequest | undefined {
     if (values.problem) return void variablesField.current?.focus()
     if (!text.trim()) return void goTo(1, 1)
@@ -131,7 +135,7 @@ function ExplorerContent() {
     if (!next) return
     start(next)
     setTab("answer")
-    results.current?.scrollIntoView({ block: "nearest" }) // on a narrow screen it is below
+    results.current?.scrollIntoView({ block: "nearest" }) // the results are below the editor on narrow screens
   }
   function copyCurl(button: HTMLElement) {
     const next = buildRequest()
@@ -139,7 +143,7 @@ function ExplorerContent() {
     if (next) void runWithToast("Copied, without your login", () => copy(asCurl(next, to), button))
   }
   function onKey(event: KeyboardEvent) {
-    const isHere = event.currentTarget.contains(event.target as Node) // and not in a dialog
+    const isHere = event.currentTarget.contains(event.target as Node) // false for events from a dialog
     if (event.key !== "Enter" || !(event.ctrlKey || event.metaKey) || !isHere) return
     event.preventDefault()
     if (!event.repeat) send()

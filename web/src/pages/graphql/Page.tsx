@@ -1,4 +1,4 @@
-/** The page for GraphQL. It and its libraries are fetched when somebody first opens it. */
+/** The GraphQL page. Its code and libraries are loaded on first use. */
 
 import { Braces } from "lucide-react"
 import { lazy, Suspense } from "react"

@@ -1,4 +1,4 @@
-/** What has come of a request: its errors with what to do, and its data as a tree. */
+/** Shows a GraphQL response: its errors with advice, and its data as a tree. */
 
 import { ChevronRight } from "lucide-react"
 import { memo, useState } from "react"
@@ -13,7 +13,7 @@ import type { ResponseError } from "./requests"
 import type { Message, Run } from "./useRun"
 
 const ERRORS_MAX = 20
-/** Of a longer answer only the upper levels are open at first. */
+/** A longer response starts with only its top levels expanded. */
 const OPEN_CHARACTERS_MAX = 200_000
 
 type GoTo = EditorHandle["goTo"]
@@ -85,7 +85,7 @@ function RunStats({ run }: { run: Run }) {
   )
 }
 
-/** A subscription has one field, whose name says nothing; nor does a cursor, or what is empty. */
+/** Summarize a subscription message, omitting the name of its single root field, the cursor and empty values. */
 function summarizeMessage(data: Json | undefined): string {
   const [value] = Object.values(data ?? {}) as Json[]
   if (typeof value !== "object" || value === null || Array.isArray(value)) return brief(value, 160)
@@ -98,7 +98,7 @@ function summarizeMessage(data: Json | undefined): string {
   return parts.join(", ") || "nothing new"
 }
 
-/** The newest is open until the next one comes; one that somebody has touched stays as they leave it. */
+/** A subscription message. Only the newest is expanded, except for rows that the user has interacted with. */
 const MessageRow = memo(
   ({ message, isNewest, goTo }: { message: Message; isNewest: boolean; goTo: GoTo }) => {
     const [chosen, setChosen] = useState<boolean>()
@@ -126,7 +126,7 @@ const MessageRow = memo(
 
 const Content = memo(({ message, name, goTo }: { message: Message; name: string; goTo: GoTo }) => {
   const { data, errors = [] } = message.answer
-  // A field that is forbidden is so in each row of a list.
+  // Group identical errors, because a forbidden field produces one for every row of a list.
   const groups = new Map<string, { fault: ResponseError; times: number }>()
   for (const fault of errors) {
     const key = JSON.stringify([fault.message, fault.locations])

@@ -1,4 +1,4 @@
-/** Which fields there are: those that a search finds, or those of one type. */
+/** Browses the GraphQL schema. Lists either search results or the fields of one type. */
 
 import { ArrowLeft } from "lucide-react"
 import {
@@ -18,7 +18,7 @@ import { type DocumentDraft, draftFor, entriesOf, type SchemaEntry, rootsOf, sea
 
 const RESULTS_MAX = 60
 
-/** A type, and the field of it that is meant. */
+/** A type and, optionally, the field to highlight in it. */
 export interface SchemaLocation {
   type: string
   field?: string
@@ -26,7 +26,7 @@ export interface SchemaLocation {
 
 interface SchemaBrowserProps {
   schema: GraphQLSchema
-  /** What the editor has last asked about. */
+  /** The location that was last looked up from the editor. */
   asked: SchemaLocation | undefined
   onDraft: (draft: DocumentDraft) => void
 }
@@ -54,7 +54,7 @@ export const SchemaBrowser = memo(({ schema, asked, onDraft }: SchemaBrowserProp
 
   const navigate = (next: SchemaLocation[]) => {
     setTrail(next)
-    list.current?.focus({ preventScroll: true }) // the button that had it goes
+    list.current?.focus({ preventScroll: true }) // the focused button is about to be removed
   }
   const typeLink = (shown: GraphQLType) => {
     const named = getNamedType(shown)
@@ -176,6 +176,6 @@ function defaultOf({ defaultValue, type }: GraphQLArgument): string {
   try {
     return ` = ${print(astFromValue(defaultValue, type)!)}`
   } catch {
-    return ` = ${JSON.stringify(defaultValue)}` // an object for a scalar has no form of its own
+    return ` = ${JSON.stringify(defaultValue)}` // an object that is a scalar's default cannot be printed as GraphQL
   }
 }

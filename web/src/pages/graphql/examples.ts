@@ -1,17 +1,17 @@
-/** Documents to begin with. Each runs as it is, on any cluster that has an execution. */
+/** Example GraphQL documents. Each runs unchanged on any cluster that has at least one execution. */
 
 import { get, type Json } from "../../api"
 import type { Permission } from "../../session"
 
 export interface Example {
   title: string
-  /** Who lacks one of these is not offered it. */
+  /** The permissions that a user needs to see this example. */
   may: Permission[]
   text: string
   variables?: () => Json | Promise<Json>
 }
 
-/** The id of the newest execution. */
+/** Return variables that contain the ID of the newest execution. */
 async function latestExecutionVariables(): Promise<Json> {
   const found = await get<{ executions: { id: string }[] }>("/v1/executions?limit=1").catch(() => undefined)
   return { execution: found?.executions[0]?.id ?? "" }

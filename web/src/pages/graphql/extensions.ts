@@ -1,5 +1,8 @@
-/** CodeMirror for a document of GraphQL: its keys and its look. The page's styles do not reach into its shadow root,
- * but their colours do. */
+/**
+ * CodeMirror key bindings and theme for the GraphQL editor.
+ *
+ * The page's styles do not apply inside the editor's shadow root, but its color variables are inherited.
+ */
 
 import {
   acceptCompletion,
@@ -36,7 +39,7 @@ const editorTheme = EditorView.theme({
   ".cm-gutters": { border: "none", color: "var(--muted)", background: "none" },
   ".cm-lineNumbers .cm-gutterElement": { minWidth: "32px", padding: "0 6px" },
   "&.cm-focused .cm-matchingBracket": { background: "var(--hover)", outline: "1px solid var(--strong-line)" },
-  // CodeMirror's own wave is a picture in a data: address, which the page's policy forbids.
+  // CodeMirror's default wavy underline is a `data:` image, which the Content Security Policy blocks.
   ".cm-lintRange": { backgroundImage: "none", textDecoration: "underline wavy var(--wait)" },
   ".cm-lintRange-error": { textDecorationColor: "var(--bad)" },
   ".cm-tooltip": {
@@ -61,12 +64,17 @@ const editorTheme = EditorView.theme({
   },
   ".cm-completionDetail": { marginLeft: "10px", fontStyle: "normal", color: "var(--muted)" },
   ".cm-tooltip.cm-completionInfo": { padding: "5px 9px", font: UI_FONT },
-  // Without room beside the list it would cover it.
+  // Hide the description when it does not fit next to the list, because it would cover the list.
   ".cm-completionInfo-left-narrow, .cm-completionInfo-right-narrow": { display: "none" },
   ".cm-completionInfo code": { fontFamily: "var(--mono)" },
 })
 
-/** Where Chromium types over coloured text, it keeps the colour by an inline style, and the page's policy complains. */
+/**
+ * Handles typing over a selection.
+ *
+ * Chromium would preserve the color of the replaced text with an inline style, which violates the Content Security
+ * Policy.
+ */
 const replaceSelectionHandler = EditorView.domEventHandlers({
   beforeinput({ inputType, data }, view) {
     if (inputType !== "insertText" || !data || view.state.selection.main.empty) return false
@@ -75,7 +83,7 @@ const replaceSelectionHandler = EditorView.domEventHandlers({
   },
 })
 
-/** Takes what is chosen in the list. Behind a name that is written out it begins a line. */
+/** Accept the selected completion. If the name is already typed in full, let Enter insert a newline. */
 function onEnter(view: EditorView): boolean {
   const { state } = view
   const word = state.wordAt(state.selection.main.head)
@@ -83,12 +91,17 @@ function onEnter(view: EditorView): boolean {
   return !isComplete && acceptCompletion(view)
 }
 
-/** By the alphabet, but `__typename` and its like last. */
+/** Sort alphabetically, with names such as `__typename` last. */
 const compareByLabel = (one: Completion, other: Completion) =>
   Number(one.label.startsWith("_")) - Number(other.label.startsWith("_")) ||
   one.label.localeCompare(other.label)
 
-/** Tab leaves the field, and Ctrl Enter is the page's. Brackets are not closed for the writer, as in all fields. */
+/**
+ * The shared editor setup.
+ *
+ * Tab moves the focus out of the editor, and the page handles Ctrl+Enter. As in all other fields, brackets are not
+ * closed automatically.
+ */
 export const documentExtensions: Extension = [
   history(),
   lineNumbers(),

@@ -1,4 +1,4 @@
-/** The schema as a list to search in, and a first document for a field. */
+/** Searches the GraphQL schema, and generates a starter document for a field. */
 
 import {
   getNamedType,
@@ -40,15 +40,18 @@ export function entriesOf(owner: GraphQLNamedType): SchemaEntry[] {
   return found.map((one) => ({ args: [], ...one, owner: owner.name, description: one.description ?? "" }))
 }
 
-/** By the names of their types: where a document begins. */
+/** Map the name of each root type to its kind of operation. */
 export function rootsOf(schema: GraphQLSchema): Map<string, Operation["kind"]> {
   const kinds = ["query", "mutation", "subscription"] as const
   const types = [schema.getQueryType(), schema.getMutationType(), schema.getSubscriptionType()]
   return new Map(types.flatMap((type, place) => (type ? [[type.name, kinds[place]]] : [])))
 }
 
-/** What has all the words. Names count more than descriptions, and where a document begins comes first:
- * queries before mutations. */
+/**
+ * Return the entries that contain all of the search words.
+ *
+ * Name matches rank above description matches. Root fields rank above other fields, and queries above mutations.
+ */
 export function searchSchema(schema: GraphQLSchema, searchText: string): SchemaEntry[] {
   const words = searchText
     .toLowerCase()
@@ -75,7 +78,7 @@ export function searchSchema(schema: GraphQLSchema, searchText: string): SchemaE
 const LEAVES_MAX = 12
 const DEPTH_MAX = 2
 
-/** Its plain fields; of a page, those of its rows. */
+/** Return a selection of the type's leaf fields. For a paginated list, select those of `nodes` and `pageInfo`. */
 function defaultSelection(type: GraphQLType, depth = 0): string[] {
   const named = getNamedType(type)
   if (isLeafType(named)) return []
@@ -93,7 +96,7 @@ function defaultSelection(type: GraphQLType, depth = 0): string[] {
 const block = (head: string, lines: string[]) =>
   lines.length ? [`${head} {`, ...lines.map((line) => `  ${line}`), "}"] : [head]
 
-/** What stands for a value until somebody writes one. */
+/** Return a placeholder value for a variable of this type. */
 function placeholderValue(type: GraphQLType): Json {
   if (isNonNullType(type)) return placeholderValue(type.ofType)
   if (isListType(type)) return []
@@ -102,7 +105,7 @@ function placeholderValue(type: GraphQLType): Json {
   return { Int: 0, Long: 0, Float: 0, Boolean: false }[type.name] ?? ""
 }
 
-/** The arguments that it needs are its variables. */
+/** Generate a document for a root field, with a variable for each required argument. */
 export function draftFor(kind: Operation["kind"], { name, args, type }: SchemaEntry): DocumentDraft {
   const needed = args.filter(isRequiredArgument)
   const listed = (each: (one: GraphQLArgument) => string) =>

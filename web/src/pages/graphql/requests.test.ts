@@ -31,7 +31,7 @@ test("a command has nothing that a shell or a terminal would take for its own", 
   )
 })
 
-/** Follows a node that gives these answers in turn. */
+/** Subscribe to a mock node that returns these responses in order. */
 async function runSubscription(...responses: (Response | Error)[]) {
   vi.useFakeTimers()
   const [eventIds, messages]: [(string | null)[], string[]] = [[], []]

@@ -1,4 +1,4 @@
-/** What is sent to `/v1/graphql`, and what comes back: one answer, or the messages of a subscription. */
+/** The client for `/v1/graphql`: sends queries and mutations, and streams subscriptions. */
 
 import { Kind, parse } from "graphql"
 import {
@@ -16,7 +16,7 @@ import { fromJson } from "../../json"
 const PATH = "/v1/graphql"
 
 export interface Operation {
-  /** Empty if it has none. */
+  /** Empty for an anonymous operation. */
   name: string
   kind: "query" | "mutation" | "subscription"
 }
@@ -35,7 +35,7 @@ export interface ResponseError {
     what_to_do?: string
     request_id?: string
     problems?: ProblemLocation[]
-    /** Of a mutation that waits until others have agreed. */
+    /** The ID of the change request, if the mutation is waiting for approval. */
     request?: string
   }
 }
@@ -46,7 +46,7 @@ export interface GraphQLResponse {
   extensions?: { cost?: number }
 }
 
-/** Nothing for a text that is no document: the node says what is wrong with it. */
+/** Return the operations in a document, or undefined if it does not parse. The node reports the syntax error. */
 export function parseOperations(text: string): Operation[] | undefined {
   try {
     return parse(text, { noLocation: true })
@@ -79,7 +79,7 @@ function buildOptions(
   return { ...options, ...init, headers: { ...init.headers, ...headers } }
 }
 
-/** The text of the answer to a query or a mutation. Under one `key` a start or a signal happens once. */
+/** Send a query or mutation and return the response text. `key` is the idempotency key for starts and signals. */
 export async function sendOperation(
   request: GraphQLRequest,
   options: RequestOptions = {},
@@ -99,20 +99,23 @@ export async function sendOperation(
   }
 }
 
-/** The node sends a comment every 15 s. */
+/** How long a stream may be silent before it is reconnected. The node sends a keep-alive comment every 15 s. */
 const IDLE_TIMEOUT_MS = 45_000
 const PAUSE_MS = 500
 const PAUSE_MS_MAX = 8000
 
 export interface Subscriber {
-  /** Of the last message; kept by the caller, who may go on from there another time. */
+  /** The event ID of the last message. The caller can store it to resume later. */
   place: string
   onMessage: (text: string) => void
   onLine: (isUp: boolean) => void
 }
 
-/** Until the subscription is complete or `how.signal` ends it. After a break it goes on behind its last message.
- * Throws the refusals that waiting does not mend. */
+/**
+ * Stream a subscription until it completes or `options.signal` aborts it.
+ *
+ * After a disconnect it resumes from the last message. Errors that a retry cannot fix are thrown.
+ */
 export async function subscribe(
   request: GraphQLRequest,
   subscriber: Subscriber,
@@ -144,10 +147,10 @@ export async function subscribe(
   }
 }
 
-/** JSON leaves these as they are, and a terminal may take them for keys. */
+/** Control characters that JSON does not escape, and that a terminal may interpret as keystrokes. */
 const CONTROL_CHARACTERS = /[\x7f-\x9f]/g
 
-/** The login is not in it: the command line tool hands it to curl through a pipe. */
+/** Return the request as a curl command. It contains no credentials: the CLI pipes them to curl. */
 export function asCurl(
   { kind, body }: GraphQLRequest,
   to: { origin: string; tenant: string; needsLogin: boolean },

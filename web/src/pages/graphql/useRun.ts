@@ -1,4 +1,4 @@
-/** The request that was sent last, and what has come of it. */
+/** Tracks the most recent GraphQL request and its responses. */
 
 import { useEffect, useRef, useState } from "react"
 import { newIdempotencyKey, type Problem } from "../../api"
@@ -14,7 +14,7 @@ import {
 } from "./requests"
 
 export interface Message {
-  /** From 1. */
+  /** The 1-based sequence number. */
   number: number
   at: number
   characters: number
@@ -24,23 +24,23 @@ export interface Message {
 export interface Run {
   id: number
   request: GraphQLRequest
-  /** For which marked values were opened; without one they are masks. */
+  /** The reason given for revealing classified values. Without one, they are masked. */
   reason: string | undefined
   began: number
   state: "asking" | "live" | "broken" | "stopped" | "done"
-  /** The newest first. */
+  /** Received messages, newest first. */
   messages: Message[]
   problem?: Problem
 }
 
 export const MESSAGES_MAX = 200
 export const CHARACTERS_MAX = 16_000_000
-/** Messages may come faster than they can be drawn. */
+/** Messages are batched for this long, because they can arrive faster than they can be rendered. */
 const RENDER_INTERVAL_MS = 100
 
 export const isRunning = (run: Run | undefined) => !!run && run.state !== "stopped" && run.state !== "done"
 
-/** The oldest go. The newest stays, however big it is. */
+/** Drop the oldest messages that exceed the count or size limit. The newest is retained whatever its size. */
 export function bounded(messages: Message[]): Message[] {
   let characters = 0
   return messages
@@ -55,7 +55,7 @@ const messageOf = (text: string, number: number): Message => ({
   answer: parseResponse(text),
 })
 
-/** Whether it is open what a mutation has done. */
+/** Return whether the outcome of a mutation is unknown. */
 const isInDoubt = ({ errors = [] }: GraphQLResponse) =>
   errors.some(({ extensions }) => extensions?.code === "outcome_unknown")
 
@@ -64,7 +64,11 @@ export function useRun() {
   const isVisible = useVisible()
   const [run, setRun] = useState<Run>()
   const active = useRef({ id: 0, stop: new AbortController(), place: "", count: 0, isChanging: false })
-  /** The same mutation after no answer has the same key; after an answer it is meant to happen once more. */
+  /**
+   * The last mutation whose outcome is unknown. Sending it again reuses its idempotency key.
+   *
+   * After a definite response, the same mutation gets a new key, because the user intends to repeat it.
+   */
   const pendingMutation = useRef<{ text: string; key: string }>(undefined)
 
   const change = (id: number, changes: (run: Run) => Partial<Run>) =>
@@ -89,7 +93,8 @@ export function useRun() {
   }
 
   function start(request: GraphQLRequest) {
-    if (active.current.isChanging) return // its answer would be lost, and a second click is no second order
+    // Ignore requests while a mutation runs: its response would be lost, and a double click must not repeat it.
+    if (active.current.isChanging) return
     active.current.stop.abort()
     const [id, isChanging] = [active.current.id + 1, request.kind === "mutation"]
     active.current = { id, stop: new AbortController(), place: "", count: 0, isChanging }
@@ -102,7 +107,7 @@ export function useRun() {
     change(active.current.id, (run) => (isRunning(run) ? { state: "stopped" } : {}))
   }
 
-  // A page that nobody looks at holds no connection: it goes on from its place when somebody does.
+  // A hidden page closes its connection, and resumes from the last message when it becomes visible.
   const isSubscribed = run?.request.kind === "subscription" && isRunning(run) && isVisible
   useEffect(() => {
     if (!isSubscribed) return
@@ -137,7 +142,8 @@ export function useRun() {
     }
   }, [run?.id, isSubscribed])
 
-  // *Show* and *Hide*: what only reads is asked again. A mutation is not, and what it has opened goes.
+  // When classified values are shown or hidden, repeat queries and subscriptions. A mutation is never repeated, and
+  // its response is cleared if it revealed values.
   useEffect(() => {
     if (!run || run.reason === reader.reason) return
     if (run.request.kind !== "mutation") start(run.request)

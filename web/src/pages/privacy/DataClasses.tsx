@@ -1,4 +1,4 @@
-/** Classes of data, and how long each is kept. A shorter time says first how much will go. */
+/** Lists data classes and their retention periods. Shortening a period first shows how much data it would erase. */
 
 import { useState } from "react"
 import { apiPath, send } from "../../api"

@@ -1,4 +1,4 @@
-/** An erasure is asked for only after its dry run is on the screen. */
+/** The dialog that erases a data subject's data. It can be submitted only after the dry run is displayed. */
 
 import { useEffect, useState } from "react"
 import { apiFetch, post, type Problem, jsonPostInit } from "../../api"
@@ -52,7 +52,7 @@ export function EraseDialog({
       ...init,
       headers: { ...init.headers, "Idempotency-Key": keyOf(body) },
     }).catch((error: Problem) => {
-      if (error.code === "data_shared") loadPreview() // it has come since the dry run
+      if (error.code === "data_shared") loadPreview() // shared data has appeared since the dry run
       throw error
     })
     const { id } = await response.json()

@@ -1,4 +1,4 @@
-/** A copy of a person's data, to hand out. */
+/** The dialog that exports a copy of a data subject's data. */
 
 import { useEffect, useRef, useState } from "react"
 import { apiFetch, Problem, jsonPostInit } from "../../api"
@@ -10,7 +10,7 @@ import { Form } from "../../components/Form"
 import type { SubjectTotals } from "./SubjectSearch"
 import { Checkbox } from "./components"
 
-/** An export that others have to agree to is sent again as it was. */
+/** The last form values, because an export that needs approval must be resubmitted unchanged. */
 let pendingExport: { subject: string; reason: string; shared: boolean } | undefined
 
 export function ExportDialog({
@@ -48,7 +48,7 @@ export function ExportDialog({
         "The export broke off, and nothing was saved.",
         "Try it again, or use `thaiyyal-node data export`, which says why and takes more than a browser holds.",
       )
-    // Browsers remember the names of downloads.
+    // The file name omits the subject, because browsers retain the names of downloads.
     const name = `export-${new Date().toISOString().slice(0, 10)}.zip`
     save({ name, content: () => archive })
     return `Saved as ${name}, ${bytes(archive.size)}`

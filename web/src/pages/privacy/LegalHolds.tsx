@@ -1,4 +1,4 @@
-/** Holds keep the data of a person, a workflow or an execution from erasure, retention and purge. */
+/** Legal holds, which protect the data of a subject, workflow or execution from erasure, expiry and purging. */
 
 import { useState } from "react"
 import { apiPath, send } from "../../api"
@@ -129,7 +129,7 @@ export function LegalHoldDialog({ subject = "", onClose }: { subject?: string; o
   const [what, setWhat] = useState(subject)
   const [why, setWhy] = useState("")
   const hold = async () => {
-    // The node refuses this too, but by then it has been in the address of a request.
+    // The node rejects this too, but by then the name would have appeared in a request URL.
     const normalize = (text: string) => text.toLowerCase().replace(/\s/g, "")
     if (kind === "subject" && normalize(name).includes(normalize(what)))
       throw new Error("The name of a hold is kept, so it must not name the person: give a case number.")

@@ -1,4 +1,4 @@
-/** A person's data: where it is, a copy of it, its erasure; and what keeps data: holds, and the times of classes. */
+/** The Privacy page: finds, exports and erases a data subject's data, and manages legal holds and data classes. */
 
 import { Plus, UserSearch } from "lucide-react"
 import { useState } from "react"

@@ -1,4 +1,8 @@
-/** What was asked for, and what each request waits for: an agreement, holds, executions, disks. Then its receipt. */
+/**
+ * Lists data subject requests, their progress and their receipts.
+ *
+ * A request can be waiting for approval, legal holds, running executions or disk scrubbing.
+ */
 
 import { Download } from "lucide-react"
 import { apiPath, joinApprovers, post } from "../../api"

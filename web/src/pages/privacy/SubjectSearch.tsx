@@ -1,4 +1,8 @@
-/** Where a person's data is, and who has seen it. The name travels in bodies only: it is in no address and no storage. */
+/**
+ * Finds where a data subject's data is stored, and who has read it.
+ *
+ * The subject's identifier is sent only in request bodies. It is never written to a URL or to browser storage.
+ */
 
 import { Download } from "lucide-react"
 import { useState } from "react"
@@ -56,7 +60,7 @@ type Paged<T> = T & { cursor: string | null }
 
 const READS_AT_ONCE = 500
 
-/** Who comes back from an execution finds the person again. */
+/** The last search, which is restored when the user returns from another page, such as an execution. */
 let lastSearch = { asker: "", subject: "" }
 
 export function SubjectSearch({ asker }: { asker: string }) {
@@ -275,7 +279,7 @@ function AccessHistory({ subject }: { subject: string }) {
     (pages) => pages.flatMap(({ reads }) => reads).length >= READS_AT_ONCE,
   )
   const all = found.pages.flatMap(({ reads }) => reads).sort((one, other) => other.at.localeCompare(one.at))
-  // One *Show* is several requests.
+  // Merge matching reads within a minute, because one click on Show sends several requests.
   const reads = new Map<string, Read>()
   for (const read of all) {
     const key = JSON.stringify([read.at.slice(0, 16), read.who, read.id, read.why])

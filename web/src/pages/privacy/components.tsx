@@ -1,4 +1,4 @@
-/** What several tabs of the page have. */
+/** Components and helpers that the privacy tabs share. */
 
 import type { ReactNode } from "react"
 import { formatUtcTime, pluralize } from "../../format"
@@ -6,7 +6,7 @@ import { ExecutionId } from "../../components/basics"
 import { TextField } from "../../components/fields/SimpleFields"
 import { href } from "../../route"
 
-/** What an erasure takes. */
+/** A summary of the data that an erasure removes. */
 export interface ErasureCounts {
   executions: number
   items: number
@@ -17,7 +17,7 @@ export interface ErasureCounts {
   more_hosts: boolean
 }
 
-/** `2 executions, 1 kept value`; empty where there is nothing. */
+/** Format the counts, such as "2 executions, 1 loop item". Return "" if they are all zero. */
 export const formatErasureCounts = ({ executions, items, values }: Partial<ErasureCounts>) =>
   [
     executions && pluralize(executions, "execution"),
@@ -37,7 +37,7 @@ const dateTimeFormat = new Intl.DateTimeFormat(undefined, {
   hourCycle: "h23",
 })
 
-/** With its year: data is kept for many. */
+/** Shows a date with its year, because data can be retained for many years. */
 export const DateLabel = ({ time, isExact = false }: { time: string | null; isExact?: boolean }) =>
   time ? (
     <time title={formatUtcTime(time)}>{(isExact ? dateTimeFormat : dateFormat).format(new Date(time))}</time>
@@ -45,7 +45,7 @@ export const DateLabel = ({ time, isExact = false }: { time: string | null; isEx
     "–"
   )
 
-/** An execution, or the key of a kept value. */
+/** Shows a link to an execution, or a key of the key-value store. */
 export const DataReference = ({ id, isKept }: { id: string; isKept: boolean }) =>
   isKept ? <code>{id}</code> : <ExecutionId id={id} href={href(["executions", id])} />
 

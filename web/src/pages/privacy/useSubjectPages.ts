@@ -1,9 +1,17 @@
-/** What the node tells of a person, page by page. Asked once and not at each change: the audit log has each question. */
+/**
+ * Loads paginated results about a data subject.
+ *
+ * They are not reloaded when the cluster state changes, because every request is recorded in the audit log.
+ */
 
 import { useEffect, useState } from "react"
 import { post, type Problem } from "../../api"
 
-/** It goes on by itself until a page is the last, or those since `goOn` are enough. For one subject: give its user a key. */
+/**
+ * Load pages until there are no more, or until `isEnough` accepts those loaded since the last `goOn`.
+ *
+ * Changes to `subject` are not detected, so give the calling component a `key` that changes with it.
+ */
 export function useSubjectPages<T extends { cursor: string | null }>(
   route: string,
   subject: string,

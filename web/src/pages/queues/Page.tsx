@@ -1,4 +1,4 @@
-/** Queues and circuit breakers: what waits for workers, and what is kept away from services that are down. */
+/** The page for task queues and circuit breakers. */
 
 import { Boxes } from "lucide-react"
 import { useEffect, useRef, useState } from "react"
@@ -61,7 +61,7 @@ export default function QueuesPage() {
 
 const RATE_MS = 2000
 
-/** Attempts handed out in a second, from what the counters have grown by. */
+/** Return the attempts dispatched per second for each queue, computed from the growth of its counter. */
 function useRates(queues: Queue[] | undefined): Map<string, number> {
   const before = useRef({ at: 0, counts: new Map<string, number>() })
   const [rates, setRates] = useState(new Map<string, number>())

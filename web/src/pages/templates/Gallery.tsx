@@ -1,4 +1,4 @@
-/** The templates of all catalogues, searched while one types. Words and filters are part of the address. */
+/** The templates of all catalogues, with search as you type. The query and filters are stored in the URL. */
 
 import { useEffect, useState } from "react"
 import { count, formatTime, pluralize } from "../../format"
@@ -9,8 +9,8 @@ import type { TemplateSummary } from "../../templates/types"
 import { TemplateCard } from "./TemplateCard"
 
 const PAGE_SIZE = 36
-const DEBOUNCE_MS = 120 // browsers limit how often an address may change
-const CHIPS_MAX = 10 // until all are asked for
+const DEBOUNCE_MS = 120 // browsers limit how often the URL can change
+const CHIPS_MAX = 10 // until the user expands the list
 const FILTERS = ["q", "system", "tag", "catalogue", "ready"]
 
 interface Facet {
@@ -21,7 +21,7 @@ interface Facet {
 interface SearchResult {
   templates: TemplateSummary[]
   total: number
-  /** None has all words; these have some. */
+  /** Whether the results match only some of the words, because no template matches all. */
   partial: boolean
   facets: Record<"systems" | "tags" | "catalogues", Facet[]>
   next_cursor: string | null
@@ -41,7 +41,7 @@ export function Gallery() {
   const { data, error } = useQuery<SearchResult>(path, { gap_ms: 5000 })
   const catalogues = useQuery<{ catalogues: Catalogue[] }>("/v1/catalogues", { gap_ms: 5000 }).data
     ?.catalogues
-  // The cards stay until those of the next letter have come.
+  // Show the previous cards until the new results arrive.
   const [last, setLast] = useState<{ path: string; found: SearchResult }>()
   if (data && data !== last?.found) setLast({ path, found: data })
   const shown = data || !error ? last : undefined
@@ -109,7 +109,7 @@ export function Gallery() {
 }
 
 function Search({ text }: { text: string }) {
-  const [typed, setTyped] = useState<string>() // until the address has it
+  const [typed, setTyped] = useState<string>() // until the URL is updated
   if (typed === text) setTyped(undefined)
   useEffect(() => {
     if (typed === undefined) return
@@ -129,7 +129,7 @@ function Search({ text }: { text: string }) {
   )
 }
 
-/** A template has to have all that are chosen. */
+/** The filter buttons of one facet. A template must match all selected values. */
 function FacetChips({ title, name, facets }: { title: string; name: string; facets: Facet[] }) {
   const chosen = useRoute().query.get(name)?.split(",").filter(Boolean) ?? []
   const [isAll, setAll] = useState(false)
@@ -181,7 +181,7 @@ const CatalogueWarning = ({ of: { name, problem, expired, taken_at } }: { of: Ca
     </p>
   )
 
-/** One page, and the way to the next. */
+/** One page of cards, followed by the next page or a button that loads it. */
 function Cards({ path, found }: { path: string; found: SearchResult }) {
   const [expandedPath, setExpandedPath] = useState<string>()
   const cursor = expandedPath === path && found.next_cursor

@@ -1,4 +1,4 @@
-/** The page of templates, which is fetched when somebody first opens it. */
+/** The templates page. Its code is loaded on first use. */
 
 import { LayoutTemplate } from "lucide-react"
 import { lazy, Suspense } from "react"

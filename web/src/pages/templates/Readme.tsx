@@ -1,9 +1,9 @@
-/** A README, made of elements of our own: nothing of it is ever read as HTML. */
+/** Renders a README as React elements. Its text is never interpreted as HTML. */
 
 import { memo } from "react"
 import { type Block, parseBlocks, parseSpans } from "./markdown"
 
-/** Without a first heading that repeats `title`. */
+/** Render a README, omitting a first heading that repeats `title`. */
 export const Readme = memo(({ text, title }: { text: string; title: string }) => (
   <div className="readme">
     {parseBlocks(text)

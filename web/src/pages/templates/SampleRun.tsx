@@ -1,4 +1,4 @@
-/** A template's graph, and the way through it with the values of a sample. */
+/** Shows a template's graph, and lets the user step through a test run with sample data. */
 
 import { ChevronLeft, ChevronRight, FlaskConical } from "lucide-react"
 import { useMemo, useState } from "react"
@@ -14,7 +14,7 @@ import { usePermission } from "../../session"
 import type { SampleOutcome, StepRun, Template } from "../../templates/types"
 import { runSample } from "./runSample"
 
-const LOOP_PORTS = ["item", "body", "remind"] // the ports that lead into rounds
+const LOOP_PORTS = ["item", "body", "remind"] // the ports that start iterations
 
 const nameOf = ({ id, path }: StepRun) => id + path.map((round) => `[${round}]`).join("")
 
@@ -24,9 +24,9 @@ export function SampleRun({ template }: { template: Template }) {
   const mayTry = usePermission("executions:start") && names.length > 0
   const [sample, setSample] = useState(names[0])
   const [state, setState] = useState<{ isBusy?: boolean; outcome?: SampleOutcome; problem?: Problem }>({})
-  /** 0: the inputs; then each run of a step; then the end. */
+  /** The slider position: 0 for the inputs, then one for each step run, and finally the end. */
   const [place, setPlace] = useState(0)
-  /** A step that is looked at, and has not run. */
+  /** The selected step, if it has not run. */
   const [idle, setIdle] = useState<string>()
   const { outcome } = state
   const runs = outcome?.steps ?? []
@@ -62,7 +62,7 @@ export function SampleRun({ template }: { template: Template }) {
   )
   const isOver = !!outcome && place === end && runs.length === outcome.steps_total
   const taken = useMemo(() => new Set(outcome?.edges.map((at) => workflow.edges?.[at])), [outcome, workflow])
-  /** A loop stands behind its rounds: it is under way once an edge has left it. */
+  /** A loop is listed after its iterations, so it counts as running once an edge into its body has been taken. */
   const looping = new Set<string>()
   for (let size = -1; size < looping.size;) {
     size = looping.size

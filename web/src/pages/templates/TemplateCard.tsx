@@ -1,4 +1,4 @@
-/** A template in the gallery: its graph, what it needs, and who has signed it. */
+/** A template's card in the gallery, with its graph, requirements and signer. */
 
 import { BadgeCheck } from "lucide-react"
 import { memo } from "react"
@@ -52,7 +52,7 @@ export function Readiness({ of: { ready, missing, withdrawn } }: { of: TemplateS
   )
 }
 
-/** The comment of a key is whatever its owner wrote: the fingerprint tells keys apart. */
+/** Show the catalogue and signer. A key's comment is free text, so only the fingerprint identifies the key. */
 export const Signer = ({ of: { catalogue, signer } }: { of: TemplateSummary }) =>
   signer ? (
     <span title={signer.fingerprint}>
@@ -65,9 +65,9 @@ export const Signer = ({ of: { catalogue, signer } }: { of: TemplateSummary }) =
     `${catalogue}, not signed`
   )
 
-const X_SCALE = 0.36 // a step is a square here, without its name
-const ROW_WIDTH_MAX = 3200 // the width of some twelve steps
-const VIEW_SIZE_MIN = { width: 640, height: 200 } // two steps are not drawn as big as a card
+const X_SCALE = 0.36 // steps are unlabelled squares in a thumbnail
+const ROW_WIDTH_MAX = 3200 // about twelve steps
+const VIEW_SIZE_MIN = { width: 640, height: 200 } // stops a tiny graph from filling the card
 const ICON_SIZE = 28
 
 const GraphThumbnail = memo(
@@ -89,7 +89,7 @@ const GraphThumbnail = memo(
       const [from, to] = [boxes.get(source), boxes.get(target)]
       if (!from || !to) return ""
       const [x, y, endY] = [from.x + HEIGHT, from.y + HEIGHT / 2, to.y + HEIGHT / 2]
-      if (to.x < x) return `M${x} ${y}h16V${endY - HEIGHT}H${to.x - 16}V${endY}h16` // to the next line
+      if (to.x < x) return `M${x} ${y}h16V${endY - HEIGHT}H${to.x - 16}V${endY}h16` // wraps to the next row
       return `M${x} ${y}C${(x + to.x) / 2} ${y} ${(x + to.x) / 2} ${endY} ${to.x} ${endY}`
     })
     return (

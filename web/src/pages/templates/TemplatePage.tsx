@@ -1,4 +1,4 @@
-/** One template: its graph with a sample, its README, what it needs, and the way to a workflow. */
+/** The page of one template: its graph, samples, README and requirements, and a button to create a workflow. */
 
 import { WandSparkles } from "lucide-react"
 import { type ReactNode, useMemo, useState } from "react"
@@ -20,7 +20,7 @@ import { Wizard } from "./Wizard"
 
 export function TemplatePage(reference: TemplateRef) {
   const { data: template, error } = useQuery<Template>(templateApiPath(reference), { gap_ms: 5000 })
-  const stableTemplate = useMemo(() => template, [template?.hash]) // the graph is laid out once
+  const stableTemplate = useMemo(() => template, [template?.hash]) // so the graph is laid out only once
   const mayWrite = usePermission("workflows:write")
   const [isUsing, setUsing] = useState(false)
   if (!template || !stableTemplate)

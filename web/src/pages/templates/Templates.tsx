@@ -1,4 +1,8 @@
-/** `#/templates` is the gallery, `#/templates/CATALOGUE/NAME` one of them; `#/templates/NAME` that of any catalogue. */
+/**
+ * Routes `#/templates` to the gallery, and `#/templates/CATALOGUE/NAME` to one template.
+ *
+ * `#/templates/NAME` looks for the template in all catalogues.
+ */
 
 import { useRoute } from "../../route"
 import { Gallery } from "./Gallery"

@@ -1,4 +1,4 @@
-/** From a template to a registered workflow: answers, what lacks, a trial, and the schedule that it suggests. */
+/** The dialog that registers a workflow from a template: parameters, dependencies, test runs and a schedule. */
 
 import { useEffect, useRef, useState } from "react"
 import { apiPath, post, type Problem, send } from "../../api"
@@ -33,20 +33,20 @@ interface UseTemplateResponse extends InstantiatedTemplate {
 interface Registration {
   id: string
   isScheduled: boolean
-  /** Of the schedule. */
+  /** The error from creating the schedule. */
   problem?: Problem
 }
 
 interface WizardProps {
   template: Template
-  /** Of a template that another one calls by its name: the answers of that one. */
+  /** The parameter values of the parent template, if this one is its sub-workflow. */
   inherited?: ParameterValues
   onClose: () => void
 }
 
 export function Wizard({ template, inherited, onClose }: WizardProps) {
   const { parameters, catalogue } = template
-  const [hash] = useState(template.hash) // what somebody has read is what is registered
+  const [hash] = useState(template.hash) // register exactly the content that the user has reviewed
   const [id, setId] = useState(template.name)
   const [answers, setAnswers] = useState<ParameterValues>(() =>
     Object.fromEntries(
@@ -135,7 +135,7 @@ export function Wizard({ template, inherited, onClose }: WizardProps) {
         <Registered {...done} />
       ) : (
         <Form work={work} onDone={onClose}>
-          <button hidden /* the first, which Enter in a field means */ />
+          <button hidden /* Enter in a field triggers the first button */ />
           <TextField
             label="Id of the workflow"
             value={id}
@@ -224,7 +224,10 @@ export function Wizard({ template, inherited, onClose }: WizardProps) {
   )
 }
 
-/** Answers may change a result, and lead where the sample has no entry: that is no fault. */
+/**
+ * Summarize a sample's test run. Custom parameters may change the result or leave the sample, which is not a
+ * failure.
+ */
 function toSampleResult(
   name: string,
   { passed, status, error, differences }: SampleOutcome,

@@ -1,4 +1,4 @@
-/** The Markdown of a README as blocks and spans. There is no HTML in it: what is not known stays text. Pure. */
+/** Parses the Markdown of a README into blocks and spans. HTML and unknown syntax remain plain text. */
 
 export type Block =
   | { kind: "heading" | "paragraph" | "code"; text: string }
@@ -65,7 +65,7 @@ export function parseBlocks(text: string): Block[] {
 
 const SPAN = /`([^`]+)`|\*\*([^*]+)\*\*|\*([^*\s][^*]*)\*|!?\[([^[\]]*)\]\(([^()[\]\s]+)\)/g
 
-/** A link leads only to the web. A picture is a link too: nothing is fetched from other hosts. */
+/** Parse inline markup. Only HTTP(S) URLs become links. Images become links too, so that nothing is fetched. */
 export function parseSpans(text: string): Span[] {
   const spans: Span[] = []
   let end = 0

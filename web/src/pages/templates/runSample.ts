@@ -1,4 +1,4 @@
-/** A template on one of its samples: a trial on the node. */
+/** Starts a test run of a template with one of its samples. */
 
 import { apiPath, ENDED, get, post } from "../../api"
 import {
@@ -8,9 +8,9 @@ import {
   templateApiPath,
 } from "../../templates/types"
 
-const WAITS_MAX = 10 // of 30 s each
+const WAITS_MAX = 10 // each wait lasts up to 30 s
 
-/** Throws a Problem, also where others would have to agree to it. */
+/** Run a sample, and wait for its outcome. Throws a `Problem` if it is rejected or would need four-eyes approval. */
 export async function runSample(
   template: TemplateRef,
   sample: string,

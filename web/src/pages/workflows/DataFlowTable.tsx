@@ -1,4 +1,4 @@
-/** The way of each class of data through a workflow: in its graph, and in a table below it. */
+/** Shows how each data class flows through a workflow, on the graph and in a table. */
 
 import type { WorkflowEdge } from "../../api"
 import type { StepData } from "../../graph/StepNode"
@@ -41,7 +41,7 @@ function describeDestination({ kind, to }: Exit): string {
   return kind === "http" ? to : `${KINDS[kind]} ${to}`
 }
 
-/** Where a class leaves, in sub-workflows too. */
+/** Return the destinations that a data class is sent to, including from sub-workflows. */
 const destinationsOf = (way: DataFlow, name: string): string[] => [
   ...way.exits
     .filter(({ classes }) => classes.includes(name))
@@ -51,7 +51,7 @@ const destinationsOf = (way: DataFlow, name: string): string[] => [
   ...Object.values(way.sub_workflows).flatMap((inner) => (inner ? destinationsOf(inner, name) : [])),
 ]
 
-/** How steps and edges are drawn. `only`: the class that is followed; empty for all. */
+/** Return the styles of steps and edges. `only` is the data class to highlight, or "" for all. */
 export function dataFlowStyles(way: DataFlow, only: string) {
   const filterClasses = (classes: string[] = []) => classes.filter((name) => !only || name === only)
   const steps = new Map(way.steps.map((step) => [step.id, step]))

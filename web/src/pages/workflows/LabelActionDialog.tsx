@@ -1,5 +1,9 @@
-/** The dialogs that move a label. Each keeps the labels as they were when it was opened, and the node refuses the move
- * if they are elsewhere by then: a rollback that comes second does not go back twice. */
+/**
+ * The dialogs that release, move, remove or roll back a label.
+ *
+ * Each dialog remembers the labels from when it was opened, and the node rejects the action if they have moved
+ * since. Two concurrent rollbacks therefore go back only once.
+ */
 
 import { useState } from "react"
 import { apiPath, post, type Problem, send, type Workflow } from "../../api"
@@ -26,7 +30,7 @@ import { updateQueryParams } from "../../route"
 
 export interface LabelAction {
   verb: "release" | "label" | "unlabel" | "go-on" | "hold" | "rollback"
-  /** Empty: a new one. */
+  /** The label's name, or "" to create one. */
   label: string
   version?: number
 }
@@ -50,10 +54,10 @@ const ReasonInput = (field: { value: string; onText: (text: string) => void }) =
   <TextField label="Reason" placeholder="kept with the move" maxLength={1000} {...field} />
 )
 
-/** In the refusal of a new subject, or of a key that is not declared. */
+/** Text in the errors that `force` overrides: a new data subject, or an undeclared key. */
 const FORCE = "--force (`force`)"
 
-/** A tick that appears when the node has refused what `force` would do. It holds for what was `asked` then. */
+/** Offer a checkbox after an error that `force` can override. It applies only while the arguments stay the same. */
 function useForce(...request: unknown[]) {
   const about = JSON.stringify(request)
   const [refused, setRefused] = useState<{ about: string; isForced: boolean }>()
@@ -67,7 +71,7 @@ function useForce(...request: unknown[]) {
   }
 }
 
-/** What both dialogs have that point a label to a version. */
+/** The shared state and fields of the two dialogs that point a label to a version. */
 function useTarget({ known, versions, version: first }: LabelActionDialogProps, label: string, key = "") {
   const [version, setVersion] = useState(first ?? known.newest_version)
   const [reason, setReason] = useState("")
@@ -139,7 +143,8 @@ function ReleaseDialog(props: LabelActionDialogProps) {
     const started = runningRelease(
       await move("POST", apiPath("workflows", known.id, "release"), { label, ...how }),
     )
-    if (label === LIVE) updateQueryParams({ version: undefined, against: undefined }) // a start from here goes through live
+    // Starts from this page then use the live label.
+    if (label === LIVE) updateQueryParams({ version: undefined, against: undefined })
     return `Version ${version} gets ${percent(started?.share ?? 100)} of the starts`
   }
   return (
@@ -296,7 +301,7 @@ function dialogTexts({
   return [title, `${gets} at once, whatever has been judged so far.`, `Go on to ${percent(next)}`, gets]
 }
 
-/** Marks go back with the version: what is sealed now may be readable from then on. */
+/** Shows how a rollback changes data classification. Values that are encrypted now may be readable afterwards. */
 function RollbackClassificationChanges({ known, label }: { known: Labels; label: string }) {
   const { data: from } = useQuery<Workflow>(versionUrl(known.id, expectedVersion(known, label)), {
     live: false,

@@ -1,4 +1,4 @@
-/** Beside the graph of a workflow: its labels and their moves, its versions, and what executions still need. */
+/** The lists next to a workflow's graph: labels, label history, versions, and the versions still in use. */
 
 import { X } from "lucide-react"
 import { useState } from "react"
@@ -21,7 +21,7 @@ import { updateQueryParams } from "../../route"
 import { IfPermitted, nameOf } from "../../session"
 import type { OpenLabelAction } from "./LabelActionDialog"
 
-const INITIAL_ROWS = 5 // of moves and versions: what stands below them is to be seen, too
+const INITIAL_ROWS = 5 // Few enough that the lists below stay visible.
 
 export interface VersionUsage {
   versions: { version: number; executions: number }[]
@@ -137,7 +137,10 @@ interface VersionsProps {
 }
 
 export function VersionList({ newest, known, shown, against }: VersionsProps) {
-  /** 0: all of the newest page; nothing: the first of it, and those that matter. */
+  /**
+   * The pagination cursor. 0 shows the whole newest page. Undefined shows its first rows, plus labelled and selected
+   * versions.
+   */
   const [before, setBefore] = useState<number>()
   const older = useQuery<Versions>(before ? `${versionsUrl(shown.id)}&before=${before}` : null, {
     live: false,
@@ -187,7 +190,7 @@ export function VersionList({ newest, known, shown, against }: VersionsProps) {
   )
 }
 
-/** `onMove`: absent while there is no other version. */
+/** Lists the versions and node labels in use. `onMove` is omitted if there is no other version to migrate to. */
 export function VersionUsageList({ use, onMove }: { use: VersionUsage; onMove?: () => void }) {
   const used = use.versions.filter(({ executions }) => executions)
   return (

@@ -1,4 +1,4 @@
-/** Move executions under way to another version: what would happen first, and then how far it is. */
+/** Migrates running executions to another version, with a dry run first and a progress view afterwards. */
 
 import { useState } from "react"
 import { apiPath, post, type Workflow } from "../../api"
@@ -28,7 +28,7 @@ interface Group {
   step: string | null
   message: string
   count: number
-  /** The first few. */
+  /** The IDs of the first few executions. */
   executions: string[]
 }
 
@@ -44,9 +44,9 @@ interface Migration {
   total: number
   moved: number
   refused: number
-  /** By themselves, before their turn. */
+  /** The number of executions that ended before they could be migrated. */
   ended: number
-  /** They wait for a step that runs. */
+  /** The number of executions whose migration is waiting for a running step. */
   held: number
   refusals: Group[]
   effects: Group[]
@@ -67,7 +67,7 @@ export function MigrateDialog({ known, versions, use, onClose }: MigrateProps) {
   const [request, setRequest] = useState(() => {
     const live = labelOf(known)?.version
     const from = (used.find(({ version }) => version !== live) ?? used[0])?.version
-    return { from, to: live ?? from, resend_unknown: false } // any other may be held, or turned back
+    return { from, to: live ?? from, resend_unknown: false } // Any other version may be staged or rolled back.
   })
   const [reason, setReason] = useState("")
   const [dryRun, setDryRun] = useState<{ asked: typeof request; found: Migration }>()
@@ -126,7 +126,7 @@ export function MigrateDialog({ known, versions, use, onClose }: MigrateProps) {
           />
         )}
         <footer>
-          {/* Both are there from the beginning: a second click on the dry run moves nothing. */}
+          {/* Both buttons are always shown, so a double click on Dry run migrates nothing. */}
           <button className={found?.moved ? "" : "primary"} disabled={request.from === request.to}>
             Dry run
           </button>

@@ -1,4 +1,4 @@
-/** Registered workflows, with how they have done lately. */
+/** The list of registered workflows, with their statistics for the last 24 hours. */
 
 import { FolderOpen, Pencil, Play, Plus, Workflow as Flow } from "lucide-react"
 import { useCallback, useEffect, useMemo, useRef, useState } from "react"
@@ -47,7 +47,7 @@ function WorkflowsPage() {
     () => known.filter(({ id, name }) => `${id} ${name}`.toLowerCase().includes(text.trim().toLowerCase())),
     [known, text],
   )
-  const viewAll = useCallback(() => onView(0, Infinity), [onView]) // a name may be on any page
+  const viewAll = useCallback(() => onView(0, Infinity), [onView]) // A search must load every page.
   useEffect(() => {
     if (text.trim()) viewAll()
   }, [text, viewAll])

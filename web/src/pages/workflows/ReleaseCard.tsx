@@ -1,4 +1,4 @@
-/** A release: its steps, both versions side by side, and what it waits for. */
+/** Shows a canary release: its traffic steps, the metrics of both versions, and what it is waiting for. */
 
 import { Pause, Play, Undo2 } from "lucide-react"
 import { count, duration, formatTime, ms, sentence } from "../../format"
@@ -21,7 +21,7 @@ export function ReleaseCard({
   const outcome = release.outcome.replace(/^by (.+?)(?=: |$)/, (_, who) => `by ${nameOf(who)}`)
   const hold = status === "held" && moves.find(({ action }) => action === "hold")
   const highs = [release.old, release.new].map((one) => (one.judged ? one.interval[1] : 0))
-  const scale = Math.min(1, 3 * Math.max(...highs)) // a full bar would read as all bad
+  const scale = Math.min(1, 3 * Math.max(...highs)) // A full bar would suggest that every execution failed.
   return (
     <section className={`card release is-${status}`} aria-label="Release">
       <header>
@@ -115,7 +115,7 @@ interface VersionMetricsProps {
   title: string
   side: CanaryMetrics
   share: number | undefined
-  /** The right end of both bars. */
+  /** The value at the right end of both bars. */
   scale: number
 }
 

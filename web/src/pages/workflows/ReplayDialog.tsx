@@ -1,4 +1,7 @@
-/** The command that tries a change on recorded executions. It runs where the change is, so the console only writes it. */
+/**
+ * Shows the command that replays recorded executions against a changed workflow. The user runs it on the machine
+ * that has the changed file.
+ */
 
 import { useState } from "react"
 import { shellQuote } from "../../format"

@@ -1,4 +1,4 @@
-/** The template that a workflow is made from, and what has become of it. */
+/** Shows the template that a workflow was created from, and whether it has been updated or withdrawn. */
 
 import { LayoutTemplate } from "lucide-react"
 import { lazy, Suspense, useState } from "react"
@@ -12,7 +12,7 @@ import type { OpenLabelAction } from "./LabelActionDialog"
 
 const UpdateDialog = lazy(() => import("./TemplateUpdateDialog"))
 
-/** How the node begins the reason of an update. */
+/** The prefix of the reason that the node records for a template update. */
 const UPDATE_REASON_PREFIX = "updated to "
 
 export default function TemplateNotice({
@@ -26,7 +26,7 @@ export default function TemplateNotice({
 }) {
   const { data, error } = useQuery<TemplateOrigin>(apiPath("workflows", id, "template"), { gap_ms: 2000 })
   const [isUpdating, setUpdating] = useState(false)
-  if (error?.status === 404) return null // the live version is made from none
+  if (error?.status === 404) return null // The live version has no template.
   if (!data) return <ProblemNote problem={error} />
   const { origin, state, newest, withdrawn } = data
   const move = known?.moves.find(({ label }) => label === LIVE)

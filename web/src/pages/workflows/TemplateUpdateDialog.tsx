@@ -1,4 +1,7 @@
-/** A newer template merged into a workflow: what each side has changed, the choice where they touch, and the result. */
+/**
+ * A dialog that merges a newer template into a workflow. It shows each side's changes, the conflicts, and the
+ * result.
+ */
 
 import { useMemo, useRef, useState } from "react"
 import { apiPath, type Definition, type Json, post, type Problem } from "../../api"
@@ -30,7 +33,7 @@ import { SampleResults } from "../../templates/SampleResults"
 import { ChangeSummary } from "../editor/drafts/ChangeSummary"
 import "../editor/drafts/drafts.css"
 
-const CONFLICTS_SHOWN_MAX = 50 // more are shown when these are answered
+const CONFLICTS_SHOWN_MAX = 50 // More appear as these are resolved.
 
 type Side = "mine" | "template"
 
@@ -81,8 +84,12 @@ export default function TemplateUpdateDialog({
   const { found } = dry
   const faults = parameterErrors(dry.problem)
 
-  /** A choice may bring conflicts of its own, and the node refuses a choice for one that is not there. So each is kept
-   * with the choices that there were when it came, and goes when one of these changes. */
+  /**
+   * Maps each conflict to the choices that existed when it appeared.
+   *
+   * A choice can cause further conflicts, and the node rejects a choice for a conflict that does not exist. A
+   * conflict's choice is therefore dropped when one of those earlier choices changes.
+   */
   const causes = useRef(new Map<string, string[]>())
   for (const { key } of found?.conflicts ?? [])
     if (!causes.current.has(key)) causes.current.set(key, Object.keys(body.choices))
@@ -150,7 +157,7 @@ export default function TemplateUpdateDialog({
             faults={faults}
             onChange={(next) => {
               setAnswers(next)
-              setChoices([]) // an answer may settle a conflict
+              setChoices([]) // A parameter value may resolve a conflict.
             }}
           />
         )}

@@ -1,4 +1,4 @@
-/** One workflow: its graph, its versions and what each has changed, its labels and release, and how it has done. */
+/** The page of one workflow: its graph, versions and diffs, labels, release and statistics. */
 
 import { ChartColumn, History, Pencil, Play, Rocket, Trash2 } from "lucide-react"
 import { lazy, Suspense, useEffect, useMemo, useState } from "react"
@@ -47,7 +47,7 @@ export function WorkflowPage({ id }: { id: string }) {
   const { data, error } = useQuery<Workflow>(versionUrl(id, version), {
     gap_ms: version ? 2000 : 500,
   })
-  // Until another version has come, the page stays: with its place in the lists, and the keyboard where it was.
+  // Show the previous version while the next one loads, to preserve the scroll position and the focus.
   const [last, setLast] = useState(data)
   if (data && data !== last) setLast(data)
   const workflow = data ?? (error ? undefined : last)
@@ -58,13 +58,13 @@ export function WorkflowPage({ id }: { id: string }) {
   const [dialog, setDialog] = useState<"start" | "delete" | "migrate" | "replay">()
   const [labelAction, setLabelAction] = useState<LabelAction>()
   const isReleasing = !!known && !!runningRelease(known)
-  usePolling(reload, 3000, isReleasing) // for what it waits for
+  usePolling(reload, 3000, isReleasing) // Refreshes the release's wait reason.
   const hasTabs = usePermission("executions:read")
   const tab = hasTabs && query.get("tab") === "suggestions" ? "suggestions" : "versions"
   const suggested = useQuery<OptimizerState>(hasTabs && workflow ? `${path}/suggestions` : null, {
     gap_ms: tab === "suggestions" ? 500 : 5000,
   })
-  const toRelease = Number(query.get("release")) // the editor leads here
+  const toRelease = Number(query.get("release")) // Set by links from the editor.
   useEffect(() => {
     if (!toRelease) return
     setLabelAction({ verb: "release", label: LIVE, version: toRelease })
@@ -108,7 +108,7 @@ export function WorkflowPage({ id }: { id: string }) {
   const isLive = workflow.version === workflow.live_version
   const hasOthers = !!versions && versions.versions.length > 1
   const release = known && releaseShown(known, version)
-  const experiment = tab === "suggestions" && suggested.data?.trying // it knows what a promise still needs
+  const experiment = tab === "suggestions" && suggested.data?.trying // The experiment has the more specific wait reason.
   const open = suggested.data?.suggestions.length
   return (
     <div className={`page execution workflow ${tab === "versions" ? "fixed" : ""}`}>
@@ -165,7 +165,7 @@ export function WorkflowPage({ id }: { id: string }) {
         </Suspense>
       )}
       <RecentStatistics id={id} />
-      {/* 409: some members know no labels yet. */}
+      {/* A 409 means that some members do not support labels yet. */}
       {labelsError?.status !== 409 && <ProblemNote problem={labelsError} />}
       {release && (
         <ReleaseCard
@@ -313,7 +313,10 @@ export function WorkflowPage({ id }: { id: string }) {
   )
 }
 
-/** One that has ended is shown for a day unless its label moves on, and always with its version. */
+/**
+ * Return the release to show. A finished release is shown for a day or until its label moves, and whenever its
+ * version is selected.
+ */
 function releaseShown({ release, moves }: Labels, version: string) {
   if (!release?.ended_at || +version === release.new.version) return release
   const ended = ms(release.ended_at)

@@ -1,4 +1,4 @@
-/** The form of a dashboard, with its panels in their order. */
+/** The dialog that creates or edits a dashboard and orders its panels. */
 
 import { ArrowDown, ArrowUp, Plus, Trash2 } from "lucide-react"
 import { useState } from "react"
@@ -31,7 +31,7 @@ const draftOf = (panel?: Panel): Draft => ({
   ...(panel ?? { title: "", query: null, sql: null, show: "table" }),
 })
 
-/** The node counts panels from 0. */
+/** Replace a 0-based error path such as `panels[0].sql` with a label such as "Panel 1". */
 const formatPanelPath = (text: string) =>
   text.replace(/^panels\[(\d+)\][\w.]*/, (_, place) => `Panel ${+place + 1}`)
 
@@ -146,7 +146,7 @@ export function DashboardDialog({ known, taken, queries, onSaved, onClose }: Das
   )
 }
 
-/** One that is off keeps the focus, which a disabled one would lose. */
+/** An icon button. It uses `aria-disabled`, because a `disabled` button would lose the keyboard focus. */
 const IconButton = (props: {
   label: string
   onClick: () => void

@@ -1,4 +1,4 @@
-/** The saved dashboards, one at a time. The values of its parameters are in the address, as `$name`. */
+/** Shows one saved dashboard at a time. Its parameter values are stored in the URL as `$name`. */
 
 import { Pencil, Plus, Trash2 } from "lucide-react"
 import { useState } from "react"

@@ -1,4 +1,4 @@
-/** One panel of a dashboard, with its own answer or error. Rows that do not fit its form are a table. */
+/** A dashboard panel with its own result or error. Rows that do not fit its chart type are shown as a table. */
 
 import { Fact, Collapsible } from "../../../components/basics"
 import { href } from "../../../route"
@@ -19,7 +19,7 @@ export const PANEL_REQUIREMENTS: Record<Panel["show"], string> = {
 
 interface PanelCardProps {
   panel: Panel
-  /** Undefined: its saved query is not known. */
+  /** The panel's SQL, or undefined if its saved query was not found. */
   sql: string | undefined
   valueOf: (parameter: string) => string
 }

@@ -1,4 +1,4 @@
-/** Paths on a graph: an edge is as thick as it was often taken, a step as warm as it is slow. Both have their number. */
+/** Draws execution paths on a graph. Frequent edges are thicker, slow steps have warmer colors, and both are labeled. */
 
 import { useMemo } from "react"
 import type { Definition } from "../../../api"
@@ -13,9 +13,9 @@ import { countDirectlyFollows, buildFollowsGraph, edgeKey } from "./variants"
 
 const EDGE_WIDTH_COUNT = 5
 const HEAT_MAX = 4
-const X_SCALE = 1.14 // room for the numbers on the edges
-const Y_SCALE = 1.3 // of lines: room for the edges that pass between two steps
-/** More are a tangle in which nothing is seen. */
+const X_SCALE = 1.14 // leaves space for the edge labels
+const Y_SCALE = 1.3 // leaves space between rows for edges that pass between two steps
+/** The number of most frequent edges to draw. More would make the graph unreadable. */
 export const FOLLOWS_MAX = 40
 
 interface GraphProps {
@@ -34,7 +34,7 @@ function scalePositions(definition: Definition, positions = positionsOf(definiti
   return { ...definition, nodes }
 }
 
-/** The time of a step is that of all paths, also where one is chosen. */
+/** Return a function that styles each step. Durations are means over all paths, even if one path is selected. */
 function createStepStyler({ found, variant }: GraphProps): (step: string) => Partial<StepData> {
   const steps = new Map(found.steps.map((step) => [step.step, step]))
   const slowest = Math.max(...found.steps.map(({ mean_s }) => mean_s)) || 1
@@ -76,7 +76,7 @@ export function DefinitionGraph({ definition, found, variant }: GraphProps & { d
   )
 }
 
-/** The most frequent of `follows`, and those of the chosen path. */
+/** Draws the most frequent edges in `follows`, plus the edges of the selected path. */
 export function DirectlyFollowsGraph({
   follows,
   found,

@@ -1,4 +1,4 @@
-/** Which ways the executions of a workflow took: on its graph, and in a list. */
+/** Shows the paths that executions took through a workflow, as a graph and as a list. */
 
 import { useMemo } from "react"
 import type { Workflow } from "../../../api"
@@ -19,7 +19,7 @@ import { collapseRepeats, countDirectlyFollows, variantId } from "./variants"
 
 const DEFAULT_LIMIT = 20
 const EXPANDED_LIMIT = 500
-const PATH_STEPS_MAX = 60 // of a path in the list; the chosen one is written whole
+const PATH_STEPS_MAX = 60 // per listed path; the selected path is shown in full
 
 export function Paths(props: TabProps) {
   const { query } = useRoute()
@@ -53,7 +53,7 @@ export function Paths(props: TabProps) {
   )
 }
 
-/** On the newest version that has run. */
+/** Draws the paths on the newest version that ran, or as a directly-follows graph if no definition is available. */
 function GraphSection({ found, variant }: { found: PathsResponse; variant: PathVariant | undefined }) {
   const { workflow, versions } = found
   const version = Math.max(0, ...versions.map((one) => one.version ?? 0))

@@ -5,7 +5,7 @@ import { collapseRepeats, countDirectlyFollows, buildFollowsGraph, variantId } f
 
 const TYPES: Record<string, string> = { if: "condition", each: "for_each" }
 
-/** `edges`: `a>b` or `a.port>b`. `paths`: how many executions took these steps. */
+/** Return the count of each edge, written as `a>b` or `a.port>b`. `paths` maps step sequences to execution counts. */
 function edgeCounts(edges: string, paths: Record<string, number>, failed = "") {
   const ends = edges.split(" ").map((edge) => /(\w+)(?:\.(\w+))?>(\w+)/.exec(edge)!)
   const ids = new Set(ends.flatMap(([, source, , target]) => [source, target]))

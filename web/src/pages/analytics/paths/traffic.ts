@@ -1,6 +1,9 @@
-/** How many executions went along each edge of a definition. The tables know which steps an execution took, and not by
- * which port it left one: so an edge has those that took both its ends, less those that can be seen to have left by
- * another port. */
+/**
+ * Estimates how many executions followed each edge of a definition.
+ *
+ * The analytics tables record which steps an execution ran, but not which output ports it took. So an edge's count
+ * is the number of executions that ran both of its steps, minus those that are known to have taken another port.
+ */
 
 import type { Definition, WorkflowEdge, WorkflowNode } from "../../../api"
 import {
@@ -16,11 +19,11 @@ import type { PathsResponse, PathVariant } from "../types"
 
 export interface EdgeTraffic {
   count: number
-  /** It may have been fewer. */
+  /** Whether `count` is only an upper bound. */
   isBound: boolean
 }
 
-/** How many executions took both steps; of a step and itself, that step. */
+/** Returns the number of executions that ran both steps. Pass the same step twice to get its own count. */
 export type PairCounter = (one: string, other: string) => number
 
 export function pairCounterForPaths({ steps, pairs, is_graph_whole }: PathsResponse): PairCounter {
@@ -40,7 +43,7 @@ export function pairCounterForVariant({ steps, executions }: PathVariant): PairC
   return (one, other) => (taken.has(one) && taken.has(other) ? executions : 0)
 }
 
-/** `hasFailed`: whether any attempt of a step has. */
+/** Return the traffic of each edge. `hasFailed` reports whether any attempt of a step failed. */
 export function estimateTraffic(
   definition: Definition,
   countBoth: PairCounter,
@@ -56,7 +59,7 @@ export function estimateTraffic(
   const isUnusedErrorPort = (step: string, port: string) =>
     level === 2 && port === ERROR_PORT && !hasFailed(step)
 
-  // Each item of a loop may take another port, so there one port does not exclude the others.
+  // Each loop item can take a different port, so ports inside a loop are not mutually exclusive.
   const looped = new Set(
     edges
       .filter((edge) => portOf(edge) === bodyPortOf(nodeOf(edge.source), level))
@@ -81,7 +84,8 @@ export function estimateTraffic(
     return traffic
   }
   const found = new Map(edges.map((edge) => [edge, estimateEdge(edge)]))
-  // Each execution of a step came by some edge: where the bounds add up to no more, each is reached.
+  // Every execution reached the step by some edge. If the upper bounds add up to no more than the step's count, they
+  // are exact.
   for (const [step, into] of incoming) {
     const all = into.map(({ edge }) => found.get(edge)!)
     const isTight = all.reduce((sum, { count }) => sum + count, 0) <= countBoth(step, step)
@@ -90,7 +94,7 @@ export function estimateTraffic(
   return found
 }
 
-/** The ports that a step does not take when it takes `port`. */
+/** Return the ports that a step cannot take when it takes `port`. */
 function excludedPorts(port: string, ports: string[], node: WorkflowNode, level: number): string[] {
   const others = ports.filter((one) => one !== port)
   const isNonExclusive = (one: string) =>

@@ -1,9 +1,13 @@
-/** Paths in words, and as a graph of their own where there is no definition to draw them on. */
+/** Converts paths to labels, and to a directly-follows graph for when no definition is available. */
 
 import type { Definition } from "../../../api"
 import type { DirectlyFollows, PathVariant } from "../types"
 
-/** `check`, `item ×3–40`, `pay`. In a log an activity may follow itself. */
+/**
+ * Return a path's step labels with repeats collapsed, such as `check`, `item ×3–40`, `pay`.
+ *
+ * Repeats come from loops, or from an activity that follows itself in an imported log.
+ */
 export function collapseRepeats({ steps, loops }: Pick<PathVariant, "steps" | "loops">): string[] {
   const runs: { step: string; min: number; max: number }[] = []
   for (const step of steps) {
@@ -17,7 +21,7 @@ export function collapseRepeats({ steps, loops }: Pick<PathVariant, "steps" | "l
   })
 }
 
-/** What the address calls a path: its place in the list changes with the counts. FNV-1a. */
+/** Return an FNV-1a hash that identifies a path in the URL. Its list position would change with the counts. */
 export function variantId({ steps }: Pick<PathVariant, "steps">): string {
   let hash = 0x811c9dc5
   for (const letter of JSON.stringify(steps)) hash = Math.imul(hash ^ letter.codePointAt(0)!, 0x01000193)
@@ -27,7 +31,7 @@ export function variantId({ steps }: Pick<PathVariant, "steps">): string {
 export const edgeKey = ({ source, target }: Omit<DirectlyFollows, "count">) =>
   JSON.stringify([source, target])
 
-/** How often one step came right after another, the most frequent first. */
+/** Count how often each step directly followed another, most frequent pair first. */
 export function countDirectlyFollows(
   variants: Pick<PathVariant, "steps" | "executions">[],
 ): DirectlyFollows[] {
@@ -42,13 +46,13 @@ export function countDirectlyFollows(
 
 export interface FollowsGraph {
   definition: Definition
-  /** Of each node but the start and the end. An activity may have any name, theirs too. */
+  /** Step names by node ID, without the start and end nodes. IDs are generated, as a step may be named "start". */
   steps: Map<string, string>
-  /** Of each edge of the definition, in its order. */
+  /** The pair that each edge of `definition` represents, in the same order. */
   drawn: DirectlyFollows[]
 }
 
-/** That a step follows itself is no edge: it would lie behind the step. */
+/** Build the directly-follows graph. Self-loops are omitted, because the step would hide them. */
 export function buildFollowsGraph(follows: DirectlyFollows[]): FollowsGraph {
   const drawn = follows.filter(({ source, target }) => source === null || source !== target)
   const names = [...new Set(follows.flatMap(({ source, target }) => [source, target]))].filter(

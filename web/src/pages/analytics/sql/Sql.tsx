@@ -1,4 +1,4 @@
-/** One SELECT, its parameters and its rows; beside them the tables, and the saved queries. */
+/** The SQL tab: an editor for one SELECT with its parameters and results, the table schemas, and the saved queries. */
 
 import { Play, Save, Square, Trash2 } from "lucide-react"
 import { useContext, useEffect, useRef, useState } from "react"
@@ -24,8 +24,12 @@ const EXAMPLE = `select workflow, step, count(*) n, median(queued_s) queued, qua
 from steps where ended_at > now() - interval 7 day
 group by all order by p95 desc`
 
-/** What is typed may name people, so it is in neither address nor storage. It stays while other pages are looked at.
- * `from`: the saved query that was loaded last. */
+/**
+ * The editor's contents, which survive navigation to other pages.
+ *
+ * They may contain personal data, so they are never written to the URL or to browser storage. `from` is the name of
+ * the saved query that was loaded last.
+ */
 let currentDraft = { text: EXAMPLE, values: new Map<string, string>(), from: "" }
 
 export default function Sql() {
@@ -97,7 +101,7 @@ export default function Sql() {
             <span className="bad">There is no saved query {chosen}.</span>
           )}
         </div>
-        {/* 403: a rule may permit the rows of single workflows, and not the saved queries. */}
+        {/* Ignore 403: a policy may allow querying some workflows but not listing saved queries. */}
         {queries.error?.status !== 403 && <ProblemNote problem={queries.error} />}
         <ProblemNote problem={suggestion.error} />
         <form
@@ -173,7 +177,7 @@ interface RunOutcome {
   problem?: Problem
 }
 
-/** Runs what stands in the field, in the place of what is under way. */
+/** Run the query in the editor on demand. A new run cancels the one in progress. */
 function useRun() {
   const [outcome, setOutcome] = useState<RunOutcome>()
   const [isBusy, setBusy] = useState(false)

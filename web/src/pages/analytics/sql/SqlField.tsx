@@ -1,5 +1,8 @@
-/** The field for a query. It is in a shadow root for the same reason as that of the page API, whose keys and look it
- * has. Its text belongs to the caller. */
+/**
+ * The SQL editor. It is a controlled component, so the caller owns the text.
+ *
+ * It shares the key bindings and theme of the GraphQL page's editor, and uses a shadow root for the same reason.
+ */
 
 import type { CompletionContext } from "@codemirror/autocomplete"
 import { isolateHistory } from "@codemirror/commands"
@@ -13,7 +16,7 @@ import type { TableSchema } from "../types"
 import { KEYWORDS, completionsAt } from "./syntax"
 
 export interface SqlFieldHandle {
-  /** In the place of what is marked. */
+  /** Replace the current selection with `text`. */
   insert: (text: string) => void
 }
 
@@ -67,7 +70,7 @@ export function SqlField(props: SqlFieldProps) {
         EditorView.contentAttributes.of({ "aria-label": "Query", tabindex: "0" }),
         EditorView.updateListener.of(({ docChanged, state }) => {
           const typed = docChanged ? state.doc.toString() : latest.current.text
-          // At once: the next key may be Ctrl Enter, which must not run the text before.
+          // Update synchronously: the next key may be Ctrl+Enter, which must not run the previous text.
           if (typed !== latest.current.text) flushSync(() => latest.current.onText(typed))
         }),
       ],

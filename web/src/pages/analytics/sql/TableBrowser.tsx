@@ -1,4 +1,4 @@
-/** The tables with the names of their columns. What is pointed at, or has the keys, is explained below them. */
+/** Lists the tables and their columns, and describes the hovered or focused column. */
 
 import { useState } from "react"
 import { renderInlineCode, Collapsible } from "../../../components/basics"

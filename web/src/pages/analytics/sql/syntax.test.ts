@@ -27,7 +27,7 @@ const table = (name: string, ...names: string[]): TableSchema => ({
 })
 const TABLES = [table("executions", "status", "started_by", "origin"), table("steps", "status", "step")]
 
-/** At the `|`. */
+/** Return the completions for a cursor at the `|`. */
 const complete = (sql: string, isExplicit = false) =>
   completionsAt(sql.replace("|", ""), sql.indexOf("|"), TABLES, isExplicit)
     ?.options.map(({ label }) => label)

@@ -1,10 +1,10 @@
-/** What the page reads in a query: its parameters, and which names may follow. The node judges the rest. */
+/** Scans SQL for parameters and completions. Validation is left to the node. */
 
 import type { Json } from "../../../api"
 import { fromJson, isLongNumber } from "../../../json"
 import type { TableSchema } from "../types"
 
-/** Texts, quoted names and comments; one that is not closed goes to the end. */
+/** Matches strings, quoted identifiers and comments. An unterminated one extends to the end of the text. */
 const QUOTED = /'[^']*'?|"[^"]*"?|--.*|\/\*[^]*?(?:\*\/|$)|(?<![\w$])\$(\w*)\$[^]*?(?:\$\1\$|$)/g
 
 export const KEYWORDS = new Set(
@@ -15,7 +15,7 @@ export const KEYWORDS = new Set(
 
 const stripQuoted = (sql: string) => sql.replace(QUOTED, " ")
 
-/** Each `$name` once, in small letters: to the node they are the same in any. */
+/** Return the distinct `$name` parameters in lowercase, because the node ignores their case. */
 export const findParameterNames = (sql: string): string[] => [
   ...new Set(
     [...stripQuoted(sql).matchAll(/(?<![\w$])\$([\p{L}_][\p{L}\d_]*)/gu)].map(([, name]) =>
@@ -24,7 +24,7 @@ export const findParameterNames = (sql: string): string[] => [
   ),
 ]
 
-/** JSON, or else the text as it is. */
+/** Parse a parameter value as JSON. Invalid JSON and JSON objects are passed as plain strings. */
 export function parseParameterValue(text: string): Json {
   try {
     const value = fromJson(text)
@@ -44,11 +44,15 @@ export interface SqlCompletion {
   info: string
 }
 
-/** The names that begin as the word before `at` does: tables behind FROM and JOIN, else the columns of the tables that
- * the query names. Unasked, none for one letter or for a keyword, where Enter is meant to begin a line. */
+/**
+ * Return the completions for the word that ends at offset `at`.
+ *
+ * Tables are suggested after FROM and JOIN, and the columns of the query's tables elsewhere. Unless the user
+ * requested completion, a single letter or a keyword gets no suggestions, so that Enter inserts a newline.
+ */
 export function completionsAt(sql: string, at: number, tables: TableSchema[], isExplicit: boolean) {
   const before = stripQuoted(`${sql.slice(0, at)}\0`)
-  if (!before.endsWith("\0")) return undefined // within a text or a comment
+  if (!before.endsWith("\0")) return undefined // inside a string or comment
   const [, lead, word] = /(\$|\w+\.|\b(?:from|join|as)\s+)?(\w*)\0$/.exec(before.slice(-200).toLowerCase())!
   const isAfterDot = !!lead?.endsWith(".")
   if (lead === "$" || (lead?.startsWith("as") && !isAfterDot)) return undefined

@@ -1,4 +1,4 @@
-/** The panel of the chosen edge. */
+/** The properties panel of the selected edge. */
 
 import { Plus } from "lucide-react"
 import { allPortsOf, bodyPortOf, drawnPortOf, DEFAULT_PORT } from "../../../graph/layout"

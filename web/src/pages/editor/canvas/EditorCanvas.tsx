@@ -1,4 +1,4 @@
-/** The canvas that is drawn on. */
+/** The editable canvas. */
 
 import { useReactFlow } from "@xyflow/react"
 import { ChevronsDown, ChevronsUp, Plus } from "lucide-react"
@@ -20,7 +20,7 @@ import "./canvas.css"
 interface EditorCanvasProps {
   editing: EditorState
   steps: CanvasActions
-  /** What the last run says of a step. Another function only when that has changed. */
+  /** Returns a step's state in the last run. The function's identity changes only when that state changes. */
   look: (step: string) => StepRunDisplay | undefined
 }
 
@@ -30,7 +30,7 @@ export function EditorCanvas({ editing, steps, look }: EditorCanvasProps) {
   const { drawing, types, verdict } = editing
   const { canvas, offered } = steps
   const { screenToFlowPosition } = useReactFlow()
-  const [isCompact, setCompact] = useState(false) // on a phone: the panel has most of the room
+  const [isCompact, setCompact] = useState(false) // on a phone, gives most of the screen to the panel
   const issues = useMemo(() => stepMarkersOf(verdict), [verdict])
   const last = useRef(NO_ELEMENTS)
   const drawn = useRef(drawing)

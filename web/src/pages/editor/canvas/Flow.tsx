@@ -1,5 +1,8 @@
-/** React Flow, and what mouse and fingers do on it. While something is dragged only this is drawn again: the drawing
- * learns of it when it is put down. */
+/**
+ * Wraps React Flow, and handles mouse and touch input.
+ *
+ * During a drag, only this component renders again. The workflow is updated on drop.
+ */
 
 import {
   Controls,
@@ -41,7 +44,7 @@ import type { CanvasActions } from "./useCanvasActions"
 interface FlowProps {
   nodes: FlowNode[]
   edges: Edge[]
-  /** Read by the handlers, which so stay the same: with others React Flow draws all steps again. */
+  /** The current state, in a ref so that the handlers are stable. New handlers make React Flow render every step. */
   latest: RefObject<{ editing: EditorState; steps: CanvasActions }>
   isByHand: RefObject<boolean>
 }
@@ -55,7 +58,7 @@ const CONTROLS = <Controls showInteractive={false} fitViewOptions={FIT_VIEW_OPTI
 
 let highlightedEdge: Element | undefined
 
-/** The edge at this place of the window, which is marked until the next call. */
+/** Return the ID of the edge at a window position, and highlight that edge until the next call. */
 export function highlightEdgeAt(at: Point | undefined): string | undefined {
   const found = (at ? [0, -12, 12] : [])
     .flatMap((off) => document.elementsFromPoint(at!.x, at!.y + off))
@@ -72,7 +75,6 @@ function pointOf(event: MouseEvent | TouchEvent): Point {
   return { x: clientX, y: clientY }
 }
 
-/** With these chosen or not any more. */
 function applySelectionChanges(
   drawing: Drawing,
   changes: { kind: keyof CanvasSelection; id: string; selected: boolean }[],
@@ -123,7 +125,7 @@ export const Flow = memo(function Flow({ nodes, edges, latest, isByHand }: FlowP
         into ? insertIntoEdge(commitDrag(before, all), id, into) : commitDrag(before, all),
       )
     }
-    /** Only a step without edges goes into one. */
+    /** Return the edge that a drop would insert the step into. Only a single unconnected step can be inserted. */
     const findDropEdge = (event: MouseEvent | TouchEvent, dragged: FlowNode[]) => {
       const [{ id, type }] = dragged
       const { edges } = latest.current.editing.drawing
@@ -170,7 +172,7 @@ export const Flow = memo(function Flow({ nodes, edges, latest, isByHand }: FlowP
         if (latest.current.steps.isGathering)
           setDrawing((before) => applySelectionChanges(before, [{ kind, id, selected: !node.selected }]))
         else if (steps.length + notes.length > 1 && !ctrlKey && !metaKey && !shiftKey)
-          setDrawing((before) => withSelection(before, { [kind]: [id] })) // one of them alone
+          setDrawing((before) => withSelection(before, { [kind]: [id] })) // select only the clicked one
         else return
         isByHand.current = true
       },
@@ -211,7 +213,7 @@ export const Flow = memo(function Flow({ nodes, edges, latest, isByHand }: FlowP
       setDrawing((before) => withFold(withSelection(before, { steps: [loop] }), loop, isFolded))
     return { ...props, fold }
   }, [])
-  const isCulled = nodes.length >= CULLING_STEPS_MIN && draggedBoxes.size < 2 // several that are dragged may come into view
+  const isCulled = nodes.length >= CULLING_STEPS_MIN && draggedBoxes.size < 2 // dragging several nodes may bring culled ones into view
   const visible = useMemo(
     () => (area && isCulled ? cullElements({ nodes, edges }, area) : { nodes, edges }),
     [nodes, edges, area, isCulled],

@@ -1,4 +1,4 @@
-/** What is seldom needed, behind one button. */
+/** An overflow menu for rarely used actions. */
 
 import { Check, Ellipsis, type LucideIcon } from "lucide-react"
 import { Fragment, type KeyboardEvent, useRef, useState } from "react"
@@ -11,7 +11,7 @@ export interface MenuItem {
   icon: LucideIcon
   keys?: string
   isOff?: boolean
-  /** Of one that is switched on and off. */
+  /** The state of a toggle item. */
   isOn?: boolean
   run: (button: HTMLElement) => void
 }
@@ -55,7 +55,7 @@ export function Menu({ label, groups }: { label: string; groups: MenuItem[][] })
                     aria-checked={isOn}
                     disabled={isOff}
                     onClick={() => {
-                      flushSync(() => setAt(undefined)) // what it does may need the page, which a dialog holds off
+                      flushSync(() => setAt(undefined)) // close first: a modal dialog makes the page inert
                       run(button.current!)
                     }}
                   >

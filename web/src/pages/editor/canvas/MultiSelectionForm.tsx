@@ -1,4 +1,4 @@
-/** The panel of several chosen steps and notes. */
+/** The properties panel for a selection of several steps and notes. */
 
 import {
   AlignCenterHorizontal,

@@ -1,4 +1,4 @@
-/** The panel of the chosen note. */
+/** The properties panel of the selected note. */
 
 import { useId, useState } from "react"
 import { count } from "../../../format"
@@ -44,7 +44,7 @@ function DimensionField({
   onChange: (side: number) => void
 }) {
   const id = useId()
-  const [typed, setTyped] = useState<string>() // on the way to 200 there is a 2
+  const [typed, setTyped] = useState<string>() // may be out of range while typing, such as the 2 of 200
   const fits = (text: string) => Number(text) >= NOTE_SIZE_LIMITS.min && Number(text) <= NOTE_SIZE_LIMITS.max
   const isWrong = typed !== undefined && !fits(typed)
   return (

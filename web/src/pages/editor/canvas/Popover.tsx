@@ -1,4 +1,4 @@
-/** A small dialog at the place that it is about; on a phone a sheet. Escape, or a click beside it, closes it. */
+/** A small dialog anchored to a point, or a sheet on a phone. Escape or a click outside closes it. */
 
 import { type ReactNode, useLayoutEffect, useRef } from "react"
 import { createPortal } from "react-dom"
@@ -6,7 +6,7 @@ import type { Point } from "../../../graph/layout"
 
 interface PopoverProps {
   label: string
-  /** In the window. */
+  /** The anchor, in window coordinates. */
   at: Point
   onClose: () => void
   children: ReactNode

@@ -1,4 +1,4 @@
-/** The edges of a step, in its panel: followed, made and removed without dragging. */
+/** Lists a step's edges in its panel, so that users can follow, add and remove them without dragging. */
 
 import { BetweenVerticalStart, Link2, Plus, X } from "lucide-react"
 import { useState } from "react"
@@ -131,7 +131,7 @@ function TargetPicker({ from, onDone }: { from: Port; onDone: () => void }) {
         onChange={({ target }) => setText(target.value)}
         onKeyDown={(event) => {
           if (event.key !== "Enter" || !found.length) return
-          event.preventDefault() // or it would press the button that gets the focus back
+          event.preventDefault() // otherwise Enter would press the button that regains the focus
           connect(found[0].id)
         }}
       />

@@ -1,4 +1,4 @@
-/** The buttons above the canvas: back, forth, and one menu for all else. */
+/** The toolbar above the canvas: undo, redo, and a menu with the other actions. */
 
 import {
   ClipboardPaste,

@@ -1,4 +1,4 @@
-/** Steps and notes get other places: moved, in a line, or at even distances. */
+/** Moves, aligns and distributes steps and notes. */
 
 import { boundingBox, type Box, GAP, type Point } from "../../../graph/layout"
 import { type Drawing, withPositions } from "../drawing"
@@ -14,7 +14,7 @@ export interface ItemPositions {
 
 const roundPoint = ({ x, y }: Point) => ({ x: Math.round(x), y: Math.round(y) })
 
-/** What is folded into a loop goes with it. */
+/** Move steps and notes to new positions. The body of a collapsed loop moves with the loop. */
 export function moveItemsTo(drawing: Drawing, { steps, notes }: ItemPositions): Drawing {
   const positions = new Map([...steps].map(([id, at]) => [id, roundPoint(at)]))
   const before = new Map(drawing.steps.map(({ id, position }) => [id, position]))
@@ -29,7 +29,7 @@ export function moveItemsTo(drawing: Drawing, { steps, notes }: ItemPositions): 
   )
 }
 
-/** The chosen steps and notes where `arrange` puts their boxes. */
+/** Move the selected steps and notes to the positions that `arrange` returns for their boxes. */
 function arrangeSelection(drawing: Drawing, arrange: (boxes: Box[]) => Point[]): Drawing {
   const { steps, notes } = selectionOf(drawing)
   const boxByStep = stepBoxes(drawing)
@@ -51,7 +51,7 @@ type Axis = "x" | "y"
 
 const LENGTH = { x: "width", y: "height" } as const
 
-/** One after the other along an axis, as they stand: `at` says where, from the box and the end of the one before. */
+/** Place boxes along an axis in their current order. `at` computes each start from the end of the previous box. */
 function placeSequentially(
   boxes: Box[],
   axis: Axis,
@@ -67,7 +67,7 @@ function placeSequentially(
   return boxes.map((box) => positions.get(box)!)
 }
 
-/** In a row (along x) or a column, with the first of them; none comes to lie on another. */
+/** Align the selection with its first item, in a row (x) or a column (y), without overlaps. */
 export const alignSelection = (drawing: Drawing, axis: Axis) =>
   arrangeSelection(drawing, (boxes) => {
     const first = boxes.reduce((a, b) => (b[axis] < a[axis] ? b : a))
@@ -77,7 +77,7 @@ export const alignSelection = (drawing: Drawing, axis: Axis) =>
     return placeSequentially(lined, axis, (box, end) => Math.max(box[axis], (end ?? -Infinity) + GAP[axis]))
   })
 
-/** With the same room between each and the next. */
+/** Space the selected items evenly along an axis. */
 export const distributeSelection = (drawing: Drawing, axis: Axis) =>
   arrangeSelection(drawing, (boxes) => {
     const free = boxes.reduce((left, box) => left - box[LENGTH[axis]], boundingBox(boxes)[LENGTH[axis]])

@@ -1,4 +1,4 @@
-/** The room that steps and notes take on the canvas. */
+/** The bounding boxes of steps and notes on the canvas. */
 
 import { type Box, groupBySource, heightOf, languageVersionOf, portsOf, WIDTH } from "../../../graph/layout"
 import type { Drawing } from "../drawing"

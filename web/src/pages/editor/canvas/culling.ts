@@ -1,14 +1,14 @@
-/** Of a big drawing, what is far out of view is not laid out: the browser pays for each element in each frame, seen or not. */
+/** Skips the layout of elements far outside the viewport. Each element costs time in every frame, visible or not. */
 
 import type { Edge } from "@xyflow/react"
 import type { Box } from "../../../graph/layout"
 import type { FlowElements, FlowNode } from "./flowElements"
 
-/** With fewer steps it gains nothing. */
+/** Culling does not speed up graphs with fewer steps. */
 export const CULLING_STEPS_MIN = 60
-const OVERSCAN = 0.25 // of the view, at each side
+const OVERSCAN = 0.25 // the fraction of the viewport that is added on each side
 
-/** The area that is laid out for this view: the one `before`, for as long as that holds the view and not much more. */
+/** Return the area to render. The previous area is reused while it contains the viewport and is not much larger. */
 export function renderAreaFor(view: Box, before: Box | undefined): Box {
   const containsView =
     before &&
@@ -21,11 +21,11 @@ export function renderAreaFor(view: Box, before: Box | undefined): Box {
   return { x: view.x - x, y: view.y - y, width: view.width + 2 * x, height: view.height + 2 * y }
 }
 
-const OVERHANG = 120 // of the names of ports, and of an edge beyond its ends
+const OVERHANG = 120 // how far port names and edges extend beyond their steps
 
 const offscreenCache = new WeakMap<FlowNode | Edge, FlowNode | Edge>()
 
-/** Always the same object for the same one. A hidden step would lose its edges, too. */
+/** Return the cached offscreen copy of an element. Steps use a class, because `hidden` would hide their edges too. */
 function asOffscreen<T extends FlowNode | Edge>(one: T): T {
   if (!offscreenCache.has(one))
     offscreenCache.set(one, "source" in one ? { ...one, hidden: true } : { ...one, className: "away" })
@@ -33,7 +33,7 @@ function asOffscreen<T extends FlowNode | Edge>(one: T): T {
 }
 
 export function cullElements({ nodes, edges }: FlowElements, area: Box): FlowElements {
-  // On which sides of the area it lies. An edge whose ends share a side does not cross the area.
+  // A bit mask of the sides beyond which a node lies. An edge whose ends share a side does not cross the area.
   const sidesOf = ({ position: { x, y }, width = 0, height = 0 }: FlowNode) =>
     (x + width + OVERHANG < area.x ? 1 : 0) |
     (x - OVERHANG > area.x + area.width ? 2 : 0) |

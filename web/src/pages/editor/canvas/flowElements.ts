@@ -1,4 +1,4 @@
-/** A drawing as React Flow takes it. What looks as before is the same object as before, and is not drawn again. */
+/** Converts a `Drawing` to React Flow nodes and edges. Unchanged objects are reused, so they do not render again. */
 
 import type { Edge } from "@xyflow/react"
 import { edgeStatusClass } from "../../../graph/FlowEdge"
@@ -30,12 +30,12 @@ export interface FlowElements {
   edges: Edge[]
 }
 
-/** Among the ids of steps, which the editor takes without spaces around them. */
+/** The prefix of note IDs. It cannot clash with a step ID, because the editor trims spaces from those. */
 export const NOTE_ID_PREFIX = " note "
 
 type StepIssues = Map<string, Partial<StepData>>
 
-/** Whether only that of steps is different which the canvas does not show, as after most keys in a field. */
+/** Return whether two states differ only in settings that the canvas does not show, as after most keystrokes. */
 export function rendersIdentically(one: Drawing, other: Drawing): boolean {
   const isRestAlike =
     one.edges === other.edges && one.rest === other.rest && one.chosenNotes === other.chosenNotes
@@ -89,7 +89,7 @@ export function buildFlowElements(
       ...issues.get(id),
     }
     const data = last && isShallowEqual(last.data, next) ? last.data : next
-    const focusable = id === first?.id // Tab comes to one step; arrows go on from there
+    const focusable = id === first?.id // Tab stops at one step; the arrow keys reach the others
     if (
       last?.data === data &&
       last.position === position &&

@@ -1,4 +1,4 @@
-/** Where the keys go after something was done. What is to get them is drawn a moment later. */
+/** Moves the keyboard focus after an action, to an element that may not be rendered yet. */
 
 const FIELD_SELECTOR =
   "input:not([type=hidden], [hidden], :disabled), textarea, select, [contenteditable=true]"
@@ -6,7 +6,7 @@ const FRAMES_MAX = 20
 
 let latestRequest = 0
 
-/** For some frames: what has got the focus may still be replaced. Who has gone on to another field is left there. */
+/** Focus an element, retrying for a few frames because it may be replaced. Stop if the user focuses another field. */
 function focusSoon(find: () => HTMLElement | null | undefined, otherwise?: () => void) {
   const request = ++latestRequest
   const before = document.activeElement
@@ -31,13 +31,13 @@ const inPanel = (selector: string) => [
   ...document.querySelectorAll<HTMLElement>(`.editor .panel ${selector}`),
 ]
 
-/** The first setting of what is chosen; of a step without any, its id. */
+/** Focus the first setting of the selection, or the ID field of a step that has no settings. */
 export function focusFirstField() {
   const isSetting = (field: HTMLElement) =>
     !field.matches("#step-id, #step-type") && !field.closest("details") && field.checkVisibility()
   const first = () => {
     const fields = inPanel(`:is(${FIELD_SELECTOR})`).filter(isSetting)
-    const type = document.getElementById("step-type") // settings stand behind it
+    const type = document.getElementById("step-type") // the settings follow this field
     const isAfterType = (field: HTMLElement) =>
       !type || type.compareDocumentPosition(field) & Node.DOCUMENT_POSITION_FOLLOWING
     return fields.find(isAfterType) ?? fields[0]
@@ -45,7 +45,7 @@ export function focusFirstField() {
   focusSoon(first, () => inPanel(":is(#step-id, button)")[0]?.focus())
 }
 
-/** The chosen step or note, or where Tab would come to. */
+/** Focus the selected step or note, or else the canvas's tab stop. */
 export const focusCanvas = () =>
   focusSoon(
     () =>
@@ -53,7 +53,7 @@ export const focusCanvas = () =>
       document.querySelector<HTMLElement>('.editor .react-flow__node[tabindex="0"]'),
   )
 
-/** At once where it can be, for the next key; one that is far out of view is not laid out yet. */
+/** Focus a step or note immediately, so that it gets the next key. A culled one is focused once it is laid out. */
 export function focusCanvasItem(id: string) {
   const find = () => {
     const found = document.querySelector<HTMLElement>(

@@ -1,4 +1,4 @@
-/** Steps as text, which other windows, editors and files take, and steps out of such a text. */
+/** Copies and pastes workflow fragments, in a format that other windows, editors and files accept. */
 
 import type { Definition } from "../../../api"
 import { boundingBox, type Box, findFreePosition } from "../../../graph/layout"
@@ -13,7 +13,7 @@ import type { StepRenames } from "./stepRenames"
 const pinsOf = (definition: Definition, includes: (step: string) => boolean) =>
   Object.fromEntries(Object.entries(pinnedValues(definition, "results")).filter(([step]) => includes(step)))
 
-/** The chosen steps with their pinned results and the edges between them, and the chosen notes, as a workflow of their own. */
+/** Return the selected steps and notes as a workflow, with their pinned results and the edges between them. */
 export function extractFragment(drawing: Drawing): Definition {
   const ids = selectedStepsWithBodies(drawing)
   const { language, nodes, edges } = definitionOf(drawing)
@@ -31,11 +31,11 @@ export function extractFragment(drawing: Drawing): Definition {
   )
 }
 
-/** Whether a text may be a workflow: what else people have on their clipboard is no error. */
+/** Return whether a text could be a workflow. Other clipboard content is not treated as an error. */
 export const looksLikeWorkflow = (text: string) =>
   /^\s*\{[^]*"nodes"\s*:/.test(text) || /^nodes\s*:/m.test(text)
 
-/** New ids for the steps of a part whose own ones are taken. */
+/** Return new IDs for the steps of a fragment whose IDs are already in use. */
 export function resolveIdConflicts(drawing: Drawing, fragment: Definition): StepRenames {
   const ids = fragment.nodes!.map(({ id }) => id)
   const before = idsOf(drawing)
@@ -48,8 +48,12 @@ export function resolveIdConflicts(drawing: Drawing, fragment: Definition): Step
   return names
 }
 
-/** With the steps, pinned results and notes of a part, which are chosen then. They stand to each other as they did, where nothing else is,
- * and in `view`. The ids of its steps are free. Where nothing is drawn yet, its language, inputs and title come with them. */
+/**
+ * Add the steps, pinned results and notes of a fragment, and select them. Its step IDs must be unused.
+ *
+ * The items retain their relative positions, and go to the first free space in or below `view`. If the canvas has no
+ * steps, the fragment also supplies the language version, inputs and title.
+ */
 export function withFragment(drawing: Drawing, fragment: Definition, view: Box): Drawing {
   const drawn = drawingOf(fragment)
   const notes = notesOf(fragment)
@@ -71,7 +75,7 @@ export function withFragment(drawing: Drawing, fragment: Definition, view: Box):
   const edgeIds = new Set(drawing.edges.flatMap(({ data }) => data.edge.id ?? []))
   const edges = (fragment.edges ?? []).map((edge) => {
     if (typeof edge.id !== "string") return drawnEdge(edge)
-    const id = freeId(edgeIds, edge.id) // the Thaiyyal editor draws one edge for an id
+    const id = freeId(edgeIds, edge.id) // the original Thaiyyal editor shows only one edge per ID
     edgeIds.add(id)
     return drawnEdge({ ...edge, id })
   })

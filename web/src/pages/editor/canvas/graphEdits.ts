@@ -1,4 +1,4 @@
-/** Steps and edges come and go: where a new step stands, and how it is joined. */
+/** Adds and removes steps and edges, and decides where a new step is placed and connected. */
 
 import type { Json, WorkflowNode } from "../../../api"
 import {
@@ -33,11 +33,11 @@ export interface Port {
   port: string
 }
 
-/** Where a new step belongs. With none of these: behind the chosen step, or into the chosen edge. */
+/** The location for a new step. If no field is set, it goes after the selected step or into the selected edge. */
 export interface InsertionPoint {
   behind?: Port
   before?: string
-  /** An edge, by the canvas's id. */
+  /** The canvas ID of the edge to split. */
   into?: string
   at?: Point
 }
@@ -46,7 +46,7 @@ const stepOf = ({ steps }: Drawing, id: string) => steps.find((step) => step.id 
 
 export const outgoingEdges = ({ edges }: Drawing, id: string) => edges.filter(({ source }) => source === id)
 
-/** At level 1 as the Thaiyyal editor writes its edges, which needs their ids. */
+/** Create an edge. Language version 1 uses the format of the original Thaiyyal editor, which needs edge IDs. */
 function newEdge({ edges, rest }: Drawing, { step: source, port }: Port, target: string): DrawnEdge {
   if (languageVersionOf(rest) === 2)
     return drawnEdge({ source, target, ...(port ? { sourceHandle: port } : {}) })
@@ -55,7 +55,7 @@ function newEdge({ edges, rest }: Drawing, { step: source, port }: Port, target:
   return drawnEdge({ id, source, target, sourceHandle: port || null, targetHandle: null })
 }
 
-/** The steps that a port cannot lead to: those that it does already, and those that its step comes after. */
+/** Return the steps that a port cannot connect to: its current targets, its own step, and all upstream steps. */
 export function invalidTargets(drawing: Drawing, { step, port }: Port): Set<string> {
   const sources = new Map<string, string[]>()
   for (const { source, target } of drawing.edges)
@@ -72,7 +72,7 @@ export const withEdge = (drawing: Drawing, from: Port, target: string): Drawing 
   edges: [...drawing.edges, newEdge(drawing, from, target)],
 })
 
-/** With a new step, which is the chosen one. `middle`: of what is in view. */
+/** Add a step and select it. `middle` is the centre of the viewport. */
 export function withNewStep(
   drawing: Drawing,
   type: string,
@@ -81,7 +81,7 @@ export function withNewStep(
   middle: Point,
 ): Drawing {
   const level = languageVersionOf(drawing.rest)
-  const id = freeId(idsOf(drawing), type.replaceAll(".", "_")) // so that `node.ID` reads it
+  const id = freeId(idsOf(drawing), type.replaceAll(".", "_")) // a dot would break `node.ID` expressions
   const node: WorkflowNode = { id, type, data: level === 2 ? data : { ...data, label: id } }
   const { behind, before, into, at } = Object.keys(where).length
     ? where
@@ -110,7 +110,7 @@ function insertionPointFromSelection(drawing: Drawing): InsertionPoint {
   return { behind: { step: last.id, port } }
 }
 
-/** Straight on; of several ports the first leads there, and the others below it. */
+/** Return the preferred position for a successor: directly to the right, or lower for the error port. */
 function positionAfter(drawing: Drawing, { step, port }: Port, height: number): Point | undefined {
   const source = stepOf(drawing, step)
   if (!source) return undefined
@@ -120,7 +120,11 @@ function positionAfter(drawing: Drawing, { step, port }: Port, height: number): 
   return { x: x + WIDTH + gapAfter(ports), y: y + down }
 }
 
-/** With the step at this place or the first free one below it. A note that reaches around the place is a frame: steps stand on it. */
+/**
+ * Add the step at the given position, or at the first free one below it.
+ *
+ * A note that already contains a step counts as a frame, so the new step may overlap it.
+ */
 function withStepAt(drawing: Drawing, node: WorkflowNode, preferred: Point): Drawing {
   const box = {
     ...preferred,
@@ -135,7 +139,7 @@ function withStepAt(drawing: Drawing, node: WorkflowNode, preferred: Point): Dra
   return { ...drawing, steps: [...drawing.steps, drawnStep(node, place)] }
 }
 
-/** A step that has no edges goes between the ends of one. What stands further right makes room. */
+/** Insert an unconnected step into an edge, and shift the steps and notes on its right to make space. */
 export function insertIntoEdge(drawing: Drawing, id: string, edgeId: string): Drawing {
   const level = languageVersionOf(drawing.rest)
   const place = drawing.edges.findIndex((edge) => edge.id === edgeId)
@@ -162,7 +166,7 @@ export function insertIntoEdge(drawing: Drawing, id: string, edgeId: string): Dr
   const widened = withNotes({ ...drawing, steps: others }, shifted)
   const { position } = withStepAt(widened, node, isForward ? { x, y } : between).steps.at(-1)!
 
-  // Both stand in its place: a step gets its inputs in the order of the edges.
+  // Both edges take the index of the old one, because a step receives its inputs in edge order.
   const onward = newEdge(drawing, { step: id, port: continuationPortOf(node, level) }, target.id)
   const { targetHandle } = edge.data.edge
   const handled = (one: DrawnEdge, handle: string | null) =>
@@ -175,7 +179,7 @@ export function insertIntoEdge(drawing: Drawing, id: string, edgeId: string): Dr
   }
 }
 
-/** Without what is chosen: steps with their edges and pinned results, edges, notes. */
+/** Remove the selected steps, edges and notes. A step's edges and pinned result are removed with it. */
 export function withoutSelection(drawing: Drawing): Drawing {
   const removed = selectedStepsWithBodies(drawing)
   const next = {

@@ -1,9 +1,9 @@
-/** The body of a loop, out of sight. The definition is the same. */
+/** Collapses the body of a loop on the canvas, without changing the definition. */
 
 import { bodyPortOf, groupBySource, languageVersionOf } from "../../../graph/layout"
 import type { Drawing, DrawnEdge, DrawnStep } from "../drawing"
 
-/** These steps, and all that `next` leads to from them. */
+/** Return the given steps and all steps that are reachable from them through `next`. */
 export function reachableFrom(first: string[], next: (step: string) => string[]): Set<string> {
   const found = new Set(first)
   for (const id of found) for (const other of next(id)) found.add(other)
@@ -18,13 +18,13 @@ export function loopBodyOf(loop: DrawnStep, outgoing: Map<string, DrawnEdge[]>, 
   return reachableFrom(targets(first), (id) => targets(outgoing.get(id)))
 }
 
-/** The bodies of the folded loops. */
+/** Return the body of each collapsed loop, by loop ID. */
 export function foldedBodies({ steps, edges, rest }: Drawing): Map<string, Set<string>> {
   const loops = steps.filter(({ isFolded }) => isFolded)
   if (!loops.length) return new Map()
   const outgoing = groupBySource(edges)
   const folds = new Map(loops.map((loop) => [loop.id, loopBodyOf(loop, outgoing, languageVersionOf(rest))]))
-  // Loops on a cycle would hide each other, and nothing be left to unfold.
+  // Loops on a cycle would hide each other, and leave nothing to expand.
   const isOnCycle = (loop: string, body: Set<string>) => [...body].some((id) => folds.get(id)?.has(loop))
   return new Map([...folds].filter(([loop, body]) => !isOnCycle(loop, body)))
 }
@@ -37,7 +37,7 @@ export const withFold = (drawing: Drawing, loop: string, isFolded: boolean): Dra
   steps: drawing.steps.map((step) => (step.id === loop ? { ...step, isFolded } : step)),
 })
 
-/** The loops around a step are unfolded. */
+/** Expand all loops that contain the step. */
 export const revealStep = (drawing: Drawing, step: string) =>
   [...foldedBodies(drawing)].reduce(
     (next, [loop, body]) => (body.has(step) ? withFold(next, loop, false) : next),

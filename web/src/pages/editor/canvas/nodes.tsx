@@ -1,4 +1,4 @@
-/** What stands on the editor's canvas: a step that can be folded where it is a loop, and a note. */
+/** The node types of the editor's canvas: steps, with a collapse button for loops, and notes. */
 
 import { type Node, type NodeProps, NodeResizeControl } from "@xyflow/react"
 import { ChevronsLeftRight, ChevronsRightLeft } from "lucide-react"
@@ -9,7 +9,7 @@ import { type Note, NOTE_SIZE_LIMITS } from "./notes"
 
 export type NoteNodeType = Node<{ note: Note }, "note">
 
-/** Always the same function: the editor's own context is another with each key, and all steps would be drawn again. */
+/** Provides a stable callback. The editor's context changes on every keystroke, and would render all steps again. */
 export const FoldContext = createContext<(loop: string, isFolded: boolean) => void>(() => {})
 
 function EditableStepNode({ id, data, selected }: NodeProps<StepNodeType>) {

@@ -1,11 +1,11 @@
-/** Notes on the canvas: plain text, kept in the definition under `_notes`, which the engine passes over. */
+/** Plain-text notes on the canvas. They are stored in the definition under `_notes`, which the engine ignores. */
 
 import type { Definition } from "../../../api"
 import { isPoint, type Point } from "../../../graph/layout"
 import { type Drawing, freeId } from "../drawing"
 
 export const NOTES_MAX = 200
-export const NOTE_CHARS_MAX = 4000 // characters of one
+export const NOTE_CHARS_MAX = 4000
 export const NOTE_SIZE_LIMITS = { min: 48, max: 4000 }
 export const DEFAULT_NOTE_SIZE = { width: 220, height: 96 }
 
@@ -17,7 +17,7 @@ export interface Note {
   height: number
 }
 
-/** What else stands there is not drawn, and stays. */
+/** Return all entries of `_notes`. Those that are not valid notes are preserved, but not shown. */
 const entriesOf = ({ _notes }: Definition): unknown[] => (_notes == null ? [] : [_notes].flat())
 
 function isNote(entry: unknown): entry is Note {
@@ -41,7 +41,7 @@ function withEntries(drawing: Drawing, entries: unknown[]): Drawing {
   return { ...drawing, rest: entries.length ? { ...drawing.rest, _notes: entries } : rest }
 }
 
-/** Each note as `next` gives it; without those for which it gives nothing. */
+/** Replace each note with the result of `next`, or remove it if that is undefined. */
 export function withNotes(drawing: Drawing, next: (note: Note) => Note | undefined): Drawing {
   const [before, notes] = [entriesOf(drawing.rest), new Set<unknown>(notesOf(drawing.rest))]
   const entries = before.flatMap((entry) => (notes.has(entry) ? (next(entry as Note) ?? []) : [entry]))
@@ -52,7 +52,7 @@ export function withNotes(drawing: Drawing, next: (note: Note) => Note | undefin
 export const withNote = (drawing: Drawing, id: string, changes: Partial<Note>) =>
   withNotes(drawing, (note) => (note.id === id ? { ...note, ...changes } : note))
 
-/** They get free ids, and are the chosen notes. */
+/** Add notes under unused IDs, and select them. */
 export function withNewNotes(drawing: Drawing, notes: Note[]): Drawing {
   if (!notes.length) return { ...drawing, chosenNotes: [] }
   const ids = new Set(notesOf(drawing.rest).map(({ id }) => id))

@@ -1,4 +1,4 @@
-/** What is chosen on the canvas, and which step comes next for who goes by keys. */
+/** The canvas selection, and the order of keyboard navigation. */
 
 import { pluralize } from "../../../format"
 import type { Drawing } from "../drawing"
@@ -22,7 +22,7 @@ export const selectionOf = ({
   notes: chosenNotes.length ? notesOf(rest).flatMap(({ id }) => (chosenNotes.includes(id) ? id : [])) : [],
 })
 
-/** These and nothing else. What stays as it was is the same object, and is not drawn again. */
+/** Replace the selection. Unchanged items retain their object identity, so they are not rendered again. */
 export function withSelection(
   drawing: Drawing,
   { steps = [], edges = [], notes = [] }: CanvasSelection,
@@ -43,7 +43,7 @@ export function withSelection(
   return steps.length === 1 ? revealStep(next, steps[0]) : next
 }
 
-/** The chosen steps, and what is folded into them: it is moved, copied and removed with its loop. */
+/** Return the selected steps plus the bodies of collapsed loops, which are moved, copied and removed with them. */
 export function selectedStepsWithBodies(drawing: Drawing): Set<string> {
   const ids = new Set(selectionOf(drawing).steps)
   for (const [loop, body] of foldedBodies(drawing)) if (ids.has(loop)) for (const id of body) ids.add(id)
@@ -65,7 +65,11 @@ export interface CanvasItem {
 
 export type ArrowKey = "ArrowLeft" | "ArrowRight" | "ArrowUp" | "ArrowDown"
 
-/** Right and left follow the edges; down and up go through all that is drawn, column by column. */
+/**
+ * Return the item that an arrow key moves to.
+ *
+ * Right and left follow the edges. Down and up visit all visible items, column by column.
+ */
 export function adjacentItem(
   drawing: Drawing,
   from: CanvasItem | undefined,
@@ -90,6 +94,6 @@ export function adjacentItem(
     .sort((a, b) => distance(a) - distance(b))[0]
 }
 
-/** `2 steps and 1 note` */
+/** Return a text such as "2 steps and 1 note". */
 export const describeSelection = (steps: number, notes: number) =>
   [steps && pluralize(steps, "step"), notes && pluralize(notes, "note")].filter(Boolean).join(" and ")

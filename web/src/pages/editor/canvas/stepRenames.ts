@@ -1,4 +1,4 @@
-/** Other ids for steps, also where expressions name them: the node reads those, as it runs them. */
+/** Renames steps, including references in expressions. The server does the parsing, as it does for a run. */
 
 import { type Definition, type ProblemLocation, post, type WorkflowNode } from "../../../api"
 import { type Drawing, remapPinnedResults } from "../drawing"
@@ -8,11 +8,11 @@ export type StepRenames = Record<string, string>
 
 interface RenameResult {
   definition: Definition
-  /** Expressions that may still have an old id, and why. */
+  /** Warnings about expressions that may still contain an old ID. */
   doubts: ValidationIssue[]
 }
 
-/** All at once: `names` maps old ids to new ones. Throws what the node has against it. */
+/** Rename several steps at once. `names` maps old IDs to new ones. Throws if the server rejects the request. */
 export async function renameSteps(definition: Definition, names: StepRenames): Promise<RenameResult> {
   const { workflow, left } = await post<{ workflow: Definition; left: ProblemLocation[] }>(
     "/v1/workflows:rename-steps",
@@ -24,19 +24,19 @@ export async function renameSteps(definition: Definition, names: StepRenames): P
   return { definition: workflow, doubts: left.map((place) => toValidationIssue(place, workflow)) }
 }
 
-/** Whether two drawings have the same steps, wherever they stand. */
+/** Return whether two canvas states have the same steps, ignoring their positions. */
 export const hasSameSteps = (one: Drawing, other: Drawing) =>
   one.steps.length === other.steps.length &&
   one.steps.every(({ data }, place) => data.node === other.steps[place].data.node)
 
-/** A label that only repeats the id follows it. */
+/** Update a step's label if it only repeats the old ID. */
 export function withRenamedLabel(node: WorkflowNode, names: StepRenames): WorkflowNode {
   const label = node.data?.label
   const follows = typeof label === "string" && Object.hasOwn(names, label) && names[label] === node.id
   return follows ? { ...node, data: { ...node.data, label: node.id } } : node
 }
 
-/** The drawing with the nodes of its own definition under other ids. */
+/** Apply the definition that `renameSteps` returned to the canvas, and update the edges and pinned results. */
 export function withRenamedSteps(drawing: Drawing, { nodes }: Definition, names: StepRenames): Drawing {
   const nameOf = (id: string) => (Object.hasOwn(names, id) ? names[id] : id)
   const edges = drawing.edges.map((edge) => {

@@ -1,4 +1,4 @@
-/** The drawing as an SVG file that stands alone: shapes and texts, in light colours, and nothing that runs or is fetched. */
+/** Exports the canvas as a self-contained SVG file in light colours, with no scripts or external resources. */
 
 import { Position } from "@xyflow/react"
 import { edgePath } from "../../../graph/FlowEdge"
@@ -21,11 +21,11 @@ import { foldedBodies, hiddenSteps } from "./loopFolding"
 import { type Note, notesOf } from "./notes"
 
 const MARGIN = 32
-const NOTE_LINE_HEIGHT = 18 // of a note's text
-const CHAR_WIDTH = 7 // about, at 13 px
+const NOTE_LINE_HEIGHT = 18
+const CHAR_WIDTH = 7 // approximate, at 13 px
 const [TEXT, MUTED, STROKE, BAD] = ["#181c25", "#586173", "#b4bbc8", "#c02626"]
 
-/** Also without the characters that XML has no way to write. */
+/** Escape text for XML, and replace the characters that XML cannot represent. */
 const escapeXml = (text: string) =>
   text
     .replace(/[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\u{10000}-\u{10ffff}]/gu, "\ufffd")

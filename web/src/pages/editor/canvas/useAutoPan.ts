@@ -1,4 +1,4 @@
-/** The canvas follows: what is new, or was chosen somewhere else than on it, comes into view at a size that can be read. */
+/** Brings items into view at a readable zoom when they are added, or selected from outside the canvas. */
 
 import { getViewportForBounds, useReactFlow, type Viewport } from "@xyflow/react"
 import { type RefObject, useEffect, useEffectEvent, useRef } from "react"
@@ -9,9 +9,9 @@ import type { FlowNode } from "./flowElements"
 export const ZOOM_MIN = 0.05
 const READABLE_ZOOM = 0.8
 const MARGIN = 28
-const SHORT_CANVAS_HEIGHT = 320 // on a canvas below this height the buttons would cover what is at its edge
+const SHORT_CANVAS_HEIGHT = 320 // on a shorter canvas, the buttons would cover items near the edge
 
-/** The least change of `view` after which `box` is seen whole on a canvas of this size. */
+/** Return the viewport closest to `view` that shows the whole box on a canvas of the given size. */
 export function viewportShowing(box: Box, view: Viewport, width: number, height: number): Viewport {
   const zoomMax = Math.min((width - 2 * MARGIN) / box.width, (height - 2 * MARGIN) / box.height)
   const zoom = Math.max(ZOOM_MIN, Math.min(Math.max(view.zoom, READABLE_ZOOM), zoomMax))
@@ -27,14 +27,18 @@ export function viewportShowing(box: Box, view: Viewport, width: number, height:
   }
 }
 
-/** With the names of its ports. */
+/** Return the bounding box of a node, including its port names. */
 const boxOf = (node: FlowNode): Box => ({
   ...node.position,
   width: node.width! + (node.type === "step" ? gapAfter(node.data.ports) - 40 : 0),
   height: node.height!,
 })
 
-/** `fits`: another number whenever all is to be shown. Gives what is called when somebody chooses on the canvas itself. */
+/**
+ * Pan to the selection, and fit the whole graph whenever the `fits` counter changes.
+ *
+ * Set the returned ref to true when the user selects on the canvas itself, to skip the pan.
+ */
 export function useAutoPan(frame: RefObject<HTMLElement | null>, nodes: FlowNode[], fits: number) {
   const { getViewport, setViewport, viewportInitialized } = useReactFlow()
   const previous = useRef({ ids: new Set<string>(), chosen: "", fits: -1 })
@@ -79,7 +83,7 @@ export function useAutoPan(frame: RefObject<HTMLElement | null>, nodes: FlowNode
     else if (chosen.length === 1 || chosen.every(({ id }) => !before.ids.has(id))) show(chosen, 160)
   }, [nodes, fits, viewportInitialized])
 
-  // On a phone the panel and the keyboard take room from the canvas.
+  // On a phone, the panel and the keyboard shrink the canvas.
   const onResize = useEffectEvent(() => {
     const chosen = nodes.filter(({ selected }) => selected)
     if (chosen.length === 1 && viewportInitialized && innerWidth <= 760) show(chosen, 0)

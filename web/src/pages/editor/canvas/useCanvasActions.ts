@@ -1,4 +1,4 @@
-/** What is done with steps and notes on the canvas: add, remove, rename, paste, tidy up, open a file. */
+/** The actions on steps and notes: add, remove, rename, paste, auto-layout, and open a file. */
 
 import { useReactFlow } from "@xyflow/react"
 import { useCallback, useEffect, useRef, useState } from "react"
@@ -32,9 +32,9 @@ export function useCanvasActions({ drawing, definition, level, types, change }: 
   const canvas = useRef<HTMLDivElement>(null)
   const present = useRef(drawing)
   present.current = drawing
-  /** The palette, at a place of the window, and where the step belongs that is taken from it. */
+  /** The open palette popover: its window position, and where the picked step will be inserted. */
   const [offered, setOffered] = useState<{ where: InsertionPoint; at: Point }>()
-  /** Each click chooses one more: for fingers, which have no Ctrl. */
+  /** Multi-select mode for touch screens, which have no Ctrl key. Each tap toggles one item. */
   const [isGathering, setGathering] = useState(false)
   const [fits, setFits] = useState(0)
   const showAll = () => setFits((before) => before + 1)
@@ -52,7 +52,7 @@ export function useCanvasActions({ drawing, definition, level, types, change }: 
     const { x, y, width, height } = visibleArea()
     return { x: x + width / 2, y: y + height / 2 }
   }
-  /** The same function while one types: the palette is not drawn again for each key. */
+  /** Memoized, so that the palette does not render again on every keystroke. */
   const add = useCallback(
     (type: string, where: InsertionPoint = {}) => {
       const [data, at] = [initialDataOf(types, type), middle()]
@@ -90,7 +90,7 @@ export function useCanvasActions({ drawing, definition, level, types, change }: 
       for (;;) {
         const sent = present.current
         const { definition: next, doubts } = await renameSteps(definitionOf(sent), names)
-        if (!hasSameSteps(present.current, sent)) continue // somebody types on
+        if (!hasSameSteps(present.current, sent)) continue // edited during the request, so retry
         change("", (before) => withRenamedSteps(before, next, names), doubts)
         return true
       }
@@ -100,14 +100,14 @@ export function useCanvasActions({ drawing, definition, level, types, change }: 
       return false
     }
   }
-  /** Throws what the node has against the new ids. */
+  /** Insert a fragment, renaming the steps whose IDs are in use. Throws if the server rejects the new IDs. */
   const insert = async (fragment: Definition, doubts: ValidationIssue[]) => {
     if (notesOf(present.current.rest).length + notesOf(fragment).length > NOTES_MAX)
       throw new Error(TOO_MANY_NOTES)
     for (;;) {
       const names = resolveIdConflicts(present.current, fragment)
       if (!Object.keys(names).length) break
-      const next = await renameSteps(fragment, names) // meanwhile somebody may have drawn on
+      const next = await renameSteps(fragment, names) // the user may add steps meanwhile, so check again
       fragment = {
         ...next.definition,
         nodes: next.definition.nodes!.map((node) => withRenamedLabel(node, names)),
@@ -147,7 +147,7 @@ export function useCanvasActions({ drawing, definition, level, types, change }: 
     change("", (before) => withPositions(before, positions))
     showAll()
   }
-  /** The main workflow of another engine's file. */
+  /** Convert a file from another engine, and return its main workflow. */
   const convertFile = async (file: File) => {
     const found = await importFile(file)
     lastImport.keep({ ...found, name: file.name })

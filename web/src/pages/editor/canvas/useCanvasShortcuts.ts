@@ -1,4 +1,4 @@
-/** The keys of the canvas: all that a mouse does there is done by them, too. */
+/** Keyboard shortcuts for the canvas. Every mouse action has a keyboard equivalent. */
 
 import { type KeyboardEvent as ReactKeyboardEvent, useEffect, useEffectEvent, useRef } from "react"
 import type { EditorState } from "../editorContext"
@@ -28,7 +28,7 @@ export const itemFromNodeId = (id: string): CanvasItem =>
     ? { kind: "notes", id: id.slice(NOTE_ID_PREFIX.length) }
     : { kind: "steps", id }
 
-/** Gives the handler of the keys on a step; the others work anywhere on the page but in fields. */
+/** Register the page-wide shortcuts, which do not apply in fields. Return the key handler for a focused step. */
 export function useCanvasShortcuts(
   { drawing, change, setDrawing, undo, redo }: EditorState,
   steps: CanvasActions,
@@ -51,7 +51,7 @@ export function useCanvasShortcuts(
     else if (key === "/" && !document.querySelector("[data-filter]")?.checkVisibility()) steps.offer({})
     else return
     event.preventDefault()
-    if (isOnCanvas && key !== "+" && key !== "/") focusCanvas() // the step that had it may be gone
+    if (isOnCanvas && key !== "+" && key !== "/") focusCanvas() // the focused step may have been removed
   })
   useEffect(() => {
     const listener = (event: KeyboardEvent) => onKey(event)
@@ -59,7 +59,7 @@ export function useCanvasShortcuts(
     return () => removeEventListener("keydown", listener)
   }, [])
 
-  const moves = useRef(0) // keys that follow each other are one step back
+  const moves = useRef(0) // consecutive moves form one undo step
   return (event: ReactKeyboardEvent) => {
     const target = event.target as HTMLElement
     if (!target.matches(".react-flow__node") || event.altKey) return

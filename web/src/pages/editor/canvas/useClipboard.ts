@@ -1,11 +1,11 @@
-/** Copy, cut and paste of steps: by keys, which work where browsers give pages no clipboard, too, and by buttons. */
+/** Copy, cut and paste for steps, by button or shortcut. Shortcuts also work where the Clipboard API is denied. */
 
 import { useEffect } from "react"
 import { pluralize } from "../../../format"
 import { runWithToast, copy, showToast } from "../../../components/basics"
 import { decodeText } from "../../../components/textDecoding"
 
-/** What is chosen as text, and in words. `pins`: how many pinned results the text has; they may be real data. */
+/** The selection as text, with a description. `pins` counts its pinned results, which may contain real data. */
 interface CopiedSelection {
   text: string
   what: string
@@ -13,13 +13,13 @@ interface CopiedSelection {
 }
 
 interface ClipboardHandlers {
-  /** Undefined: nothing is chosen. */
+  /** Returns the selection, or undefined if nothing is selected. */
   taken: () => CopiedSelection | undefined
   remove: () => void
   paste: (text: string) => void
 }
 
-/** In a field, and while a dialog is open, the keys are its own. */
+/** Return whether a text field or an open dialog should handle the keys instead of the canvas. */
 export const isInFieldOrDialog = (target: EventTarget | null) =>
   (target instanceof Element &&
     !!target.closest("input:not([type=checkbox]), textarea, [contenteditable]")) ||
@@ -43,7 +43,7 @@ export function useClipboard({ taken, remove, paste }: ClipboardHandlers) {
       const [file] = event.clipboardData!.files
       if (!file) return paste(event.clipboardData!.getData("text/plain"))
       const read = async () => paste(decodeText(new Uint8Array(await file.arrayBuffer())).text)
-      read().catch(() => paste("")) // a picture, perhaps
+      read().catch(() => paste("")) // not text, for example an image
     }
     document.addEventListener("copy", onCopy)
     document.addEventListener("cut", onCopy)

@@ -1,4 +1,4 @@
-/** What somebody has made of a version: in a line, and step by step. */
+/** Shows the differences between two definitions, as a one-line summary and for each step. */
 
 import { useMemo } from "react"
 import type { Definition } from "../../../api"

@@ -1,4 +1,4 @@
-/** Beside the title: that the drawing is not saved, where its draft is kept, and who else has one. */
+/** The status next to the title: whether there are unsaved changes, where they are stored, and who else has a draft. */
 
 import { Cloud, HardDrive, TriangleAlert, Users } from "lucide-react"
 import { memo, useState, useSyncExternalStore } from "react"
@@ -27,7 +27,7 @@ interface StorageStatus {
   icon: typeof Cloud
   brief: string
   sentence: string
-  /** What somebody should know without asking. */
+  /** A warning that is shown without opening the dialog. */
   trouble?: string
 }
 
@@ -60,7 +60,7 @@ function describeStorage({ id, desk: { shelf, courier } }: DraftSession): Storag
   }
 }
 
-/** It is not drawn anew with each move on the canvas. */
+/** Memoized, so that it does not render again on every canvas change. */
 export const DraftStatus = memo(function DraftNote({ keeper }: { keeper: DraftSession }) {
   useSyncExternalStore(keeper.subscribe, () => `${keeper.id} ${keeper.isDraft} ${keeper.surprise}`)
   const { desk, isDraft, surprise, story } = keeper

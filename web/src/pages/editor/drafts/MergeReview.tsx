@@ -1,4 +1,4 @@
-/** Somebody has saved a newer version: what each side has changed, and the choice where they touch. */
+/** Shows how a draft and a newer saved version have each changed, and lets the user resolve conflicts. */
 
 import { useEffect, useMemo, useState } from "react"
 import { apiPath, type Definition, get, type Json, type Problem, type Workflow } from "../../../api"
@@ -19,15 +19,15 @@ import {
   type MergeSide,
 } from "./merge"
 
-const CONFLICTS_SHOWN_MAX = 50 // more are shown when these are answered
-const VERSIONS_SEARCHED_MAX = 20 // of the newest versions, for a save of this draft
+const CONFLICTS_SHOWN_MAX = 50 // more are shown as these are resolved
+const VERSIONS_SEARCHED_MAX = 20 // recent versions that are searched for a save of this draft
 
 interface MergeInputs {
   newest: Workflow
   base: Definition
-  /** Then `base` is empty: all is new on both sides. */
+  /** Whether the workflow was deleted and created again. If so, `base` is empty, and everything counts as new. */
   isRemade: boolean
-  /** With the `names` that its new steps have got. */
+  /** The draft, with its new steps renamed according to `names`. */
   mine: Definition
   names: Record<string, string>
 }
@@ -45,7 +45,7 @@ async function loadMergeInputs(
   return { newest: { ...newest, workflow: theirs }, base, isRemade: !common, mine, names }
 }
 
-/** What both have gone on from. Of a workflow that was deleted and made again there is no such thing. */
+/** Return the common ancestor of both sides, or undefined if the workflow was deleted and created again. */
 async function findMergeBase({ base, past }: EditHistory, newest: Workflow): Promise<Definition | undefined> {
   const { id, version, hash } = base!
   if (newest.hash === hash) return normalizeForCanvas(newest.workflow)
@@ -53,7 +53,7 @@ async function findMergeBase({ base, past }: EditHistory, newest: Workflow): Pro
     number === newest.version
       ? newest
       : get<Workflow>(versionUrl(id, number)).catch((problem: Problem) => {
-          if (problem.status !== 404) throw problem // numbers have gaps
+          if (problem.status !== 404) throw problem // version numbers can have gaps
           return undefined
         })
   const baseVersion = version <= newest.version ? await fetchVersion(version) : undefined
@@ -61,7 +61,7 @@ async function findMergeBase({ base, past }: EditHistory, newest: Workflow): Pro
   const snapshots = past.map(definitionAt)
   let common = normalizeForCanvas(baseVersion.workflow)
   if (!isSameVersion(baseVersion, base!)) {
-    // It was redrawn, and only the draft may still have it as it was.
+    // The version's layout was replaced, so only the draft can still have the original.
     const isHistoryComplete = past.length < UNDO_STEPS_MAX && past[0]?.base?.hash === hash
     const original = base!.workflow
       ? normalizeForCanvas(base!.workflow)
@@ -71,7 +71,7 @@ async function findMergeBase({ base, past }: EditHistory, newest: Workflow): Pro
     if (!areEquivalent(original, common)) return undefined
     common = findSavedSnapshot(common, snapshots) ?? original
   }
-  // A later one may be a save of this draft, that others had to agree to.
+  // A later version may be a save of this draft that went through a change request.
   for (
     let number = newest.version;
     number > Math.max(version, newest.version - VERSIONS_SEARCHED_MAX);
@@ -81,11 +81,11 @@ async function findMergeBase({ base, past }: EditHistory, newest: Workflow): Pro
     const sent = later && findSavedSnapshot(normalizeForCanvas(later.workflow), snapshots)
     if (sent) return sent
   }
-  // Theirs may have passed by a version that was held or turned back: they have not removed what that has added.
+  // Their version may have bypassed a staged or rolled-back one. That version's additions do not count as removed.
   const liveVersions = await get<Labels>(apiPath("workflows", id, "labels")).then(
     everLive,
     (problem: Problem) => {
-      if (problem.status !== 409) throw problem // some members know no labels yet
+      if (problem.status !== 409) throw problem // some cluster members do not support labels yet
       return [version]
     },
   )
@@ -103,7 +103,7 @@ async function findMergeBase({ base, past }: EditHistory, newest: Workflow): Pro
     : normalizeForCanvas(other.workflow)
 }
 
-/** `newest`: undefined where there is nothing to merge. */
+/** Merge the draft with `newest`, and track the user's resolutions. Pass undefined if there is nothing to merge. */
 export function useMerge(history: EditHistory, definition: Definition, newest: Workflow | undefined) {
   const [found, setFound] = useState<{ sides?: MergeInputs; problem?: Problem }>({})
   const [chosen, setChosen] = useState<Record<string, MergeSide>>({})
@@ -125,7 +125,7 @@ export function useMerge(history: EditHistory, definition: Definition, newest: W
   )
   const open = merge?.clashes.filter(({ key }) => !chosen[key]) ?? []
   const choose = (key: string, side: MergeSide) => setChosen((before) => ({ ...before, [key]: side }))
-  /** `done`: the merged workflow, once all is chosen. */
+  /** `done` is the merged workflow once all conflicts are resolved. */
   return {
     sides,
     isRedrawn: newest?.version === history.base?.version && !sides?.isRemade,

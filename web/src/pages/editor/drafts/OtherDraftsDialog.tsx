@@ -1,4 +1,4 @@
-/** What others are drawing of the same workflow. */
+/** A dialog that shows other users' drafts of the same workflow. */
 
 import { ReactFlowProvider } from "@xyflow/react"
 import { useMemo, useState } from "react"
@@ -71,7 +71,7 @@ function DraftPreview({ id, draft }: { id: string; draft: RemoteDraftSummary }) 
   return (
     <>
       <div className="canvas draft-picture">
-        {/* Of its own, or it would be drawn on the editor's canvas. */}
+        {/* Without its own provider, this graph would appear on the editor's canvas. */}
         <ReactFlowProvider>
           <Canvas
             definition={shown.union}

@@ -1,4 +1,4 @@
-/** Keep the drawing as a version, live or held; behind one that somebody else has saved meanwhile, merged with that. */
+/** Saves the workflow as a live or staged version, and merges any version that was saved in the meantime. */
 
 import { useState } from "react"
 import { apiPath, type Definition, get, post, type Problem, type Workflow } from "../../../api"
@@ -47,7 +47,7 @@ export function SaveDialog({ draft, definition, onClose }: SaveProps) {
   const { base } = draft.story
   const { rows } = useAllRows("/v1/workflows", WORKFLOWS)
   const suggestedId = base?.id ?? definition.workflow_id ?? ""
-  /** Whoever starts an execution may give its workflow any id. */
+  /** The ID is not trusted here, because the user who starts an execution can give its workflow any ID. */
   const isIdTaken = draft.key.startsWith("execution ") && !base && rows.some((one) => one.id === suggestedId)
   const [typed, setId] = useState<string>()
   const id = typed ?? (isIdTaken ? "" : suggestedId)
@@ -70,7 +70,7 @@ export function SaveDialog({ draft, definition, onClose }: SaveProps) {
   const drawn = merging.merge?.definition ?? definition
   const pins = drawn._samples
   const labels = useQuery<Labels>(current ? apiPath("workflows", id, "labels") : null, { live: false })
-  /** Until all members know them, each drawing is a version, and is live at once. */
+  /** Until all cluster members support labels, even a layout change creates a version, which is live immediately. */
   const hasLabels = labels.error?.status !== 409
   const same = [remote?.current, remote?.newest].find(
     (one) => hasLabels && one && areEquivalent(one.workflow!, keepsPins ? drawn : withoutPins(drawn)),
@@ -101,7 +101,7 @@ export function SaveDialog({ draft, definition, onClose }: SaveProps) {
       draft.rebase(newer!, toSave)
       return `Merged with version ${parentVersion}, and not saved yet`
     }
-    draft.settle() // what is sent is known by its step of the way back when it has become a version
+    draft.settle() // a later merge recognizes the saved version by this undo step
     const own = isSameWorkflow && !isDeleted ? base : undefined
     try {
       const saved = await post<Workflow>("/v1/workflows", {
@@ -124,7 +124,7 @@ export function SaveDialog({ draft, definition, onClose }: SaveProps) {
       const found = planSave(base!, await fetchRemoteVersions(apiPath("workflows", id)), takesAside)
       reload()
       if (!found.theirs || (before && isSameVersion(found.theirs, before))) throw error
-      return "" // somebody was faster, and the dialog shows both
+      return "" // another user saved first, so the dialog now shows the merge
     }
   }
   return (
@@ -213,7 +213,7 @@ export function SaveDialog({ draft, definition, onClose }: SaveProps) {
           onForced={mode === "live" ? (is) => setForced(is ? callers.found : undefined) : undefined}
         />
         <footer className="draft-saving">
-          {/* First, so that Enter in a field means this one. */}
+          {/* This button comes first, so that Enter in a field triggers it. */}
           <button className="primary" disabled={!isKnown || (!!newer && !merging.done)}>
             {newer ? "Save both" : "Save"}
           </button>

@@ -1,4 +1,4 @@
-/** Which draft the editor goes on with, and the address that leads back to it. */
+/** Finds the draft that the editor resumes, and records it in the URL. */
 
 import { useCallback, useEffect, useState } from "react"
 import { Problem } from "../../../api"
@@ -8,16 +8,19 @@ import type { LocalDraft, DraftSummary } from "../../../drafts/localDraftStore"
 import { normalizeDefinition } from "../../../components/workflowFiles"
 import { href, useRoute } from "../../../route"
 
-/** In the place of a draft's id: none is gone on with. */
+/** The value of the `draft` parameter that starts a new draft instead of resuming one. */
 export const NEW_DRAFT = "new"
-const CLUSTER_WAIT_MS = 3000 // for the cluster, before the browser's copy is taken
+const CLUSTER_WAIT_MS = 3000 // after this time, the local copy is used
 const RETRY_MS = 2000
 const SOURCE_PARAMS = ["version", "execution", "example", "draft"]
 
 const sourceKey = (query: URLSearchParams) => JSON.stringify(SOURCE_PARAMS.map((name) => query.get(name)))
 
-/** The query that the editor was opened with; `visit` is another one when it is opened anew. `name` writes a draft into
- * the address, and opens nothing. */
+/**
+ * Return the query parameters that the editor was opened with.
+ *
+ * `visit` increases whenever the editor is reopened. `name` writes a draft ID into the URL without reopening it.
+ */
 export function useEditorUrl() {
   const { query } = useRoute()
   const [opened, setOpened] = useState({ seen: sourceKey(query), query, visit: 0 })
@@ -27,7 +30,7 @@ export function useEditorUrl() {
     const [parts, next] = [path.split("/").map(decodeURIComponent), new URLSearchParams(text)]
     if (parts[0] !== "editor" || next.get("draft") === draft) return
     next.set("draft", draft)
-    next.delete("example") // it would run at each reload
+    next.delete("example") // otherwise the example would run on every reload
     history.replaceState(history.state, "", href(parts, next))
     setOpened((before) => ({ ...before, seen: sourceKey(next) }))
   }, [])
@@ -38,11 +41,15 @@ export interface DraftCriteria {
   draft: string | null
   workflow_id: string | undefined
   version: string | null
-  /** What it begins as, where that is no registered workflow. */
+  /** The source of a draft that is not based on a registered workflow. */
   origin: string | undefined
 }
 
-/** Without an id: the last one of a workflow from any machine, of anything else from this browser. */
+/**
+ * Select the draft with the given ID, or else the latest matching one.
+ *
+ * Without an ID, drafts from other machines are considered only for a registered workflow.
+ */
 function selectDraft(
   { shelf }: DraftServices,
   listing: DraftListing | undefined,
@@ -78,7 +85,7 @@ async function loadDraft(services: DraftServices, criteria: DraftCriteria): Prom
   if (head && !shelf.head(head.id)) await courier.fetch(head.id)
   const copy = head && shelf.copy(head.id)
   try {
-    if (copy) normalizeDefinition(JSON.parse(copy.workflow)) // programs may write drafts, too
+    if (copy) normalizeDefinition(JSON.parse(copy.workflow)) // API clients can store invalid drafts
   } catch (error) {
     const message = `The draft ${head!.id} cannot be drawn: ${(error as Error).message}.`
     throw new Problem(422, "draft_invalid", message, "The page Workflows lists it, and can discard it.")
@@ -86,7 +93,7 @@ async function loadDraft(services: DraftServices, criteria: DraftCriteria): Prom
   return copy
 }
 
-/** Nothing while it is looked for; then its `copy`, if there is such a draft. */
+/** Load the draft to resume. Return undefined while loading, and then an object with `copy` if a draft exists. */
 export function useDraftLookup(
   services: DraftServices,
   criteria: DraftCriteria,

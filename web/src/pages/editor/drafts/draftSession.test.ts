@@ -11,7 +11,7 @@ afterEach(() => void vi.useRealTimers())
 
 const advanceTime = (ms: number) => vi.advanceTimersByTimeAsync(ms)
 
-/** By the rules of the node's routes. */
+/** An in-memory cluster that follows the rules of the real draft routes. */
 class FakeCluster {
   rows = new Map<string, { revision: string; [field: string]: unknown } | null>()
   puts = 0
@@ -38,7 +38,7 @@ class FakeCluster {
     return this.rows.get(id)
   }) as DraftApiCall
 
-  /** The ids of the steps of each draft. */
+  /** The step IDs of each draft. */
   get drawn() {
     const drafts = [...this.rows.values()].flatMap((row) =>
       row ? [row.workflow as { nodes: { id: string }[] }] : [],
@@ -60,7 +60,7 @@ class FakeBrowser {
     return [...this.items.values()].join("").length
   }
 
-  /** A new tab, with this draft. */
+  /** Open a new tab, optionally with an existing draft. */
   async open(id?: string, owner = "ann") {
     const { items } = this
     const storage = {

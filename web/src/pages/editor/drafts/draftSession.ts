@@ -1,4 +1,4 @@
-/** The story that an editor shows, and its draft: stores the one in the other, and follows what other tabs store. */
+/** Autosaves an editor's history as a draft, and picks up the changes that other tabs store. */
 
 import type { Workflow } from "../../../api"
 import type { DraftServices } from "../../../drafts/userDrafts"
@@ -8,34 +8,34 @@ import type { EditHistory } from "../editHistory"
 import { deserializeHistory, serializeHistory } from "./historySerialization"
 
 const AUTOSAVE_DELAY_MS = 200
-const CONCURRENT_WRITE_MS = 1000 // within so long two tabs may write without seeing each other
+const CONCURRENT_WRITE_MS = 1000 // within this time, two tabs may write without seeing each other's change
 
 export interface DraftSessionOptions {
-  /** The draft that goes on. */
+  /** The draft to resume. */
   copy?: LocalDraft
-  /** What there is before the first change. */
+  /** Returns the state before the first change. */
   first: () => EditHistory
   latest: Workflow | undefined
   origin?: string
 }
 
-/** What has happened to the draft without a click here. */
+/** A change to the draft that another tab or machine caused. */
 export type ExternalDraftChange = "split" | "ended"
 
 export class DraftSession {
   id = newId()
   story: EditHistory
   surprise?: ExternalDraftChange
-  /** What is stored of it; nothing: it is no draft yet. */
+  /** The last stored state, or undefined if there is no draft yet. */
   private stored?: Pick<EditHistory, "past" | "future"> & { workflow: string; revision: string; at?: number }
-  /** The story that was looked at last for whether it has to be stored. */
+  /** The history that `store` last checked for changes. */
   private seen: EditHistory
   private from?: string
   private origin?: string
   private timer?: ReturnType<typeof setTimeout>
   private readonly listeners = new Set<() => void>()
 
-  /** Throws where the copy is no workflow. */
+  /** Throws if the draft to resume is not a workflow. */
   constructor(
     readonly desk: DraftServices,
     private readonly start: DraftSessionOptions,
@@ -61,7 +61,7 @@ export class DraftSession {
     this.tell()
   }
 
-  /** At once; nothing where only other steps are chosen. */
+  /** Store the draft immediately, unless only the selection has changed. */
   store = () => {
     clearTimeout(this.timer)
     this.timer = undefined
@@ -76,7 +76,8 @@ export class DraftSession {
     if (stored?.workflow === workflow && stored.past === past && stored.future === future) return
     const current = shelf.head(this.id)
     if (stored && current && current.revision !== stored.revision) this.goOnAs(newId())
-    else if (stored && !current) shelf.note(this.id, { replaces: [stored.revision] }) // it had made room
+    // The local copy may have been evicted to free space.
+    else if (stored && !current) shelf.note(this.id, { replaces: [stored.revision] })
     if (this.surprise === "ended") this.surprise = undefined
     const revision = newId()
     this.stored = { past, future, workflow, revision, at: Date.now() }
@@ -97,13 +98,13 @@ export class DraftSession {
     this.tell()
   }
 
-  /** Whoever draws looks elsewhere, or the page ends. */
+  /** Store and upload the draft, because the user has switched away or the page is closing. */
   leave = () => {
     this.store()
     if (this.stored) this.desk.courier.hurry(this.id)
   }
 
-  /** Saved or discarded: it is no draft any more, and `story` is shown. */
+  /** Delete the draft after it was saved or discarded, and show `story` instead. */
   end(story = this.start.first()) {
     const { id, stored, desk } = this
     this.forget()
@@ -115,7 +116,7 @@ export class DraftSession {
     this.tell()
   }
 
-  /** Something was written on the shelf, by anybody. */
+  /** Handle a change to the local draft store, from any source. */
   hear: DraftListener = (id, update) => {
     if (id !== this.id || !this.stored) return
     if (update?.movedTo) this.goOnAs(update.movedTo)
@@ -126,7 +127,7 @@ export class DraftSession {
     this.tell()
   }
 
-  /** Shows what another tab or machine has stored, unless there are changes here: then both stay. */
+  /** Load the revision from another tab or machine. If this tab has changes too, split them into a second draft. */
   follow() {
     const isOutdated = () => {
       const current = this.desk.shelf.head(this.id)
@@ -149,7 +150,7 @@ export class DraftSession {
       this.story = this.seen = { ...story, present: { ...story.present, steps } }
       this.tell()
     } catch {
-      this.split() // a program has written what cannot be drawn
+      this.split() // an API client has stored something that the canvas cannot show
     }
   }
 

@@ -1,4 +1,4 @@
-/** A story as the texts of a draft, and back. Each step of the way is what differs from its neighbour. Pure. */
+/** Converts the undo history to and from the text of a draft. Each entry is a patch against its neighbour. */
 
 import type { Definition, Workflow } from "../../../api"
 import type { LocalDraft } from "../../../drafts/localDraftStore"
@@ -19,7 +19,7 @@ interface StoredEntry {
   patch?: Patch
 }
 
-/** Only the step beside the present is another one after a change. */
+/** Caches serialized entries, because an edit changes only the entry next to the present state. */
 const textCache = new WeakMap<HistoryEntry, { from: Definition; text: string }>()
 
 function serializeEntries(entries: HistoryEntry[], present: Definition): string[] {
@@ -37,13 +37,17 @@ function serializeEntries(entries: HistoryEntry[], present: Definition): string[
   })
 }
 
-/** `present`: the definition of the story's drawing. */
+/** Serialize the undo and redo entries. `present` is the current definition. */
 export const serializeHistory = ({ past, future }: EditHistory, present: Definition) => ({
   past: serializeEntries(past, present),
   future: serializeEntries(future, present),
 })
 
-/** `known`: some version of its workflow, unless that is deleted. Throws where it is no workflow. */
+/**
+ * Restore the history from a draft. Throws if the draft is not a workflow.
+ *
+ * `known` is any version of the draft's workflow, or undefined if that was deleted.
+ */
 export function deserializeHistory(
   { head, workflow, past, future }: LocalDraft,
   known: Workflow | undefined,
@@ -70,7 +74,7 @@ export function deserializeHistory(
         entries.unshift(entry)
       }
     } catch {
-      // Programs may write drafts, too: the way ends where it cannot be read.
+      // API clients can store invalid drafts. The history ends at the first unreadable entry.
     }
     return entries
   }

@@ -1,4 +1,4 @@
-/** Two drawings that began from one version, as one. Pure. */
+/** The three-way merge of two definitions that share a base version, as pure functions. */
 
 import type { Definition, WorkflowEdge, WorkflowNode } from "../../../api"
 import { HEIGHT, WIDTH } from "../../../graph/layout"
@@ -10,29 +10,29 @@ import { fieldOf, type Fields, isObject, definedKeys } from "./patch"
 
 export type MergeSide = "mine" | "theirs"
 
-/** Where both have done something else. A value is undefined where that side has removed it. */
+/** A value that the two sides have changed differently. It is undefined for a side that has removed it. */
 export interface MergeConflict {
   key: string
-  /** Empty: of the workflow itself. */
+  /** The step ID, or empty for a field of the workflow itself. */
   step: string
-  /** Empty: the whole step, which one side has removed. */
+  /** The field path, or empty if one side has removed the whole step. */
   field: string
   mine: unknown
   theirs: unknown
 }
 
 export interface MergeResult {
-  /** With mine wherever nothing is chosen. */
+  /** The merged definition. Unresolved conflicts take the value of `mine`. */
   definition: Definition
   clashes: MergeConflict[]
 }
 
-/** Where something stands and how big it is drawn: nobody is asked about that. */
+/** Position and size fields, which never cause a conflict. */
 const LAYOUT_FIELDS = new Set(["position", "x", "y", "width", "height", "selected", "measured", "dragging"])
 const SAMPLES_KEY = "_samples"
 const NOTES_KEY = "_notes"
 
-/** In whatever order their fields are. */
+/** Compare two JSON values, ignoring the order of object keys. */
 export function isDeepEqual(one: unknown, other: unknown): boolean {
   if (one === other) return true
   if (Array.isArray(one) && Array.isArray(other))
@@ -74,19 +74,22 @@ function withoutLayout(definition: Definition) {
   }
 }
 
-/** Whether both are one version, as node/language/versions/fingerprint.py decides. */
+/** Return whether two definitions count as the same version, by the same rules that the server applies. */
 export const areEquivalent = (one: Definition, other: Definition) =>
   isDeepEqual(withoutLayout(one), withoutLayout(other)) && isDeepEqual(keyOrders(one), keyOrders(other))
 
-/** The one of a draft's `moments` that a version was saved from, with its pinned values or without. Of several the
- * first: what was pinned since is then new. */
+/**
+ * Return the snapshot of a draft that a version was saved from, with or without its pinned values.
+ *
+ * The earliest match wins, so that values pinned after it count as new.
+ */
 export const findSavedSnapshot = (version: Definition, snapshots: Definition[]) =>
   snapshots.find((one) => isDeepEqual(one, version)) ??
   snapshots.find((one) => isDeepEqual(withoutPins(one), version))
 
 const stepsOf = ({ nodes }: Definition) => new Map((nodes ?? []).map((node) => [node.id, node]))
 
-/** Two edges may be alike, as where a value is added to itself. */
+/** Index the edges by a unique key. Two edges can be identical, for example when a value is added to itself. */
 function edgesOf({ edges }: Definition): Map<string, WorkflowEdge> {
   const found = new Map<string, WorkflowEdge>()
   for (const edge of edges ?? []) {
@@ -97,7 +100,7 @@ function edgesOf({ edges }: Definition): Map<string, WorkflowEdge> {
   return found
 }
 
-/** Of the edges to one step: whether no order of operands does what both sides want. */
+/** Return whether no order of a step's incoming edges satisfies both sides. */
 function hasInputOrderConflict(base: string[], mine: string[], theirs: string[]): boolean {
   const [inBase, inMine, has] = [base, mine, theirs].map((keys) => new Set(keys))
   const hasOwn = (keys: string[], ...others: Set<string>[]) =>
@@ -109,7 +112,7 @@ function hasInputOrderConflict(base: string[], mine: string[], theirs: string[])
   return !isDeepEqual(mine, theirs) && ((iMove && replaces(theirs)) || (theyMove && replaces(mine)))
 }
 
-/** Free ids for my new steps that are called like new ones of theirs. They are given before the merge. */
+/** Return unused IDs for the draft's new steps that clash with new steps of `theirs`. Apply them before merging. */
 export function renamesForMerge(
   base: Definition,
   mine: Definition,
@@ -135,7 +138,7 @@ export function renamesForMerge(
 
 class ThreeWayMerge {
   readonly clashes: MergeConflict[] = []
-  /** Steps that stay although one side has removed them, with their edges and pinned results. */
+  /** The steps that are retained, with their edges and pinned results, although one side removed them. */
   readonly rescued = new Set<string>()
 
   constructor(private readonly chosen: Record<string, MergeSide>) {}
@@ -147,7 +150,7 @@ class ThreeWayMerge {
   }
 
   value(step: string, path: string[], base: unknown, mine: unknown, theirs: unknown): unknown {
-    // Also in their order: forms ask in that of their fields.
+    // Compare the key order too, because it determines the order of fields in forms.
     const [inBase, inMine, has] = [base, mine, theirs].map((side) => JSON.stringify(side))
     if (inBase === has || inMine === has) return mine
     if (inBase === inMine) return theirs
@@ -155,7 +158,7 @@ class ThreeWayMerge {
     if (LAYOUT_FIELDS.has(path.at(-1)!) && path.length === (isNote ? 3 : step ? 1 : 0)) return mine
     if (isNote && path.length === 1) return this.notes(base, mine, theirs)
     const isPins = !step && path[0] === SAMPLES_KEY
-    const isGroup = isPins && path.length < 3 // who has no pins has none of any kind
+    const isGroup = isPins && path.length < 3 // a missing group of pins counts as empty
     const [one, other] = [mine, theirs].map((side) => (isGroup ? (side ?? {}) : side))
     if (isObject(one) && isObject(other) && (!isPins || isGroup)) {
       const fields = this.fields(step, path, isObject(base) ? base : {}, one, other)
@@ -173,7 +176,7 @@ class ThreeWayMerge {
     return Object.fromEntries(merged.filter(([, value]) => value !== undefined))
   }
 
-  /** Note by note; two new ones of one id both stay. */
+  /** Merge notes by ID. Two different new notes with the same ID are both retained. */
   private notes(...sides: unknown[]): unknown {
     const lists = sides.map((side) => side ?? [])
     const isKeyed = (list: unknown) =>
@@ -201,7 +204,7 @@ class ThreeWayMerge {
     return notes.length ? notes : undefined
   }
 
-  /** The edges to a step, as the chosen side has them. */
+  /** Record a conflict over a step's incoming edges, and return those of the chosen side. */
   private inputs(step: string, mine: string[], theirs: string[]): string[] {
     const own = mine.map(sourceOf)
     return this.choose(step, ["inputs"], own, theirs.map(sourceOf)) === own ? mine : theirs
@@ -261,7 +264,7 @@ class ThreeWayMerge {
   }
 }
 
-/** Both put a new step behind the same one: then it goes below what the other side has there. */
+/** Move new steps down if they overlap the other side's steps, as when both add a step after the same one. */
 function separateNewSteps(
   nodes: WorkflowNode[],
   isNew: (id: string) => boolean,
@@ -283,7 +286,7 @@ function separateNewSteps(
   return nodes.map((node) => moved.get(node.id) ?? node)
 }
 
-/** `chosen`: by the keys of clashes. */
+/** Merge `mine` and `theirs`. `chosen` holds the user's resolutions, by conflict key. */
 export function mergeDefinitions(
   base: Definition,
   mine: Definition,
@@ -293,7 +296,7 @@ export function mergeDefinitions(
   const merge = new ThreeWayMerge(chosen)
   const graph = merge.graph(base, mine, theirs)
   const [inBase, stay] = [base, graph].map(stepsOf)
-  /** A pinned result goes with its step: it has not been unpinned by who has removed that, and is no reason to ask. */
+  /** A pinned result follows its step. Removing the step does not count as unpinning, and adds no conflict. */
   const restOf = (side: Definition) => {
     const { nodes: _, edges: __, ...rest } = side
     const [has, own] = [stepsOf(side), Object.entries(pinnedValues(side, "results"))]

@@ -2,7 +2,7 @@ import { expect, test } from "vitest"
 import { fromJson } from "../../../json"
 import { applyPatch, createPatch } from "./patch"
 
-/** The same ones in each run. */
+/** Return a random number generator that produces the same sequence in every run. */
 function seededRandom(seed: number) {
   return (below: number) => (seed = (seed * 48271) % 2147483647) % below
 }

@@ -1,23 +1,23 @@
-/** What makes one JSON value of another, in about as many bytes as have changed. Pure. */
+/** Pure functions that diff and patch JSON values. A patch is about as large as the change. */
 
 import type { Json } from "../../../api"
 import { isLongNumber } from "../../../json"
 
 export type Fields = Record<string, unknown>
 
-/** Items of the list before: from where and how many; one of them, changed; a new one. */
+/** A part of a patched array: a run of old items, one changed old item, or a new item. */
 type ArraySegment = [from: number, count: number] | [from: number, patch: Patch] | [value: unknown]
 
 export type Patch =
   | { is: unknown }
-  /** `names`: all that there are afterwards, where these or their order are others. */
+  /** `names` lists all keys of the result. It is present only if the keys or their order have changed. */
   | { fields: [name: string, patch: Patch][]; names?: string[] }
   | { items: ArraySegment[] }
 
 export const isObject = (value: unknown): value is Fields =>
   typeof value === "object" && value !== null && !Array.isArray(value) && !isLongNumber(value as Json)
 
-/** As JSON has them. */
+/** Return the keys that JSON would serialize: those whose value is not undefined. */
 export const definedKeys = (value: Fields) => Object.keys(value).filter((name) => value[name] !== undefined)
 
 export const fieldOf = (value: Fields, name: string) => (Object.hasOwn(value, name) ? value[name] : undefined)
@@ -25,7 +25,7 @@ export const fieldOf = (value: Fields, name: string) => (Object.hasOwn(value, na
 const keyOf = (item: unknown) =>
   isObject(item) && typeof item.id === "string" ? `id ${item.id}` : JSON.stringify(item)
 
-/** undefined: they are the same, with their fields in the same order. */
+/** Return the patch from `before` to `after`, or undefined if they are equal, including their key order. */
 export function createPatch(before: unknown, after: unknown): Patch | undefined {
   if (before === after) return undefined
   if (isObject(before) && isObject(after)) return diffObjects(before, after)
@@ -69,7 +69,7 @@ function diffArrays(before: unknown[], after: unknown[]): Patch | undefined {
   return items.length < 2 && from === 0 && count === before.length ? undefined : { items }
 }
 
-/** What has not changed is shared with `before`. Throws where the patch is of something else. */
+/** Apply a patch, sharing the unchanged parts with `before`. May throw if the patch was made for another value. */
 export function applyPatch(before: unknown, patch: Patch | null | undefined): unknown {
   if (!patch) return before
   if ("is" in patch) return patch.is

@@ -1,32 +1,32 @@
-/** What a draft meets when it is saved: versions that are live, held, being released or turned back. Pure. */
+/** Pure functions that decide how a save relates to live, staged, releasing and rolled-back versions. */
 
 import type { Workflow } from "../../../api"
 
-/** A draft that a program has written has no hash. */
+/** Compare version numbers and hashes. A draft that an API client wrote has no hash to compare. */
 export const isSameVersion = (one: Workflow, base: Workflow) =>
   one.version === base.version && (!base.hash || one.hash === base.hash)
 
 export interface RemoteVersions {
-  /** What is live; without that, the newest. */
+  /** The live version, or the newest one if none is live. */
   current: Workflow
   newest: Workflow
-  /** The newest was live until an older one was registered again: nothing goes behind it. */
+  /** Whether the newest version was superseded by registering an older one again. A save never builds on it. */
   isLeft?: boolean
 }
 
 export interface SavePlan {
-  /** The version that the save goes behind: the node refuses it when that is another one by then. */
+  /** The version that the save builds on. The server rejects the save if that has changed in the meantime. */
   behind: Workflow
-  /** The same, if it has what the draft has not seen. */
+  /** The version to merge: `behind`, if it has changes that the draft lacks. */
   theirs?: Workflow
-  /** Newer, and not live: merged only by choice, as a save could make it live. */
+  /** A newer version that is not live. Merging it is optional, because the save could make its changes live. */
   aside?: Workflow
   takesAside: boolean
-  /** It goes on from a version that is not live. */
+  /** Whether the save builds on a version that is not live. */
   isAhead: boolean
 }
 
-/** `base`: what the draft was begun from. `takes`: the choice about the version aside, once one is made. */
+/** Plan the save of a draft that is based on `base`. `mergeChoice` is the user's choice, if any, to merge `aside`. */
 export function planSave(
   base: Workflow,
   { current, newest, isLeft }: RemoteVersions,
@@ -38,7 +38,7 @@ export function planSave(
   const takesAside =
     hasNewerStaged && (mergeChoice ?? (isAhead || newest.version === current.releasing_version))
   const behind = takesAside || (base.version === newest.version && !isLeft) ? newest : current
-  // What was live before the draft's version has nothing new; merged, it would undo that version.
+  // A live version older than the draft's base has nothing new. Merging it would undo the base's changes.
   const needsMerge =
     !isSameVersion(behind, base) && (behind.version >= base.version || base.version > newest.version)
   return {
@@ -50,7 +50,7 @@ export function planSave(
   }
 }
 
-/** What has come of a save. `before`: the current version until then. */
+/** Return the message that reports a save. `before` is the version that was current until then. */
 export function describeSave(saved: Workflow, before: Workflow | undefined, isStaged: boolean): string {
   const { version, live_version: live } = saved
   const stays = live ? `version ${live} stays live` : "no version is live yet"

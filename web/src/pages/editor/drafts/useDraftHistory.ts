@@ -1,4 +1,4 @@
-/** The drawing with its way back and forth, kept as a draft while it is not saved. */
+/** The hook that holds the editor's undo history, and stores it as a draft until the workflow is saved. */
 
 import { useEffect, useMemo, useState, useSyncExternalStore } from "react"
 import type { Definition, Workflow } from "../../../api"
@@ -13,7 +13,7 @@ import { isSameVersion } from "./savePlan"
 import { isDeepEqual } from "./merge"
 import { NEW_DRAFT } from "./draftLookup"
 
-/** What a drawing begins as when it is of no registered workflow. `name`: `execution ID`, `example NAME`. */
+/** A starting point that is not a registered workflow. `name` is `execution ID` or `example NAME`. */
 export interface InitialWorkflow {
   name: string
   definition: Definition
@@ -22,9 +22,9 @@ export interface InitialWorkflow {
 export interface EditorOptions {
   latest: Workflow | undefined
   beginning: InitialWorkflow | undefined
-  /** The draft that goes on. */
+  /** The draft to resume. */
   copy: LocalDraft | undefined
-  /** Gets the id by which the draft is found again. */
+  /** Receives the ID under which the draft can be reopened. */
   onDraft: (id: string) => void
 }
 
@@ -36,7 +36,7 @@ export function useDraftHistory({ latest, beginning, copy, onDraft }: EditorOpti
     const first = () => createHistory(beginning ? undefined : latest, beginning?.definition)
     return new DraftSession(desk, { copy, first, latest, origin: beginning?.name })
   })
-  /** The same whenever this draft is opened again. */
+  /** A key that is the same whenever this draft is reopened. */
   const [key] = useState(keeper.story.base?.id ?? (copy ? copy.head.origin : beginning?.name) ?? keeper.id)
   const story = useSyncExternalStore(keeper.subscribe, () => keeper.story)
   const id = useSyncExternalStore(keeper.subscribe, () => keeper.isDraft && keeper.id)
@@ -62,7 +62,7 @@ export function useDraftHistory({ latest, beginning, copy, onDraft }: EditorOpti
         keeper.update((before) => recordChange(before, name, next(before.present), doubts)),
       undo: () => keeper.update(undoChange),
       redo: () => keeper.update(redoChange),
-      /** Goes on from a newer version, with what was merged. */
+      /** Continue with the merged definition, based on a newer version. */
       rebase: (base: Workflow, merged: Definition) =>
         keeper.update((before) => ({ ...recordChange(before, "", restoreDrawing(merged)), base })),
       settle: () => keeper.update((before) => (before.name ? { ...before, name: "" } : before)),
@@ -73,18 +73,18 @@ export function useDraftHistory({ latest, beginning, copy, onDraft }: EditorOpti
   return { key, story, keeper, ...actions }
 }
 
-/** As after a save that others had to agree to. */
+/** Return whether the draft has become the latest version, for example through an approved change request. */
 function isSavedAs({ isDraft, story: { base, present } }: DraftSession, latest: Workflow): boolean {
   if (!isDraft || (base && isSameVersion(latest, base))) return false
   return isDeepEqual(definitionOf(present), latest.workflow)
 }
 
-/** Until what it gives is called, the keeper hears of other tabs and of the end of this one. */
+/** Notify the session of changes in other tabs, and when this tab is hidden or closed. Return a cleanup function. */
 function watchBrowserEvents(keeper: DraftSession): () => void {
   const { shelf } = keeper.desk
   const controller = new AbortController()
   const { signal } = controller
-  // A tab that nobody sees draws nothing anew.
+  // A hidden tab does not render other tabs' edits until it is visible again.
   const stop = shelf.listen((id, update) => {
     if (!document.hidden || update?.isEnded || update?.movedTo) keeper.hear(id, update)
   })

@@ -1,4 +1,4 @@
-/** What an object has beside the fields of its schema. */
+/** The properties of an object that its schema does not declare. */
 
 import type { Json } from "../../../api"
 import { brief } from "../../../format"
@@ -17,7 +17,7 @@ interface AdditionalPropertiesProps {
   flaws: FieldError[]
 }
 
-/** Where they are refused, as after a change of type, they can be removed. */
+/** Edit undeclared properties, or offer to remove them if the schema forbids them, as after a change of type. */
 export function AdditionalProperties({ schema, value, onChange, flaws }: AdditionalPropertiesProps) {
   if (schema["x-others"]) return <AdditionalPropertyRows {...{ schema, value, onChange, flaws }} />
   const isOther = (name: string) => !Object.hasOwn(schema.properties ?? {}, name) && !/^(_|label$)/.test(name)
@@ -36,7 +36,7 @@ export function AdditionalProperties({ schema, value, onChange, flaws }: Additio
   ))
 }
 
-/** Rows of a name and a value. */
+/** Edit undeclared properties as rows of names and values. */
 function AdditionalPropertyRows({ schema, value, onChange, flaws }: AdditionalPropertiesProps) {
   const named = Object.keys(schema.properties ?? {})
   const entries = Object.entries(value)

@@ -1,4 +1,4 @@
-/** One of several values, or a template that gives one. */
+/** A field for one of several values, or for a template that evaluates to one. */
 
 import { useId, useState } from "react"
 import type { Json } from "../../../api"
@@ -9,7 +9,7 @@ import { type CommonFieldProps, onPathDropped, ExpressionField } from "./Express
 
 interface ChoiceFieldProps extends CommonFieldProps {
   choices: Json[]
-  /** What holds when none is chosen. */
+  /** The default value. */
   preset: Json | undefined
   isRequired: boolean
   hasTemplates: boolean

@@ -1,4 +1,4 @@
-/** The box of a field that is edited by CodeMirror. Its text belongs to the caller. */
+/** A controlled CodeMirror input: the caller owns the text. */
 
 import { isolateHistory } from "@codemirror/commands"
 import { Compartment, EditorState } from "@codemirror/state"
@@ -10,7 +10,7 @@ import type { Insertion } from "./paths"
 
 export interface CodeEditorHandle {
   focus: () => void
-  /** Writes at a point of the window, or else in the place of the selection. */
+  /** Inserts text at a window position, or replaces the selection if no position is given. */
   write: (
     makeInsertion: (text: string, from: number, to: number) => Insertion,
     at?: { x: number; y: number },
@@ -19,11 +19,11 @@ export interface CodeEditorHandle {
 
 interface CodeEditorProps extends FieldLanguage {
   ref: Ref<CodeEditorHandle>
-  /** With \n as its only line end. */
+  /** The text, with `\n` line endings only. */
   text: string
   onText: (text: string) => void
   known: CompletionScope | undefined
-  /** Of the element that is typed in: its id, and what tells of it. */
+  /** The ID and ARIA attributes of the editable element. */
   attributes: Record<string, string>
   placeholder?: string
   fault?: [from: number, to: number]
@@ -56,7 +56,7 @@ export function CodeEditor(props: CodeEditorProps) {
       extensions: [
         settings.of(configure()),
         fieldExtensions(() => latest.current.known),
-        // Files and dragged values are taken by the field around it.
+        // The enclosing field handles dropped files and values.
         EditorView.domEventHandlers({
           drop: ({ dataTransfer }) =>
             !!dataTransfer?.types.some((one) => one === "Files" || one === PATH_MIME_TYPE),
@@ -72,7 +72,7 @@ export function CodeEditor(props: CodeEditorProps) {
     return () => made.destroy()
   }, [])
   useLayoutEffect(() => {
-    // Somebody else has changed it, by the canvas's way back perhaps: the field's own would lead nowhere.
+    // The text was changed externally, for example by an undo on the canvas. Reset the field's own undo history.
     if (view.current!.state.doc.toString() !== text) view.current!.setState(stateOf())
   }, [text])
   useLayoutEffect(() => {
@@ -111,5 +111,5 @@ export function CodeEditor(props: CodeEditorProps) {
   )
 }
 
-/** What a drag from the tree of values carries: a `Path`, as JSON. */
+/** The MIME type for drags from the value tree. The data is a `Path` as JSON. */
 export const PATH_MIME_TYPE = "application/x-thaiyyal-path"

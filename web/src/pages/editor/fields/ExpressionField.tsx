@@ -1,4 +1,4 @@
-/** A field in which expressions or templates are written: with its value below it, and taking values and files. */
+/** A field for expressions and templates, with a live preview of the value. It accepts dropped values and files. */
 
 import { FileUp } from "lucide-react"
 import { type DragEvent, type ReactNode, use, useEffect, useId, useMemo, useRef, useState } from "react"
@@ -20,23 +20,23 @@ import {
 } from "./paths"
 import { type EvaluationResult, useEvaluation, useStepValues } from "./stepValues"
 
-/** More characters than these are slow to type in. */
+/** Typing becomes slow in longer texts. */
 const TEXT_CHARS_MAX = 200_000
 const PREVIEW_CHARS_MAX = 120
 
-/** What every field of a step is told. */
+/** The props that all fields of a step share. */
 export interface CommonFieldProps {
   label: string
-  /** The name in the step's `data` that it belongs to. */
+  /** The key in the step's `data` that this field belongs to. */
   field: string
   hint?: ReactNode
   problem?: string
   placeholder?: string
-  /** Beside the label. */
+  /** Controls next to the label. */
   tools?: ReactNode
-  /** In the place of the label, which only screen readers then get. */
+  /** Content that replaces the visible label. Screen readers still get the label. */
   head?: ReactNode
-  /** Tells of a value that was dropped, before it is written. */
+  /** Called with the path of a dropped value, before it is inserted. */
   onPath?: (path: Path) => void
   hasFocus?: boolean
 }
@@ -48,13 +48,13 @@ interface ExpressionFieldProps extends CommonFieldProps {
   isLine?: boolean
   hasFiles?: boolean
   warning?: ReactNode
-  /** A number, for one: a value that is dropped takes the place of what stands there. */
+  /** Whether a dropped value replaces the whole text, as in a number field. */
   isWhole?: boolean
-  /** Only these names are there, and no value is shown: the keys of a policy. */
+  /** The only variables in scope, as for policy keys. Setting this also turns the preview off. */
   only?: string[]
 }
 
-/** Takes the values that are dragged from the tree. */
+/** Return event handlers that accept values dragged from the input tree. */
 export const onPathDropped = (take: (path: Path, event: DragEvent) => void) => ({
   onDragOver: (event: DragEvent) => {
     if (event.dataTransfer.types.includes(PATH_MIME_TYPE)) event.preventDefault()
@@ -68,7 +68,7 @@ export const onPathDropped = (take: (path: Path, event: DragEvent) => void) => (
   },
 })
 
-/** The fields of array steps that name a field of each element. */
+/** Matches the settings of array steps that hold the name of a field of each element. */
 const FIELD_NAME_SETTING = /^(key_|by_|value_)?field$/
 
 export function ExpressionField(props: ExpressionFieldProps) {
@@ -91,7 +91,7 @@ export function ExpressionField(props: ExpressionFieldProps) {
     }
   }, [values, isAtElement, only])
   const hasValue = syntax === "expression" ? !!text.trim() : syntax === "template" && text.includes("{{")
-  // A template has its value before its last braces are typed.
+  // Close an open template, so that the preview works before the closing braces are typed.
   const textToEvaluate =
     isFocused && expressionsIn(text, syntax).at(-1)?.isClosed === false ? `${text} }}` : text
   const found = useEvaluation(hasValue && !only ? textToEvaluate : undefined, syntax, field)

@@ -1,4 +1,8 @@
-/** The policy of a step in plain words. Kinds and bounds are the schema's; what is not named here is folded away. */
+/**
+ * The form for the policy of a step or workflow.
+ *
+ * Types and limits come from the schema, and labels from this file. Fields without a label here are collapsed.
+ */
 
 import { useMemo } from "react"
 import type { Json } from "../../../api"
@@ -132,7 +136,7 @@ interface PolicyFormProps {
   value: Record<string, Json>
   onChange: (value: Record<string, Json>) => void
   flaws: FieldError[]
-  /** Of whole executions. */
+  /** Whether to edit the workflow's policy, which applies to whole executions. */
   isOfWorkflow?: boolean
 }
 

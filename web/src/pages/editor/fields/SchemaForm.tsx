@@ -1,4 +1,4 @@
-/** Fields for an object, from its JSON Schema (`/v1/schema/workflow.json`). What the schema does not name stays as it is. */
+/** A form that is generated from a JSON Schema (`/v1/schema/workflow.json`). Undeclared properties are preserved. */
 
 import { Plus, X } from "lucide-react"
 import { use, useId, useState } from "react"
@@ -49,25 +49,28 @@ export interface Schema {
   examples?: Json[]
   default?: Json
   "x-takes"?: "expression" | "template" | "plain"
-  /** Seldom needed: folded away. */
+  /** Whether the field is rarely needed, and collapsed by default. */
   "x-rare"?: boolean
-  /** The values that work, though others are not refused. */
+  /** The supported values. Unlike `enum`, this does not reject others. */
   "x-choices"?: Json[]
-  /** The only names that its expression sees. */
+  /** The only variables that the field's expression can use. */
   "x-names"?: string[]
-  /** Of a Python function: it takes a file; an edge may bring it; it takes fields of any name. */
+  /** Flags of Python functions: takes a file, can come from an edge, and accepts fields of any name. */
   "x-file"?: boolean
   "x-input"?: boolean
   "x-open"?: boolean
-  /** Of a package: the other side runs it; it lies in the vault; it names a connection of this type. */
+  /**
+   * Flags of packages: is code that the remote system runs, is stored in the vault, and names a connection of this
+   * type.
+   */
   "x-code"?: boolean
   "x-secret"?: boolean
   "x-connection"?: string
-  /** An object that is switched on and off, and what it begins with. */
+  /** The initial value of an object that is enabled with a checkbox. */
   "x-begins"?: Record<string, Json>
-  /** What its fields beside `properties` are called, where a form lets one add them. */
+  /** The label for additional properties. If it is set, the form lets users add them. */
   "x-others"?: string
-  /** Declared fields, of a step that has these ports. */
+  /** The ports of the step. If this is set, the value is edited as form field declarations. */
   "x-ports"?: string[]
 }
 
@@ -79,7 +82,7 @@ interface SchemaFormProps {
   onChange: (value: Values) => void
   flaws?: FieldError[]
   skip?: string[]
-  /** Of an object within the step's data: the field that it is in, and whether that takes templates. */
+  /** The enclosing field of a nested object, and whether that field accepts templates. */
   within?: { field: string; hasTemplates: boolean }
 }
 
@@ -95,7 +98,7 @@ export function SchemaForm({ schema, value, onChange, flaws = [], skip = [], wit
           ? 1
           : 2
   fields.sort(([a], [b]) => rank(a) - rank(b))
-  // What is set when the form opens is not hidden, and no field moves while one types in it.
+  // Fields that have a value on opening are not collapsed. This is decided once, so no field moves during typing.
   const [wasSet] = useState(() => new Set(Object.keys(value).filter((name) => value[name] !== null)))
   const advanced = fields.filter(([name, field]) => field["x-rare"] && !isRequired(name) && !wasSet.has(name))
   const renderField = ([name, field]: [string, Schema]) => (
@@ -147,16 +150,16 @@ interface FieldProps extends Pick<SchemaFormProps, "within"> {
   onChange: (value: Json | undefined) => void
 }
 
-/** Texts that people write and paste in many lines; the others usually have one. */
+/** Matches the names of fields that usually hold several lines of text. */
 const MULTILINE_FIELD_NAMES = /text|message|body|content|prompt|template|description|query|code|script/
 
-/** A number where texts stand too, as in durations: 30 is half a minute, while "30" would be 30 ms. */
+/** Parse a field that accepts numbers and strings. In a duration, 30 means 30 seconds, but "30" means 30 ms. */
 const parseNumberOrText = (text: string, before: Json | undefined): Json =>
   /^\d/.test(text) && String(Number(text)) === text && !(typeof before === "string" && /^\d+$/.test(before))
     ? Number(text)
     : text
 
-/** A field may be a value or a template: its own form is what counts. */
+/** Return the schema of a field's literal value, without its template and null alternatives. */
 const literalSchema = (schema: Schema) =>
   schema.anyOf?.find(({ $ref, type }) => !$ref && type !== "null") ?? schema
 
@@ -284,7 +287,7 @@ function Field({ name, schema, within, isRequired, value, flaws, onChange }: Fie
   if (
     items &&
     typesOf(items).has("string") &&
-    !items["x-code"] && // each may have several lines
+    !items["x-code"] && // a code item may span several lines
     (isTemplate(value) || isListOf((item) => typeof item === "string"))
   ) {
     const lines = { label, value, onChange, problem }
@@ -358,11 +361,11 @@ interface ParsedFieldProps extends CommonFieldProps {
   value: Json | undefined
   onChange: (value: Json | undefined) => void
   read: (text: string) => Json | undefined
-  /** Else texts, one in each line. */
+  /** Whether the value is a number. Otherwise it is a list of strings, one per line. */
   isNumber?: boolean
 }
 
-/** A number, or a list of texts, in whose place a template may stand. */
+/** A field for a number or a list of strings that also accepts a template. */
 function ParsedField({ value, onChange, read, isNumber, problem, ...common }: ParsedFieldProps) {
   const [text, setText] = useDisplayState(value, (one) =>
     Array.isArray(one) ? one.map(textOf).join("\n") : textOf(one),

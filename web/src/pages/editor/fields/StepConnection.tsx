@@ -1,4 +1,4 @@
-/** The connection of a step. That of an `http` step may be a template, too. */
+/** The connection field of a step. For an `http` step, it also accepts a template. */
 
 import { useState } from "react"
 import type { Json } from "../../../api"

@@ -1,4 +1,4 @@
-/** What a step gets, the fields of its data, and its policy. */
+/** The main part of a step's panel: its input values, data fields and policy. */
 
 import type { ReactNode } from "react"
 import type { Json, WorkflowNode } from "../../../api"
@@ -17,14 +17,14 @@ import { StepValuesProvider } from "./stepValues"
 interface StepFieldsProps {
   node: WorkflowNode
   schema: Schema | undefined
-  /** Those of this step. */
+  /** The validation errors of this step. */
   faults: ValidationIssue[]
   onChange: (node: WorkflowNode) => void
-  /** Buttons that bring other values. */
+  /** Buttons that load other input values. */
   actions?: ReactNode
 }
 
-/** Whether it is shown at a field; the others are for the head of the panel. */
+/** Return whether an error is shown next to a field. Other errors appear at the top of the panel. */
 export function isShownAtField(
   fault: ValidationIssue,
   schema: Schema | undefined,
@@ -44,7 +44,7 @@ const ESCALATE_SCHEMA: Schema = {
   },
 }
 
-/** Of these two the schema says only that they are objects. */
+/** Add details for `form` and `escalate`, which the server's schema describes only as objects. */
 function approvalSchema(schema: Schema, choices: Json | undefined): Schema {
   const { form, escalate } = schema.properties ?? {}
   const ports = Array.isArray(choices) ? choices.map(String) : ["approved", "rejected"]

@@ -1,4 +1,4 @@
-/** What the chosen step gets, as a tree from which values are taken into its fields. */
+/** A tree of the values that the selected step receives. Users insert them into fields by clicking or dragging. */
 
 import { ChevronRight } from "lucide-react"
 import { type KeyboardEvent, memo, type ReactNode, useEffect, useId, useMemo, useRef, useState } from "react"
@@ -13,14 +13,14 @@ import { placeholderType } from "./resultPlaceholders"
 import { type StepScope, useStepValues, type StepValuesState } from "./stepValues"
 
 const PAGE_SIZE = 50
-/** Lines up to which branches are open from the start. */
+/** Branches with up to this many rows start expanded. */
 const AUTO_EXPAND_ROWS_MAX = 8
 const NAMED_MAX = 4
 
 interface StepInputTreeProps {
-  /** Buttons that bring other values: above the tree. */
+  /** Buttons above the tree that load other values. */
   actions?: ReactNode
-  /** Below it. */
+  /** Content below the tree. */
   children?: ReactNode
 }
 
@@ -82,11 +82,11 @@ interface TreeRow {
   value: Json
   note?: string
   isOpen?: boolean
-  /** It stands for so many parts that are not shown yet. */
+  /** The number of hidden children, if this is a "more" row. */
   more?: number
 }
 
-/** `opened`: of each branch that somebody has opened or closed, how many of its parts are shown. */
+/** Return the visible rows. `opened` holds the number of visible children of each branch that the user has toggled. */
 function flattenTree(roots: Root[], opened: Record<string, number>): TreeRow[] {
   const lines: TreeRow[] = []
   const add = (path: Path, value: Json, isPreferred: boolean, note?: string) => {
@@ -156,7 +156,7 @@ const Tree = memo(
         Home: () => go(0),
         End: () => go(lines.length - 1),
         Enter: () => {
-          if (line.more) go(active - 1) // its line goes
+          if (line.more) go(active - 1) // the focused "more" row is about to disappear
           activate(line)
         },
         Escape: () => hands.field?.focus(),

@@ -1,4 +1,4 @@
-/** The cases of a switch, in their order; the default one is the last. */
+/** The ordered cases of a switch step. The default case comes last. */
 
 import { ArrowUp, Plus, X } from "lucide-react"
 import { useId, useRef } from "react"
@@ -17,7 +17,7 @@ interface SwitchCasesProps extends Pick<CommonFieldProps, "label" | "field" | "h
   flaws: FieldError[]
 }
 
-/** The check counts cases in its message, and from 0. */
+/** Attach an error to the field of its case. The validator gives only a zero-based case number, in the message. */
 export function locateCaseError(error: FieldError): FieldError {
   const [, index, rest] = (!error.path && /^case (\d+),? (.*)/s.exec(error.message)) || []
   if (!index) return error
@@ -32,7 +32,7 @@ export function SwitchCases({ label, field, hint, value, onChange, flaws }: Swit
   const typedIn = useRef(-1)
   const { drawing, change } = useEditor()
   const { step } = useStepValues()!
-  /** The edges of the port whose name is being typed: they follow it, also through names that other ports have. */
+  /** The edges of the port that is being renamed. They follow it even while its name matches another port's. */
   const portEdges = useRef(new Set<string>())
   const startPortEdit = (index: number) => {
     const ports = value.map((one) => one.output_path || (one.is_default ? "default" : ""))

@@ -1,4 +1,4 @@
-/** A value of any kind without JSON: typed as it is, or as rows where it is an object or an array. */
+/** A field for any value that needs no JSON syntax. Scalars are typed directly, and objects and arrays as rows. */
 
 import { Plus, X } from "lucide-react"
 import { type ReactNode, use, useId, useRef, useState } from "react"
@@ -25,11 +25,11 @@ import {
 } from "./fieldValues"
 import { type CommonFieldProps, onPathDropped, ExpressionField } from "./ExpressionField"
 
-/** What has more rows, or lies deeper, is edited as JSON. */
+/** Values with more rows or deeper nesting are edited as JSON. */
 const ROWS_MAX = 100
 const DEPTH_MAX = 3
 
-/** What the values of rows may be. */
+/** Restrictions on the values of rows. */
 export interface RowValueOptions {
   isText?: boolean
   choices?: string[]
@@ -40,10 +40,10 @@ interface ValueFieldProps extends Omit<CommonFieldProps, "problem"> {
   onChange: (value: Json | undefined) => void
   flaws: FieldError[]
   hasTemplates: boolean
-  /** The one kind that it may have, beside a template that gives it. */
+  /** The only kind of value that is allowed, apart from a template that evaluates to it. */
   only?: "object" | "array" | "text"
   holds?: RowValueOptions
-  /** Of rows within rows. */
+  /** The nesting depth of this field's row. */
   depth?: number
 }
 
@@ -60,12 +60,12 @@ export function ValueField(props: ValueFieldProps) {
         depth < DEPTH_MAX
   const show = (one: Json | undefined) => ({
     text: only && one === null ? "" : formatFieldText(files.shorten(one)),
-    /** A text stays one, though it looks like something else. */
+    /** Whether the value remains a string even if it looks like another type. */
     isText:
       only === "text" ||
       (!only && typeof one === "string" && (looksLikeJson(one) || parseFieldText(one) !== one)),
     isRows: fitsRows(one),
-    /** It was shown as JSON, and has not just come to look like it. */
+    /** Whether the value started as JSON, as opposed to text that has come to look like JSON. */
     isJson: typeof one === "object" && kindOf(one) !== "number" && one !== null,
   })
   const [shown, setShown] = useDisplayState(value, show)
@@ -80,7 +80,7 @@ export function ValueField(props: ValueFieldProps) {
     if (shown.isText) return text
     const found = parseFieldText(isStructure ? text.trim() : text)
     if (typeof found !== "string") return files.restore(found)
-    // In a row "[urgent] call" is a text. Elsewhere it is JSON that somebody has begun.
+    // In a row, "[urgent] call" is a string. Elsewhere it is treated as incomplete JSON.
     const isBegun = looksLikeJson(text) ? !depth || shown.isJson : isStructure && !isTemplate(text)
     return isBegun ? { $unfinished: text } : text
   }
@@ -182,9 +182,9 @@ export function ValueField(props: ValueFieldProps) {
 
 interface Row {
   key: number
-  /** As it is typed. */
+  /** The name as typed, which may be empty or a duplicate. */
   name: string
-  /** The last one that was free: its value stands under that. */
+  /** The last unique name, under which the value is stored. */
   kept?: string
   value: Json
   isNew?: boolean
@@ -195,7 +195,7 @@ interface RowsProps extends Pick<ValueFieldProps, "field" | "flaws" | "hasTempla
   value: Json | undefined
   onChange: (value: Json | undefined) => void
   isArray: boolean
-  /** It has to have something: an empty object begins with a row to write in, and stays when its last row goes. */
+  /** Whether a value is required. If so, an empty object starts with a blank row, and remains without any rows. */
   isBegun: boolean
   depth: number
 }
@@ -225,7 +225,7 @@ function Rows({
     }))
     return found.length || isArray || !isBegun ? found : [blank()]
   })
-  const current = useRef(rows) // a drop names a row and fills it, without a picture in between
+  const current = useRef(rows) // a drop sets a row's name and value with no render in between
   current.current = rows
   const put = (next: Row[]) => {
     const named: Row[] = [...next]

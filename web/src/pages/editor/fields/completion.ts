@@ -1,4 +1,4 @@
-/** What may follow at a place of an expression. No grammar: names, dots and brackets are followed through real values. */
+/** Autocompletion for expressions. It uses no grammar, and resolves names, dots and brackets against real values. */
 
 import type { Json } from "../../../api"
 import { brief, pluralize } from "../../../format"
@@ -8,30 +8,30 @@ import { placeholderType } from "./resultPlaceholders"
 
 export interface FunctionDoc {
   name: string
-  /** What stands between its parentheses: `text, from, to?` */
+  /** The parameter list, such as `text, from, to?`. */
   arguments: string
   gives: string
 }
 
-/** What an expression can name. */
+/** The variables and functions that an expression can use. */
 export interface CompletionScope {
   level: number
-  /** A name without a value is offered all the same. */
+  /** The variables. One without a value is still suggested. */
   names: Variables
-  /** Keys of `node`, `inputs`, `secrets` … that are known without a value. */
+  /** The keys of `node`, `inputs`, `secrets` and so on that are known even without a value. */
   keys: Record<string, string[]>
   functions: FunctionDoc[]
-  /** Those that can be written `x.f()`. */
+  /** The functions that can be called as `x.f()`. */
   methods: FunctionDoc[]
 }
 
 export interface CompletionItem {
   label: string
-  /** A glimpse of the value, or what the function gives. */
+  /** A preview of the value, or a description of the function's result. */
   detail: string
   info?: string
   kind: "value" | "function"
-  /** Stands in the place of what is typed from `from` on. */
+  /** The text that replaces what was typed, starting at `from`. */
   insert: string
   from: number
 }
@@ -52,7 +52,7 @@ const tokenPattern = (more: string) =>
     "gsu",
   )
 const TOKEN = tokenPattern("")
-const LANGUAGE_1_TOKEN = tokenPattern("\\-") // at level 1 a dash belongs to the name
+const LANGUAGE_1_TOKEN = tokenPattern("\\-") // names in language version 1 can contain dashes
 
 export const tokenize = (text: string, level = 2): Token[] =>
   [...text.matchAll(level === 1 ? LANGUAGE_1_TOKEN : TOKEN)].map((found) => ({
@@ -71,18 +71,18 @@ export function previewValue(value: Json | undefined, width = 40): string {
   return `{${brief(Object.keys(value).slice(0, width).join(", "), width)}}`
 }
 
-/** Where a chain of names has led. `root`: it is one name so far. */
+/** The value of a property chain. `root` is set while the chain is a single name. */
 interface ResolvedChain {
   value?: Json
   root?: string
 }
 
-/** An open bracket: of a call, which works on `subject`; of an index into `subject`; or another. */
+/** An unclosed bracket: a call on `subject`, an index into `subject`, or any other bracket. */
 interface OpenBracket {
   call?: string
   isIndex?: boolean
   subject?: ResolvedChain
-  /** The place of its token. */
+  /** The index of the bracket's token. */
   at: number
   parameters: Map<string, Json | undefined>
 }
@@ -99,7 +99,7 @@ function keyOf(inside: Token[]): string | number | undefined {
   return undefined
 }
 
-/** Goes through the tokens, and says where the last chain has led and which brackets are open. */
+/** Scan the tokens, and return the value of the last property chain and the unclosed brackets. */
 function resolveTokens(
   tokens: Token[],
   names: Variables,
@@ -156,7 +156,7 @@ function fieldsOf({ value, root }: ResolvedChain, scope: CompletionScope): [stri
   return [...found]
 }
 
-/** What begins so comes first; of values also what has it inside. */
+/** Filter and rank completions. Prefix matches come first, and values also match by substring. */
 function rankMatches(items: CompletionItem[], typed: string): CompletionItem[] {
   const word = typed.toLowerCase()
   const rank = ({ label, kind }: CompletionItem) => {
@@ -167,7 +167,11 @@ function rankMatches(items: CompletionItem[], typed: string): CompletionItem[] {
   return [0, 1, 2, 3].flatMap((one) => items.filter((item) => rank(item) === one)).slice(0, COMPLETIONS_MAX)
 }
 
-/** `text` is an expression up to the cursor. Unless `isAsked`, something has to be begun. */
+/**
+ * Return the completions for `text`, an expression up to the cursor.
+ *
+ * Top-level names are suggested only once the user has started to type one, unless `isAsked` is set.
+ */
 export function completionsFor(
   text: string,
   scope: CompletionScope,
@@ -233,7 +237,7 @@ export function completionsFor(
   }
 
   const isWord = before?.kind === "name" && ["and", "or", "not", "in"].includes(before.text)
-  if ((reached && !isWord) || (!word && !isAsked)) return [] // behind a value comes a sign
+  if ((reached && !isWord) || (!word && !isAsked)) return [] // only an operator can follow a value
   const roots = new Map([...open.flatMap(({ parameters }) => [...parameters]), ...Object.entries(names)])
   for (const [key, part] of isObject(names.input) ? childrenOf(names.input) : [])
     if (isName(String(key)) && !roots.has(String(key))) roots.set(String(key), part)
@@ -248,7 +252,7 @@ const parseFunctionDocs = (rows: string[]): FunctionDoc[] =>
     return { name, arguments: given, gives }
   })
 
-/** Those of the original engine, which will get no others. */
+/** The functions and methods of the original engine. This set is frozen. */
 export const LANGUAGE_1_BUILTINS = {
   functions: parseFunctionDocs([
     "sum|numbers, …|sum of an array or of the arguments",

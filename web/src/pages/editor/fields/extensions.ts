@@ -1,4 +1,4 @@
-/** CodeMirror as a field of a form: colours, the mark at a fault, completion, keys, and values that are dropped. */
+/** The CodeMirror extensions of a form field: highlighting, the error marker, completion, keys and the drop cursor. */
 
 import {
   acceptCompletion,
@@ -19,8 +19,9 @@ import { StyleModule } from "style-mod"
 import { type CompletionScope, completionsFor, tokenize } from "./completion"
 import { expressionAt, expressionsIn, type Syntax } from "./paths"
 
-// In a document CodeMirror writes its styles into a <style> element, which the page's policy forbids. For a root
-// without a head it constructs a style sheet, which the policy allows: it gets such a root, and the document the sheet.
+// In a document, CodeMirror puts its styles in a <style> element, which the Content Security Policy forbids. For a
+// root without a head, it uses a constructed style sheet, which is allowed. So give it such a root, and forward the
+// sheet to the document.
 const mount = StyleModule.mount
 const headless = {
   ownerDocument: document,
@@ -36,13 +37,13 @@ StyleModule.mount = (root, modules) => mount(root === document ? (headless as Sh
 export interface FieldLanguage {
   syntax: Syntax
   level: number
-  /** Usually one line: only Shift Enter begins another. */
+  /** Whether the field is usually one line, so that only Shift+Enter inserts a line break. */
   isLine: boolean
 }
 
 export const language = Facet.define<FieldLanguage, FieldLanguage>({ combine: ([first]) => first })
 
-/** More characters than these are not coloured. */
+/** Longer texts are not highlighted. */
 const HIGHLIGHT_CHARS_MAX = 50_000
 const KEYWORDS = new Set(["true", "false", "null", "and", "or", "not", "in"])
 const decorate = (name: string, from: number, to: number) => Decoration.mark({ class: name }).range(from, to)
@@ -80,7 +81,7 @@ const errorHighlight = StateField.define<DecorationSet>({
   provide: (field) => EditorView.decorations.from(field),
 })
 
-/** Whether the last change was a whole text at once: then nobody waits for a list. */
+/** Whether the last change inserted a whole text, as a paste does. Completions do not open automatically then. */
 const wasBulkInsert = StateField.define({
   create: () => false,
   update(was, change) {
@@ -92,7 +93,7 @@ const wasBulkInsert = StateField.define({
 })
 
 interface FieldCompletion extends Completion {
-  /** Taking it would change nothing. */
+  /** Whether the completion is already typed in full. */
   isTyped: boolean
 }
 
@@ -125,7 +126,7 @@ function completionSource({ state, pos, explicit }: CompletionContext, scope: Co
   return { from: span.from + Math.max(...items.map(({ from }) => from)), options, filter: false }
 }
 
-/** Takes what is chosen in the list; else it is a key like any other. */
+/** Accept the selected completion. If there is none, Enter has its usual effect. */
 function onEnter(view: EditorView): boolean {
   const chosen = selectedCompletion(view.state) as FieldCompletion | null
   if (chosen && !chosen.isTyped && acceptCompletion(view)) return true
@@ -133,14 +134,18 @@ function onEnter(view: EditorView): boolean {
   return view.state.facet(language).isLine || insertNewline(view)
 }
 
-/** It is the list's only where one is seen: after each key one is being looked for, and then Escape leaves the field. */
+/**
+ * Close the completion list, and consume Escape only if the list was visible.
+ *
+ * A completion lookup is pending after every keystroke, and Escape must still leave the field at that time.
+ */
 function onEscape(view: EditorView): boolean {
   const isListVisible = currentCompletions(view.state).length > 0
   closeCompletion(view)
   return isListVisible
 }
 
-/** Where Chromium types over coloured text, it keeps the colour by an inline style, and the page's policy complains. */
+/** Handles typing over a selection. Chromium would add an inline style, which violates the Content Security Policy. */
 const replaceSelectionHandler = EditorView.domEventHandlers({
   beforeinput(event, view) {
     const range = getSelection()?.rangeCount ? getSelection()!.getRangeAt(0) : undefined
@@ -154,7 +159,7 @@ const replaceSelectionHandler = EditorView.domEventHandlers({
   },
 })
 
-/** Brackets and quotes are not closed for the writer: what is typed is what stands there. Tab leaves the field. */
+/** Return the extensions of a field. Brackets and quotes are not closed automatically, and Tab leaves the field. */
 export const fieldExtensions = (scope: () => CompletionScope | undefined): Extension => [
   history(),
   highlighting,
@@ -171,7 +176,7 @@ export const fieldExtensions = (scope: () => CompletionScope | undefined): Exten
     override: [(context) => (scope() ? completionSource(context, scope()!) : null)],
     defaultKeymap: false,
     icons: false,
-    aboveCursor: true, // below stands the value
+    aboveCursor: true, // the value preview is below
     interactionDelay: 0,
     optionClass: ({ type }) => `is-${type}`,
   }),
@@ -186,7 +191,7 @@ export const fieldExtensions = (scope: () => CompletionScope | undefined): Exten
     { key: "PageUp", run: moveCompletionSelection(false, "page") },
     ...[...historyKeymap, ...standardKeymap.filter(({ key }) => key !== "Enter")].map((binding) => ({
       ...binding,
-      stopPropagation: true, // the canvas has a way back, and a "select all", of its own
+      stopPropagation: true, // the canvas has its own undo and "select all"
     })),
   ]),
 ]

@@ -1,4 +1,4 @@
-/** What is typed in a field as a value of a definition, and back; and which fault belongs to which part of it. */
+/** Converts between the text of a field and its value, and assigns validation errors to parts of the value. */
 
 import { useState } from "react"
 import type { Json } from "../../../api"
@@ -21,7 +21,7 @@ export const isTemplate = (value: Json | undefined) => typeof value === "string"
 
 export const looksLikeJson = (text: string) => /^\s*(\[|\{(?!\{))/.test(text)
 
-/** `5` is a number, `true` is true and `[1]` an array; all else is the text as it stands. */
+/** Parse `5` as a number, `true` as a boolean and `[1]` as an array. Return any other text unchanged. */
 export function parseFieldText(text: string): Json {
   if (!looksLikeJson(text) && !/^(-?\d+(\.\d+)?|true|false|null)$/.test(text)) return text
   try {
@@ -36,7 +36,7 @@ export function formatFieldText(value: Json | undefined): string {
   return isUnfinished(value) ? value.$unfinished : JSON.stringify(value, null, 2)
 }
 
-/** As another kind, with as much of it as can be kept. */
+/** Convert a value to another kind, preserving as much of it as possible. */
 export function convertToKind(value: Json | undefined, kind: ValueKind): Json {
   const text =
     typeof value === "object" && !isUnfinished(value) ? JSON.stringify(value) : formatFieldText(value)
@@ -49,8 +49,11 @@ export function convertToKind(value: Json | undefined, kind: ValueKind): Json {
   return kind === "number" ? 0 : kind === "null" ? null : true
 }
 
-/** What a field shows of a value, which says more than the value does: `1.50`, a row without a name. It is made anew
- * when somebody else changes the value. */
+/**
+ * Hold display state that the value cannot represent, such as `1.50` or a row without a name.
+ *
+ * The state is rebuilt when the value is changed externally.
+ */
 export function useDisplayState<T>(value: Json | undefined, show: (value: Json | undefined) => T) {
   const [state, setState] = useState(() => ({ shown: show(value), of: value }))
   let current = state
@@ -59,7 +62,7 @@ export function useDisplayState<T>(value: Json | undefined, show: (value: Json |
   return [current.shown, (shown: T, of: Json | undefined) => setState({ shown, of })] as const
 }
 
-/** A fault of the check. `path` leads to it from the value at hand: `headers.Accept`, `[0].when`; empty: the value itself. */
+/** A validation error. `path` is relative (`headers.Accept`, `[0].when`), and empty for the value itself. */
 export interface FieldError {
   path: string
   message: string
@@ -72,7 +75,11 @@ function pathBelow(path: string, key: string | number): string | undefined {
   return undefined
 }
 
-/** The check names the field of a template that it cannot read, and quotes the template: that tells the part. */
+/**
+ * Return whether the error quotes a template in `value`.
+ *
+ * For a template syntax error, the validator names only the top-level field, so the quote identifies the part.
+ */
 function isQuoted({ path, message }: FieldError, value: Json | undefined): boolean {
   const quote = !path && /\(at character \d+ of: (.+?)(?:\.\.\.)?\)$/s.exec(message)?.[1]
   const has = (part: Json | undefined): boolean =>
@@ -88,7 +95,7 @@ export const errorsAt = (errors: FieldError[], key: string | number, value?: Jso
     return path === undefined ? [] : [{ ...error, path }]
   })
 
-/** Those that none of the parts takes. */
+/** Return the errors that belong to none of the given parts. */
 export const remainingErrors = (errors: FieldError[], parts: [key: string | number, value?: Json][]) =>
   errors.filter((error) => !parts.some(([key, value]) => errorsAt([error], key, value).length))
 

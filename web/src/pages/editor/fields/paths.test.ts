@@ -1,7 +1,7 @@
 import { expect, test } from "vitest"
 import { characterAt, expressionsIn, toElementPath, insertionFor, pathText, type Syntax } from "./paths"
 
-/** `|` is the place of the drop. */
+/** Return the text after a value is dropped at the `|`. */
 function dropInto(withCursor: string, syntax: Syntax, path = "input.a") {
   const text = withCursor.replace("|", "")
   const { from, to, insert } = insertionFor(

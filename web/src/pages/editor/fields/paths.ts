@@ -1,4 +1,4 @@
-/** Paths to values as expressions write them, and where the templates of a text are. */
+/** Formats paths to values as expressions, and finds the templates in a text. */
 
 import type { Json } from "../../../api"
 import { isFile, isLongNumber, isStored, sizeOf } from "../../../json"
@@ -7,13 +7,13 @@ import { isName } from "../../../components/valueTrace"
 export type Path = (string | number)[]
 export type Variables = Record<string, Json | undefined>
 
-/** What a field holds: an expression, a text with templates, JSON with templates in its texts, or none of them. */
+/** The syntax of a field: an expression, text with templates, JSON with templates in its strings, or plain text. */
 export type Syntax = "expression" | "template" | "json" | "plain"
 
 export const isObject = (value: Json | undefined): value is Record<string, Json> =>
   typeof value === "object" && value !== null && !Array.isArray(value) && !isLongNumber(value)
 
-/** What expressions can read of a value. */
+/** Return the entries of a value that expressions can read. */
 export function childrenOf(value: Json | undefined): [string | number, Json][] {
   if (Array.isArray(value)) return [...value.entries()]
   if (isFile(value))
@@ -28,11 +28,15 @@ export function childOf(value: Json | undefined, key: string | number): Json | u
 
 export { isName }
 
-/** Within JSON single quotes need no escapes. */
+/** Quote a key. Single quotes are useful inside JSON, where they need no escaping. */
 export const quoteKey = (key: string, quote = '"') =>
   quote === '"' ? JSON.stringify(key) : `'${JSON.stringify(key).slice(1, -1).replaceAll("'", "\\'")}'`
 
-/** `input.customer["first name"]`. Level 1 cuts at dots and knows no quotes; its roots end at a dot. */
+/**
+ * Format a path as an expression, such as `input.customer["first name"]`.
+ *
+ * Language version 1 splits paths at dots and has no quoting, so even an index after the root needs a dot.
+ */
 export function pathText([root, ...keys]: Path, level = 2, quote = '"'): string {
   const bare = root === "node" ? 1 : root === "variables" ? -1 : 0
   const written = keys.map((key, place) => {
@@ -42,7 +46,7 @@ export function pathText([root, ...keys]: Path, level = 2, quote = '"'): string 
   return root + written.join("")
 }
 
-/** An expression in a text, without its braces. One that is not closed yet reaches to the end. */
+/** The range of an expression, without its braces. An unclosed one extends to the end of the text. */
 export interface Span {
   from: number
   to: number
@@ -90,7 +94,7 @@ export interface Insertion {
   insert: string
 }
 
-/** What a path writes in the place of `from` … `to`: with braces, unless it comes to stand inside a pair. */
+/** Return the edit that replaces a range with a path. Template braces are added unless it is inside an expression. */
 export function insertionFor(
   text: string,
   syntax: Syntax,
@@ -99,7 +103,7 @@ export function insertionFor(
   path: string,
 ): Insertion {
   for (const span of from === to && syntax !== "expression" ? expressionsIn(text, syntax) : []) {
-    if (from === span.from - 1) from = to = span.from // between two braces it would break the pair
+    if (from === span.from - 1) from = to = span.from // do not split a pair of braces
     if (span.isClosed && from === span.to + 1) from = to = span.to + 2
   }
   const inJson = (one: string) => (syntax === "json" ? JSON.stringify(one).slice(1, -1) : one)
@@ -116,7 +120,7 @@ export function insertionFor(
   return { from, to, insert: isInText ? template : `"${template}"` }
 }
 
-/** The character that the node counts as number `position`, in the units of JavaScript; behind the end, the last. */
+/** Convert the server's code point position to a UTF-16 range. A position past the end gives the last character. */
 export function characterAt(text: string, position: number): [from: number, to: number] | undefined {
   const characters = [...text.trimEnd()]
   if (!characters.length) return undefined
@@ -127,12 +131,15 @@ export function characterAt(text: string, position: number): [from: number, to: 
 
 // --- array steps ---------------------------------------------------------------------------------------------
 
-/** Their expressions are evaluated for each element. */
+/** The step types whose expressions are evaluated once for each element. */
 export const ARRAY_STEPS = new Set(
   "filter map reduce find partition sort unique group_by flat_map".split(" "),
 )
 
-/** Where an array step finds its array in the result of another one: ARRAY_KEYS of node/language/v2/steps/expression_steps.py. */
+/**
+ * The keys under which an array step looks for its array in another step's result. Mirrors the engine's
+ * `ARRAY_KEYS`.
+ */
 const ARRAY_KEYS =
   "range filtered results sorted sliced reversed unique flattened chunks compacted sample zipped passed transposed items data values array"
 
@@ -142,13 +149,13 @@ function arrayIn(input: Json | undefined): { path: Path; items: Json[] } | undef
   return key ? { path: ["input", key], items: childOf(input, key) as Json[] } : undefined
 }
 
-/** What an expression of an array step sees at the first element. */
+/** Return the variables of an array step's expression, for the first element. */
 export function elementVariables(names: Variables): Variables {
   const items = arrayIn(names.input)?.items
   return { ...names, input: items?.[0], item: items?.[0], index: 0, items }
 }
 
-/** A path among what the step gets, as an expression says it that is evaluated for each element. */
+/** Translate a path in the step's input tree to its equivalent in a per-element expression. */
 export function toElementPath(path: Path, names: Variables, source: string | undefined, level = 2): Path {
   if (path[0] === "item" || path[0] === "index") return names.loop ? ["loop", ...path] : path
   if (path[0] !== "input") return path

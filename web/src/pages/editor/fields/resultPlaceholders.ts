@@ -1,4 +1,4 @@
-/** What stands for the result of a step that has not run: the fields of its type, with their kinds for values. */
+/** Placeholders for the results of steps that have not run: the schema's fields, with type names as values. */
 
 import type { Json } from "../../../api"
 import { describeSchemaType } from "../../../packages/api"
@@ -18,7 +18,7 @@ export function placeholderFor(schema: Schema): Json {
   return array
 }
 
-/** What to show of a part of a sketch; nothing of a real value. */
+/** Return the type name to show for a placeholder, or undefined for a real value. */
 export function placeholderType(value: Json): string | undefined {
   if (Array.isArray(value)) return placeholderArrays.has(value) ? "array" : undefined
   return typeof value === "string" && value.startsWith(PLACEHOLDER_PREFIX)

@@ -1,4 +1,4 @@
-/** What the chosen step sees, as the node tells it, for all of its fields; and the value that a text has there. */
+/** Fetches the values that the selected step can read, shares them with its fields, and evaluates their text. */
 
 import { createContext, type ReactNode, use, useEffect, useMemo, useRef, useState } from "react"
 import { type Json, post, type Problem, type WorkflowNode } from "../../../api"
@@ -12,12 +12,12 @@ import { placeholderFor } from "./resultPlaceholders"
 
 const DEBOUNCE_MS = 150
 const RETRY_MS = 2000
-/** Questions under way: a form of fifty rows leaves connections for the rest of the page. */
+/** This limit stops a form with fifty rows from using all of the browser's connections. */
 const CONCURRENT_REQUESTS_MAX = 3
 
 export interface StepScope {
   names: Variables
-  /** The steps whose results are its inputs. */
+  /** The steps whose results are this step's inputs. */
   from: string[]
   missing: string[]
   cut: boolean
@@ -32,24 +32,24 @@ export interface EvaluationResult {
 export interface StepValuesState {
   step: string
   look: StepScope | undefined
-  /** Why there is none. */
+  /** The error message if the values could not be loaded. */
   refusal: string
   isArrayStep: boolean
   known: CompletionScope
-  /** For the fields that are evaluated for each element. */
+  /** The completion scope for fields that are evaluated once for each element. */
   knownAtElement: CompletionScope
-  /** Another one whenever a text may have another value. */
+  /** Evaluates a text. The function's identity changes whenever the result could change. */
   evaluate: (text: string, kind: string, field: string) => Promise<EvaluationResult>
-  /** What joins the tree of values and the fields: the field that had the focus last, and the tree itself. */
+  /** The handles that connect the input tree and the most recently focused field. */
   hands: { field?: { put: (path: Path) => void; focus: () => void }; focusTree?: () => void }
 }
 
 const ValuesContext = createContext<StepValuesState | null>(null)
 
-/** Null in a form that is no step's. */
+/** Return the values of the selected step, or null outside a step's form. */
 export const useStepValues = () => use(ValuesContext)
 
-/** The same array for as long as its elements are the same. */
+/** Return the previous array for as long as its elements are identical. */
 function useStableArray<T>(next: T[]): T[] {
   const stored = useRef(next)
   if (stored.current.length !== next.length || next.some((one, index) => one !== stored.current[index]))
@@ -57,7 +57,7 @@ function useStableArray<T>(next: T[]): T[] {
   return stored.current
 }
 
-/** A step cannot read itself, nor what runs after it. */
+/** Return the steps that a step can read: all except itself and those downstream of it. */
 function readableSteps({ steps, edges }: Drawing, id: string): string[] {
   const targets = new Map<string, string[]>()
   for (const { source, target } of edges) targets.set(source, [...(targets.get(source) ?? []), target])
@@ -66,7 +66,7 @@ function readableSteps({ steps, edges }: Drawing, id: string): string[] {
   return steps.map((step) => step.id).filter((one) => !downstream.has(one))
 }
 
-/** Of steps that have no value yet, the fields that their types promise. */
+/** Add placeholders, based on the result schemas, for the steps that have no value yet. */
 function withPlaceholders(
   look: StepScope,
   { steps, edges }: Drawing,
@@ -91,7 +91,7 @@ function withPlaceholders(
 export function StepValuesProvider({ node, children }: { node: WorkflowNode; children: ReactNode }) {
   const { drawing, definition, level, source, types, functions } = useEditor()
   const step = node.id
-  // What is typed in this step, and where steps stand, changes nothing of what it sees.
+  // Neither the step's own settings nor the positions of steps affect the values that it can read.
   const dependencies = useStableArray<unknown>([
     step,
     node.type,
@@ -183,7 +183,7 @@ export function StepValuesProvider({ node, children }: { node: WorkflowNode; chi
   return <ValuesContext value={values}>{children}</ValuesContext>
 }
 
-/** Whether the port of a body leads to it. */
+/** Return whether the step is downstream of a loop's body port. */
 function isInLoop({ edges }: Drawing, id: string): boolean {
   const into = new Map<string, typeof edges>()
   for (const edge of edges) into.set(edge.target, [...(into.get(edge.target) ?? []), edge])
@@ -205,13 +205,13 @@ async function withRequestSlot(work: () => Promise<void>) {
   try {
     await work()
   } finally {
-    const next = waiting.pop() // the newest is what somebody types in
+    const next = waiting.pop() // newest first, because that is the field being edited
     if (next) next()
     else activeRequests--
   }
 }
 
-/** The value of a text, a moment after it was typed. Until then that of the text before, as `text` says. */
+/** Evaluate a text after a short delay. Until then, return the previous result, whose `text` identifies it. */
 export function useEvaluation(text: string | undefined, kind: string, field: string) {
   const evaluate = useStepValues()?.evaluate
   const [found, setFound] = useState<EvaluationResult & { text: string }>()

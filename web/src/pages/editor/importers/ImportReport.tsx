@@ -1,4 +1,4 @@
-/** Below the canvas: what has become of each construct of an imported file, and what is left to do. */
+/** The report below the canvas: how each construct of an imported file was converted, and what remains to be done. */
 
 import { ChevronDown, ChevronUp, Download, X } from "lucide-react"
 import { useState } from "react"

@@ -1,4 +1,4 @@
-/** What an imported step was in its file. */
+/** Shows the part of the original file that an imported step was converted from. */
 
 import type { Json, WorkflowNode } from "../../../api"
 import { Collapsible } from "../../../components/basics"

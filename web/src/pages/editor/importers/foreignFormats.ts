@@ -1,4 +1,4 @@
-/** Files of other engines: which are such, and what the node makes of one. */
+/** Detects the workflow files of other engines, and sends them to the server for conversion. */
 
 import { apiFetch, type Definition } from "../../../api"
 import { fromJson } from "../../../json"
@@ -14,7 +14,7 @@ export interface Construct {
 
 export interface ImportResult {
   engine: string
-  /** By their ids, the main one first. */
+  /** The converted workflows by ID, with the main one first. */
   workflows: Record<string, Definition>
   constructs: Construct[]
   to_make: { kind: string; name: string; about: string; type?: string }[]
@@ -26,7 +26,12 @@ const NATIVE_YAML_LINE =
   /^[ \t]*["']?(nodes|edges)["']?[ \t]*:|^["']?(language|workflow_id|inputs)["']?[ \t]*:/im
 const FOREIGN_YAML_LINE = /^["']?(document|do|States|connections)["']?[ \t]*:/m
 
-/** What is no JSON, and was meant to be, counts as ours: it is told what is wrong with it. n8n has `nodes` too. */
+/**
+ * Return whether a file comes from another engine.
+ *
+ * Malformed JSON counts as native, so that the user sees its syntax error. A `nodes` key is not enough to decide,
+ * because n8n has one too.
+ */
 export function isForeign(text: string, name: string): boolean {
   if (/\.py$/i.test(name)) return true
   if (!/^\s*[{[]/.test(text)) return FOREIGN_YAML_LINE.test(text) || !NATIVE_YAML_LINE.test(text)
@@ -40,7 +45,7 @@ export function isForeign(text: string, name: string): boolean {
   }
 }
 
-/** Throws what the node has against it. */
+/** Convert a file on the server. Throws if the server rejects it. */
 export async function importFile(file: File): Promise<ImportResult> {
   const init = { method: "POST", headers: { "Content-Type": "application/octet-stream" }, body: file }
   const response = await apiFetch(`/v1/imports?${new URLSearchParams({ name: file.name })}`, init)

@@ -1,5 +1,9 @@
-/** The last import, with its workflows as they were last drawn. It outlives the editor, which is left when one of them
- * is saved, and ends with its report or the tab. */
+/**
+ * Remembers the last import, with the user's edits to its workflows.
+ *
+ * It outlives the editor, because saving one of the workflows leaves that page. It is dropped when the report or the
+ * tab is closed.
+ */
 
 import { useState } from "react"
 import type { Definition } from "../../../api"
@@ -7,7 +11,7 @@ import { useDraftServices } from "../../../drafts/userDrafts"
 import type { ImportResult } from "./foreignFormats"
 
 export interface FileImport extends ImportResult {
-  /** Of the file. */
+  /** The file name. */
   name: string
 }
 
@@ -22,6 +26,9 @@ export function useImport(definition: Definition) {
   }
   const id = definition.workflow_id ?? ""
   const drawn = known && Object.hasOwn(known.workflows, id) ? id : undefined
-  /** `found`: none while the canvas has something else. `drawn`: which of its workflows it has. */
+  /**
+   * `found` is undefined while the canvas shows an unrelated workflow. `drawn` is the ID of the imported one that it
+   * shows.
+   */
   return { found: drawn || !definition.nodes?.length ? known : undefined, drawn, keep }
 }

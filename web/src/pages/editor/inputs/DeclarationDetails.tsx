@@ -1,4 +1,4 @@
-/** What a row of the table of declared fields opens: title, text, choices, default. */
+/** The expanded row of a declared field: its title, description, choices and default. */
 
 import { ArrowDown, ArrowUp, Trash2 } from "lucide-react"
 import { use, useState } from "react"

@@ -1,4 +1,4 @@
-/** The table of declared fields: the inputs of a workflow, or the questions of a form. */
+/** The table that declares the inputs of a workflow, or the fields of an approval form. */
 
 import { ChevronRight, Plus } from "lucide-react"
 import { use, useId, useState } from "react"
@@ -18,15 +18,15 @@ import {
 } from "./declarations"
 import { DeclarationDetails } from "./DeclarationDetails"
 
-/** What became of a name; without `next` its field was removed. */
+/** A renamed field, or a removed one if `next` is absent. */
 export type FieldRename = { name: string; next?: string }
 
 interface DeclarationTableProps {
   value: DeclaredFields | undefined
   onChange: (value: DeclaredFields | undefined, rename?: FieldRename) => void
-  /** Of the step whose form it is: a question may be required for some of them. */
+  /** The ports of the step that owns the form. A field can be required for only some of them. */
   ports?: string[]
-  /** Each `path` begins with a field's name: `size.default`. */
+  /** Validation errors. Each `path` starts with the name of a field, as in `size.default`. */
   problems?: { path: string; message: string }[]
 }
 
@@ -192,7 +192,7 @@ interface NameProps {
   onRename: (name: string) => void
 }
 
-/** Taken when it is left: on the way to a new name there may be one that another field has. */
+/** A name field that commits on blur or Enter, because a half-typed name may match another field's. */
 function NameInput({ label, name, isNew, isTaken, onRename }: NameProps) {
   const id = useId()
   const [typed, setTyped] = useState<string>()

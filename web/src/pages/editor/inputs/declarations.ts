@@ -1,4 +1,4 @@
-/** Declared fields in people's words, and what changing one means for the rest of it. */
+/** User-facing names for the types of declared fields, and edits that keep a declaration consistent. */
 
 import type { Definition, InputDeclaration, Json } from "../../../api"
 import { count } from "../../../format"
@@ -7,7 +7,7 @@ import { numberOf } from "../../../components/fields/Fields"
 
 export type DeclaredFields = Record<string, InputDeclaration>
 
-/** As the node has them (node/language/inputs.py). */
+/** These limits mirror the server's validation of inputs. */
 export const INPUTS_MAX = 1000
 export const CHOICES_MAX = 1000
 export const TITLE_MAX = 200
@@ -25,7 +25,7 @@ export const INPUT_KINDS: { word: string; type: string; format?: string; level: 
   { word: "anything", type: "any", level: 1 },
 ]
 
-/** What no word fits is shown as it was written. */
+/** Return the user-facing name of a declaration's type. An unknown type is shown as written. */
 export function kindOf({ type, format }: InputDeclaration): string {
   const effectiveType = type ?? (format ? "string" : "any")
   const found = INPUT_KINDS.find(
@@ -37,7 +37,7 @@ export function kindOf({ type, format }: InputDeclaration): string {
 export const takesChoices = (declaration: InputDeclaration) =>
   ["text", "number", "list", "anything"].includes(kindOf(declaration))
 
-/** Keys without a value go: at level 1 one that it does not know is enough for all inputs to be passed over. */
+/** Apply changes, and drop undefined keys. Language version 1 ignores all inputs if one has an unknown key. */
 export const updateDeclaration = (
   declaration: InputDeclaration,
   changes: InputDeclaration,
@@ -46,7 +46,7 @@ export const updateDeclaration = (
     Object.entries({ ...declaration, ...changes }).filter(([, value]) => value !== undefined),
   )
 
-/** Its default and its choices stay where they fit the new kind. */
+/** Change the type of a declaration. Its default and choices are retained if they fit the new type. */
 export function withKind(declaration: InputDeclaration, word: string): InputDeclaration {
   const { type, format } = INPUT_KINDS.find((kind) => kind.word === word)!
   const fits = (value: Json | undefined) =>
@@ -65,7 +65,7 @@ export function withKind(declaration: InputDeclaration, word: string): InputDecl
   })
 }
 
-/** One in each line; those of a number are numbers, and those that were numbers stay so. */
+/** Parse one choice per line. A line is a number if the field is numeric, or if that choice already was one. */
 export function parseChoices(text: string, { type, choices }: InputDeclaration): Json[] | undefined {
   const numbers = new Set(
     Array.isArray(choices) ? choices.filter((one) => typeof one !== "string").map(textOf) : [],
@@ -101,7 +101,7 @@ export function freeName(declared: DeclaredFields, stem: string): string {
   return `${stem}_${number}`
 }
 
-/** The value that is pinned for an input under its new name; without one it goes. */
+/** Move an input's pinned value to its new name, or remove the value if `next` is absent. */
 export function renamePinnedInput(rest: Definition, name: string, next?: string): Definition {
   const samples = rest._samples as { inputs?: Record<string, Json> } | undefined
   if (!samples?.inputs || !Object.hasOwn(samples.inputs, name)) return rest

@@ -1,4 +1,4 @@
-/** When an input gets another name, expressions follow: the node reads those, as it runs them. */
+/** Updates the expressions that refer to a renamed input. The server does the parsing, as it does for a run. */
 
 import { type Definition, type ProblemLocation, post, type Problem } from "../../../api"
 import { toValidationIssue } from "../../../components/useValidation"
@@ -12,7 +12,7 @@ interface RenameResponse {
 
 const isSame = (one: unknown, other: unknown) => JSON.stringify(one) === JSON.stringify(other)
 
-/** Gives what to call when the table has taken the new name, under the name of that change. */
+/** Return a function to call after an input is renamed. It adds its edits to the undo step `changeName`. */
 export function useInputRename() {
   const { definition, change } = useEditor()
   return async (changeName: string, name: string, next: string) => {
@@ -42,7 +42,8 @@ export function useInputRename() {
         return touched.reduce(
           (drawing, { sent, node }) => {
             const current = drawing.steps.find(({ id }) => id === node.id)?.data.node
-            if (!current || current.data !== sent.data || current.policy !== sent.policy) return drawing // what was typed since stays
+            // Do not overwrite edits that were made during the request.
+            if (!current || current.data !== sent.data || current.policy !== sent.policy) return drawing
             return withStep(drawing, { ...current, data: node.data, policy: node.policy })
           },
           { ...before, rest },

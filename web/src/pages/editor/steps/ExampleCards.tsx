@@ -1,4 +1,4 @@
-/** The examples, each opened in the editor and run by one click. */
+/** Cards for the example workflows. One click opens an example in the editor and runs it. */
 
 import { iconOf } from "../../../graph/StepNode"
 import { href } from "../../../route"

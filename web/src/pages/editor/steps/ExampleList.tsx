@@ -1,4 +1,4 @@
-/** The examples, for who may run a drawing. They are fetched where they are shown. */
+/** Loads the example cards on demand, for users who may write workflows. */
 
 import { lazy, Suspense } from "react"
 import { IfPermitted } from "../../../session"

@@ -1,4 +1,4 @@
-/** What a Python function is given beside its named parameters: for `**fields` and `ctx.data`, or by mistake. */
+/** Edits the arguments that a Python step does not declare. They are for `**fields` or `ctx.data`, or are mistakes. */
 
 import type { Json, WorkflowNode } from "../../../api"
 import { Collapsible } from "../../../components/basics"

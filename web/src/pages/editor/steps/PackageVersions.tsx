@@ -1,4 +1,4 @@
-/** The versions of packages that a workflow keeps, and the way to newer ones. */
+/** Shows the package versions that a workflow pins, and offers upgrades. */
 
 import { textOf } from "../../../json"
 import { usePackages, withField } from "../../../packages/api"
@@ -13,7 +13,7 @@ function usePackageVersions() {
   const { packages } = usePackages()
   return (name: string) => ({
     kept: textOf(packageVersionsOf(drawing.rest)[name]),
-    /** The newest first. */
+    /** The available versions, newest first. */
     all: packages?.filter((one) => one.name === name).map(({ version }) => version),
     take: (version: string) =>
       change("", (before) => {
@@ -23,7 +23,7 @@ function usePackageVersions() {
   })
 }
 
-/** In the panel of a step. */
+/** The package and version of a step, shown in its panel. */
 export function StepPackageVersion({ name, version }: { name: string; version: string }) {
   const { kept, all: [newest] = [], take } = usePackageVersions()(name)
   return (
@@ -38,7 +38,7 @@ export function StepPackageVersion({ name, version }: { name: string; version: s
   )
 }
 
-/** In the panel of the workflow. */
+/** The version selectors for all packages, shown in the workflow's panel. */
 export function PackageVersions() {
   const { drawing, types } = useEditor()
   const used = drawing.steps.flatMap(({ data }) => typeOfStep(types, data.node)?.package ?? [])

@@ -1,4 +1,4 @@
-/** Every type of step that this node runs, to be found by what it is for: drag one onto the canvas, or choose it. */
+/** A searchable list of all step types. Users click a type, or drag it onto the canvas. */
 
 import { ChevronRight } from "lucide-react"
 import { type KeyboardEvent, memo, useEffect, useId, useMemo, useRef, useState } from "react"
@@ -16,7 +16,7 @@ const EXPANDED_STEPS_MAX = 8
 interface PaletteProps {
   types: StepType[]
   onAdd: (type: string) => void
-  /** In a dialog, which gives it the keyboard and closes at Escape. */
+  /** Whether the palette is in a popover, which focuses it and closes on Escape. */
   isPopover?: boolean
 }
 
@@ -27,7 +27,7 @@ function Palette({ types, onAdd, isPopover }: PaletteProps) {
   const list = useRef<HTMLDivElement>(null)
   const [text, setText] = useState("")
   const [moved, setMoved] = useState<number>()
-  const [isEnterPending, setEnterPending] = useState(false) // Enter came before the node's answer
+  const [isEnterPending, setEnterPending] = useState(false) // Enter was pressed before the types loaded
   const isSearch = !!text.trim()
   const found = useMemo(() => search(types, text), [types, text])
   const hints = useMemo(
@@ -40,7 +40,7 @@ function Palette({ types, onAdd, isPopover }: PaletteProps) {
   )
   const activeIndex = moved ?? (isSearch ? 0 : -1)
   const active: StepType | undefined = found[activeIndex]
-  // The steps of many packages would push all others out of sight. The arrows open each that they come to.
+  // Collapse the package groups if they would push the other steps out of view. The arrow keys expand them.
   const [opened, setOpened] = useState("")
   const packaged = types.filter((one) => one.package)
   const canFold = (group: string) =>
@@ -160,7 +160,7 @@ function PaletteItem({ id, type: { name, does }, isActive, onAdd }: PaletteItemP
       type="button"
       id={id}
       className={isActive ? "quiet step-offer is-active" : "quiet step-offer"}
-      tabIndex={-1} // the arrows go through them
+      tabIndex={-1} // reached with the arrow keys
       draggable
       aria-label={words(name)}
       aria-describedby={`${id}-does`}

@@ -1,4 +1,4 @@
-/** In a step's panel: what its type is for, what it may do to the outside, and an example. */
+/** The help in a step's panel: the purpose of its type, its side effects, and an example. */
 
 import type { Json, WorkflowNode } from "../../../api"
 import { portsOf } from "../../../graph/layout"
@@ -111,7 +111,7 @@ function Example({ type: { example, outcome, returns, result } }: { type: StepTy
   )
 }
 
-/** JSON in one line, with spaces at which it may break. */
+/** Format JSON on one line, with spaces where the browser can wrap it. */
 function inlineJson(value: Json): string {
   if (Array.isArray(value)) return `[${value.map(inlineJson).join(", ")}]`
   if (value === null || typeof value !== "object") return JSON.stringify(value)

@@ -1,4 +1,4 @@
-/** What the node says of its types of steps (`GET /v1/step-types`). */
+/** The catalogue of step types, as returned by `GET /v1/step-types`. */
 
 import type { Json, WorkflowNode } from "../../../api"
 import type { Schema } from "../fields/SchemaForm"
@@ -6,11 +6,11 @@ import type { Schema } from "../fields/SchemaForm"
 interface StepTypeDoc {
   does: string
   outside: string
-  /** Null where the step's data names them. */
+  /** The output ports, or null if the step's data defines them. */
   ports: string[] | null
   begins: Record<string, Json>
   example: Record<string, Json>
-  /** Of the example. A step in Python has what its docstring `returns` instead. */
+  /** The outcome of the example. A Python step has `returns`, from its docstring, instead. */
   outcome?: { given: Json[]; when: string; gives: Json; has_more: boolean }
   returns?: string
 }
@@ -22,16 +22,16 @@ export interface StepType extends StepTypeDoc {
   user?: boolean
   package?: string
   version?: string
-  /** Of a step in Python. */
+  /** The result schema of a Python step. */
   result?: Schema
   group: string
   rank: number
-  /** What people look for it by, the likeliest first. */
+  /** Search keywords, most relevant first. */
   words: string[]
   level1?: Partial<StepTypeDoc>
 }
 
-/** Those that this level of the language has, as they are there, in the order to offer them in. */
+/** Return the step types of a language version, with that version's documentation, in display order. */
 export const typesForLanguage = (all: StepType[], level: number): StepType[] =>
   all
     .filter(({ levels }) => levels.includes(level))
@@ -41,9 +41,9 @@ export const typesForLanguage = (all: StepType[], level: number): StepType[] =>
 export const typeNamed = (types: StepType[], name: Json | undefined) =>
   types.find((type) => type.name === name)
 
-/** Of a task, the one that it calls. */
+/** Return the type of a step. For a `task`, return the type that it calls. */
 export const typeOfStep = (types: StepType[], { type, data }: WorkflowNode) =>
   typeNamed(types, type === "task" ? data?.step : type)
 
-/** The data of a new step: something that works, where the type has such a thing. */
+/** Return the initial data of a new step: working settings, if the type provides them. */
 export const initialDataOf = (types: StepType[], name: string) => typeNamed(types, name)?.begins ?? {}

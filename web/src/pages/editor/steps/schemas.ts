@@ -1,4 +1,4 @@
-/** The form of one step. That of a function in Python depends on which it is, and on whether an edge leads to it. */
+/** Builds the form schema of a step. For a Python step, it depends on the function and on any incoming edge. */
 
 import type { WorkflowNode } from "../../../api"
 import { typesOf } from "../../../packages/api"
@@ -6,7 +6,7 @@ import type { Schema } from "../fields/SchemaForm"
 
 type Schemas = Record<string, Schema>
 
-/** The schema of the Python function that a step calls, under its own type or as a task. */
+/** Return the schema of the Python function that a step calls, directly or as a `task`. */
 export function functionSchemaOf(
   schemas: Schemas,
   level: number,
@@ -26,12 +26,12 @@ export function schemaOfStep(schemas: Schemas, level: number, node: WorkflowNode
   if (!functionSchema) return own
   if (functionSchema === own) return withInputParameter(functionSchema, hasInput, node.data)
   const args = node.data?.args
-  if (typeof args === "string") return own // a template gives all of them
+  if (typeof args === "string") return own // one template supplies all arguments
   const { description: _, ...form } = withInputParameter(functionSchema, hasInput, args)
   return { ...own, properties: { ...own.properties, args: { ...form, "x-takes": "template" as const } } }
 }
 
-/** Its `client` is a connection, and stands below its address. */
+/** Show the `client` of an `http` step as a connection field, below the URL. */
 function withConnectionField(schema: Schema): Schema {
   const { url, client, ...others } = schema.properties ?? {}
   const description = "A connection with the address and the login; the url is then a path below it."
@@ -45,7 +45,7 @@ function withConnectionField(schema: Schema): Schema {
   }
 }
 
-/** The first parameter is a field where no edge brings its value, or while something stands in it. */
+/** Hide the first parameter if an edge supplies it, unless the field already has a value. */
 function withInputParameter(schema: Schema, hasInput: boolean, given: unknown): Schema {
   const fields = Object.entries(schema.properties ?? {}).flatMap(([name, field]): [string, Schema][] => {
     const isGiven = !!given && Object.hasOwn(given, name)
@@ -55,7 +55,7 @@ function withInputParameter(schema: Schema, hasInput: boolean, given: unknown): 
       field["x-file"] && "A file.",
       field["x-input"] && (hasInput ? "Not used: an edge brings it." : "Or let an edge bring it."),
     ]
-    // As a mere text it could never become a list: its kind is chosen, as that of any value.
+    // A text field could never hold a list, so let the user choose the kind of value.
     const types = typesOf(field.anyOf?.[0] ?? field)
     const isMixed =
       types.includes("string") && types.some((one) => /array|object/.test(one)) && !field["x-code"]

@@ -1,4 +1,4 @@
-/** Finds things by their names, by the words that people have for them, and by their sentences; the best first. */
+/** A ranked fuzzy search over names, keywords and descriptions. */
 
 export interface Searchable {
   name: string
@@ -9,15 +9,15 @@ export interface Searchable {
 
 const QUERY_MAX = 100
 const STOP_WORDS = new Set("a an the to of for in on from with and my i how do step some it is".split(" "))
-/** What is found less well than by the beginning of a word is a guess. */
+/** A match below this score, which is weaker than a word prefix, is only a guess. */
 const CONFIDENT_SCORE = 50
-/** Of "redis command" the first word says more. */
+/** The bonus for naming a package. In "redis command", the first word matters more. */
 const PACKAGE_BONUS = 20
 
 const splitWords = (text: string) => text.toLowerCase().match(/[\p{L}\p{N}]+/gu) ?? []
 const normalize = (text: string) => splitWords(text).join(" ")
 
-/** Whether one letter more, less or other, or two that are swapped, make the difference. */
+/** Return whether two words differ by at most one inserted, deleted or replaced letter, or one adjacent swap. */
 export function isTypo(typed: string, meant: string): boolean {
   if (typed.length < 4) return false
   let at = 0
@@ -37,7 +37,7 @@ function scoreOf(typed: string, { name, words, does, user }: Searchable): number
   const byName = own.split(" ")
   if (byName.includes(typed)) scores.push(user ? 95 : 86)
   const isEnd = (part: string) => part.length > 3 && typed.endsWith(part) && !typed.endsWith(` ${part}`)
-  if (user && byName.some(isEnd)) scores.push(92) // email: send_mail
+  if (user && byName.some(isEnd)) scores.push(92) // "email" matches send_mail
   if (own.startsWith(typed)) scores.push(75 + 1 / own.length)
   if (isInflectionOf(typed, own)) scores.push(88)
   if (byName.some((part) => part.startsWith(typed))) scores.push(64)
@@ -55,7 +55,11 @@ function scoreOf(typed: string, { name, words, does, user }: Searchable): number
   return Math.max(...scores)
 }
 
-/** Several words are looked for together, and each by itself: "read a csv file". `least`: of 100, how well it must fit. */
+/**
+ * Return the matching items, best first. `scoreMin` is the lowest accepted score, out of 100.
+ *
+ * A query such as "read a csv file" is matched both as a phrase and word by word.
+ */
 export function search<T extends Searchable>(items: T[], text: string, scoreMin = 1): T[] {
   const typed = normalize(text.slice(0, QUERY_MAX))
   if (!typed) return text.trim() ? [] : items

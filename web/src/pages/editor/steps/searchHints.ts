@@ -1,10 +1,10 @@
-/** What people look for among the steps, and is done in another way here. */
+/** Hints for features that users search for in the palette, but that are not built-in steps. */
 
 import { href } from "../../../route"
 import { type Searchable, search } from "./search"
 
 export interface SearchHint extends Searchable {
-  /** What to do. `does` stays empty: only its words find it. */
+  /** The advice to show. `does` is left empty, so that only the keywords match. */
   how: string
   link?: { title: string; target: string }
 }
@@ -48,7 +48,7 @@ const HINTS = [
   ),
 ]
 
-/** Those whose word is typed to its end, or nearly. `hasPackage`: steps of one were found, so none is to be added. */
+/** Return up to two hints whose keywords match. `hasPackage` omits the advice to add a package, as one has matched. */
 export const hintsFor = (text: string, hasPackage = false) =>
   text.trim().length < 3
     ? []

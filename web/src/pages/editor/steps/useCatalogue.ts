@@ -1,4 +1,4 @@
-/** The types of steps and their schemas, of the versions of packages that a drawing has. */
+/** Fetches the step types and their schemas for the package versions that a workflow pins. */
 
 import { useEffect, useState } from "react"
 import type { Definition, Json } from "../../../api"
@@ -8,17 +8,17 @@ import { isObject } from "../fields/paths"
 import type { Schema } from "../fields/SchemaForm"
 import type { StepType } from "./catalogue"
 
-/** By package. Files of other tools may have anything under this key. */
+/** Return the pinned version of each package. Files from other tools may have any value under this key. */
 export const packageVersionsOf = ({ packages }: Definition) =>
   (isObject(packages as Json) ? packages : {}) as Record<string, Json>
 
-/** The answer before stays until there is a new one, so that no form goes meanwhile. */
+/** Return the previous response until a new one arrives, so that forms do not disappear in the meantime. */
 function useLatest<T>(path: string): T | undefined {
   const { data, reload } = useQuery<T>(path, { live: false })
   const [latest, setLatest] = useState(data)
   if (data && data !== latest) setLatest(data)
   useEffect(() => {
-    addEventListener("focus", reload) // back from where a package was added
+    addEventListener("focus", reload) // a package may have been added in another window
     return () => removeEventListener("focus", reload)
   }, [reload])
   return latest

@@ -1,4 +1,4 @@
-/** *Run*, above the canvas, and its key. */
+/** The Run buttons above the canvas, and their keyboard shortcut. */
 
 import { Play, TextCursorInput } from "lucide-react"
 import { useEffect, useRef } from "react"
@@ -6,7 +6,7 @@ import { showToast } from "../../../components/basics"
 import { useEditor } from "../editorContext"
 import { useRun } from "./useRunController"
 
-/** `atOnce`: an example, which runs when it is opened. */
+/** `atOnce` starts a run as soon as the editor opens, which is used for examples. */
 export function RunButtons({ atOnce }: { atOnce: boolean }) {
   const { drawing, verdict } = useEditor()
   const { start, isStarting, setAsking, source } = useRun()
@@ -20,7 +20,7 @@ export function RunButtons({ atOnce }: { atOnce: boolean }) {
       event.stopPropagation()
       run()
     }
-    addEventListener("keydown", onKey, true) // before a field takes it for a new line
+    addEventListener("keydown", onKey, true) // capture, before a field inserts a line break
     return () => removeEventListener("keydown", onKey, true)
   })
   const hasRun = useRef(!!source.execution)

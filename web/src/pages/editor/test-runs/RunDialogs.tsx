@@ -1,4 +1,4 @@
-/** What is asked before something is started: inputs, whether a write is sent, values that are missing. */
+/** The dialogs before a run: entering inputs, confirming writes, and supplying missing values. */
 
 import { useEffect, useState } from "react"
 import { ENDED, type ProblemLocation, type Problem, type ExecutionSummary } from "../../../api"
@@ -16,7 +16,7 @@ import { useRun, type RunRequest } from "./useRunController"
 
 export function RunDialogs() {
   const { asking, setAsking, start } = useRun()
-  // After a pin the wish is started anew, once the drawing has it.
+  // After a result is pinned, retry the request once the workflow contains that result.
   const [pendingRequest, setPendingRequest] = useState<RunRequest>()
   useEffect(() => {
     if (!pendingRequest) return

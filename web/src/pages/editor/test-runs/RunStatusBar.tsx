@@ -1,4 +1,4 @@
-/** Below the canvas: how the last run stands, why it waits or has failed, and its result. */
+/** The bar below the canvas: the status of the last run, why it is waiting or has failed, and its result. */
 
 import { Square } from "lucide-react"
 import { useEffect } from "react"
@@ -87,7 +87,7 @@ export function RunStatusBar() {
   )
 }
 
-/** A run that the canvas shows no longer, until it ends. */
+/** A row for an earlier run that the canvas no longer shows. It disappears when that run ends. */
 function EarlierRun({ id }: { id: string }) {
   const { stop, forget } = useRun()
   const { data } = useQuery<Execution>(apiPath("executions", id), { gap_ms: 1000 })

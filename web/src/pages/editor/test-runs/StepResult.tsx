@@ -1,4 +1,4 @@
-/** At the foot of a step's panel: try it, correct it, and what it has given. */
+/** The bottom of a step's panel: its result, and the buttons to test the step or rerun from it. */
 
 import { FlaskConical, Pin, PinOff, SkipForward, Wrench } from "lucide-react"
 import { useId } from "react"
@@ -114,7 +114,7 @@ export function StepResult({ step }: { step: string }) {
   )
 }
 
-/** Which element of the loop around it the values are of. */
+/** Selects the item of the enclosing loop whose values are shown. */
 function LoopItemField() {
   const { item, setItem } = useRun()
   const id = useId()

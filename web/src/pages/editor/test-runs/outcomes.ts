@@ -1,4 +1,4 @@
-/** What the last run, and the trials after it, say of each step; and which of that still fits the drawing. Pure. */
+/** Pure functions that derive each step's outcome from the last run and later test runs, and detect stale ones. */
 
 import {
   type Definition,
@@ -12,22 +12,22 @@ import {
 } from "../../../api"
 import { isLongNumber } from "../../../json"
 
-/** What `GET /v1/trials/{id}` adds to the execution of a trial. */
+/** The details that `GET /v1/trials/{id}` adds to the execution of a test run. */
 export interface TestRunDetails {
   results: Record<string, Json>
-  /** Steps that did not run: they were given their result. */
+  /** The steps that did not run because their result was supplied. */
   given: string[]
 }
 
 export interface Run {
   execution: Execution
-  /** The drawing as it was then. */
+  /** The definition at the time of the run. */
   drawn: Definition
   inputs: Record<string, Json>
   tried?: TestRunDetails
-  /** Its results may be marked values that *Show* has opened. Its inputs never are. */
+  /** Whether the results may contain classified values that the user has revealed. Inputs are never revealed. */
   isOpened?: boolean
-  /** The execution whose inputs it has, if that was started elsewhere: itself, or one that it corrects. */
+  /** The execution that supplied the inputs, if it was started outside the editor: this one, or one that it reruns. */
   foreign?: string
 }
 
@@ -38,7 +38,7 @@ export interface StepOutcome {
   took?: number
   attempt: number
   waitsFor: string
-  /** In a loop: rounds that have ended, and all. */
+  /** The finished and total iterations of a step in a loop. */
   rounds?: [done: number, all: number]
   isGiven: boolean
   run: Run
@@ -68,7 +68,7 @@ const durationMs = ({ started_at, finished_at, usage }: Step) =>
     ? Date.parse(finished_at) - Date.parse(started_at) || (usage?.wall_s ?? 0) * 1000
     : 0
 
-/** Of one step, or of all its rounds. */
+/** Combine all iterations of a step into one outcome. */
 function outcomeOf(run: Run, id: string, iterations: Step[]): StepOutcome {
   const dominant = iterations.reduce((one, other) =>
     STATUS_PRIORITY.indexOf(other.status) < STATUS_PRIORITY.indexOf(one.status) ? other : one,
@@ -92,13 +92,13 @@ function outcomeOf(run: Run, id: string, iterations: Step[]): StepOutcome {
   }
 }
 
-/** The step that a trial is of; none for a run of the whole drawing. */
+/** Return the step that a test run targets, or undefined for a run of the whole workflow. */
 export const testedStep = ({ execution: { tags }, tried }: Run) =>
   !tried || tags.trial === "*" ? undefined : tags.trial
 
 const hasStarted = ({ status, attempt }: Step) => attempt > 0 || !["pending", "skipped"].includes(status)
 
-/** Steps that these runs have come to, with the bodies of such loops: not every round is told. */
+/** Return the steps that these runs started. A started loop counts with its body, as not all iterations are reported. */
 function startedSteps(runs: Run[]): Set<string> {
   const found = new Set<string>()
   for (const { execution, drawn } of runs) {
@@ -114,14 +114,18 @@ function startedSteps(runs: Run[]): Set<string> {
   return found
 }
 
-/** Whether one of these steps has run there. */
+/** Return whether any of the steps has started in these runs. */
 export const hasRunAny = (runs: Run[], steps: string[]) => {
   const started = startedSteps(runs)
   return steps.some((step) => started.has(step))
 }
 
-/** Whether it is certain that a correction would be the first to send what these steps write. It is not where a step
- * that has run is gone, for it may have another name by now; nor where other executions may have sent it. */
+/**
+ * Return whether it is certain that a rerun would not repeat the writes of these steps.
+ *
+ * It is not certain if a step that ran is missing, because it may have been renamed. Nor is it certain if other
+ * executions may have made the writes.
+ */
 export function isFirstToSend(runs: Run[], definition: Definition, steps: string[]): boolean {
   const fullRun = runs.find((run) => !testedStep(run))
   if (!fullRun || fullRun.foreign || fullRun.execution.tags.corrects || !ENDED.has(fullRun.execution.status))
@@ -130,7 +134,11 @@ export function isFirstToSend(runs: Run[], definition: Definition, steps: string
   return [...startedSteps(runs)].every((step) => drawn.has(step) && !steps.includes(step))
 }
 
-/** `runs`: the newest first. A trial of one step says nothing of those that it has only given their results. */
+/**
+ * Return the latest outcome of each step. `runs` is ordered newest first.
+ *
+ * The test run of one step does not affect the steps whose results were only supplied to it.
+ */
 export function outcomesOf(runs: Run[], item: number): Map<string, StepOutcome> {
   const found = new Map<string, StepOutcome>()
   for (const run of runs.toReversed()) {
@@ -147,7 +155,7 @@ export function outcomesOf(runs: Run[], item: number): Map<string, StepOutcome> 
   return found
 }
 
-/** Results of rounds are not kept, but for those that a loop collects: of the step in which its body ends. */
+/** Yield the result of each loop body's last step for one item. The other results of iterations are not stored. */
 function* loopBodyResults({ drawn, execution }: Run, item: number): Generator<[string, Json]> {
   const outgoing = groupBy(drawn.edges ?? [], ({ source }) => source)
   for (const { id, type } of drawn.nodes ?? []) {
@@ -162,7 +170,7 @@ function* loopBodyResults({ drawn, execution }: Run, item: number): Generator<[s
   }
 }
 
-/** The same text for the same value, in whatever order its fields were written. */
+/** Serialize a value with sorted keys, so that equal values give equal text. */
 const canonicalJson = (value: unknown) =>
   JSON.stringify(value, (_key, part: Json) =>
     typeof part === "object" && part !== null && !Array.isArray(part) && !isLongNumber(part)
@@ -172,7 +180,7 @@ const canonicalJson = (value: unknown) =>
 
 const settingsCache = new WeakMap<object, string>()
 
-/** What decides a step's result. Remembered by its data, which stay the same object while they are unchanged. */
+/** Serialize the settings that determine a step's result. The text is cached by the identity of `data`. */
 function settingsOf({ type, data }: WorkflowNode): string {
   if (!data) return `${type} {}`
   if (!settingsCache.has(data)) settingsCache.set(data, canonicalJson({ ...data, label: undefined }))
@@ -181,7 +189,7 @@ function settingsOf({ type, data }: WorkflowNode): string {
 
 const fingerprintCache = new WeakMap<Definition, Map<string, string>>()
 
-/** Of each step: its settings, and what leads to it. */
+/** Return a fingerprint of each step's settings and incoming edges. */
 function stepFingerprints(definition: Definition): Map<string, string> {
   let found = fingerprintCache.get(definition)
   if (!found) {
@@ -196,7 +204,7 @@ function stepFingerprints(definition: Definition): Map<string, string> {
   return found
 }
 
-/** Steps that have been changed since they ran, and those behind them that have not run since. */
+/** Return the steps that were edited after they ran, and the downstream steps whose results are outdated. */
 export function findStaleSteps(definition: Definition, outcomes: Map<string, StepOutcome>): Set<string> {
   if (!outcomes.size) return new Set()
   const present = stepFingerprints(definition)
@@ -206,7 +214,7 @@ export function findStaleSteps(definition: Definition, outcomes: Map<string, Ste
     ),
   )
   const edges = definition.edges ?? []
-  const ranAt = (id: string) => outcomes.get(id)?.run.execution.id ?? "" // ids are sorted by time
+  const ranAt = (id: string) => outcomes.get(id)?.run.execution.id ?? "" // execution IDs sort by time
   for (const { source, target } of edges)
     if (outcomes.has(target) && ranAt(source) > ranAt(target)) stale.add(target)
   const outgoing = groupBy(edges, ({ source }) => source)
@@ -215,7 +223,7 @@ export function findStaleSteps(definition: Definition, outcomes: Map<string, Ste
   return stale
 }
 
-/** Whether a step stands in the body of a `for_each`. */
+/** Return whether a step is in the body of a `for_each`. */
 export function isInLoop({ nodes, edges }: Definition, step: string): boolean {
   const loops = new Set(nodes?.flatMap(({ id, type }) => (type === "for_each" ? id : [])))
   if (!loops.size) return false

@@ -1,4 +1,4 @@
-/** Pinned values: they are saved with the drawing, under a key that the engine passes over. */
+/** Pinned sample data. It is saved in the definition under `_samples`, which the engine ignores. */
 
 import type { Definition, Json } from "../../../api"
 import { findNested } from "../../../files"
@@ -10,7 +10,7 @@ import type { StepOutcome } from "./outcomes"
 export type SampleValues = Record<string, Json>
 type SampleKind = "inputs" | "results"
 
-/** A draft may have 1 MiB, and holds the drawing and its way back too. */
+/** The size limit of one pinned value. A draft's 1 MiB must also hold the workflow and its undo history. */
 export const PINNED_BYTES_MAX = 256 * 1024
 
 const NONE: SampleValues = {}
@@ -20,7 +20,7 @@ const objectOrEmpty = (value: unknown): SampleValues =>
 export const pinnedValues = (definition: Definition, kind: SampleKind) =>
   objectOrEmpty(objectOrEmpty(definition._samples)[kind])
 
-/** With these in the place of those that it had; what is empty leaves no key behind. */
+/** Replace the pinned values of one kind. Empty groups are removed. */
 export function withPinned(definition: Definition, kind: SampleKind, values: SampleValues): Definition {
   const { _samples, ...others } = definition
   const { [kind]: _, ...samples } = objectOrEmpty(_samples)
@@ -28,13 +28,13 @@ export function withPinned(definition: Definition, kind: SampleKind, values: Sam
   return Object.keys(samples).length ? { ...others, _samples: samples } : others
 }
 
-/** Undefined takes the pin away. */
+/** Pin the result of a step, or unpin it if `value` is undefined. */
 export function withPinnedResult(definition: Definition, step: string, value: Json | undefined): Definition {
   const { [step]: _, ...others } = pinnedValues(definition, "results")
   return withPinned(definition, "results", value === undefined ? others : { ...others, [step]: value })
 }
 
-/** Why the result of a run stays out of the drawing, where nothing is sealed; empty if it need not. */
+/** Return an error message if a result may be classified, or else an empty string. Pinned data is not encrypted. */
 export function pinPrivacyError({ value, run }: StepOutcome): string {
   if (run.isOpened) return "Nothing is pinned while masked values are shown: Hide them first."
   return hasMasks(value)
@@ -42,7 +42,7 @@ export function pinPrivacyError({ value, run }: StepOutcome): string {
     : ""
 }
 
-/** Why a value cannot be saved with a drawing; empty if it can. */
+/** Return an error message if a value is too large to pin, or else an empty string. */
 export function pinSizeError(value: Json | undefined): string {
   if (value === undefined) return ""
   const size = new Blob([JSON.stringify(value)]).size

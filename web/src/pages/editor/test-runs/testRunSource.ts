@@ -1,11 +1,15 @@
-/** The drawing that an execution has run. Pure. */
+/** Recovers the full workflow that a test run was made from. */
 
 import type { Definition, Execution, WorkflowNode } from "../../../api"
 import { isDeepEqual } from "../drafts/merge"
 import { normalizeForCanvas } from "../editHistory"
 
-/** A trial runs a part of a drawing, and has all of it beside; undefined for what is no trial. Whoever starts an
- * execution may write such a key and such a tag: they count where the steps that ran are those of that drawing. */
+/**
+ * Return the full workflow of a test run, or undefined if the execution is not a test run.
+ *
+ * A test run executes part of a workflow, and carries all of it in `_trial`. Any caller can set that key and the
+ * tag, so they are trusted only if the executed steps match that workflow.
+ */
 export function sourceOfTestRun(executed: Definition, tags: Execution["tags"]): Definition | undefined {
   const { step, workflow } = (executed._trial ?? {}) as { step?: string | null; workflow?: Definition }
   if (!tags.trial || (tags.trial !== "*" && tags.trial !== step)) return undefined
@@ -19,6 +23,6 @@ export function sourceOfTestRun(executed: Definition, tags: Execution["tags"]): 
     const hasSameLanguage = (part.language === 2) === (whole.language === 2)
     return hasSameLanguage && part.nodes!.every(matchesSource) ? workflow : undefined
   } catch {
-    return undefined // it is no workflow
+    return undefined // not a valid workflow
   }
 }

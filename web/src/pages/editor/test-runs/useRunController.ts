@@ -1,4 +1,4 @@
-/** Run, try and correct without leaving the editor: what is started, what is asked before, and what came of it. */
+/** Starts runs, test runs and reruns from the editor, and tracks their prompts and results. */
 
 import { createContext, use, useCallback, useMemo, useRef, useState } from "react"
 import {
@@ -25,12 +25,12 @@ import { isFirstToSend, outcomesOf, findStaleSteps, testedStep } from "./outcome
 import { pinnedValues, type SampleValues } from "./samples"
 import { useRuns } from "./useRuns"
 
-/** What somebody wants started. `step` is tried alone, or with all that leads to it, or corrected. */
+/** A request to run the workflow, test one step, run up to a step, or rerun from a step. */
 export type RunRequest =
   | { kind: "run"; inputs?: SampleValues }
   | { kind: "try" | "up to" | "correct"; step: string; inputs?: SampleValues }
 
-/** What has to be said before it is. */
+/** A dialog that the user must complete before a run starts. */
 export type RunPrompt =
   | { about: "inputs"; wish: RunRequest }
   | { about: "writes" | "values"; wish: RunRequest; steps: ProblemLocation[] }
@@ -43,23 +43,23 @@ export const useRun = () => use(RunContext)!
 
 const EARLIER_RUNS_MAX = 3
 
-/** Whether steps read inputs that nothing declares: of a web hook, for one. */
+/** Return whether any step reads `inputs`. They may be undeclared, as with a webhook. */
 const readsInputs = ({ language, nodes }: Definition) =>
   language === 2 && /\binputs\s*[.[?}]/.test(JSON.stringify(nodes?.map(({ data }) => data)))
 
-/** `draftOf`: the workflow whose rights the steps have, if one may save it. */
+/** Manage the runs of a draft. Steps get the permissions of the workflow `draftOf`, if the user may save it. */
 export function useRunController(draft: string, definition: Definition, first?: string, draftOf?: string) {
   const reader = useReader()
   const hide = useHide()
   const { ids, runs, take, addTrial } = useRuns(draft, first, reader)
-  /** The inputs last sent from here: marked ones come back as masks, and nobody should type them for each run. */
+  /** The inputs that were last sent. Classified ones come back masked, and users should not have to retype them. */
   const [typed, setTyped] = useState<SampleValues>({})
-  /** Runs from here that had not ended when the next began: their questions still stand in Decisions. */
+  /** The runs that were still active when the next one started. Their approvals are still pending. */
   const [earlier, setEarlier] = useState<string[]>([])
   const [item, setItem] = useState(0)
   const [asking, setAsking] = useState<RunPrompt>()
   const [isStarting, setStarting] = useState(false)
-  const isRequestPending = useRef(false) // a second click may come before the first one is drawn
+  const isRequestPending = useRef(false) // a second click can arrive before the next render
   const starts = useRef(0)
   const keyOf = useIdempotencyKey()
 
@@ -78,11 +78,11 @@ export function useRunController(draft: string, definition: Definition, first?: 
   const usable = last.flatMap(([name, value]) =>
     !hasMasks(value) ? [[name, value]] : Object.hasOwn(typed, name) ? [[name, typed[name]]] : [],
   )
-  /** Those that are pinned, and for the others those of the last run. */
+  /** The inputs of the last run, overridden by the pinned inputs. */
   const inputs: SampleValues = { ...Object.fromEntries(usable), ...pinnedValues(definition, "inputs") }
-  /** Inputs of the last run that only the node has. */
+  /** The names of the last run's inputs whose values only the server has. */
   const masked = last.map(([name]) => name).filter((name) => !Object.hasOwn(inputs, name))
-  /** Of a run that was started elsewhere: they may be a real order, which nobody runs again without a look. */
+  /** Set if the inputs come from a run outside the editor. They may be real data, so the user must review them. */
   const foreign = whole?.foreign
   const declared = inputsOf(definition)
   const lacksInputs = declared.length
@@ -92,7 +92,7 @@ export function useRunController(draft: string, definition: Definition, first?: 
       )
     : !runs.length && !Object.keys(inputs).length && readsInputs(definition)
 
-  /** Throws what the node refuses. `send`: steps that may write. */
+  /** Send the run request, and throw if the server rejects it. `send` lists the steps that may write. */
   const started = async (wish: RunRequest, send: string[] = []): Promise<void> => {
     const isFullRun = wish.kind === "run" || wish.kind === "correct"
     const given = wish.inputs ?? (wish.kind === "run" ? inputs : undefined)
@@ -126,11 +126,14 @@ export function useRunController(draft: string, definition: Definition, first?: 
     take(id)
   }
 
-  /** A run sends what it has; a correction asks unless nothing of it can have been sent before, a trial always. */
+  /**
+   * A full run writes without confirmation, and a test run always needs it. A rerun needs it if it may repeat a
+   * write.
+   */
   const needsConfirmation = (wish: RunRequest, steps: string[]) =>
     wish.kind === "correct" ? !isFirstToSend(runs, definition, steps) : wish.kind !== "run"
 
-  /** Starts it, or asks what has to be said before. Throws what else the node refuses. */
+  /** Start the run, or open the dialog that it needs first. Any other error is thrown. */
   const begin = async (wish: RunRequest) => {
     const needsInputs =
       wish.kind === "run" ? lacksInputs || foreign || masked.length > 0 : wish.kind !== "try" && lacksInputs
@@ -183,7 +186,8 @@ export function useRunController(draft: string, definition: Definition, first?: 
         note: waitsFor === `signal approval:${id}` ? "waits for an answer" : waitsFor,
         runs: rounds?.join("/"),
         value: value === undefined ? undefined : brief(value),
-        error: error?.message.replace(/^(error executing node \S+|\w+\.\S+): /, ""), // where, the canvas says itself
+        // The canvas already shows which step failed.
+        error: error?.message.replace(/^(error executing node \S+|\w+\.\S+): /, ""),
         port: portTaken(value),
         isStale: stale.has(id),
       })

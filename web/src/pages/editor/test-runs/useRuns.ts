@@ -1,4 +1,4 @@
-/** The executions whose values stand beside the steps, each followed until it has ended. */
+/** Tracks the executions whose values are shown on the steps, and polls each one until it ends. */
 
 import { useCallback, useEffect, useMemo, useRef, useState } from "react"
 import { apiPath, type Definition, ENDED, type Execution, get, type Json, type Problem } from "../../../api"
@@ -7,7 +7,7 @@ import type { MaskedDataReader } from "../../../masks/reader"
 import { type Run, type TestRunDetails, testedStep } from "./outcomes"
 import { sourceOfTestRun } from "./testRunSource"
 
-/** As many as the node looks through for a value. */
+/** The number of executions that the server searches for a value. */
 const RUNS_MAX = 10
 const RERUN_CHAIN_MAX = 20
 const POLL_WAIT_S = 0.4
@@ -15,7 +15,11 @@ const RETRY_MS = 2000
 const STORAGE_KEY = "thaiyyal.runs"
 const DRAFTS_MAX = 100
 
-/** By draft, the last one last. Ids only: who may not read an execution learns nothing by them. */
+/**
+ * Return the execution IDs of each draft, with the latest draft last.
+ *
+ * Only IDs are stored, so a user who may not read an execution learns nothing from them.
+ */
 function loadRunIds(): [string, string[]][] {
   try {
     return JSON.parse(localStorage.getItem(STORAGE_KEY) ?? "[]")
@@ -29,7 +33,7 @@ function saveRunIds(draft: string, ids: string[]) {
   try {
     localStorage.setItem(STORAGE_KEY, JSON.stringify([...others.slice(-DRAFTS_MAX), [draft, ids]]))
   } catch {
-    // then a reload begins without values
+    // Without storage, the editor simply has no values after a reload.
   }
 }
 
@@ -45,7 +49,7 @@ function nextChange(signal: AbortSignal) {
   })
 }
 
-/** See `Run.foreign`. Where the first of a row of corrections is not found, it may have been started elsewhere. */
+/** Compute `Run.foreign`. If the start of a chain of reruns cannot be found, treat it as external. */
 async function findExternalOrigin(execution: Execution, isTestRun: boolean, signal: AbortSignal) {
   let first = execution
   for (let depth = 0; isTestRun && first.tags.trial && first.tags.corrects; depth++) {
@@ -62,7 +66,7 @@ async function findExternalOrigin(execution: Execution, isTestRun: boolean, sign
   return isOwn && !first.origin ? undefined : first.id
 }
 
-/** Tells of it whenever it may have got further; of undefined, if it is not there for this login. */
+/** Report the run whenever it may have advanced. Report undefined if it is missing, or this user cannot read it. */
 async function watchRun(
   id: string,
   reader: MaskedDataReader,
@@ -112,7 +116,7 @@ async function watchRun(
   }
 }
 
-/** `first`: the execution that the editor was opened with. */
+/** Track the runs of a draft. `first` is the execution that the editor was opened with. */
 export function useRuns(draft: string, first: string | undefined, reader: MaskedDataReader) {
   const [ids, setIds] = useState(() => new Map(loadRunIds()).get(draft) ?? (first ? [first] : []))
   const [runsById, setRunsById] = useState<Record<string, Run>>({})
@@ -146,9 +150,9 @@ export function useRuns(draft: string, first: string | undefined, reader: Masked
   }, [reader])
 
   const runs = useMemo(() => ids.flatMap((id) => runsById[id] ?? []), [ids, runsById])
-  /** All values come from this one. */
+  /** Use this execution as the only source of values. */
   const take = useCallback((id: string) => setIds([id]), [])
-  /** Its values go before the others. The run of the whole drawing stays, an earlier trial of this step need not. */
+  /** Add a test run, whose values take precedence. It may replace an earlier test of the step, but not the full run. */
   const addTrial = (id: string, step: string, isUpTo: boolean) =>
     setIds((before) => {
       const isOutdated = (one: string) =>

@@ -1,4 +1,4 @@
-/** Values of a moment: what has changed is marked, and each leads to its origin. */
+/** Shows an execution's values at an event. Changes are highlighted, and values link to their lineage. */
 
 import type { Json } from "../../../api"
 import { JsonView } from "../../../components/JsonView"
@@ -6,7 +6,7 @@ import type { Trace } from "../../../components/valueTrace"
 import type { StateAtEvent, LineageQuery } from "./types"
 import { changesIn } from "./descriptions"
 
-/** For the values that the expression `name` gives to `step`, or to the round of the moment. */
+/** Build the trace for the expression `name`, as seen by `step` or, without one, by the selected loop iteration. */
 export function traceOf(
   moment: StateAtEvent,
   name: string,
@@ -21,7 +21,7 @@ export function traceOf(
   }
 }
 
-/** What the execution as a whole had. */
+/** Shows the execution-wide values at an event, such as inputs, variables and signals. */
 export function ExecutionValues({
   moment,
   onOrigin,

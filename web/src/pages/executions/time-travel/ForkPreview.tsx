@@ -1,4 +1,7 @@
-/** What a fork would keep, run and send again, as its dry run tells it. */
+/**
+ * Shows a fork's dry run: the results that it would reuse, the steps that it would run, and the writes that it would
+ * repeat.
+ */
 
 import { useEffect, useMemo, useState } from "react"
 import { apiPath } from "../../../api"
@@ -10,10 +13,13 @@ import { type RequestOutcome, useLatestRequest } from "./latestRequest"
 import type { ForkDryRun, StepInstance } from "./types"
 import "./later.css"
 
-const DEBOUNCE_MS = 350 // after a letter
+const DEBOUNCE_MS = 350
 const NAMED_MAX = 12
 
-/** The outcome for just this `body`, which is another function after each change; none while there is no body. */
+/**
+ * Dry-run a fork. `body` must be a new function after each edit. `own` is the outcome for the current `body`, if
+ * there is one.
+ */
 export function useForkDryRun(id: string, body: (() => Promise<object>) | undefined) {
   const reader = useReader()
   const [tries, setTries] = useState(0)
@@ -40,10 +46,10 @@ export function useForkDryRun(id: string, body: (() => Promise<object>) | undefi
 
 interface ForkPreviewProps {
   own: RequestOutcome<ForkDryRun> | undefined
-  /** Holds the place meanwhile, so that the dialog does not jump. */
+  /** The previous result, shown while loading so that the layout does not jump. */
   earlier: ForkDryRun | undefined
   again: () => void
-  /** What has to be filled in first. */
+  /** The validation error that prevents a dry run. */
   lacking: string
 }
 

@@ -1,4 +1,4 @@
-/** Which round of each loop around a step is looked into. A number, not a list: there may be thousands. */
+/** Selects an iteration of each loop that encloses a step. It uses a number input, because there may be thousands. */
 
 import { ChevronLeft, ChevronRight } from "lucide-react"
 import { useId, useState } from "react"
@@ -28,7 +28,7 @@ export function IterationPicker({ step, path, bodies, states, near, onGo }: Iter
     if (depth === enclosing.length) return onGo({ step: [...bodies.get(step)!][0], round: next })
     for (const inner of enclosing.slice(depth + 1)) {
       const { begun } = iterationsIn(inner, next)
-      if (!begun) return onGo({ step: inner, round: next }) // this round has not got further
+      if (!begun) return onGo({ step: inner, round: next }) // The inner loop has not started in this iteration.
       next.push(Math.min(path[next.length] ?? 0, begun - 1))
     }
     onGo({ round: next })
@@ -53,7 +53,7 @@ interface IterationInputProps {
   loop: string
   round: number | undefined
   begun: number
-  /** Whether it is certain that no more have begun. */
+  /** Whether `begun` is the exact count rather than a lower bound. */
   isWhole: boolean
   failed: number[]
   onChoose: (round: number) => void
@@ -74,7 +74,7 @@ function IterationInput({ loop, round, begun, isWhole, failed, onChoose }: Itera
     <button
       className="icon quiet"
       aria-label={`${name} round of ${loop}`}
-      aria-disabled={next < 0 || next >= begun} // it keeps the focus at the end of the rounds
+      aria-disabled={next < 0 || next >= begun} // Unlike `disabled`, this retains the focus.
       onClick={() => next >= 0 && next < begun && onChoose(next)}
     >
       <Icon size={15} />

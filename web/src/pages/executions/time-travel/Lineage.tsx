@@ -1,4 +1,4 @@
-/** Where a value comes from: what made it, what that has read, and so on. Each line leads to its moment. */
+/** Shows a value's lineage as a tree of the values that it was computed from. Each line links to its event. */
 
 import { type ReactNode, useEffect, useMemo, useRef, useState } from "react"
 import { apiPath } from "../../../api"
@@ -25,8 +25,8 @@ export default function Lineage({ sought, seq }: LineageProps) {
   const heading = useRef<HTMLHeadingElement>(null)
   const { origin, remark } = useLineage(sought)
   useEffect(() => {
-    heading.current?.focus() // the keys go on from here
-    heading.current?.closest("[role=tabpanel]")?.scrollIntoView({ block: "nearest" }) // on a phone
+    heading.current?.focus() // Keyboard navigation continues from here.
+    heading.current?.closest("[role=tabpanel]")?.scrollIntoView({ block: "nearest" }) // Needed on small screens.
   }, [sought])
   return (
     <section className="origin" aria-label="Origin">
@@ -44,7 +44,7 @@ interface Page {
   seq: number | undefined
 }
 
-/** The origin once it has come; until then, and in its place, a `remark`. */
+/** Fetch a value's lineage. While loading or after an error, return a `remark` to show instead. */
 function useLineage(sought: LineageQuery | undefined): { origin?: LineageNode; remark?: ReactNode } {
   const reader = useReader()
   const request = useMemo(() => {
@@ -82,7 +82,7 @@ function Line({ line, page }: { line: LineageNode; page: Page }) {
   const { origin: expanded, remark } = useLineage(further)
   const own = useRef<HTMLLIElement>(null)
   useEffect(() => {
-    // The lines that were there stay, and the keys go on from the first new one.
+    // After expanding, move the focus to the first new line.
     if (expanded)
       own.current?.querySelectorAll<HTMLElement>(":scope > ul > li > a")[line.from.length]?.focus()
   }, [expanded])

@@ -1,4 +1,4 @@
-/** Through the events of an execution, by hand or by keys; below it, what the event has changed. */
+/** The slider that moves through an execution's events by mouse or keyboard, and lists each event's changes. */
 
 import { ChevronLeft, ChevronRight } from "lucide-react"
 import { type ReactNode, useEffect, useRef } from "react"
@@ -12,13 +12,13 @@ import { isWithin, nearestStepEnd } from "./navigation"
 import { describeValueChange, describeTimeTravelProblem } from "./descriptions"
 import type { TimeTravelResult } from "./useStateAtEvent"
 
-const CHANGES_MAX = 6 // more do not fit into a line
+const CHANGES_MAX = 6 // More would not fit on one line.
 
 interface SliderProps {
   events: HistoryEvent[]
-  /** None: the present. */
+  /** The selected event, or undefined for the present. */
   seq: number | undefined
-  /** `step`: the one that has ended there, after a move by a whole step. */
+  /** After a move by a whole step, `step` is the step that ended at the new event. */
   onMove: (seq: number | undefined, step?: string) => void
   isLive: boolean
   sight: TimeTravelResult

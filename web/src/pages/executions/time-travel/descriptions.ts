@@ -1,4 +1,4 @@
-/** Moments in words. Pure. */
+/** Pure functions that describe value changes and time travel errors. */
 
 import type { Problem } from "../../../api"
 import { brief, count } from "../../../format"
@@ -6,13 +6,13 @@ import { canonicalExpression } from "../../../components/valueTrace"
 import { isWithin } from "./navigation"
 import type { ValueChange, StateAtEvent } from "./types"
 
-/** `12 → -3` */
+/** Format a value change, such as "12 → -3". */
 export const describeValueChange = ({ before, after }: ValueChange, width = 24) =>
   before === undefined
     ? `= ${brief(after, 2 * width)}`
     : `${brief(before, width)} → ${after === undefined ? "gone" : brief(after, width)}`
 
-/** What has changed as the round `path` sees it, by name. */
+/** Return the changes that are visible from the iteration `path`, keyed by name. */
 export const changesIn = ({ changed }: StateAtEvent, path: number[]) =>
   new Map(
     changed.filter((one) => isWithin(path, one.path)).map((one) => [canonicalExpression(one.name), one]),
@@ -24,7 +24,7 @@ function describeRecordingRange(last: number, exactUntil: number | null | undefi
   return last ? `The recording reaches to event ${count(last)}` : "This execution has no recording"
 }
 
-/** Why there is no moment, in one line. */
+/** Explain in one line why the state at an event is unavailable. */
 export function describeTimeTravelProblem(
   { code, status, fields, message, advice }: Problem,
   isRetrying: boolean,

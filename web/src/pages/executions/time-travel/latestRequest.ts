@@ -1,11 +1,14 @@
-/** Questions that come faster than their answers: one is under way, and of those that came meanwhile only the last
- * is asked. None is broken off, since the node would compute it all the same, and computes only two at once. */
+/**
+ * Coalesces rapid requests: one is in flight at a time, and of those made meanwhile only the latest is sent.
+ *
+ * A superseded request is not aborted, because the node would still compute it and computes only two at a time.
+ */
 
 import { useEffect, useState } from "react"
 import { Problem } from "../../../api"
 
 const TRIES_MAX = 12
-const PAUSE_MS = 250 // doubled with each try
+const PAUSE_MS = 250 // Doubled after each try.
 const PAUSE_MS_MAX = 2000
 
 export type RequestFn<T> = (signal: AbortSignal) => Promise<T>
@@ -14,7 +17,7 @@ export interface RequestOutcome<T> {
   question: RequestFn<T>
   answer?: T
   problem?: Problem
-  /** The node was busy or away: it is asked again. */
+  /** Whether the request will be retried because the node was busy or unreachable. */
   isPassing?: boolean
 }
 
@@ -57,13 +60,13 @@ export class LatestRequestRunner<T> {
       return { question, answer: await question(this.stop.signal) }
     } catch (error) {
       const problem = error instanceof Problem ? error : new Problem(400, "page", (error as Error).message)
-      // Not after a 503: a computation that took too long would take as long again.
+      // A 503 is not retried, because a computation that timed out would time out again.
       return { question, problem, isPassing: mayRepeat && [0, 429].includes(problem.status) }
     }
   }
 }
 
-/** The last outcome, which may be that of an earlier question, and the last one that had an answer. */
+/** Return the latest outcome, which may belong to an earlier request, and the latest successful outcome. */
 export function useLatestRequest<T>(question: RequestFn<T> | undefined) {
   const [found, setFound] = useState<{ outcome?: RequestOutcome<T>; answered?: RequestOutcome<T> }>({})
   const [latest, setLatest] = useState<LatestRequestRunner<T>>()

@@ -1,4 +1,4 @@
-/** From one moment to another, and the rounds that there are to choose. Pure. */
+/** Pure functions for navigating between events and loop iterations. */
 
 import type { Definition, HistoryEvent } from "../../../api"
 import { bodyPortOf, groupBySource, languageVersionOf, portOf } from "../../../graph/layout"
@@ -7,7 +7,7 @@ import type { LoopIteration } from "./types"
 
 const ENDS_STEP = /^(step_(completed|failed|dead_lettered)|attempt_failed|dead_letter_resolved)$/
 
-/** The nearest event before or after `seq` at which a step has given a result or has failed. */
+/** Return the nearest event before or after `seq` at which a step completed or failed. */
 export function nearestStepEnd(
   events: HistoryEvent[],
   seq: number,
@@ -22,7 +22,7 @@ export function nearestStepEnd(
   return undefined
 }
 
-/** Of an address, which may have anything. */
+/** Parse an event number from the URL. Return undefined if it is invalid. */
 export const parseEventNumber = (text: string | null) =>
   /^[1-9]\d{0,8}$/.test(text ?? "") ? Number(text) : undefined
 
@@ -32,7 +32,7 @@ export const parseIterationPath = (text: string | null) =>
 export const isWithin = (path: number[], outer: number[]) =>
   outer.every((round, depth) => path[depth] === round)
 
-/** The steps in each loop, with those of the loops inside it; the first is where a round begins. */
+/** Maps each loop to the steps of its body, including nested loops. An iteration starts at the first step. */
 export type LoopBodies = Map<string, Set<string>>
 
 export function loopBodiesOf(definition: Definition | undefined): LoopBodies {
@@ -48,14 +48,14 @@ export function loopBodiesOf(definition: Definition | undefined): LoopBodies {
   return bodies
 }
 
-/** The outermost first: one for each number of the step's path. */
+/** Return the loops that enclose a step, outermost first. There is one for each index in the step's path. */
 export const enclosingLoops = (bodies: LoopBodies, step: string) =>
   [...bodies]
     .filter(([, body]) => body.has(step))
     .sort(([, one], [, other]) => other.size - one.size)
     .map(([loop]) => loop)
 
-/** The round `path` of the step `from`, as the step `to` has it; none where that is in other loops. */
+/** Translate the iteration `path` of step `from` to step `to`. Return undefined if `to` is in different loops. */
 export function iterationForStep(
   bodies: LoopBodies,
   from: string,
@@ -67,7 +67,7 @@ export function iterationForStep(
   return isSame && entered.length ? path.slice(0, entered.length) : undefined
 }
 
-/** Without the other rounds of the loops around `step`. */
+/** Return the states without the other iterations of the loops that enclose `step`. */
 export function filterToIteration(
   states: StepStates,
   bodies: LoopBodies,
@@ -84,8 +84,12 @@ export function filterToIteration(
   )
 }
 
-/** How many rounds of `loop` have begun in the round `outer`, and in which of them something has failed. The node
- * names only those near the one that is shown, and the history none of a loop that is summed up: both count. */
+/**
+ * Return how many iterations of `loop` have started within the iteration `outer`, and which of them had failures.
+ *
+ * Both sources are needed: the node reports only the iterations near the selected one, and the history has none for
+ * a summarized loop.
+ */
 export function countIterations(
   states: StepStates,
   reported: LoopIteration[],

@@ -1,4 +1,4 @@
-/** What the node answers about a moment of an execution, the origin of a value, and a fork that is only tried. */
+/** API types for time travel, value lineage and fork dry runs. */
 
 import type { Execution, HistoryEvent, Json, StepError } from "../../../api"
 
@@ -8,7 +8,7 @@ export interface LoopIteration {
   status: string
 }
 
-/** `name` is an expression. Without `before` it had no value, without `after` it has none any more. */
+/** A change to the value of the expression `name`. `before` is absent for a new value, and `after` for a removed one. */
 export interface ValueChange {
   name: string
   path: number[]
@@ -25,7 +25,7 @@ export interface StepValues {
   edited?: boolean
 }
 
-/** The execution after the event `at`, seen from the round `path`. */
+/** The execution's state after event `at`, as seen from the loop iteration `path`. */
 export interface StateAtEvent extends Execution {
   at: number
   event: HistoryEvent
@@ -39,7 +39,7 @@ export interface StateAtEvent extends Execution {
   state?: Record<string, Json>
   unknown?: string[]
   signals: Record<string, Json[]>
-  /** Those nearest to `path`, of `rounds_total`. */
+  /** The iterations nearest to `path`. There are `rounds_total` in all. */
   rounds: LoopIteration[]
   rounds_total?: number
   changed: ValueChange[]
@@ -47,7 +47,7 @@ export interface StateAtEvent extends Execution {
   step_values?: StepValues
 }
 
-/** An expression, and the place from which it is seen. */
+/** An expression to trace, with the event, iteration and step at which it is evaluated. */
 export interface LineageQuery {
   execution: string
   expression: string
@@ -66,15 +66,15 @@ export interface LineageNode {
   path: number[]
   event: number
   from: LineageNode[]
-  /** What the line above calls it. */
+  /** The name by which the parent in the tree refers to this value. */
   read_as?: string
-  /** Steps that only passed it on. */
+  /** The steps that passed the value on unchanged. */
   via?: string[]
-  /** The event of the signal, or of the edit. */
+  /** The event of the signal or edit that supplied the value. */
   came?: number
-  /** A bound has cut `from` short. */
+  /** Whether a limit truncated `from`. */
   more?: boolean
-  /** It is unfolded at another line. */
+  /** Whether this value is already expanded elsewhere in the tree. */
   again?: boolean
 }
 
@@ -87,6 +87,6 @@ export interface ForkDryRun {
   kept: (StepInstance & { stale?: string[]; given?: boolean })[]
   runs: (StepInstance & { certain?: boolean })[]
   writes_again: (StepInstance & { event: number | null; in_doubt?: boolean })[]
-  /** The lists are cut, these are whole. */
+  /** The full counts, because the lists may be truncated. */
   counts: { kept: number; stale: number; runs: number; writes_again: number }
 }

@@ -1,14 +1,19 @@
-/** The value whose origin is shown. The address does not have it, so it is kept here for who follows a line into
- * another execution and comes back. */
+/**
+ * Tracks the value whose lineage is shown. It is not in the URL, so it is cached for users who follow a link to
+ * another execution and return.
+ */
 
 import { useState } from "react"
 import type { LineageQuery } from "./types"
 
-const CACHE_MAX = 12 // executions that an origin looks into
+const CACHE_MAX = 12 // The number of executions that one lineage can span.
 
 const cache = new Map<string, LineageQuery>()
 
-/** `isOpen`: marked values are shown. An expression may have their keys then, and goes with its page. */
+/**
+ * Return the lineage query and its setter. It is not cached while classified values are revealed, because the
+ * expression may contain their keys.
+ */
 export function useLineageQuery(
   id: string,
   isRevealed: boolean,

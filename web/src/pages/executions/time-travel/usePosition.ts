@@ -1,5 +1,9 @@
-/** Event, step and round that are looked at. The address has them, and follows a held key or a dragged slider a few
- * times a second: browsers ignore a page that changes it more often. Going back leaves the page, not the event. */
+/**
+ * Stores the selected event, step and loop iteration in the URL.
+ *
+ * Updates are throttled during key repeat or dragging, because browsers ignore URL changes that are too frequent.
+ * They replace the history entry, so Back leaves the page.
+ */
 
 import { useEffect, useRef, useState } from "react"
 import { flushSync } from "react-dom"
@@ -7,13 +11,13 @@ import { updateQueryParams, useRoute } from "../../../route"
 import { parseIterationPath, parseEventNumber } from "./navigation"
 
 const WRITE_MS = 300
-const BURST_MAX = 5 // after a rest: clicks are not held back
+const BURST_MAX = 5 // Writes allowed at once after a pause, so that clicks are not delayed.
 
 export interface TimeTravelPosition {
-  /** None: the present. */
+  /** The event number, or undefined for the present. */
   at?: number
   step?: string
-  /** None: that of the event. */
+  /** The loop iteration. Defaults to that of the event. */
   round?: number[]
 }
 
@@ -31,7 +35,7 @@ export function usePosition(): [TimeTravelPosition, (changes: TimeTravelPosition
     round: parseIterationPath(query.get("round")),
   }
   const urlState = JSON.stringify(written)
-  // What a link or the browser's buttons bring meanwhile counts more.
+  // Navigation by a link or by the browser's buttons overrides a pending position.
   const [pending, setPending] = useState<{ of: string; place: TimeTravelPosition }>()
   const waiting = pending?.of === urlState ? pending.place : undefined
   const freeAt = useRef(-Infinity)
@@ -39,10 +43,10 @@ export function usePosition(): [TimeTravelPosition, (changes: TimeTravelPosition
     if (!waiting) return setPending((now) => (now?.of === urlState ? now : undefined))
     const from = location.hash.split("?")[0]
     const write = () => {
-      if (location.hash.split("?")[0] !== from) return // the page is being left
+      if (location.hash.split("?")[0] !== from) return // The user is leaving the page.
       freeAt.current = Math.max(freeAt.current, performance.now() - BURST_MAX * WRITE_MS) + WRITE_MS
       updateQueryParams(queryOf(waiting))
-      flushSync(() => setPending(undefined)) // the next key finds the page as its address has it
+      flushSync(() => setPending(undefined)) // The page must match the URL before the next key press.
     }
     const timer = setTimeout(write, Math.max(0, freeAt.current - performance.now()))
     return () => clearTimeout(timer)

@@ -1,4 +1,4 @@
-/** The state at an event, as the node computes it. */
+/** Fetches an execution's state at an event, which the node computes. */
 
 import { useEffect, useMemo, useState } from "react"
 import { apiPath, Problem } from "../../../api"
@@ -6,35 +6,40 @@ import { useReader } from "../../../masks/RevealScope"
 import { type RequestFn, useLatestRequest } from "./latestRequest"
 import type { StateAtEvent } from "./types"
 
-/** So long the picture of the moment before stays as it is, with its own number: most answers come sooner. */
+/** The previous state and its event number stay on screen for this long while loading. Most responses arrive sooner. */
 const SLOW_AFTER_MS = 400
 
 export interface TimeTravelTarget {
-  /** `last`: the end of the history, and no event before it. */
+  /** The event number. `last` means exactly the end of the history, never an earlier event. */
   at: number | "last"
   step?: string
   round?: number[]
 }
 
 export interface TimeTravelResult {
-  /** The one that is wanted; while `isAsking`, one that was wanted before. */
+  /** The requested state. While `isAsking`, it is a previously requested one. */
   moment?: StateAtEvent
   isAsking: boolean
   isSlow: boolean
   problem?: Problem
-  /** There are no values of this moment, and there will be none. */
+  /** Whether the event is outside the recording, so that its values will never be available. */
   isUnrecorded: boolean
-  /** The last answer, also after a refusal: it knows the rounds that there are. */
+  /** The last successful response. It is retained after an error, because it lists the loop iterations. */
   near?: StateAtEvent
   again: () => void
 }
 
-/** Whether the recording is known to reach to an event: only a computed moment tells. One that was whole then is taken
- * to go on. */
+/**
+ * Return whether the recording is known to cover an event, based on the last computed state. A recording that was
+ * complete then is assumed to continue.
+ */
 export const isRecorded = ({ near, isUnrecorded }: TimeTravelResult, seq: number | undefined) =>
   !!near && !!seq && !isUnrecorded && (seq <= near.last_event || near.last_event >= near.events)
 
-/** `edition` changes when the same question may have another answer: the execution was retried, or has ended. */
+/**
+ * Fetch the state at `target`. `edition` must change whenever the response could, such as when the execution is
+ * retried or ends.
+ */
 export function useStateAtEvent(
   id: string,
   target: TimeTravelTarget | undefined,
@@ -79,10 +84,10 @@ export function useStateAtEvent(
     return () => clearTimeout(timer)
   }, [isAsking, answered])
 
-  // What Show has opened goes with its reader.
+  // Revealed values must not outlive the reader that fetched them.
   const isOfReader = (candidate?: RequestFn<StateAtEvent>) => (candidate as typeof request)?.reader === reader
   const near = isOfReader(answered?.question) ? answered!.answer : undefined
-  const [dismissed, setDismissed] = useState<StateAtEvent>() // it was off the screen since, and does not come back
+  const [dismissed, setDismissed] = useState<StateAtEvent>() // A state that has left the screen must not reappear while loading.
   const moment = !request ? undefined : !isAsking ? own?.answer : near === dismissed ? undefined : near
   if (!moment && near !== dismissed) setDismissed(near)
   const problem = isBeyond

@@ -1,4 +1,4 @@
-/** One connection: its fields, who uses it, what it may reach, and its test from each node. */
+/** The details of a connection: its fields, where it is used, its allowed destinations, and test results per node. */
 
 import { Pencil, Trash2, X } from "lucide-react"
 import { useState } from "react"

@@ -1,4 +1,4 @@
-/** Connections: what they reach, who uses them, and what went wrong last. */
+/** Lists the connections with their endpoints, where they are used, and their latest errors. */
 
 import { Plus } from "lucide-react"
 import { useCallback, useEffect, useMemo, useState } from "react"
@@ -37,7 +37,7 @@ function Connections() {
       `${row.name} ${row.type} ${addressOf(row)}`.toLowerCase().includes(searchText),
     )
   }, [known, text])
-  const viewAll = useCallback(() => onView(0, Infinity), [onView]) // what fits may be on any page
+  const viewAll = useCallback(() => onView(0, Infinity), [onView]) // a match can be on any page
   useEffect(() => {
     if (text) viewAll()
   }, [text, viewAll])

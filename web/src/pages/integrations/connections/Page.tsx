@@ -1,4 +1,4 @@
-/** The page of connections, which is fetched when somebody first opens it. */
+/** The Connections page. Its code is loaded on first use. */
 
 import { Plug } from "lucide-react"
 import { lazy, Suspense } from "react"

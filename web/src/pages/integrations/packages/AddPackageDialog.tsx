@@ -1,4 +1,4 @@
-/** Add a package by its wheel and those of its libraries. */
+/** The dialog that adds a package by uploading its wheel and those of its dependencies. */
 
 import { X } from "lucide-react"
 import { useId, useState } from "react"
@@ -44,7 +44,8 @@ export function AddPackageDialog({ onClose }: { onClose: () => void }) {
       }
       setProgress("The node tries the package…")
       const added = await post<Package>("/v1/packages", { wheels, name: name.trim() || undefined, partial })
-      if (document.getElementById(id)) go(["packages", added.name], { version: added.version }) // unless they have left
+      // unless the user has closed the dialog
+      if (document.getElementById(id)) go(["packages", added.name], { version: added.version })
       return `The cluster has ${added.name} ${added.version}`
     } finally {
       setProgress("")

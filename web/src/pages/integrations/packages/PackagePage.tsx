@@ -1,4 +1,4 @@
-/** One version of a package: which nodes have it, what needs it, and what is in it. */
+/** The details of a package version: its status on each node, its dependents and its contents. */
 
 import { Trash2 } from "lucide-react"
 import { useState } from "react"

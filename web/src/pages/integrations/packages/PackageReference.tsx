@@ -1,4 +1,4 @@
-/** The manual of a package, as its annotations and docstrings have it. */
+/** The reference documentation of a package, generated from its annotations and docstrings. */
 
 import type { ReactNode } from "react"
 import { textOf } from "../../../json"
@@ -10,7 +10,7 @@ const EFFECTS = { pure: "only computes", read: "reads", write: "writes" }
 interface PackageReferenceProps {
   title: string
   all: Record<string, ComponentDescription>
-  /** The button that makes use of one. */
+  /** Renders the action button of an entry. */
   action?: (name: string) => ReactNode
 }
 
@@ -42,7 +42,7 @@ export function PackageReference({ title, all, action }: PackageReferenceProps) 
   )
 }
 
-/** With those inside of others: `rows[].id`. */
+/** List a schema's fields, including nested ones with paths such as `rows[].id`. */
 function flattenFields(schema: Schema, prefix = ""): [path: string, field: Schema, isRequired: boolean][] {
   if (schema.items) return flattenFields(schema.items, `${prefix}[]`)
   return Object.entries(schema.properties ?? {}).flatMap(([name, field]) => {

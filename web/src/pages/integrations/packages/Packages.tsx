@@ -1,4 +1,4 @@
-/** Packages of the cluster: what each brings, and whether the nodes have it. */
+/** Lists the cluster's packages with their steps, triggers and installation status. */
 
 import { Plus } from "lucide-react"
 import { useState } from "react"

@@ -1,4 +1,4 @@
-/** The page of packages, which is fetched when somebody first opens it. */
+/** The Packages page. Its code is loaded on first use. */
 
 import { Package as PackageIcon } from "lucide-react"
 import { lazy, Suspense } from "react"

@@ -1,4 +1,4 @@
-/** Calendars: which days are closed, until when that is known, and which schedules go by it. */
+/** The Calendars page: the closed days of each calendar, the last date it covers, and the schedules that use it. */
 
 import { Pencil, Plus, Trash2 } from "lucide-react"
 import { useEffect, useState } from "react"
@@ -26,18 +26,18 @@ interface Calendar {
 }
 
 const WEEKDAYS = ["MON", "TUE", "WED", "THU", "FRI", "SAT", "SUN"]
-/** Somebody has to find out the next holidays in time. */
+/** Warn this many days before a calendar ends, so that there is time to add the next holidays. */
 const EXPIRY_WARNING_DAYS = 60
 const CLOSURES_SHOWN = 5
 const NAME_PATTERN = "[A-Za-z0-9._~\\-]{1,100}"
 const NAME = new RegExp(`^${NAME_PATTERN}$`)
 
 const weekdayLabel = (day: string) => day[0] + day.slice(1).toLowerCase()
-/** `Monday` is a MON, too. */
+/** Return the weekdays on which the calendar is open, with names such as `Monday` normalized to `MON`. */
 const openWeekdays = ({ definition }: Calendar) =>
   definition.open?.map((day) => day.trim().slice(0, 3).toUpperCase()) ?? WEEKDAYS
 
-/** Fri 1 Jan 2027: New Year */
+/** Shows one closure, such as "Fri 1 Jan 2027 New Year". */
 function ClosureItem({ closed: { on, from, to, why } }: { closed: Closure }) {
   const formatBoundary = (time: string) => `${dayWithYear(dayOf(time))} ${time.slice(11, 16)}`.trim()
   return (
@@ -70,7 +70,8 @@ function SingleCalendar({ id }: { id: string }) {
 
 function AllCalendars() {
   const { rows, isLoading, error, onView, reload } = useRows("/v1/calendars", CALENDARS)
-  useEffect(() => onView(0, Infinity), [onView, rows]) // a page may have few: they are long
+  // load every page: calendars are large, so a page may have only a few
+  useEffect(() => onView(0, Infinity), [onView, rows])
   return (
     <Calendars
       shown={rows.length || (!isLoading && !error) ? rows : undefined}

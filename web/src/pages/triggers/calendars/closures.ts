@@ -1,5 +1,9 @@
-/** Closed days and times as lines that people write: `2027-12-24 Christmas Eve`, `2027-12-20T18:00 to 2027-12-27T06:00
- * freeze`. */
+/**
+ * Formats and parses a calendar's closures, one per line:
+ *
+ *     2027-12-24 Christmas Eve
+ *     2027-12-20T18:00 to 2027-12-27T06:00 freeze
+ */
 
 export interface Closure {
   on?: string
@@ -14,10 +18,10 @@ export const formatClosure = ({ on, from, to, why }: Closure) =>
     .join(" ")
 
 const DAY = String.raw`\d{4}-\d\d-\d\d`
-/** `2027-12-20 18:00 to 2027-12-27 06:00`, as people write what has a T between. */
+/** Matches a range with spaces instead of `T`, such as `2027-12-20 18:00 to 2027-12-27 06:00`. */
 const SPACED_RANGE = new RegExp(`^(${DAY}) +([\\d:]+) +(to|until|-|–) +(${DAY}) +(\\d\\d?:\\d\\d)(?!\\S)`)
 
-/** What the lines say; the node judges the times. */
+/** Parse one closure per line. The node validates the dates and times. */
 export function parseClosures(text: string): Closure[] {
   const lines = text.split(/\r?\n/).map((line) => line.trim().replace(SPACED_RANGE, "$1T$2 $3 $4T$5"))
   return lines.filter(Boolean).map((line) => {
@@ -28,7 +32,7 @@ export function parseClosures(text: string): Closure[] {
 
 const endOf = ({ on, from, to }: Closure) => to ?? on ?? from ?? ""
 
-/** Those that are not over, the next one first. */
+/** Return the closures that have not ended, earliest first. */
 export const upcomingClosures = (closed: Closure[], today: string) =>
   closed
     .filter((one) => endOf(one) >= today)

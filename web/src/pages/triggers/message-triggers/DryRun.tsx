@@ -1,4 +1,4 @@
-/** What the next messages would start. Nothing is started or acknowledged by it. */
+/** Previews the runs that the next messages would start, without starting or acknowledging anything. */
 
 import { useEffect, useRef, useState } from "react"
 import { apiPath, post, type Problem } from "../../../api"
@@ -11,13 +11,13 @@ import "../../../packages/packages.css"
 
 interface DryRunProps {
   name: string
-  /** Of a form that is not saved: it runs at a click. Without it the schedule's own, at once. */
+  /** An unsaved definition, which is tested on a click. If omitted, the saved definition is tested immediately. */
   definition?: ScheduleDefinition
   onRefused?: (problem: Problem) => void
 }
 
 interface DryRunResult {
-  /** The definition that was asked about. */
+  /** The serialized definition that was tested. */
   of?: string
   from?: string
   items?: PeekedMessage[]

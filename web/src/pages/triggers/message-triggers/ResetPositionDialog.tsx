@@ -1,4 +1,4 @@
-/** Let a trigger go on from another place. */
+/** The dialog that changes the position from which a message trigger reads. */
 
 import { useState } from "react"
 import { apiPath, post } from "../../../api"
@@ -10,7 +10,7 @@ import type { Trigger } from "./types"
 const SEEK_WARNING =
   "Messages from there on start a run, also those that had one. Those before it are passed over."
 
-/** What it is called, and what follows from it. */
+/** The label of each start position, and a warning about its effect. */
 const START_OPTIONS: Record<string, [string, string]> = {
   latest: ["the next message that comes", "What waits now is passed over, and starts nothing."],
   earliest: ["the earliest message", "All that are still there start a run, also those that had one."],

@@ -1,4 +1,4 @@
-/** Which messages start a schedule: a trigger of a package, its connection and its fields. */
+/** Form fields for a message trigger: its type, which a package provides, its connection and its settings. */
 
 import { useState } from "react"
 import { apiPath, type Json } from "../../../api"
@@ -27,7 +27,7 @@ const ADVANCED_FIELDS = [
 
 interface TriggerFieldsProps {
   when: When
-  /** As it reads at present. */
+  /** The status of the currently saved trigger. */
   saved?: Trigger
   onWhen: (when: When) => void
   problemAt: (field: string) => string | undefined
@@ -36,7 +36,7 @@ interface TriggerFieldsProps {
 export function TriggerFields({ when, saved, onWhen, problemAt }: TriggerFieldsProps) {
   const type = triggerTypeOf(when) ?? ""
   const fields = (when[type] ?? {}) as Values
-  const [valuesByType] = useState(() => new Map<string, Values>()) // a look at another trigger loses nothing
+  const [valuesByType] = useState(() => new Map<string, Values>()) // restored when the user switches back to a type
   const { packages, error } = usePackages()
   const providers = packages?.filter(({ triggers }) => triggers.includes(type)) ?? []
   const selectedPackage = providers.find(({ version }) => version === when.version) ?? providers.at(0)

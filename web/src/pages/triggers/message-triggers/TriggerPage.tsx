@@ -1,4 +1,4 @@
-/** A schedule that messages start: how fast they come, how many wait, who reads them, and which were refused. */
+/** The page for a message trigger: its message rate, lag, consuming nodes and rejected messages. */
 
 import { useState } from "react"
 import { apiPath, type Execution, post } from "../../../api"
@@ -223,7 +223,7 @@ function RejectedMessages({
 function ReplayButton({ schedule, id, taken }: { schedule: string; id: string; taken?: string }) {
   if (taken) return <a href={href(["executions", taken])}>taken again</a>
   const run = async () => {
-    const body = { delivery: id, key: `${schedule} ${id}` } // a second click starts nothing more
+    const body = { delivery: id, key: `${schedule} ${id}` } // `key` makes a double click harmless
     go(["executions", (await post<Execution>(apiPath("schedules", schedule, "run"), body)).id])
   }
   return (

@@ -1,10 +1,10 @@
-/** What the API says of triggers. */
+/** API types for message triggers. */
 
 import type { Json } from "../../../api"
 import { count } from "../../../format"
 import type { When } from "../schedules/types"
 
-/** Of a trigger, and of each of its partitions. */
+/** The status fields that a trigger shares with each of its partitions. */
 export interface ConsumerStatus {
   state: keyof typeof TRIGGER_STATUS_CLASSES
   why: string
@@ -21,7 +21,7 @@ export interface Partition extends ConsumerStatus {
 
 export interface Trigger extends ConsumerStatus {
   type: string
-  /** `name==version` */
+  /** The pinned package, as `name==version`. */
   package: string
   has_positions: boolean
   refused: number
@@ -32,7 +32,7 @@ export interface Trigger extends ConsumerStatus {
   partitions: Partition[]
 }
 
-/** A message of a dry run. */
+/** A message that a dry run has read. */
 export interface PeekedMessage {
   partition: string
   position: string | null
@@ -51,10 +51,10 @@ export const TRIGGER_STATUS_CLASSES = {
   paused: "paused",
 }
 
-/** The one key with a dot. */
+/** Return the trigger type, which is the only key in `when` that contains a dot. */
 export const triggerTypeOf = (when: When) => Object.keys(when).find((key) => key.includes("."))
 
-/** 1,200/s, 4.5/s, 3/min */
+/** Format a rate, such as "1,200/s", "4.5/s" or "3/min". */
 export function formatRate(per_s: number): string {
   if (per_s > 0 && per_s < 1) return `${Math.max(1, Math.round(per_s * 60))}/min`
   return `${count(per_s < 10 ? Number(per_s.toFixed(1)) : Math.round(per_s))}/s`

@@ -1,4 +1,4 @@
-/** Due times of the past, started once more: the plan first, then how far it is. */
+/** Backfills, which start runs for past scheduled times: a dialog that previews the plan, and a progress list. */
 
 import { type ReactNode, useState } from "react"
 import { apiPath, post } from "../../../api"
@@ -11,7 +11,7 @@ import { dayOf, isDay, plusDays, shortDay, shortTime } from "./dates"
 import type { Backfill, Schedule } from "./types"
 
 const TIMES_SHOWN = 8
-const LAST_DAY = "9999-12-31" // else browsers take years of six digits
+const LAST_DAY = "9999-12-31" // without a maximum, browsers accept six-digit years
 
 interface BackfillDialogProps {
   schedule: Schedule

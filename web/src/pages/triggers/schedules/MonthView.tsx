@@ -1,4 +1,4 @@
-/** A month, from Monday to Sunday: what ran, what did not, and what is to come. */
+/** A month calendar of past and upcoming scheduled times and their outcomes. Weeks start on Monday. */
 
 import { ChevronLeft, ChevronRight } from "lucide-react"
 import { type KeyboardEvent, useEffect, useRef } from "react"
@@ -8,14 +8,14 @@ import { formatOutcomeCounts } from "./outcomes"
 import { countByOutcome, type EntriesByDay, type DayEntry, bestPerTime } from "./dailyOutcomes"
 import { OUTCOME_LABELS } from "./types"
 
-/** More than these are summed up. */
+/** A day with more entries than this shows only counts. */
 const LISTED_TIMES_MAX = 3
 const NONE: DayEntry[] = []
 
 interface MonthViewProps {
   month: string
   days: EntriesByDay
-  /** From this day on there is more to come than is known. */
+  /** The first day whose upcoming times are not fully loaded. */
   dense?: string
   today: string
   zone: string
@@ -29,7 +29,7 @@ export function MonthView({ month, days, dense, today, zone, chosen, onMonth, on
   const tabStopDay =
     chosen && monthOf(chosen) === month ? chosen : monthOf(today) === month ? today : `${month}-01`
   const body = useRef<HTMLTableSectionElement>(null)
-  const pendingFocus = useRef<string>(undefined) // a day that the keys have gone to, maybe in another month
+  const pendingFocus = useRef<string>(undefined) // the day to focus after the keyboard moves to another month
   useEffect(() => {
     if (!pendingFocus.current) return
     body.current?.querySelector<HTMLElement>(`[data-day="${pendingFocus.current}"]`)?.focus()
@@ -132,7 +132,7 @@ export function MonthView({ month, days, dense, today, zone, chosen, onMonth, on
   )
 }
 
-/** A few due times one by one, many by what became of them. */
+/** Shows a day's scheduled times, or their counts by outcome if there are many. */
 function DaySummary({ entries: all }: { entries: DayEntry[] }) {
   const entries = bestPerTime(all)
   const isFew = entries.length <= LISTED_TIMES_MAX && entries.every(({ count }) => count === 1)

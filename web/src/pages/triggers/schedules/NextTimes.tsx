@@ -1,4 +1,4 @@
-/** The next due times of what somebody is typing, and what is odd about later ones. */
+/** Previews the next scheduled times of a draft, plus later ones that have a note, such as a DST change. */
 
 import { shortTime } from "./dates"
 import { problemsByField } from "./draft"

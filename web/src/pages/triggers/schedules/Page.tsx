@@ -1,4 +1,4 @@
-/** Schedules: what is due next, how the last run went, and what somebody should look at. */
+/** The Schedules page: lists each schedule's next run, its latest result and any problems. */
 
 import { CalendarClock, Plus } from "lucide-react"
 import { lazy, Suspense, useCallback, useEffect, useMemo } from "react"
@@ -46,12 +46,12 @@ const SCHEDULES = (response: Record<string, unknown>) =>
   (response.items as Schedule[]).map((one): Row => ({ ...one, id: one.name }))
 const idOf = ({ id }: Row) => id
 
-/** The last due time, if it has brought no run. */
+/** Return the log line of the latest scheduled time, if that time did not start a run. */
 const withoutRun = ({ last_run: last, last_without_run: other }: Row) =>
   other && !(last && ms(last.time) > ms(other.time)) ? other : undefined
 const isMissed = (row: Row) => withoutRun(row)?.what === "missed"
 
-/** What somebody may look for: how it looks, what it is called, and which schedules are so. */
+/** The state filters, each with its status class, label and predicate. */
 const STATE_FILTERS: [string, string, (row: Row) => boolean][] = [
   ["paused", "paused", ({ paused }) => !!paused],
   ["waiting", "at risk", ({ at_risk }) => !!at_risk],
@@ -64,7 +64,7 @@ const STATE_FILTERS: [string, string, (row: Row) => boolean][] = [
   ["missed", "missed", isMissed],
 ]
 
-/** What somebody should know first, beside how the last run has ended. */
+/** Return the most important status to show next to the result of the last run. */
 function stateOf(row: Row): [look: string, text: string, more?: string] | undefined {
   const { paused, at_risk, failures, running, waiting, trigger } = row
   const other = withoutRun(row)
@@ -95,7 +95,7 @@ function Schedules() {
     )
   }, [known, text, state])
   const isFiltered = !!(text || state)
-  const viewAll = useCallback(() => onView(0, Infinity), [onView]) // what fits may be on any page
+  const viewAll = useCallback(() => onView(0, Infinity), [onView]) // a match can be on any page
   useEffect(() => {
     if (isFiltered) viewAll()
   }, [isFiltered, viewAll])

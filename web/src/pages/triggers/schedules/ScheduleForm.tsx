@@ -1,4 +1,4 @@
-/** Make a schedule, or change it: the next due times stand beside what somebody types. */
+/** The form that creates or edits a schedule, with a live preview of its next scheduled times. */
 
 import { X } from "lucide-react"
 import { type ReactNode, useEffect, useId, useMemo, useState } from "react"
@@ -37,7 +37,7 @@ import { DryRun } from "../message-triggers/DryRun"
 import { usePreview } from "./usePreview"
 import { WhenFields } from "./WhenFields"
 
-// Also from another page: what was typed is in this one's memory.
+// Warn about unsaved drafts even while another page is open, because they exist only in memory.
 addEventListener("beforeunload", (event) => hasUnsavedDrafts() && event.preventDefault())
 
 export default function ScheduleForm({ name }: { name: string | undefined }) {
@@ -58,15 +58,15 @@ function focusPrompt(element: HTMLElement | null) {
   element?.scrollIntoView({ block: "center" })
 }
 
-/** `isGone`: somebody has deleted it since it was read. */
+/** Renders the form. `isGone` means that the schedule was deleted after it was loaded. */
 function Content({ latest, isGone }: { latest: Schedule | undefined; isGone: boolean }) {
   const trigger = useRoute().query.get("trigger")
   const [draft, setDraft] = useState(
     () => getDraft(latest) ?? createDraft(latest, browserTimeZone(), trigger),
   )
-  const [positions, setPositions] = useState<string>() // undefined until the node asks what becomes of them
+  const [positions, setPositions] = useState<string>() // Whether to retain or reset a trigger's read positions. Undefined until the node requires that choice.
   const [problems, setProblems] = useState<ReadonlyMap<string, string>>(new Map())
-  const [formKey, setFormKey] = useState(0) // fields begin anew where all of the draft is another one
+  const [formKey, setFormKey] = useState(0) // incremented to reset the fields when the draft is replaced
   const { base, name, definition } = draft
   const sent = definitionOf(draft)
   const { preview, isOld } = usePreview(sent)
@@ -376,7 +376,7 @@ function Inputs({ workflow, pin, ...props }: InputsProps) {
   return data ? <DeclaredInputs key={workflow} definition={data} {...props} /> : null
 }
 
-/** What the workflow declares, as fields; all else as JSON. */
+/** Shows a field for each input that the workflow declares, and a JSON field for the rest. */
 function DeclaredInputs({
   definition,
   inputs,
@@ -535,7 +535,7 @@ function AfterField({ name, chosen, onChange, problem }: AfterFieldProps) {
 
 interface OverlapProps {
   value: Json | undefined
-  /** What is sent waits, unless something else is said: it does not come again. */
+  /** Whether events, webhooks or messages start the runs. These queue by default, because they are not sent again. */
   isSent: boolean
   onChange: (value: Json | undefined) => void
   problem?: string

@@ -1,4 +1,4 @@
-/** The name of a schedule, and what can be done with one of any kind. */
+/** The page header of a schedule, with the actions that all kinds of trigger share. */
 
 import { Pause, Pencil, Trash2 } from "lucide-react"
 import { type ReactNode, useState } from "react"
@@ -13,7 +13,7 @@ import { pauseEffect, type Schedule } from "./types"
 interface ScheduleHeaderProps {
   schedule: Schedule
   reload: () => void
-  /** Buttons of its kind: one for operators before Pause, and the last. */
+  /** An extra button for operators, placed before Pause. The buttons in `children` come last. */
   before: ReactNode
   children: ReactNode
 }

@@ -1,4 +1,4 @@
-/** Due times one below the other: those of a day, and the log. */
+/** Lists of scheduled times: those of one day, and the schedule's log. */
 
 import { History, Play } from "lucide-react"
 import { type ReactNode, useState } from "react"
@@ -23,7 +23,7 @@ import {
 } from "./types"
 
 const INITIAL_ROWS = 100
-/** Of so many runs of a day it is said why they have failed. */
+/** Error messages are loaded only for days with at most this many entries. */
 const DETAILED_RUNS_MAX = 10
 const RETRYABLE_OUTCOMES = new Set<Outcome>(["failed", "cancelled", "skipped", "missed"])
 
@@ -41,7 +41,7 @@ interface ItemProps {
   entry: DayEntry
   title: string
   schedule: Schedule
-  /** Whether it is one of a few, of which more is told. */
+  /** Whether the list is short enough to show details for this entry. */
   isOne?: boolean
   canRun?: boolean
 }
@@ -58,8 +58,8 @@ function FailureMessage({ id }: { id: string }) {
 }
 
 function Item({ entry: { line, due, outcome, time }, title, schedule, isOne, canRun }: ItemProps) {
-  const deliveryId = !schedule.trigger && line?.delivery // what a hook was sent is taken again
-  const key = `${schedule.name} ${time} ${line?.execution_id ?? ""}` // a second click starts nothing more
+  const deliveryId = !schedule.trigger && line?.delivery // a webhook run replays its delivery
+  const key = `${schedule.name} ${time} ${line?.execution_id ?? ""}` // idempotency key for double clicks
   const body = deliveryId ? { delivery: deliveryId } : { time, key }
   const run = () =>
     runWithToast("Started", () => post<Execution>(apiPath("schedules", schedule.name, "run"), body))
@@ -104,7 +104,7 @@ function Item({ entry: { line, due, outcome, time }, title, schedule, isOne, can
   )
 }
 
-/** A list that begins with so many, and grows. */
+/** A list that shows its first rows, with a button to show more. */
 function ExpandableList<T>({
   all,
   of,
@@ -131,13 +131,13 @@ function ExpandableList<T>({
 interface DayDetailsProps {
   day: string
   entries: DayEntry[]
-  /** Whether there is more to come than these. */
+  /** Whether the day may have more upcoming times than `entries` contains. */
   isDense: boolean
   schedule: Schedule
   onClose: () => void
 }
 
-/** All due times of a day, or those that came to one thing. */
+/** Lists the scheduled times of a day, optionally filtered by outcome. */
 export function DayDetails({ day, entries: known, isDense, schedule, onClose }: DayDetailsProps) {
   const { data } = useQuery<{ items: ScheduledTime[] }>(
     isDense ? `${apiPath("schedules", schedule.name, "next")}?limit=500&from=${day}&until=${day}` : null,
@@ -147,7 +147,7 @@ export function DayDetails({ day, entries: known, isDense, schedule, onClose }: 
   const entries = isDense ? [...known, ...(groupByDay([], own).get(day) ?? [])] : known
   const [only, setOnly] = useState<Outcome>()
   const counts = countByOutcome(entries)
-  /** Whether nothing has come of its due time since: of those with the same time the newest is the first. */
+  /** Return whether this is the newest (first listed) entry for its time, and no run for that time has completed. */
   const isLast = (entry: DayEntry) =>
     entries.find(({ time }) => time === entry.time) === entry &&
     !entries.some(({ time, outcome }) => time === entry.time && outcome === "completed")
@@ -192,7 +192,7 @@ export function DayDetails({ day, entries: known, isDense, schedule, onClose }: 
   )
 }
 
-/** What became of due times, newest first. */
+/** Lists the outcomes of scheduled times, newest first. */
 export function ScheduleLog({ lines, schedule }: { lines: LogLine[]; schedule: Schedule }) {
   return (
     <>

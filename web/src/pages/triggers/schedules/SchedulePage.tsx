@@ -1,4 +1,4 @@
-/** One schedule: its month, its log, and what can be done with it. */
+/** The page for one schedule: its month view, log and actions. */
 
 import { Play } from "lucide-react"
 import { useEffect, useMemo, useState } from "react"
@@ -20,7 +20,7 @@ import { groupByDay } from "./dailyOutcomes"
 import { type ScheduledTime, type Schedule, targetWorkflow, zoneOf } from "./types"
 import { TriggerPage } from "../message-triggers/TriggerPage"
 
-/** Decisions that are read without being asked for: some days of a schedule that is due each minute. */
+/** The number of log lines to load automatically. It covers a few days of a schedule that runs every minute. */
 const LINES_MAX = 5000
 const NO_TIMES: ScheduledTime[] = []
 
@@ -38,9 +38,9 @@ export default function SchedulePage({ name }: { name: string }) {
   return <Content schedule={schedule} reload={reload} />
 }
 
-const TIMES_MAX = 500 // the most that one answer has
+const TIMES_MAX = 500 // the API's maximum page size
 
-/** What is known of the days that a month shows. */
+/** Load the log and the upcoming times for the days in a month view. */
 function useDays(schedule: Schedule, month: string) {
   const path = apiPath("schedules", schedule.name)
   const [lineLimit, setLineLimit] = useState(LINES_MAX)
@@ -78,7 +78,7 @@ function useDays(schedule: Schedule, month: string) {
     days,
     lines,
     error,
-    /** From this day on there are more due times than were asked for. */
+    /** The first day whose upcoming times may have been cut off by `TIMES_MAX`. */
     dense,
     readOn: isWhole || wantsMore || isLoading ? undefined : () => setLineLimit(lines.length + LINES_MAX),
   }

@@ -1,4 +1,4 @@
-/** What a schedule is, and how it stands; what somebody should know of it first. */
+/** Summarizes a schedule's settings and status, with any warnings at the top. */
 
 import type { ReactNode } from "react"
 import { ago } from "../../../format"
@@ -9,7 +9,7 @@ import { shortTime, formatTimeUntil } from "./dates"
 import { OutcomeBadge, Reason } from "./outcomes"
 import { outcomeOf, pauseEffect, type Schedule, targetWorkflow, zoneOf } from "./types"
 
-/** `children` stand in the place of the next due time. */
+/** Renders the summary. If given, `children` replace the next scheduled time. */
 export function ScheduleSummary({
   schedule,
   now,

@@ -1,4 +1,4 @@
-/** When a schedule is due, or what starts it. */
+/** Form fields for a schedule's `when`: its times, or the event, webhook or messages that start it. */
 
 import { useState } from "react"
 import { renderInlineCode } from "../../../components/basics"
@@ -37,7 +37,7 @@ interface WhenFieldsProps {
 export function WhenFields({ draft: { kind, whens, base }, words, problemAt, onWhen }: WhenFieldsProps) {
   const when = whens[kind] ?? {}
   const [zoneNames] = useState(zones)
-  const [other] = useState(whens.other) // of a newer version: as it was written
+  const [other] = useState(whens.other) // a kind from a newer release, preserved as written
   const zone = typeof when.zone === "string" ? when.zone : ""
   const set = (changes: When) => onWhen(kind, { ...when, ...changes })
   const text = (field: string) => (typeof when[field] === "string" ? (when[field] as string) : "")
@@ -186,7 +186,7 @@ function WebhookFields({ when, onWhen, problemAt }: WebhookFieldsProps) {
   const { signed, secret, answer, ...rest } = when
   const custom = typeof signed === "object" && signed && !Array.isArray(signed) ? signed : {}
   const { header, hmac } = custom
-  const [secrets, setSecrets] = useState(() => [secret ?? []].flat().join(", ")) // as they are typed
+  const [secrets, setSecrets] = useState(() => [secret ?? []].flat().join(", ")) // the text as typed
   const set = (changes: Partial<When>) => {
     const next = { signed, secret, answer, ...changes }
     const given = Object.entries(next).filter(([, value]) => value !== undefined && value !== "")

@@ -1,9 +1,9 @@
-/** What became of the due times of each day, and what is to come. Pure. */
+/** Pure functions that group past outcomes and upcoming scheduled times by day. */
 
 import { dayOf, plusDays } from "./dates"
 import { type ScheduledTime, type ScheduleLogEntry, type Outcome, outcomeOf } from "./types"
 
-/** A part of a day: one due time, or `count` that say the same. */
+/** One scheduled time within a day, or `count` times with the same outcome. */
 export interface DayEntry {
   time: string
   count: number
@@ -17,7 +17,7 @@ export type EntriesByDay = ReadonlyMap<string, DayEntry[]>
 const parseTime = (time: string) => Date.parse(time)
 const startOf = (day: string, like: string) => parseTime(`${day}T00:00:00${like.slice(19) || "Z"}`)
 
-/** Due times that the rule of a schedule has in some days. */
+/** The times that a schedule's rule produces in a date range. */
 export interface ExpectedTimes {
   from: string
   to: string
@@ -26,11 +26,16 @@ export interface ExpectedTimes {
 
 interface GroupingOptions {
   ruled?: ExpectedTimes
-  /** Executions that have begun. */
+  /** The IDs of the running executions. */
   running?: string[]
 }
 
-/** The days that a line is about; one of many due times says only its first and its last. */
+/**
+ * Split a log line into one entry per day.
+ *
+ * A line that covers many scheduled times records only the first and the last. The others are taken from `ruled` if
+ * it matches, and are spread evenly otherwise.
+ */
 function splitByDay(line: ScheduleLogEntry, { ruled, running = [] }: GroupingOptions): DayEntry[] {
   const { time, until = time, count = 1 } = line
   const outcome = outcomeOf(line, running)
@@ -67,7 +72,7 @@ function splitByDay(line: ScheduleLogEntry, { ruled, running = [] }: GroupingOpt
   return entries
 }
 
-/** `lines` are decisions, newest first; `coming` are due times that have none yet. */
+/** Group log lines (newest first) and upcoming scheduled times by day. */
 export function groupByDay(
   lines: ScheduleLogEntry[],
   upcoming: ScheduledTime[],
@@ -100,7 +105,7 @@ const ORDER: Outcome[] = [
   "left_out",
 ]
 
-/** What has come of each due time in the end: one that was run again counts by its best run. */
+/** Return one entry per scheduled time. If a time was run more than once, its best outcome counts. */
 export function bestPerTime(entries: DayEntry[]): DayEntry[] {
   const best = new Map<string, DayEntry>()
   for (const entry of entries) {
@@ -110,7 +115,7 @@ export function bestPerTime(entries: DayEntry[]): DayEntry[] {
   return [...best.values()]
 }
 
-/** How many due times have come to what, trouble first. */
+/** Count the scheduled times by outcome, with problems first. */
 export function countByOutcome(entries: DayEntry[]): [Outcome, number][] {
   const counts = new Map<Outcome, number>()
   for (const { outcome, count } of bestPerTime(entries))

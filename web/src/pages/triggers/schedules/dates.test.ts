@@ -2,7 +2,7 @@ import { expect, test } from "vitest"
 import { isDay, localTime, plusDays, plusMonths, weeksOf } from "./dates"
 
 test("weeks begin on Monday, and have all days of the month", () => {
-  const weeks = weeksOf("2027-02") // begins on a Monday, and has 28 days
+  const weeks = weeksOf("2027-02") // starts on a Monday, and has 28 days
   expect(weeks.map(([monday]) => monday)).toEqual(["2027-02-01", "2027-02-08", "2027-02-15", "2027-02-22"])
   const january = weeksOf("2027-01").flat()
   expect([january[0], january.at(-1), january.length]).toEqual(["2026-12-28", "2027-01-31", 35])

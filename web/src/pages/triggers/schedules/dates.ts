@@ -1,4 +1,4 @@
-/** Days as texts, `2027-01-04`, on whichever clocks they are. */
+/** Helpers for calendar dates, which are strings such as `2027-01-04` and have no time zone. */
 
 import { duration } from "../../../format"
 
@@ -6,7 +6,7 @@ const DAY_MS = 86_400_000
 const parseDay = (day: string) => Date.parse(`${day}T00:00Z`)
 const formatDay = (timestamp: number) => new Date(timestamp).toISOString().slice(0, 10)
 
-/** Of a time with its offset: `2027-01-04T02:00:00+01:00` */
+/** Return the local date of a timestamp with an offset, such as `2027-01-04T02:00:00+01:00`. */
 export const dayOf = (time: string) => time.slice(0, 10)
 export const timeOfDay = (time: string) => time.slice(11, 16)
 export const monthOf = (day: string) => day.slice(0, 7)
@@ -23,7 +23,7 @@ export const isDay = (text: string | null): text is string =>
   Number.isFinite(parseDay(text)) &&
   formatDay(parseDay(text)) === text
 
-/** The weeks that a month has days in, from Monday to Sunday. */
+/** Return the weeks that overlap a month, each from Monday to Sunday. */
 export function weeksOf(month: string): string[][] {
   const first = `${month}-01`
   const monday = plusDays(first, -((new Date(parseDay(first)).getUTCDay() + 6) % 7))
@@ -38,22 +38,22 @@ const createFormatter = (options: Intl.DateTimeFormatOptions) => {
   return (day: string) => format.format(parseDay(day))
 }
 const dayWithoutYear = createFormatter({ weekday: "short", day: "numeric", month: "short" })
-/** Thu 24 Dec 2026 */
+/** Format a date as "Thu 24 Dec 2026". */
 export const dayWithYear = (day: string) => `${dayWithoutYear(day)} ${day.slice(0, 4)}`
 const YEAR_AWAY_MS = 300 * DAY_MS
-/** Thu 24 Dec; with its year where that may be another one. */
+/** Format a date as "Thu 24 Dec", adding the year if the date is far enough away to be ambiguous. */
 export const shortDay = (day: string) =>
   Math.abs(parseDay(day) - Date.now()) > YEAR_AWAY_MS ? dayWithYear(day) : dayWithoutYear(day)
-/** Thursday 24 December */
+/** Format a date as "Thursday 24 December". */
 export const longDay = createFormatter({ weekday: "long", day: "numeric", month: "long" })
 const longMonth = createFormatter({ month: "long", year: "numeric" })
-/** December 2026 */
+/** Format a month as "December 2026". */
 export const monthTitle = (month: string) => longMonth(`${month}-01`)
 
-/** Thu 24 Dec 02:00 */
+/** Format a timestamp as "Thu 24 Dec 02:00". */
 export const shortTime = (time: string) => `${shortDay(dayOf(time))} ${timeOfDay(time)}`
 
-/** What the clocks of a zone show, as `2027-01-04T02:00`. A zone that the browser does not know is taken for UTC. */
+/** Return the local time in a zone, such as `2027-01-04T02:00`. Use UTC if the browser does not know the zone. */
 export function localTime(timestamp: number, zone: string): string {
   let format: Intl.DateTimeFormat
   const options = { dateStyle: "short", timeStyle: "short", hourCycle: "h23" } as const
@@ -65,6 +65,6 @@ export function localTime(timestamp: number, zone: string): string {
   return format.format(timestamp).replace(" ", "T")
 }
 
-/** in 3 h 20 m */
+/** Format the remaining time, such as "in 3 h 20 m". */
 export const formatTimeUntil = (time: string, now: number) =>
   Date.parse(time) > now ? `in ${duration(Date.parse(time) - now)}` : "now"

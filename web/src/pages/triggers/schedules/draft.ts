@@ -1,4 +1,4 @@
-/** A schedule that somebody is writing. It outlives a look at another page. */
+/** Unsaved drafts of schedules. They are stored in memory, and survive navigation to other pages. */
 
 import type { Json, Problem } from "../../../api"
 import type { ScheduleDefinition, Schedule, When } from "./types"
@@ -8,14 +8,14 @@ const KINDS = ["cron", "every", "at", "event", "hook"] as const
 export type WhenKind = (typeof KINDS)[number] | "trigger" | "other"
 
 export interface ScheduleDraft {
-  /** What was there when it was begun; of a new one there is nothing. */
+  /** The saved schedule that the draft is based on, or undefined for a new schedule. */
   base: Schedule | undefined
-  /** What would be sent if nothing had been typed. */
+  /** The definition before any edits. */
   untouched: ScheduleDefinition
   name: string
   definition: ScheduleDefinition
   kind: WhenKind
-  /** What was written for each kind: a look at another one loses nothing. */
+  /** The values entered for each kind, so that switching between kinds loses nothing. */
   whens: Partial<Record<WhenKind, When>>
 }
 
@@ -23,7 +23,7 @@ export const kindOf = (when: When): WhenKind => {
   return KINDS.find((name) => name in when) ?? (triggerTypeOf(when) ? "trigger" : "other")
 }
 
-/** What is sent starts these; they have no due times, and nothing that goes with those. */
+/** Return whether events, webhooks or messages start this kind. It then has no scheduled times or related settings. */
 export const isEventDriven = (kind: WhenKind) => kind === "event" || kind === "hook" || kind === "trigger"
 const TIME_ONLY_FIELDS = new Set(["calendar", "on_closed", "after", "start_within", "spread"])
 
@@ -41,7 +41,7 @@ export function createDraft(
   return { ...draft, untouched: definitionOf(draft) }
 }
 
-/** With what belongs to its kind only. */
+/** Return the `when` of the selected kind. */
 export const whenOfDraft = ({ kind, whens }: ScheduleDraft): When => whens[kind] ?? {}
 
 const isEmpty = (value: Json | undefined) =>
@@ -50,7 +50,7 @@ const isEmpty = (value: Json | undefined) =>
   value === "" ||
   (typeof value === "object" && !Object.keys(value).length)
 
-/** What is sent: fields that were left empty are not in it. */
+/** Return the definition to send, without empty or inapplicable fields. */
 export function definitionOf(draft: ScheduleDraft): ScheduleDefinition {
   const { definition } = draft
   const isLeftOut = (name: string) =>
@@ -68,13 +68,13 @@ const isSame = (one: Json | undefined, other: Json | undefined) =>
 export const isChanged = (draft: ScheduleDraft) =>
   draft.name !== (draft.base?.name ?? "") || changedFields(draft.untouched, definitionOf(draft)).length > 0
 
-/** Names of the fields that differ. */
+/** Return the names of the fields that differ. */
 export const changedFields = (before: ScheduleDefinition, after: ScheduleDefinition): string[] =>
   [...new Set([...Object.keys(before), ...Object.keys(after)])].filter(
     (name) => !isSame(before[name], after[name]),
   )
 
-/** The draft on top of what somebody else has saved meanwhile: what its writer has not touched is as they have it. */
+/** Apply the draft's edits on top of a revision that someone else saved. Unedited fields take the new values. */
 export function rebaseDraft(draft: ScheduleDraft, latest: Schedule): ScheduleDraft {
   const mine = definitionOf(draft)
   const own = changedFields(draft.untouched, mine)
@@ -88,7 +88,7 @@ export function rebaseDraft(draft: ScheduleDraft, latest: Schedule): ScheduleDra
   return { ...merged, kind, whens: { ...draft.whens, [kind]: definition.when } }
 }
 
-/** What the node refuses, by the field that it is about: `when.cron: has no third field`. */
+/** Map field paths to the node's validation errors, which look like `when.cron: has no third field`. */
 export function problemsByField({ message, places }: Problem): Map<string, string> {
   const found = new Map<string, string>()
   const add = (path: string, text: string) => {

@@ -1,4 +1,4 @@
-/** How outcomes look, and what the node says of them. */
+/** Displays the outcomes of scheduled times, and the reasons that the node gives for them. */
 
 import { count } from "../../../format"
 import { Linked } from "../../../components/basics"
@@ -12,13 +12,13 @@ export const OutcomeBadge = ({ outcome }: { outcome: Outcome }) => (
   </span>
 )
 
-/** `22 completed, 1 failed` */
+/** Format counts by outcome, such as "22 completed, 1 failed". */
 export const formatOutcomeCounts = (counts: [Outcome, number][]) =>
   counts.map(([outcome, number]) => `${count(number)} ${OUTCOME_LABELS[outcome]}`).join(", ")
 
 const TIME = /\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ/g
 
-/** A reason as the log has it, with its times on the clocks of the schedule. */
+/** Shows a reason from the log, with its timestamps converted to the schedule's time zone. */
 export const Reason = ({ text, zone }: { text: string; zone: string }) => (
   <Linked text={text.replace(TIME, (time) => shortTime(localTime(Date.parse(time), zone)))} />
 )

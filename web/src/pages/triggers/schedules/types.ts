@@ -1,4 +1,4 @@
-/** What the API says of schedules. Its times are on the clocks of the schedule, with their offset. */
+/** API types for schedules. Timestamps are in the schedule's time zone, and include the UTC offset. */
 
 import type { Json } from "../../../api"
 import type { Trigger } from "../message-triggers/types"
@@ -11,7 +11,7 @@ export interface ScheduledTime {
   note?: string
 }
 
-/** What became of a due time, or of `count` in a row that say the same. */
+/** The outcome of one scheduled time, or of `count` consecutive times with the same outcome. */
 export interface ScheduleLogEntry {
   what: "started" | "skipped" | "missed" | "refused"
   time: string
@@ -29,10 +29,10 @@ export interface ScheduleLogEntry {
 
 export type When = Record<string, Json>
 
-/** What somebody has written; the node knows more fields than the form. */
+/** A schedule as its author wrote it. The node supports more fields than the form shows. */
 export interface ScheduleDefinition {
   workflow: string
-  /** A number or a label; without one, what is live. */
+  /** A version number or label. The default is the live version. */
   version?: number | string | null
   when: When
   inputs?: Record<string, Json>
@@ -41,14 +41,14 @@ export interface ScheduleDefinition {
   [other: string]: Json | undefined
 }
 
-/** `order`, `order@staging`, `order@8` */
+/** Return the workflow that a schedule starts, such as `order`, `order@staging` or `order@8`. */
 export const targetWorkflow = ({ workflow, version }: ScheduleDefinition) =>
   version ? `${workflow}@${version}` : workflow
 
 export interface Schedule {
   name: string
   definition: ScheduleDefinition
-  in_words: string // when it is due
+  in_words: string // a readable description of `when`
   revision: number
   changed_at: string
   changed_by: string
@@ -62,7 +62,7 @@ export interface Schedule {
   backlog: number // The number of waiting runs that a pause has delayed.
   at_risk: string
   trigger?: Trigger
-  address?: string // of its hook, for those who may write it
+  address?: string // the webhook URL, only for users who may edit the schedule
 }
 
 /** Returns a sentence that says what happens to new work while the schedule is paused. */
@@ -91,22 +91,22 @@ export interface Backfill {
   times?: string[]
 }
 
-/** On whose clocks its times are. */
+/** Return the schedule's time zone. */
 export const zoneOf = ({ definition: { when } }: Schedule) =>
   typeof when.zone === "string" ? when.zone : "UTC"
 
-/** What a run, or a due time without one, looks like: the words that marks of status know. */
+/** The displayed state of a run, or of a scheduled time without a run. The values match the status badge classes. */
 export type Outcome =
   | "completed"
   | "failed"
   | "cancelled"
   | "running"
-  | "queued" // it waits for its turn, or for other schedules
+  | "queued" // waiting for the concurrency limit, or for other schedules
   | "skipped"
   | "missed"
-  | "refused" // what a hook was sent
-  | "due" // to come
-  | "left_out" // to come, and will be skipped
+  | "refused" // a rejected webhook delivery
+  | "due" // upcoming
+  | "left_out" // upcoming, but will be skipped
 
 export const OUTCOME_LABELS: Record<Outcome, string> = {
   completed: "completed",
@@ -121,8 +121,8 @@ export const OUTCOME_LABELS: Record<Outcome, string> = {
   left_out: "will be skipped",
 }
 
-const RUNNING_MAX = 10 // the node names no more
-/** `running`: executions of its schedule that have begun. */
+const RUNNING_MAX = 10 // the node lists at most this many running executions
+/** Return the outcome of a log entry. `running` lists the IDs of the schedule's running executions. */
 export function outcomeOf({ what, status, execution_id: id }: ScheduleLogEntry, running: string[]): Outcome {
   if (what !== "started") return what
   if (!status) return running.length >= RUNNING_MAX || running.includes(id!) ? "running" : "queued"

@@ -1,4 +1,4 @@
-/** When a schedule would be due that says what somebody is typing; asked for a moment after they have stopped. */
+/** Fetches the scheduled times of a draft, shortly after the user stops typing. */
 
 import { useEffect, useState } from "react"
 import { type Json, post, type Problem } from "../../../api"
@@ -6,14 +6,14 @@ import type { ScheduleDefinition, ScheduledTime } from "./types"
 
 const DEBOUNCE_MS = 350
 const RETRY_MS = 2000
-/** Enough to find the next change of the clocks for what is due each day. */
+/** Enough times to reveal an upcoming DST change for a daily schedule. */
 const PREVIEW_COUNT = 100
 
 export interface Preview {
   times: ScheduledTime[]
   words: string
   problem?: Problem
-  /** What was asked: an older answer stays until there is a new one. */
+  /** The serialized input of this preview. An outdated preview stays visible until the next one arrives. */
   of: string
 }
 

@@ -1,4 +1,4 @@
-/** Whether the cluster tries by itself what cannot change a result. */
+/** The switch that lets the cluster automatically try suggestions that cannot change a result. */
 
 import { useState } from "react"
 import { apiPath, send } from "../../../api"

@@ -1,4 +1,4 @@
-/** No to a suggestion, with a reason for the others. */
+/** A dialog that declines a suggestion, with a reason that other users can see. */
 
 import { useState } from "react"
 import { apiPath, post } from "../../../api"
@@ -10,7 +10,7 @@ import { renderSuggestionText } from "./descriptions"
 
 export interface SuggestionDialogProps {
   one: Suggestion
-  /** As it was when the dialog was opened. */
+  /** The optimizer's state when the dialog was opened. */
   of: OptimizerState
   onDone: () => void
   onClose: () => void

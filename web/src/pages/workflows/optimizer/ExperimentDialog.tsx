@@ -1,4 +1,4 @@
-/** Has suggestions tried by a release, once the node has said how long that takes. */
+/** A dialog that shows how long an experiment would take, and starts it as a canary release. */
 
 import { useEffect, useState } from "react"
 import { apiPath, post, Problem } from "../../../api"
@@ -19,9 +19,12 @@ import {
   describePlanDuration,
 } from "./descriptions"
 
-const DEBOUNCE_MS = 400 // somebody types
+const DEBOUNCE_MS = 400
 
-/** What would come of `bodyOf()`, which throws for what is mistyped. The last plan stays while `asked` is answered. */
+/**
+ * Fetch the experiment plan whenever `dependencies` change, and return the previous plan while loading. `bodyOf`
+ * throws for invalid input.
+ */
 function usePlan(path: string, bodyOf: () => object, dependencies: unknown[]) {
   const question = JSON.stringify(dependencies)
   const [result, setResult] = useState<{ question?: string; plan?: ExperimentPlan; problem?: Problem }>({})

@@ -1,4 +1,4 @@
-/** What came of earlier suggestions, and how often each kind has kept its promises. */
+/** The outcomes of past suggestions, and how often each kind delivered its predicted benefit. */
 
 import { useState } from "react"
 import { formatUtcTime, formatTime, words } from "../../../format"
@@ -9,7 +9,7 @@ import { renderPrediction, renderSuggestionText, describeTrackRecord } from "./d
 
 const INITIAL_ROWS = 10
 
-/** Each with its words, and the state whose colour it has. */
+/** Maps each outcome to its label and to the status whose color it uses. */
 const OUTCOME_STYLES: Record<string, [string, string] | undefined> = {
   kept: ["kept", "completed"],
   broken: ["promise broken", "failed"],
@@ -58,7 +58,7 @@ export function PastSuggestions({ of: { id, outcomes, kinds } }: { of: Optimizer
 
 function OutcomeRow({ id, one }: { id: string; one: SuggestionOutcome }) {
   const [label, status] = OUTCOME_STYLES[one.outcome] ?? [words(one.outcome), "cancelled"]
-  const isUserText = one.outcome === "declined" // by a person: no marks in it mean anything
+  const isUserText = one.outcome === "declined" // A user's text is not parsed for markup.
   return (
     <li>
       <span className={`status is-${status}`}>

@@ -1,4 +1,4 @@
-/** One suggestion in full: what it promises and costs, the change on the graph, and its evidence. */
+/** The details of one suggestion: its predicted benefit, costs, diff and evidence. */
 
 import { ChartColumn, FlaskConical } from "lucide-react"
 import { type ReactNode, useMemo } from "react"
@@ -27,7 +27,7 @@ import type { Evidence, SuggestionDetails, OptimizerState, Suggestion } from "./
 import { renderPrediction, renderSuggestionText, describeTrackRecord } from "./descriptions"
 
 const FEW_STEPS = 5
-const CELL_MAX = 300 // letters
+const CELL_MAX = 300 // In characters.
 
 export const StateTag = ({ of: { state } }: { of: Suggestion }) =>
   state !== "open" && (
@@ -39,7 +39,7 @@ export const StateTag = ({ of: { state } }: { of: Suggestion }) =>
 interface SuggestionCardProps {
   one: Suggestion
   of: OptimizerState
-  /** Why nothing can be tried at present. */
+  /** The reason that no experiment can start right now. */
   hindrance: string | undefined
   onAsk: (verb: "try" | "decline") => void
 }
@@ -132,7 +132,7 @@ export const DetailList = ({ name, texts, look }: { name: string; texts: string[
     </div>
   )
 
-/** A number stands for the same edits as long as it is open, so they are asked for once. */
+/** Shows a suggestion's diff. It is fetched once, because the edits of an open suggestion never change. */
 function Patch({ path }: { path: string }) {
   const { data, error } = useQuery<SuggestionDetails>(path, { live: false })
   const changed = useMemo(() => data && diffDefinitions(data.before, data.after), [data])

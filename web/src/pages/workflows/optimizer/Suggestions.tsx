@@ -1,4 +1,4 @@
-/** The tab of a workflow's suggestions: those that are open, the chosen one in full, and what came of earlier ones. */
+/** The Suggestions tab of a workflow: open suggestions, details of the selected one, and past outcomes. */
 
 import { RefreshCw } from "lucide-react"
 import { useEffect, useRef, useState } from "react"
@@ -38,7 +38,10 @@ export default function Suggestions({ id, asked: { data, error, reload }, known 
   )
 }
 
-/** Has the rules look: by itself once for each version, if what is stored is stale or empty, as the command does. */
+/**
+ * Run the optimizer's analysis. As in the CLI, it runs automatically once per version if the stored results are
+ * stale or empty.
+ */
 function useAnalysis({ id, version, is_stale, suggestions }: OptimizerState, reload: () => void) {
   const [isLooking, setLooking] = useState(false)
   const [problem, setProblem] = useState<Problem>()
@@ -69,13 +72,13 @@ function SuggestionsContent({
   const selectedNumber = Number(useRoute().query.get("suggestion"))
   const chosen = selectedNumber ? suggestions.find(({ number }) => number === selectedNumber) : suggestions[0]
   const { look, isLooking, problem } = useAnalysis(of, reload)
-  // A dialog keeps what it was opened for, whatever a look or somebody else does meanwhile.
+  // A dialog uses a snapshot, so a new analysis or another user's action does not change it.
   const [dialog, setDialog] = useState<{ verb: "try" | "decline"; one: Suggestion; of: OptimizerState }>()
   const now = useNow(10_000)
   const top = useRef<HTMLParagraphElement>(null)
   const onDone = () => {
     reload()
-    setTimeout(() => top.current?.focus()) // whoever works by keys had a button, which goes
+    setTimeout(() => top.current?.focus()) // The focused button is about to disappear.
   }
   const isReleasing = !!known && !!runningRelease(known)
   const [title, text] = explainNoSuggestions(of)
@@ -179,7 +182,7 @@ function SuggestionsContent({
   )
 }
 
-/** Its release, with what it waits for and the buttons that stop it, stands above the tabs. */
+/** Summarizes the running experiment. Its release card, with the wait reason and stop buttons, is above the tabs. */
 function RunningExperiment({ trying, hasRelease }: { trying: Experiment; hasRelease: boolean }) {
   const { numbers, waiting, to_version: version, started_by: by } = trying
   return (

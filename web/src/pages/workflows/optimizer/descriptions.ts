@@ -1,17 +1,17 @@
-/** Suggestions in words. Pure. */
+/** Pure functions that describe optimizer suggestions. */
 
 import { count, pluralize } from "../../../format"
 import { renderInlineCode } from "../../../components/inlineCode"
 import type { SuggestionKindStats, ExperimentPlan, OptimizerState } from "./types"
 
-/** `1, 2 and 4` */
+/** Join items as in "1, 2 and 4". */
 export const formatList = (parts: (number | string)[]) =>
   [parts.slice(0, -1).join(", "), parts.at(-1)].filter(Boolean).join(" and ")
 
 export const nameSuggestions = (numbers: number[]) =>
   `suggestion${numbers.length === 1 ? "" : "s"} ${formatList(numbers)}`
 
-/** A text of the node, which writes an arrow as a terminal has it. */
+/** Render the node's text with inline code, replacing its ASCII arrows with "→". */
 export const renderSuggestionText = (text: string) =>
   renderInlineCode(text).map((part) => (typeof part === "string" ? part.replaceAll(" -> ", " → ") : part))
 
@@ -24,7 +24,7 @@ const UNITS: [seconds: number, name: string][] = [
   [60, "minute"],
 ]
 
-/** An estimate, in the biggest unit of which it has two. */
+/** Format an estimated duration in the largest unit that fits at least twice. */
 export function approximateDuration(seconds: number): string {
   const [size, name] = UNITS.find(([size]) => seconds >= 2 * size) ?? [1, "second"]
   return pluralize(Math.max(1, Math.round(seconds / size)), name)

@@ -1,10 +1,10 @@
-/** What the node says about the suggestions of a workflow. */
+/** API types for a workflow's optimizer suggestions. */
 
 import type { Definition, Json } from "../../../api"
 
 export interface Evidence {
   text: string
-  /** Whose executions it is of. */
+  /** The workflow version whose executions were analyzed. */
   version: number
   sql: string
   columns: string[]
@@ -14,7 +14,7 @@ export interface Evidence {
 export interface Suggestion {
   number: number
   kind: string
-  /** `waiting`: to be tried after another. */
+  /** `waiting` means that it is queued after another suggestion. */
   state: "open" | "waiting" | "trying"
   title: string
   promise: { text: string }
@@ -22,7 +22,7 @@ export interface Suggestion {
   assumes: string[]
   could_differ: string[]
   costs: string[]
-  /** Why `auto` leaves it out. */
+  /** The reason that automatic mode skips this suggestion. */
   needs_person: string | null
   found_at: string
 }
@@ -37,10 +37,10 @@ export interface Experiment {
   numbers: number[]
   waiting: number[]
   from_version: number
-  /** 0: its release has not begun. */
+  /** 0 until the release has started. */
   to_version: number
   started_at: string
-  /** Empty: `auto`. */
+  /** Empty if automatic mode started it. */
   started_by: string
   gives_up_at: string
   share: number
@@ -69,7 +69,7 @@ export interface SuggestionKindStats {
 export interface OptimizerState {
   id: string
   version: number
-  /** Why the cluster cannot suggest anything. */
+  /** The reason that the cluster cannot make suggestions. */
   missing: string | null
   looked_at: string | null
   is_stale: boolean
@@ -79,11 +79,11 @@ export interface OptimizerState {
   auto: {
     on: boolean
     by: string
-    /** Why it cannot be switched on. */
+    /** The reason that automatic mode cannot be enabled. */
     refused: string | null
-    /** Why it has gone off by itself. */
+    /** The reason that the cluster disabled automatic mode. */
     ended: string | null
-    /** Why it is on, and does nothing. */
+    /** The reason that automatic mode is enabled but idle. */
     hindered: string | null
     until: string | null
   }
@@ -98,7 +98,7 @@ export interface ExperimentPlan {
   steps: number[]
   every_s: number
   executions_a_day: number
-  /** At least. Null: nothing starts the workflow. */
+  /** The minimum duration, or null if the workflow has no recent executions. */
   takes_s: number | null
   gives_up_after_s: number
   warnings: string[]

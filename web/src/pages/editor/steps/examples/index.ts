@@ -1,4 +1,4 @@
-/** Workflows to begin with. Each runs with its `_samples` on a node that was started without options. */
+/** The example workflows. Each one runs with its `_samples` on a node with the default configuration. */
 
 import type { Definition } from "../../../../api"
 import loop from "./loop.json"
