@@ -1,5 +1,6 @@
 """The expressions and templates of language version 2.
 
-Start with `grammar.py`, whose docstring has the grammar. `operators.py` and `functions.py` implement the operations,
+Start with `grammar.py`, whose docstring has the grammar. Its parser reads tokens from `tokens.py`, and builds the
+result with `closures.py`. `operators.py` and `functions.py` implement the operations.
 `scope.py` holds the names and limits of an evaluation, and `templates.py` handles `{{ expression }}`.
 """

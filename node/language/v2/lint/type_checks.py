@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from node.language.definition import Definition, InputSpec, ValidationIssue
 from node.language.plan import Plan, StepPlan
-from node.language.v2.expressions.grammar import CompiledExpression, ExpressionParser, ExpressionToken
+from node.language.v2.expressions.grammar import CompiledExpression, ExpressionParser
 from node.language.v2.expressions.numeric_strings import (
     HOW_TO_CONVERT,
     HOW_TO_JOIN,
@@ -20,6 +20,7 @@ from node.language.v2.expressions.numeric_strings import (
 )
 from node.language.v2.expressions.scope import Closure
 from node.language.v2.expressions.templates import StepData, split_template
+from node.language.v2.expressions.tokens import ExpressionToken
 
 parsed_chars_max: Final = 200_000
 """Expressions beyond this total length are not checked, which bounds the time for a very large workflow."""

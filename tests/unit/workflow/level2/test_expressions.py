@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from node.language.v2.expressions import grammar
+from node.language.v2.expressions import closures
 from node.language.v2.expressions.functions import FUNCTIONS
 from node.language.v2.expressions.grammar import DEPTH_MAX, TEXT_MAX, compile_expression
 from node.language.v2.expressions.scope import (
@@ -235,7 +235,7 @@ def test_what_is_missing_is_passed_over_without_a_look_at_all_that_is_there(
         def __iter__(self) -> Any:
             raise AssertionError("read")
 
-    monkeypatch.setattr(grammar, "get_close_matches", None)
+    monkeypatch.setattr(closures, "get_close_matches", None)
     assert evaluate("inputs.factor ?? factor ?? 1", inputs={"rows": Unread()}) == 1.0
 
 
