@@ -6,6 +6,7 @@ Start with `loader.py` and `plan.py`, which turn a payload into a plan. `step_ty
 `shapes.py` validates their data.
 
 - `expressions/`: the expression grammar, operators, functions and templates.
+- `planner/`: the passes that `plan.py` runs.
 - `steps/`: the step implementations.
 - `formats/`: the `parse` and `format` steps.
 - `lineage/`: traced evaluation, for value lineage.

@@ -424,4 +424,4 @@ LEVEL2: Final[Mapping[str, StepType]] = MappingProxyType(
     {step_type.name: with_templates(step_type, SHAPES[step_type.name]) for step_type in _NATIVE_TYPES}
     | {name: with_templates(_adapt_level1_type(LEVEL1[name]), SHAPES[name]) for name in _SAME_AS_LEVEL1}
 )
-"""The built-in step types, except `task`, whose data names its function (node/language/v2/plan.py)."""
+"""The built-in step types, except `task`, whose data names its function (planner/step_graph.py)."""

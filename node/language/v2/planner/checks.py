@@ -1,0 +1,90 @@
+"""Validates the ports that edges use and the policies of steps."""
+
+from __future__ import annotations
+
+from node.language.policies.policy import PACKAGE_RESOURCES_MESSAGE, item_keys_in, wait_resources_message
+from node.language.steps.base import Step
+from node.language.v2.planner.step_graph import (
+    ERROR_PORT,
+    StepGraph,
+)
+from node.language.v2.step_types import shape_of
+from node.language.v2.steps.analytics import is_analytics_step
+from node.language.v2.steps.approval_forms import ports_of
+
+
+def check_ports(graph: StepGraph) -> None:
+    for index, edge in enumerate(graph.flows):
+        if edge.handle is None or edge.handle == ERROR_PORT:
+            continue
+        source = graph.steps[edge.source]
+        ports = _ports(source)
+        if ports is not None and edge.handle not in ports:
+            listed = ", ".join((*ports, ERROR_PORT))
+            graph.problem(
+                f"edges[{index}].sourceHandle",
+                f"{source.type} step {source.id!r} has no port {edge.handle!r}; it has {listed}",
+            )
+
+
+def _ports(step: Step) -> tuple[str, ...] | None:
+    """Return the step's named ports, or None if its result can select any port through `path`."""
+    shape = shape_of(step)
+    if shape is None or step.type in ("task", "http", "set", "visualization", "renderer", "sub_workflow"):
+        return None
+    if step.type == "switch":
+        cases = (step.data or {}).get("cases") or ()
+        return tuple(
+            case.get("output_path") or "default"
+            for case in cases
+            if case.get("output_path") or case.get("is_default")
+        )
+    if step.type == "approval":
+        return ports_of(step.data or {})
+    if step.type == "try_catch":
+        path = (step.data or {}).get("error_output_path")
+        return (path,) if path else ()
+    return shape.ports
+
+
+def check_hedges(graph: StepGraph) -> None:
+    for step in graph.steps.values():
+        if step.policy is None or not step.policy.hedge:
+            continue
+        effect = graph.effect(step, graph.step_type(step))
+        if effect not in ("pure", "read"):
+            text = "the step may write" if effect == "write" else "the step waits for something outside"
+            graph.problem(
+                f"{graph.path_of(step.id)}.policy.hedge",
+                f'{text}: only what computes or reads may run twice (`"effect": "read"` says that it does)',
+            )
+
+
+def check_resources(graph: StepGraph) -> None:
+    for step in graph.steps.values():
+        if step.policy is None or step.policy.resources is None:
+            continue
+        path, shape = f"{graph.path_of(step.id)}.policy.resources", shape_of(step)
+        if graph.effect(step, graph.step_type(step)) == "wait":
+            graph.problem(path, wait_resources_message(step.type))
+        elif graph.definition.package_of(step):
+            graph.problem(path, PACKAGE_RESOURCES_MESSAGE)
+        elif is_analytics_step(step, 2):
+            graph.problem(path, "analytics steps only wait for the tables, which have limits of their own")
+        elif shape is not None and shape.guard:
+            graph.problem(
+                path, f"{step.type} steps only watch the step that feeds them; give resources to that"
+            )
+
+
+def check_item_keys(graph: StepGraph) -> None:
+    for step in graph.steps.values():
+        scope = graph.scope_of[step.id]
+        if scope and not graph.is_reminder(scope):
+            continue
+        for key_path in item_keys_in(step.policy):
+            graph.problem(
+                f"{graph.path_of(step.id)}.policy.{key_path}",
+                f"the key reads item, but {step.id!r} is not in the body of a for_each or while_loop; "
+                "read inputs instead, or move the step into a loop",
+            )
