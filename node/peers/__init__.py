@@ -5,8 +5,12 @@ with `Mesh.add_route`, such as joining. A *peer connection* is one websocket bet
 (`raft`, `task` or `api`), so that a large payload never delays a heartbeat. This package does not handle membership,
 certificates (`node/identity`) or the meaning of frames.
 
-Start with `mesh.py`, which dials, accepts and tracks the connections. It builds on:
+Start with `mesh.py`, which is the interface to the connections. It builds on:
 
+    dialler.py, acceptor.py  outgoing and incoming connections
+    connection_table.py      the current connections and their handlers
+    access.py                removed members, replaced CAs and simulated partitions
+    background.py            background tasks
     port.py, port_client.py  the cluster port's server and client
     connection.py            one peer connection
     send_queue.py            its outgoing frames

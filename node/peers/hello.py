@@ -18,6 +18,16 @@ NODE_ID_LENGTH_MAX: Final = 64
 _TEXT_LENGTH_MAX: Final = 256
 
 
+class LocalNode(Struct, frozen=True):
+    """The identity that this node presents in handshakes. `instance` is random, and changes with every restart."""
+
+    node_id: str
+    cluster_id: str
+    version: str
+    instance: str
+    tls: bool
+
+
 class PeerHello(Struct, frozen=True, array_like=True):
     """The dialler's introduction. Add new fields last, with defaults."""
 

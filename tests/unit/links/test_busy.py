@@ -21,13 +21,13 @@ TASK = TrafficClass.TASK
 def test_a_node_that_takes_longer_than_a_first_dial_gets_its_link(run) -> None:
     async def work() -> None:
         async with ends("a", "b", tls=True, settings=quick(dial_timeout_s=0.2)) as (a, b):
-            greet = b.mesh._greet
+            greet = b.mesh._acceptor._greet
 
             async def slowly(*arguments):
                 await asyncio.sleep(0.5)
                 return await greet(*arguments)
 
-            b.mesh._greet = slowly
+            b.mesh._acceptor._greet = slowly
             a.mesh.want("b", TASK)
             await until(lambda: a.heard)
             assert a.heard[0] == ("up", "b")

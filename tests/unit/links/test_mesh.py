@@ -70,7 +70,7 @@ async def test_frames_of_one_turn_share_a_message() -> None:
     async with ends("a", "b") as (a, b):
         a.mesh.want("b", TASK)
         batches: list[int] = []
-        b.mesh._handlers[TASK].on_frames = lambda peer, frames: batches.append(len(frames))
+        b.mesh._table.handlers[TASK].on_frames = lambda peer, frames: batches.append(len(frames))
         await until(lambda: a.heard)
         for _ in range(100):
             a.mesh.send("b", TASK, b"x")
@@ -145,7 +145,7 @@ async def test_a_fault_of_a_handler_is_logged_and_the_link_lives_on(caplog: pyte
             heard.extend(frames)
             raise ValueError("a fault of ours")
 
-        b.mesh._handlers[TASK].on_frames = fail
+        b.mesh._table.handlers[TASK].on_frames = fail
         a.mesh.want("b", TASK)
         await until(lambda: a.heard)
         for number in (1, 2):
@@ -304,7 +304,7 @@ async def test_a_peer_that_lost_its_end_is_not_kept_out_by_the_others_belief() -
         zombie = b.mesh._pairs["a", TASK].link
         zombie.close = lambda reason: None  # type: ignore[method-assign]  # the connection stays, deaf
         zombie._socket.abort = lambda: None  # type: ignore[method-assign]
-        b.mesh._down(zombie, "lost")
+        b.mesh._table.down(zombie, "lost")
         b.mesh.want("a", TASK)
         await until(lambda: len(b.heard) == 3)
         assert a.heard[1] == ("down", "b", transcribed())
@@ -365,7 +365,7 @@ async def test_a_forgotten_peer_is_dialled_no_more() -> None:
 async def test_redials_back_off_with_jitter_up_to_the_ceiling() -> None:
     node = mesh("a", settings=quick(redial_s=0.05, redial_max_s=1.0))
     for failures, ceiling_s in [(1, 0.05), (2, 0.1), (5, 0.8), (6, 1.0), (1000, 1.0)]:
-        delays = [node._backoff_s(failures) for _ in range(300)]
+        delays = [node._dialler._backoff_s(failures) for _ in range(300)]
         assert 0.9 * ceiling_s < max(delays) <= ceiling_s
         assert min(delays) < 0.1 * ceiling_s
     await node.close()
@@ -384,7 +384,7 @@ async def test_links_that_break_all_the_time_end_alike_on_both_sides() -> None:
             links = [pair.link for pair in end.mesh._pairs.values() if pair.link]
             if links:
                 link = rng.choice(links)
-                link._socket.abort() if rng.random() < 0.5 else end.mesh._down(link, "cut")
+                link._socket.abort() if rng.random() < 0.5 else end.mesh._table.down(link, "cut")
             await asyncio.sleep(rng.random() * 0.01)
         by_id = {end.mesh.node_id: end for end in made}
 
@@ -410,7 +410,7 @@ async def test_a_fault_of_ours_in_the_background_is_raised_to_who_waits_for_it()
         raise ZeroDivisionError
 
     async with ends("a") as (a,):
-        a.mesh._spawn(fail(), "a fault")
+        a.mesh._tasks.spawn(fail(), "a fault")
         with pytest.raises(ZeroDivisionError):
             await asyncio.wait_for(a.mesh.wait_failed(), 5)
 
