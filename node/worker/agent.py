@@ -67,7 +67,7 @@ _BEAT_TOLERANCE_S: Final = 0.01  # A heartbeat can be slightly early or late.
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentSettings:
     """Timing settings of a worker. They match those of the leader
-    (node/coordinator/leader/workers/remote_workers.py).
+    (node/coordinator/leader/workers/sessions.py).
     """
 
     heartbeat_s: float = 0.5

@@ -22,8 +22,11 @@ from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import ExecutionView
 from node.coordinator.leader.leader import Leader
 from node.coordinator.leader.scheduling.dispatcher import Dispatcher
-from node.coordinator.leader.workers.remote_workers import RemoteSettings, RemoteWorkers
+from node.coordinator.leader.workers.member_recorder import MemberRecorder
+from node.coordinator.leader.workers.outcome_receiver import OutcomeReceiver
+from node.coordinator.leader.workers.remote_workers import RemoteWorkers
 from node.coordinator.leader.workers.reports import ReportHandler
+from node.coordinator.leader.workers.sessions import RemoteSettings
 from node.coordinator.leader.workers.takeover import TakeOver
 from node.coordinator.run import commands as c
 from node.coordinator.run.commands import executions
@@ -185,15 +188,15 @@ def a_leader_is_impatient() -> Patches:
 def a_member_gets_tasks_before_it_is_up() -> Patches:
     """MemberUp is not committed: the next leader does not know whom to ask."""
 
-    async def propose(self: RemoteWorkers, command: c.Command) -> Any:
+    async def propose(self: MemberRecorder, command: c.Command) -> Any:
         if isinstance(command, c.MemberUp):
             known = self._leader.membership.members.get(command.id)
             if known is not None:
                 return known
         return await real(self, command)
 
-    real = RemoteWorkers._propose
-    return [(RemoteWorkers, "_propose", propose)]
+    real = MemberRecorder.propose
+    return [(MemberRecorder, "propose", propose)]
 
 
 # ---- outcomes
@@ -202,15 +205,15 @@ def a_member_gets_tasks_before_it_is_up() -> Patches:
 @mutant()
 def outcomes_are_taken_before_they_are_committed() -> Patches:
     """The worker forgets what a leader that is deposed never committed."""
-    real = RemoteWorkers._on_outcomes
+    real = OutcomeReceiver.on_outcomes
 
-    def take(self: RemoteWorkers, peer: str, message: Outcomes) -> None:
+    def take(self: OutcomeReceiver, peer: str, message: Outcomes) -> None:
         if not self._pending_acks:
             self._loop.call_soon(self._acknowledge_outcomes)
         self._pending_acks.setdefault(peer, []).append(message.number)
         real(self, peer, message)
 
-    return [(RemoteWorkers, "_on_outcomes", take)]
+    return [(OutcomeReceiver, "on_outcomes", take)]
 
 
 @mutant()

@@ -484,13 +484,13 @@ async def test_one_majority_confirms_the_leader_for_the_heartbeats_of_many_worke
     workers = tuple([f"w{n}" for n in range(1, 31)])
     async with cluster_of(tmp_path, PLANS, workers=workers, behave=stays) as cluster:
         await asyncio.sleep(2)
-        confirm, asked = cluster.remote._confirm_leading, []
+        confirm, asked = cluster.remote._renewer._confirm_leading, []
 
         def count():
             asked.append(1)
             return confirm()
 
-        cluster.remote._confirm_leading = count
+        cluster.remote._renewer._confirm_leading = count
         before = len(cluster.net.sent(HeartbeatTaken))
         await asyncio.sleep(10)
         assert len(cluster.net.sent(HeartbeatTaken)) - before >= 19 * len(workers)

@@ -81,7 +81,7 @@ async def test_a_worker_that_runs_something_neither_rests_nor_lets_the_log(tmp_p
         await cluster.start("write")
         await rest(cluster)
         assert not cluster.rests
-        cluster.remote._stir = lambda: None
+        cluster.remote._renewer._stir = lambda: None
         await rest(cluster, 0.25)
         await asyncio.sleep(5)
         assert beats_of(cluster, "w1") == 10

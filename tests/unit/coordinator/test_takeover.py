@@ -514,7 +514,7 @@ async def test_losses_are_committed_before_the_member_is_down(tmp_path):
 
         replica.on_applied = look
         cluster.workers["w1"].stop()
-        await cluster.until(lambda: "w1" in cluster.remote._losing or cluster.remote.lost_total)
+        await cluster.until(lambda: "w1" in cluster.remote._members.losing or cluster.remote.lost_total)
         assert seen == []
         cluster.refusals = 1  # the log has no room for the losses, and a moment later it has
         await cluster.until(lambda: "MemberDown" in seen)
