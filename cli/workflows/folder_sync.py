@@ -52,6 +52,7 @@ from cli.workflows.folder_plan import (
     iterate_pages,
     make_plan,
 )
+from node.feature_levels import LABELS_LEVEL
 from node.language.versions.calls import find_sub_workflow_calls
 from node.language.versions.difference import Tree, change_to_json
 from node.language.versions.layout import as_json as json_of
@@ -59,11 +60,6 @@ from node.language.versions.layout import format_json_like
 from thaiyyal.client import ApiError, Client, WaitsForAgreement, Workflow
 
 _STATE_LABELS: Final = {"redrawn": "only redrawn", "in_release": "in a release"}
-_FEATURE_LEVEL_MIN: Final = 10
-"""The feature level that `apply` needs.
-
-Below it, a previously registered definition does not become live again, so reverting a file would have no effect.
-"""
 
 
 @click.command("export")
@@ -285,9 +281,9 @@ def _read(path: Path, on: dict[str, str]) -> WorkflowFolder:
 async def _check_level(client: Client) -> None:
     with suppress(ApiError):  # A caller who may not view the cluster finds out from the first registration.
         level = (await client.cluster.view()).feature_level
-        if level is not None and level < _FEATURE_LEVEL_MIN:
+        if level is not None and level < LABELS_LEVEL:  # Reverting a file would have no effect.
             raise exits.Stop(
-                f"apply needs feature level {_FEATURE_LEVEL_MIN}, "
+                f"apply needs feature level {LABELS_LEVEL}, "
                 f"and the cluster speaks {level}: upgrade all its nodes. "
                 "Until then: thaiyyal-node workflows register FILE",
                 exits.REFUSED,

@@ -12,8 +12,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
-LEVEL: Final = 7
-"""The feature level from which policies can refer to signers."""
 NAMESPACE: Final = "thaiyyal-workflow"
 """The SSH signature namespace. It prevents a signature of a commit or email from counting as one of a workflow."""
 HOW_TO_SIGN: Final = (

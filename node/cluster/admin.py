@@ -9,6 +9,7 @@ import msgspec
 from msgspec import Struct
 
 from node.cluster.regions.resilience_report import ResilienceReport
+from node.feature_levels import BASE_LEVEL
 
 MemberStatus = Literal["up", "deaf", "down", "joining", "unknown"]
 """The health of a member.
@@ -84,8 +85,8 @@ class ClusterView(Struct, frozen=True, kw_only=True):
     tasks_running: int | None
     slots: int
     next: str  # the autopilot's current action or blocker; "" if idle
-    feature_level: int = 1
-    feature_level_max: int = 1  # the highest level that any member supports
+    feature_level: int = BASE_LEVEL
+    feature_level_max: int = BASE_LEVEL  # the highest level that any member supports
     feature_level_held_by: list[str] = []  # members that do not support that level
     trust: str = ""  # the CA or key rotation in progress, and who blocks it; "" if none
 

@@ -13,14 +13,22 @@ import msgspec
 from node.coordinator.definition_cache import CompiledDefinition, CompileFunction, FeatureRequirement
 from node.coordinator.remote_step_types import python_steps
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.feature_levels import (
+from node.errors import Problem, RequestInvalid, TooLarge
+from node.feature_levels import (
     ANALYTICS_LEVEL,
+    APPROVAL_FORMS_LEVEL,
+    APPROVAL_QUORUM_LEVEL,
+    CLASSIFICATION_LEVEL,
     COST_LEVEL,
+    INPUT_FORMS_LEVEL,
+    LABELS_LEVEL,
     LEVEL_0_23,
+    PACKAGES_LEVEL,
+    POLICY_LABELS_LEVEL,
     REGIONS_LEVEL,
     TEMPLATES_LEVEL,
+    TEST_RUNS_LEVEL,
 )
-from node.errors import Problem, RequestInvalid, TooLarge
 from node.language import codec
 from node.language.definition import Definition, LoadError
 from node.language.inputs import bind_inputs
@@ -89,50 +97,60 @@ def feature_requirements_of(definition: Definition, control: ControlPlan) -> tup
     places = {step.id: f"nodes[{step.index}]" for step in definition.steps}
     needs = [
         FeatureRequirement(
-            5, f"{places[control.step_ids[step]]}.data", "an approval has `needed` or `not_starter`"
+            APPROVAL_QUORUM_LEVEL,
+            f"{places[control.step_ids[step]]}.data",
+            "an approval has `needed` or `not_starter`",
         )
         for step in control.deciders
     ]
     needs += [
-        FeatureRequirement(6, f"inputs.{spec.name}.{key}", f"an input has `{key}`")
+        FeatureRequirement(INPUT_FORMS_LEVEL, f"inputs.{spec.name}.{key}", f"an input has `{key}`")
         for spec in definition.inputs.values()
         for key in spec.new_keys
     ]
     needs += [
-        FeatureRequirement(6, f"nodes[{step.index}].data", "`link` is told whom it is sent to")
+        FeatureRequirement(
+            APPROVAL_FORMS_LEVEL, f"nodes[{step.index}].data", "`link` is told whom it is sent to"
+        )
         for step in definition.steps
         for expression in getattr(step.data, "expressions", ())
         if any(call.name == "link" and len(call.texts) > 1 for call in expression.calls)
     ]
     approvals = [step for step in definition.steps if step.type == "approval" and definition.level > 1]
     needs += [
-        FeatureRequirement(6, f"{places[step.id]}.data.{key}", f"an approval has `{key}`")
+        FeatureRequirement(APPROVAL_FORMS_LEVEL, f"{places[step.id]}.data.{key}", f"an approval has `{key}`")
         for step in approvals
         for key in approval_forms.KEYS
         if key in (step.raw or {})
     ]
     reminded = {edge.source for edge in definition.edges if edge.handle == approval_forms.REMIND}
     needs += [
-        FeatureRequirement(6, places[step.id], "steps stand behind the `remind` port of an approval")
+        FeatureRequirement(
+            APPROVAL_FORMS_LEVEL, places[step.id], "steps stand behind the `remind` port of an approval"
+        )
         for step in approvals
         if step.id in reminded
     ]
     if definition.classification.new_syntax_path:
         needs.append(
-            FeatureRequirement(8, definition.classification.new_syntax_path, "it has `class` or `subject`")
+            FeatureRequirement(
+                CLASSIFICATION_LEVEL, definition.classification.new_syntax_path, "it has `class` or `subject`"
+            )
         )
     if GIVEN in definition.step_types:
-        needs.append(FeatureRequirement(6, TEST_RUN_KEY, "it is a trial"))
+        needs.append(FeatureRequirement(TEST_RUNS_LEVEL, TEST_RUN_KEY, "it is a trial"))
         if not SAMPLED_TYPES.keys().isdisjoint(control.step_types):
             needs.append(FeatureRequirement(TEMPLATES_LEVEL, TEST_RUN_KEY, "it is a trial on a sample"))
     if without_region_labels(definition.limits.labels):
-        needs.append(FeatureRequirement(10, "policy.labels", "it has `labels` for all its steps"))
+        needs.append(
+            FeatureRequirement(POLICY_LABELS_LEVEL, "policy.labels", "it has `labels` for all its steps")
+        )
     needs += [
-        FeatureRequirement(10, place, "a sub-workflow is named with `@` or by a label")
+        FeatureRequirement(LABELS_LEVEL, place, "a sub-workflow is named with `@` or by a label")
         for place in version_label_paths(definition)
     ]
     if control.packages:
-        needs.append(FeatureRequirement(11, "packages", "it has steps of a package"))
+        needs.append(FeatureRequirement(PACKAGES_LEVEL, "packages", "it has steps of a package"))
     needs += [
         FeatureRequirement(ANALYTICS_LEVEL, places[step.id], HAS_ANALYTICS_STEP)
         for step in definition.steps

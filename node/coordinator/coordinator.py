@@ -66,6 +66,7 @@ from node.coordinator.state.store.history_copy import FetchRecord, HistoryCopier
 from node.coordinator.state.store.stores import RunBlocking, Stores
 from node.errors import Conflict, NotFound, NotLeader, Overloaded, ThaiyyalError, Unavailable
 from node.execution_duration import duration_s
+from node.feature_levels import EXTENDED_FIELDS_LEVEL
 from node.identity.chain_signatures import ChainSigner
 from node.values.references import HASH_BYTES, PayloadManifest
 from raft.driver import LeaderReady
@@ -577,7 +578,7 @@ class Coordinator:
     def caller_names(self, claimed: str) -> tuple[str, str]:
         """Return a command's (`by`, `claimed_by`): the caller's login, and the name that they claim."""
         by, claimed = resolve_actor(claimed)
-        return by, claimed if self.cluster_level() >= 2 else ""
+        return by, claimed if self.cluster_level() >= EXTENDED_FIELDS_LEVEL else ""
 
     async def cancel(self, execution_id: str, *, reason: str = "") -> ExecutionView:
         """Cancel an execution, durably on return. Raises NotFound, or Conflict if it has already ended."""

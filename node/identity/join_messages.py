@@ -11,6 +11,8 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
+from node.feature_levels import BASE_LEVEL
+
 CA_PATH: Final = "/cluster/ca"
 JOIN_PATH: Final = "/cluster/join"
 CALL_BYTES_MAX: Final = 64 * 1024  # a request for a certificate and a member's few fields
@@ -39,7 +41,7 @@ class JoinRequest(Struct, frozen=True, kw_only=True):
     slots: int = 0
     queues: list[str] | None = None  # None: every queue
     labels: dict[str, str] = {}
-    level: int = 1  # the highest feature level that it supports
+    level: int = BASE_LEVEL  # the highest feature level that it supports
 
 
 class JoinCall(Struct, frozen=True, kw_only=True):

@@ -16,6 +16,7 @@ from functools import lru_cache
 from typing import Final
 
 from node.errors import Problem, RequestInvalid
+from node.feature_levels import EXPRESSIONS_0_2_LEVEL, EXPRESSIONS_0_3_LEVEL
 from node.language import codec
 from node.language.v2.expressions.functions import text_of
 from node.language.v2.expressions.grammar import compile_expression
@@ -212,8 +213,8 @@ def compute_keys_or_shared(
     0.1.0, and below 3 as in 0.2.0. None selects the current behaviour.
     """
     token, token_0_2 = (
-        emulate_release_0_1.set(level is not None and level < 2),
-        emulate_release_0_2.set(level is not None and level < 3),
+        emulate_release_0_1.set(level is not None and level < EXPRESSIONS_0_2_LEVEL),
+        emulate_release_0_2.set(level is not None and level < EXPRESSIONS_0_3_LEVEL),
     )
     try:
         return compute_policy_keys(expressions, context, tenant, execution_id)

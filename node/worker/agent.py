@@ -27,6 +27,7 @@ from msgspec.structs import replace
 
 from node.beat import next_beat
 from node.errors import ThaiyyalError
+from node.feature_levels import UNANNOUNCED_LEVEL
 from node.language.messages import StepError
 from node.worker.capabilities import WorkerCapabilities
 from node.worker.messages import AttemptLoss, LostCode, TaskFrame, TaskHeartbeat, TaskKey, TaskOutcome
@@ -173,7 +174,7 @@ class WorkerAgent:
         self.session: Final = f"{rng.getrandbits(64):016x}"
         self.term = 0
         self.leader_id: str | None = None
-        self.cluster_level = 1  # the highest feature level that a leader has announced
+        self.cluster_level = UNANNOUNCED_LEVEL  # the highest feature level that a leader has announced
         self._epoch = 0
         self._accepted = False
         self._welcomed = False  # in this epoch

@@ -17,6 +17,8 @@ from __future__ import annotations
 
 import gc
 
+from node.feature_levels import EXTENDED_VALUES_LEVEL, LONG_LOOPS_LEVEL
+
 if __name__ == "__main__":
     gc.disable()  # Imports create almost no garbage. The end of this file enables the collector again.
 
@@ -319,7 +321,7 @@ class RunnerRuntime:
         words = self._words
         self._cpu_running = attempt
         current_attempt.set(attempt)
-        use_legacy_encoding.set(attempt.task.level < 2)
+        use_legacy_encoding.set(attempt.task.level < EXTENDED_VALUES_LEVEL)
         cpu_before = time.thread_time_ns()
         started_ns = time.monotonic_ns()
         words[CPU_STARTED_NS] = started_ns
@@ -392,7 +394,7 @@ class RunnerRuntime:
         outcome = msgspec.structs.replace(outcome, error=error, usage=usage)
         encoded = _encode(outcome)
         limit = self._settings.result_bytes_max
-        if outcome.spawn is not None and attempt.task.level >= 3:
+        if outcome.spawn is not None and attempt.task.level >= LONG_LOOPS_LEVEL:
             limit = self._settings.loop_bytes_max
         if len(encoded) > limit:
             encoded = _encode(self._too_large(attempt, outcome, len(encoded), limit))

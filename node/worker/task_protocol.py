@@ -22,6 +22,7 @@ from typing import Final, Protocol
 import msgspec
 from msgspec import Struct
 
+from node.feature_levels import BASE_LEVEL
 from node.identity.node_roles import NodeRole, may_send
 from node.resource_offer import ResourceOffer
 from node.worker.capabilities import WorkerCapabilities
@@ -45,7 +46,7 @@ class WorkerInfo(Struct, frozen=True, array_like=True, kw_only=True):
     slots: int
     queues: list[str] | None = None  # None: every queue
     labels: dict[str, str] = {}
-    level: int = 1  # the highest feature level that it supports
+    level: int = BASE_LEVEL  # the highest feature level that it supports
     means: WorkerCapabilities | None = None  # not stored in the record; older releases omit it
     offer: ResourceOffer | None = None  # None: it takes no step with `resources`
 
@@ -59,7 +60,7 @@ class Lead(Struct, frozen=True, array_like=True, tag=1):
     term: int
     leader_id: str
     time: float  # cluster time
-    level: int = 1  # feature level of the cluster
+    level: int = BASE_LEVEL  # feature level of the cluster
 
 
 class Welcome(Struct, frozen=True, array_like=True, tag=2):
@@ -107,7 +108,7 @@ class HeartbeatTaken(Struct, frozen=True, array_like=True, tag=7):
     epoch: int
     echo: float  # Heartbeat.sent_at
     time: float  # cluster time
-    level: int = 1  # feature level of the cluster
+    level: int = BASE_LEVEL  # feature level of the cluster
     vault: int = 0  # as in `Tasks`, for attempts that are already running
     rests: bool = False  # The cluster is idle, so a worker without tasks may use `rest_heartbeat_s`.
 

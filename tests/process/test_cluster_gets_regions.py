@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from node.coordinator.state.feature_levels import REGIONS_LEVEL
+from node.feature_levels import REGIONS_LEVEL
 from tests.cluster_load import Load, check_logs
 from tests.cluster_process import Cluster
 from tests.process.test_upgrade import LONG_RUN, OPTIONS, RATE_PAUSE_S, Release, level, order, upgrade

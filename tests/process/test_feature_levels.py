@@ -8,13 +8,7 @@ from urllib.error import HTTPError
 
 import pytest
 
-from node.coordinator.state.feature_levels import (
-    COST_LEVEL,
-    GRAPHQL_LEVEL,
-    RECORDING_LEVEL,
-    REGIONS_LEVEL,
-    TEMPLATES_LEVEL,
-)
+from node.feature_levels import COST_LEVEL, GRAPHQL_LEVEL, RECORDING_LEVEL, REGIONS_LEVEL, TEMPLATES_LEVEL
 from tests.features.templates.to_be_used import greeting, put
 from tests.marked import flow, node_options, step
 from tests.node_process import ROOT, NodeProcess, PatchedNode, run_cli

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import ast
 import re
+from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
 from typing import Final
+
+import pytest
 
 ROOT: Final = Path(__file__).parents[2]
 PACKAGES: Final = ("cli", "node", "raft", "gossip", "thaiyyal")
@@ -68,3 +72,73 @@ def test_the_console_makes_no_markup_of_texts_and_listens_to_no_other_window() -
     markup = ("dangerouslySetInnerHTML", "innerHTML", "outerHTML", "insertAdjacentHTML", "document.write")
     assert having(console(), *markup) == set()
     assert having(console(), 'window.addEventListener("message"', "window.onmessage") == set()
+
+
+LEVEL_NAME: Final = re.compile(r"(\b|_)(level(_min|_max)?|FeatureRequirement|RaiseLevel)$", re.IGNORECASE)
+OTHER_LEVEL_NAME: Final = re.compile(r"(zlib|compression|log)_level$", re.IGNORECASE)
+CLUSTER_LEVEL_NAME: Final = re.compile(r"(state|task|node|member|info)\.level$|_level$")
+
+
+def numbers_with_names(tree: ast.AST) -> Iterator[tuple[int, str, bool]]:
+    """Yield each integer literal, the name that it is used with, and whether that use is a comparison."""
+    for node in ast.walk(tree):
+        match node:
+            case ast.Compare(left=left, comparators=rest):
+                pairs = [(name, value) for name in (left, *rest) for value in (left, *rest)]
+            case ast.Assign(targets=[name], value=value) | ast.AnnAssign(target=name, value=value):
+                pairs = [(name, value)]
+            case ast.Call(func=name, args=[value, *_]):
+                pairs = [(name, value)]
+            case ast.keyword(arg=str(keyword), value=value):
+                pairs = [(ast.Name(keyword), value)]
+            case ast.arguments():
+                names = [ast.Name(each.arg) for each in (*node.posonlyargs, *node.args, *node.kwonlyargs)]
+                pairs = list(zip(reversed(names), reversed(node.defaults + node.kw_defaults), strict=False))
+            case _:
+                continue
+        for name, value in pairs:
+            if isinstance(value, ast.Constant) and type(value.value) is int:
+                yield value.value, ast.unparse(name).removesuffix("()"), isinstance(node, ast.Compare)
+
+
+def bare_feature_levels(source: str) -> Iterator[str]:
+    """Yield the names that are used with a bare cluster feature level number.
+
+    The language version is also called `level`. So a comparison with 1 or 2 counts only if the name is unambiguous.
+    """
+    for number, name, is_comparison in numbers_with_names(ast.parse(source)):
+        may_be_language = is_comparison and number <= 2 and not CLUSTER_LEVEL_NAME.search(name)
+        if number and LEVEL_NAME.search(name) and not OTHER_LEVEL_NAME.search(name) and not may_be_language:
+            yield name
+
+
+def test_cluster_feature_levels_are_named() -> None:
+    found = [
+        (path, name)
+        for path, text in python().items()
+        if path.startswith(("node/", "cli/"))
+        and not path.startswith(("node/language/", "node/feature_levels.py"))
+        and ("level" in text.lower() or "FeatureRequirement" in text)
+        for name in bare_feature_levels(text)
+    ]
+    highest_supported = ("node/coordinator/state/feature_levels.py", "LEVEL")
+    assert found == [highest_supported], "use a constant from node/feature_levels.py"
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "level >= 5",
+        "leader.cluster_level() < 2",
+        "attempt.task.level < 2",
+        "1 < call.node.level() < COST_LEVEL",
+        "leader.check_level(7)",
+        "FeatureRequirement(6, path, reason)",
+        "feature_level = 6",
+        "LEVEL: Final = 9",
+        "Lead(level=3)",
+        "def join(id, level=1, *, role): ...",
+    ],
+)
+def test_a_bare_feature_level_is_detected(source: str) -> None:
+    assert list(bare_feature_levels(source))

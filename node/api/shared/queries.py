@@ -19,6 +19,7 @@ from node.coordinator.engine import (
 from node.coordinator.leader.operations.approvals import ApprovalRequestView, read_approval_request
 from node.coordinator.leader.operations.signals import StepLocation
 from node.errors import Conflict, NotFound, OutcomeUnknown
+from node.feature_levels import IDEMPOTENCY_KEYS_LEVEL
 from node.values.fields import BigValue, Plain
 from thaiyyal.api.workflows.names import VersionPin
 
@@ -173,7 +174,7 @@ class SendSignal(Mutation[ExecutionView], frozen=True, tag=2):
                 self.execution_id, self.name, self.payload, key=self.key, at=at, require_path=require_path
             )
         except Conflict as error:
-            if not in_doubt or leader.cluster_level() >= 2:  # from feature level 2, the history has the key
+            if not in_doubt or leader.cluster_level() >= IDEMPOTENCY_KEYS_LEVEL:  # the history has the key
                 raise
             raise OutcomeUnknown(
                 f"{error.message}; it may have taken this signal before: its history tells"

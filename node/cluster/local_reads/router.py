@@ -25,8 +25,8 @@ from node.cluster.local_reads.request_context import current_regional_request
 from node.cluster.local_reads.topology import RegionTopology
 from node.cluster.rpc import wire as engine_wire
 from node.coordinator.engine import ExecutionEvent, ReplicaFreshness
-from node.coordinator.state.feature_levels import REGIONS_LEVEL
 from node.errors import Forbidden, NotFound, RequestInvalid, ThaiyyalError, Unavailable
+from node.feature_levels import REGIONS_LEVEL
 
 changes_tracked_max: Final = 10_000
 """The maximum number of resources for which a node remembers the log index of its last change."""

@@ -20,6 +20,7 @@ from node.cluster.vault_manager import VaultManager
 from node.coordinator.engine import StepView
 from node.coordinator.state.feature_levels import LEVEL
 from node.errors import Forbidden, RequestInvalid, Unavailable
+from node.feature_levels import CLASSIFICATION_LEVEL, EXTENDED_VALUES_LEVEL
 from node.language.codec import CodecError, to_legacy_encoding
 from node.values.classified_format import (
     CLASSIFIED_TOKEN_PREFIX,
@@ -65,7 +66,7 @@ class ValueCrypto:
     @property
     def has_older_members(self) -> bool:
         """Whether incoming values must be readable by release 0.1.0."""
-        return self._level() < 2
+        return self._level() < EXTENDED_VALUES_LEVEL
 
     def for_members(self, value: bytes) -> bytes:
         """Re-encode a value if necessary, so that all members can read it. Raises `RequestInvalid`."""
@@ -88,7 +89,7 @@ class ValueCrypto:
         With `or_unheard`, allow for a first classification that this node has not seen yet.
         """
         return self.can_classify and (
-            self._vault.has_class_key(tenant) or (or_unheard and self._level() >= 8)
+            self._vault.has_class_key(tenant) or (or_unheard and self._level() >= CLASSIFICATION_LEVEL)
         )
 
     async def class_key(self, tenant: str) -> bytes:

@@ -15,8 +15,8 @@ from node.cluster.regions.leader_placement import RegionObservation
 from node.cluster.regions.start_counter import StartCounter
 from node.cluster.regions.voter_placement import SPREAD_VOTERS
 from node.coordinator.run.commands.regions import SetHome
-from node.coordinator.state.feature_levels import REGIONS_LEVEL
 from node.errors import ThaiyyalError
+from node.feature_levels import REGIONS_LEVEL
 from node.sites import site_of
 
 log = logging.getLogger(__name__)

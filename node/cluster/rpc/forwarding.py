@@ -102,8 +102,9 @@ from node.coordinator.engine import (
     ReplicaFreshness,
     StartRequest,
 )
-from node.coordinator.state.feature_levels import GRAPHQL_LEVEL, LEVEL
+from node.coordinator.state.feature_levels import LEVEL
 from node.errors import NotLeader, OutcomeUnknown, Overloaded, ThaiyyalError, Unavailable
+from node.feature_levels import GRAPHQL_LEVEL
 
 T = TypeVar("T")
 

@@ -40,6 +40,7 @@ from typing import (
 import msgspec
 from msgspec import Struct
 
+from node.feature_levels import BASE_LEVEL
 from node.identity.node_roles import rule_of
 
 if TYPE_CHECKING:
@@ -82,7 +83,7 @@ class Mutation(Struct, Generic[A], frozen=True, array_like=True):
 
     method: ClassVar[str] = COMMAND
     asked_by: ClassVar[Literal["voters", "any node"]] = "voters"
-    feature_level: ClassVar[int] = 1
+    feature_level: ClassVar[int] = BASE_LEVEL
     """The required cluster feature level, for a mutation whose tag has no command that declares one."""
     is_remembered: ClassVar[bool] = True
     """Whether a duplicate gets the first response. If not, it is executed again and the state must detect it."""

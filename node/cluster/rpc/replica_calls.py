@@ -12,9 +12,10 @@ from node.cluster.leader_watch import LeaderWatch
 from node.cluster.pki.certificate_signer import ADMIT, ADMIT_WITNESS, decode_admission, witness_too_early
 from node.coordinator.change_feed import FeedPiece
 from node.coordinator.coordinator import Coordinator
-from node.coordinator.state.feature_levels import REGIONS_LEVEL, level_support
+from node.coordinator.state.feature_levels import level_support
 from node.coordinator.state.store.history_copy import join_chunks
 from node.errors import ThaiyyalError, Unavailable
+from node.feature_levels import REGIONS_LEVEL
 from node.peers.rpc import PeerRpc
 
 PLAN: Final = "plan"

@@ -16,8 +16,9 @@ from node.coordinator.state.cluster.members import (
     token_id,
 )
 from node.coordinator.state.cluster.trust import Trust
-from node.coordinator.state.feature_levels import COST_LEVEL, level_support
+from node.coordinator.state.feature_levels import level_support
 from node.errors import RequestInvalid
+from node.feature_levels import BASE_LEVEL, CLASSIFICATION_LEVEL, COST_LEVEL
 from node.tenants import key_of, name_of, own_tenant
 
 if TYPE_CHECKING:
@@ -84,7 +85,7 @@ async def member_up(
     slots: int,
     queues: list[str] | None = None,
     labels: dict[str, str] | None = None,
-    level: int = 1,
+    level: int = BASE_LEVEL,
 ) -> ClusterMember:
     """Record that a member is up. In a cluster without members, it becomes the founder.
 
@@ -220,7 +221,7 @@ async def put_encrypted(
 ) -> None:
     """Store an encrypted data key or secret (see `Vault.put`). Raises Conflict or Overloaded."""
     if kind == "classes":
-        coordinator.check_level(8)
+        coordinator.check_level(CLASSIFICATION_LEVEL)
     command = c.PutVaultRow(tenant, kind, name, value, instead_of)
     await coordinator.propose(command, size=len(value) + len(instead_of or b"") + len(name))
 

@@ -52,9 +52,9 @@ from node.coordinator.settings import Settings
 from node.coordinator.state.cluster.members import MembershipTables
 from node.coordinator.state.effects import Effects, ReadyAttempt, TimerSet
 from node.coordinator.state.executions.enum_constants import STAGE_ACTIVE
-from node.coordinator.state.feature_levels import ANALYTICS_LEVEL
 from node.coordinator.state.flow_control.breakers import BreakerRules
 from node.coordinator.state.state import AttemptKey, Execution, Stage, State, is_doomed, scopes_of
+from node.feature_levels import ANALYTICS_LEVEL
 from node.worker.messages import AttemptLoss
 
 log = logging.getLogger(__name__)

@@ -33,7 +33,6 @@ from node.coordinator.state.effects import Effects, TimerKey, TimerSet
 from node.coordinator.state.executions.active_time import DECLARED_STAGES, count_wait
 from node.coordinator.state.executions.breakpoints import BreakpointStop
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.feature_levels import ANALYTICS_LEVEL, LEVEL_0_23
 from node.coordinator.state.flow_control.slots import SlotKey, SlotLocation
 from node.coordinator.state.state import (
     PHASE_MASK,
@@ -48,6 +47,7 @@ from node.coordinator.state.state import (
     is_doomed,
     scope_at,
 )
+from node.feature_levels import ANALYTICS_LEVEL, IN_DOUBT_WRITES_LEVEL, LEVEL_0_23
 from node.values.references import REFERENCE_MARKER
 
 _GOLDEN: Final = 0.6180339887498949
@@ -191,7 +191,11 @@ class Transition(ApplyContext):
         if (scope.body or scope.kept or scope.doubts) and phase == SegmentPhase.DONE:
             if scope.kept:
                 self.discard_loop_progress(x, scope, segment)
-            if scope.body and 3 <= self.state.level < LEVEL_0_23 and program.writes[segment]:
+            if (
+                scope.body
+                and IN_DOUBT_WRITES_LEVEL <= self.state.level < LEVEL_0_23
+                and program.writes[segment]
+            ):
                 end = in_doubt_writes.key_suffix(x, program, scope, attempt)
                 scope.doubts = scope.doubts or {}
                 scope.doubts[segment] = end  # in case the whole body reruns; see `save_partial_iteration`

@@ -26,6 +26,7 @@ import msgspec
 from msgspec import Struct
 
 from node.caller import LoggedCaller
+from node.feature_levels import BASE_LEVEL
 
 
 class AuditDescription(NamedTuple):
@@ -47,7 +48,7 @@ class Command(Struct, frozen=True, array_like=True):
     `apply` must be deterministic: it uses only the state, the `ApplyContext` and the command.
     """
 
-    feature_level: ClassVar[int] = 1
+    feature_level: ClassVar[int] = BASE_LEVEL
     """The feature level that introduces the command. The command is rejected until every member supports it."""
 
     def apply(self, at: Any) -> object:

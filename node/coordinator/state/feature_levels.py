@@ -7,8 +7,8 @@ cluster's level to the lowest of these. Members that are down count with their l
 The level is replicated and never decreases. A version that does not support it stops before changing anything.
 
 A release that needs a new level increases it by one. New commands do so automatically (`Schema.level`). For new fields
-and rules, raise `LEVEL` and check `Coordinator.cluster_level` before using them. See
-docs/adr/0011-versions-and-upgrades.md. This module is pure.
+and rules, raise `LEVEL` and check `Coordinator.cluster_level` before using them. Name the level in
+node/feature_levels.py. See docs/adr/0011-versions-and-upgrades.md. This module is pure.
 """
 
 from __future__ import annotations
@@ -18,42 +18,11 @@ from typing import Final, NamedTuple
 
 from node.coordinator.state.cluster.members import ClusterMember
 from node.errors import Conflict, ThaiyyalError, Unavailable
+from node.feature_levels import BASE_LEVEL
+from node.feature_levels import COST_LEVEL as COST_LEVEL  # for leader/workers/remote_workers.py
 
 LEVEL: Final = 20
-"""The highest feature level that any field or rule requires. Each level adds the following:
-
-- 1: Everything in release 0.1.0.
-- 2: New fields of commands and rows (noted at each field), and new kinds of values. Below this level, the fields keep
-  their defaults and values use the 0.1.0 format (`codec.for_older`).
-- 3: Loops that continue after a failure, and loops that are longer than the history.
-- 4: Executions started by triggers.
-- 5: Approvals with several approvers, and change requests.
-- 6: Approval forms, reminders and delegation. Drafts and test runs.
-- 7: Step policies, workload identity, linked secrets and signed workflows. Variables downstream of an error port.
-- 8: Data classes and key rows. A loop's failure is not attributed to the step after it.
-- 9: Audit log segments and their readers.
-- 10: Workflow labels, canary releases, and migration of executions to another version.
-- 11: Step packages, connections, and the triggers of packages.
-- 12: GraphQL: batched reads, the change feed, trusted documents, and tokens restricted to those.
-- 13: Analytics: each attempt's node and waits in the journal, SLOs, saved queries and imported logs.
-- 14: Steps with `resources`, occupied and metered usage, node uptime, CPU and memory quotas, shares, prices and
-  budgets.
-- 15: Recordings of executions, and forks from any event.
-- 16: Template catalogues, and test runs on sample data.
-- 17: Breakpoints.
-- 18: Optimizer suggestions and experiments. Read attempts record a hash of their input.
-- 19: Regions, their drains and drills, and steps that name a region.
-- 20: All formats and rules that version 0.23 adds.
-"""
-GRAPHQL_LEVEL: Final = 12
-ANALYTICS_LEVEL: Final = 13
-COST_LEVEL: Final = 14
-RECORDING_LEVEL: Final = 15
-TEMPLATES_LEVEL: Final = 16
-BREAKPOINTS_LEVEL: Final = 17
-OPTIMIZING_LEVEL: Final = 18
-REGIONS_LEVEL: Final = 19
-LEVEL_0_23: Final = 20
+"""The highest feature level that any field or rule requires. node/feature_levels.py describes each level."""
 
 
 class LevelUnknown(ThaiyyalError):
@@ -83,9 +52,9 @@ class LevelSupport(NamedTuple):
 def level_support(members: Iterable[ClusterMember]) -> LevelSupport:
     """Return the level that all members support and the highest that any supports. Both are 1 without members."""
     levels = {member.id: member.level for member in members}
-    highest = max(levels.values(), default=1)
+    highest = max(levels.values(), default=BASE_LEVEL)
     behind = tuple(sorted(id for id, level in levels.items() if level < highest))
-    return LevelSupport(min(levels.values(), default=1), highest, behind)
+    return LevelSupport(min(levels.values(), default=BASE_LEVEL), highest, behind)
 
 
 def level_not_reached_error(level: int, members: Iterable[ClusterMember]) -> ThaiyyalError:

@@ -12,7 +12,6 @@ from node.coordinator.state.executions.active_time import DECLARED_STAGES
 from node.coordinator.state.executions.approval_request import WAITING
 from node.coordinator.state.executions.breakpoints import Breakpoints
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.flow_control.breakers import ParkedAttempt
 from node.coordinator.state.flow_control.slots import SlotIndex
 from node.coordinator.state.state import (
@@ -32,6 +31,7 @@ from node.coordinator.state.state import (
     partial_body_bytes,
     scopes_of,
 )
+from node.feature_levels import LEVEL_0_23
 
 
 def check_invariants(state: State) -> None:

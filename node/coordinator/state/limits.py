@@ -17,6 +17,7 @@ from node.coordinator.state.executions.deadletters import DeadLetterLimits
 from node.coordinator.state.flow_control.keyed_state import KeyedLimits
 from node.coordinator.state.resources.payloads import PayloadLimits
 from node.coordinator.state.resources.vault import VaultLimits
+from node.feature_levels import CLASSIFICATION_LEVEL
 
 
 class KvLimits(Struct, array_like=True, frozen=True, kw_only=True):
@@ -163,4 +164,4 @@ class Limits(Struct, array_like=True, frozen=True, kw_only=True):
 
     def at_level(self, level: int) -> Limits:
         """Return the limits with the fields of higher feature levels reset, because older members would drop those."""
-        return self if level >= 8 else replace(self, data=DataLimits())
+        return self if level >= CLASSIFICATION_LEVEL else replace(self, data=DataLimits())

@@ -34,6 +34,7 @@ from node.coordinator.state.resources.vault import VAULT
 from node.coordinator.state.resources.workflows import DELETED, WORKFLOWS
 from node.coordinator.state.state import DEDUPE, DEFINITIONS, LEVEL, PAUSED_QUEUES, State
 from node.coordinator.state.tables import SingleRowTable, Table
+from node.feature_levels import BASE_LEVEL
 
 Tables = Sequence[Table[Any] | SingleRowTable]
 
@@ -105,7 +106,7 @@ class Schema:
 
     def level_of(self, tag: int | str | None) -> int:
         """Return the feature level that introduces the command with this tag."""
-        return self._levels.get(tag, 1)
+        return self._levels.get(tag, BASE_LEVEL)
 
     def state(self) -> State:
         """Return an empty `State`."""

@@ -56,6 +56,7 @@ from node.coordinator.state.resources.releases import CountsKey, ReleaseCounts
 from node.coordinator.state.resources.vault import VaultTable
 from node.coordinator.state.resources.workflows import NO_DRAW, DeletedWorkflow, WorkflowRows
 from node.coordinator.state.tables import Columns, Rows, SingleRowTable, SqliteTable, Table, encode
+from node.feature_levels import BASE_LEVEL
 from node.language.messages import ControlPlan, ResourceSize, Spawn, StepError, WorkflowClassification
 
 ScopeKey = tuple[int, tuple[int, ...]]  # (body, loop path)
@@ -553,7 +554,7 @@ class State:
         self.requests = ChangeRequests()
         self.paused_queues: Rows[str, PauseInfo] = Rows()  # their tasks are not dispatched
         self.limits = Limits()
-        self.level: int = 1  # the cluster feature level; never decreases
+        self.level: int = BASE_LEVEL  # the cluster feature level; never decreases
         self._rules = rules_in_force(self.level, self.limits)
         # for the store; not part of what is compared between replicas
         self.changed: dict[int, Execution] = {}  # ended ones too

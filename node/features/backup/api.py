@@ -12,13 +12,12 @@ from node.api.responses.replies import AnyReply, Reply, StreamReply
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.errors import Overloaded, ThaiyyalError
+from node.feature_levels import AUDIT_LOG_LEVEL, LEVEL_0_23
 from node.features.backup.format import BACKUP_MAGIC, BackupDecoder
 from thaiyyal.api.backup import KEYS_HEADER
 
 TAG: Final = "cluster"
-_SEGMENTS_LEVEL: Final = 9
 
 log = logging.getLogger(__name__)
 
@@ -54,7 +53,7 @@ async def backup(call: Call) -> AnyReply:
     if with_logs:
         call.check_level(LEVEL_0_23, "backups with step logs")
     # Below this feature level there are no audit segments, and the leader may not know the option.
-    with_audit = with_audit and call.node.level() >= _SEGMENTS_LEVEL
+    with_audit = with_audit and call.node.level() >= AUDIT_LOG_LEVEL
     if call.request.method == "HEAD":
         return Reply(b"", content_type="application/octet-stream")
     backups = call.server.singleton(_ActiveBackups)

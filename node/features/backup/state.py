@@ -8,6 +8,7 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import InternalCommand
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.state import Execution
+from node.feature_levels import RESUME_AFTER_RESTORE_LEVEL
 from node.language.messages import StepError
 
 
@@ -17,7 +18,7 @@ class ResumeAfterRestore(InternalCommand, frozen=True, tag=132):
     It also terminates the live executions whose keys are missing.
     """
 
-    feature_level: ClassVar[int] = 4
+    feature_level: ClassVar[int] = RESUME_AFTER_RESTORE_LEVEL
 
     def apply(self, t: Transition) -> None:
         for rows in t.state.more.values():

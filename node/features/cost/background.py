@@ -12,8 +12,8 @@ from node.cluster.background import BackgroundService, NodeContext
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.run.commands import CountNodeTime
 from node.coordinator.state.cost.node_time import COUNT_EVERY_S
-from node.coordinator.state.feature_levels import COST_LEVEL
 from node.errors import ThaiyyalError
+from node.feature_levels import COST_LEVEL
 from node.features.cost.budgets.monitor import BudgetMonitor
 
 CHECK_EVERY_S: Final = 10.0

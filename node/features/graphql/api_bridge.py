@@ -27,8 +27,8 @@ from node.api.router import Route
 from node.api.server import ApiRequest, ApiServer, Call
 from node.authorization.permissions import Permission
 from node.caller import acting_as
-from node.coordinator.state.feature_levels import GRAPHQL_LEVEL
 from node.errors import OutcomeUnknown, ThaiyyalError, TooLarge, Unavailable
+from node.feature_levels import GRAPHQL_LEVEL
 from node.features.graphql.background import GraphqlResolverService
 from node.features.graphql.cursors import cursor_of
 from node.features.graphql.queries import PollChanges

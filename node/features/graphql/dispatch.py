@@ -18,8 +18,8 @@ from node.api.responses.problems import ApiError, problem_object
 from node.api.responses.replies import AnyReply, Reply, StreamReply
 from node.api.server import Call
 from node.caller import masked_reads
-from node.coordinator.state.feature_levels import GRAPHQL_LEVEL
 from node.errors import NotFound, Overloaded, ThaiyyalError, Unavailable
+from node.feature_levels import GRAPHQL_LEVEL
 from node.features.graphql import execution_streams
 from node.features.graphql.api_bridge import GraphqlApiBridge, inner_call
 from node.features.graphql.background import GraphqlResolverService

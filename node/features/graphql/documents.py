@@ -28,8 +28,8 @@ from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
-from node.coordinator.state.feature_levels import GRAPHQL_LEVEL
 from node.errors import Problem, RequestInvalid
+from node.feature_levels import GRAPHQL_LEVEL
 from node.features.graphql.api_bridge import GraphqlApiBridge
 from node.features.graphql.background import GraphqlResolverService
 from node.features.graphql.queries import (

@@ -10,9 +10,9 @@ from msgspec import Struct
 
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command
-from node.coordinator.state.feature_levels import GRAPHQL_LEVEL
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
+from node.feature_levels import GRAPHQL_LEVEL
 
 PREFIX: Final = "sha256:"
 documents_max: Final = 1000

@@ -10,7 +10,7 @@ from node.api.ids import new_execution_id
 from node.api.responses.problems import invalid_value
 from node.api.server import Call
 from node.errors import Conflict
-from node.features.kv.state import CLASSIFICATION_LEVEL
+from node.feature_levels import CLASSIFICATION_LEVEL
 from node.language.messages import NewDataKey
 from node.values.class_keys import ClassEncryptor, ClassKeys, hash_subjects, new_seed
 from node.values.classified_format import DataClasses, KeyScope, merge_classes

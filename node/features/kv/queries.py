@@ -16,6 +16,7 @@ from node.cluster.rpc.queries import Mutation, OnceDigest, Query
 from node.coordinator.leader.security.classification import check_classification
 from node.coordinator.leader.security.key_release import release_keys
 from node.errors import NotFound
+from node.feature_levels import CLASSIFICATION_LEVEL
 from node.features.kv import state
 from node.features.kv.state import VALUES, KvEntry
 from node.language.messages import NewDataKey, WorkflowClassification
@@ -107,7 +108,7 @@ class PutClassifiedKvMutation(PutKvMutation, frozen=True, tag=220):
     The response has the mask instead of the value, which the writer already knows.
     """
 
-    feature_level = state.CLASSIFICATION_LEVEL
+    feature_level = CLASSIFICATION_LEVEL
     row: Plain = b"\xc0"
     says_subjects: bool = False
 

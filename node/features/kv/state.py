@@ -24,7 +24,6 @@ from node.coordinator.state.tables import Rows, Table
 from node.language.messages import NewDataKey
 from node.values.classified_format import encode_classes, key_scope_of
 
-CLASSIFICATION_LEVEL: Final = 8
 KvName = tuple[str, str]  # (tenant, key)
 
 

@@ -15,11 +15,11 @@ from node.coordinator.leader.chunked_scan import scan_in_chunks
 from node.coordinator.leader.versions.callers import is_called
 from node.coordinator.leader.versions.registry import find_registered
 from node.coordinator.state.cost.usage import DAY_S
-from node.coordinator.state.feature_levels import OPTIMIZING_LEVEL
 from node.coordinator.state.resources.workflows import StoredWorkflow
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotLeader, RequestInvalid, TooLarge, Unavailable
+from node.feature_levels import OPTIMIZING_LEVEL
 from node.features.optimizer import rules
 from node.features.optimizer.analytics_queries import (
     FindSuggestions,

@@ -30,8 +30,8 @@ from node.api.router import CHECKED_ON_LOOKUP, Route
 from node.api.server import Call
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission
-from node.coordinator.state.feature_levels import OPTIMIZING_LEVEL
 from node.errors import Conflict, NotFound, Problem, RequestInvalid
+from node.feature_levels import OPTIMIZING_LEVEL
 from node.features.optimizer import queries as q
 from node.features.optimizer import render
 from node.features.optimizer.experiments.planning import DEFAULT_TERMS

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from node.beat import BEAT_S, until_beat
 from node.caller import acting_as
-from node.coordinator.state.feature_levels import OPTIMIZING_LEVEL
 from node.errors import Conflict, Overloaded, ThaiyyalError, Unavailable
+from node.feature_levels import OPTIMIZING_LEVEL
 from node.features.optimizer import analysis
 from node.features.optimizer.experiments import auto_mode
 from node.features.optimizer.experiments.monitor import ExperimentMonitor

@@ -15,11 +15,11 @@ from node.cluster.rpc.queries import LeaderCaller, Mutation, OnceKey, Query
 from node.coordinator.leader.pending_call import refusal_error
 from node.coordinator.leader.versions.registry import find_registered
 from node.coordinator.state.effects import CommandRefused
-from node.coordinator.state.feature_levels import OPTIMIZING_LEVEL
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.resources.releases import ReleaseTerms
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, Forbidden, Problem, RequestInvalid, ThaiyyalError, Unavailable
+from node.feature_levels import OPTIMIZING_LEVEL
 from node.features.optimizer import lifecycle, rows, state
 from node.features.optimizer.analysis import AnalyticsTablesUnavailable, fetch_traffic
 from node.features.optimizer.experiments import planning, round_outcomes

@@ -15,12 +15,12 @@ from node.coordinator.run.commands.workflows import release_running_message
 from node.coordinator.run.releases import canary_analysis, release_progress
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
-from node.coordinator.state.feature_levels import OPTIMIZING_LEVEL
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.resources.releases import CanaryRelease
 from node.coordinator.state.resources.workflows import MoveAuthor, StoredWorkflow
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import Rows, Table
+from node.feature_levels import OPTIMIZING_LEVEL
 from node.features.optimizer import lifecycle, rows
 from node.features.optimizer.rows import (
     AnalysisSummary,

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from node.coordinator.leader.versions.registry import find_registered
-from node.coordinator.state.feature_levels import OPTIMIZING_LEVEL
 from node.coordinator.state.resources.releases import SHARE_SCALE
 from node.errors import ThaiyyalError
+from node.feature_levels import OPTIMIZING_LEVEL
 from node.features.optimizer.analysis import is_stale
 from node.features.optimizer.experiments.delegation import check_auto_mode, delegation_expires_at
 from node.features.optimizer.manager import optimizer_of

@@ -18,8 +18,8 @@ from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.coordinator.state.cluster.regions import drill_s_max, drill_s_min
-from node.coordinator.state.feature_levels import REGIONS_LEVEL
 from node.errors import NotFound, Problem
+from node.feature_levels import REGIONS_LEVEL
 from node.features.regions import queries as q
 from node.features.regions.background import RegionService
 from node.features.regions.overview.render import SCHEMAS as SCHEMAS

@@ -9,8 +9,8 @@ from msgspec import Struct
 from node.caller import resolve_actor
 from node.cluster.rpc.queries import Mutation, OnceKey, Query
 from node.coordinator.state.cluster.regions import Drill, drill_s_max, drill_s_min
-from node.coordinator.state.feature_levels import REGIONS_LEVEL
 from node.errors import NotFound, Problem, RequestInvalid, Unavailable
+from node.feature_levels import REGIONS_LEVEL
 from node.features.regions import state
 from node.features.regions.drain_status import RegionDrainView, drain_view
 from node.features.regions.drills.controller import drill_controller_of

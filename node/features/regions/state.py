@@ -17,9 +17,9 @@ from node.coordinator.state.cluster.regions import (
     members_in,
 )
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
-from node.coordinator.state.feature_levels import REGIONS_LEVEL
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
+from node.feature_levels import REGIONS_LEVEL
 from node.language.policies.regions import regions_max
 from node.sites import site_of
 

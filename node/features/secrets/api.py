@@ -16,9 +16,9 @@ from node.authorization.permissions import Permission
 from node.cluster.payloads.value_crypto import callers_tenant
 from node.cluster.vault_manager import SECRET_BYTES_MAX, SecretView, check_secret_name
 from node.errors import Conflict
+from node.feature_levels import LINKED_SECRETS_LEVEL, UNANNOUNCED_LEVEL
 from node.features.secrets.locations import parse_secret_location, place_chars_max
 from node.features.secrets.queries import LinkSecretMutation, UnlinkSecretMutation
-from node.features.secrets.state import FEATURE_LEVEL
 
 TAG: Final = "workflows"
 
@@ -121,9 +121,9 @@ def _check_level(call: Call) -> None:
 
     The check is made here because a worker has no replica to consult, and an older leader could not decode the request.
     """
-    if 1 < call.node.level() < FEATURE_LEVEL:  # 1 means that no leader has announced the level yet
+    if UNANNOUNCED_LEVEL < call.node.level() < LINKED_SECRETS_LEVEL:
         raise Conflict(
-            f"links to stores need feature level {FEATURE_LEVEL} of the cluster: upgrade all its members first "
+            f"links to stores need feature level {LINKED_SECRETS_LEVEL} of the cluster: upgrade all its members first "
             "(`thaiyyal-node members` shows their versions)"
         )
 

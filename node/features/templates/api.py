@@ -31,8 +31,8 @@ from node.api.shared.payload_transfers import PayloadTransferLimits, spool_files
 from node.authorization import evaluator
 from node.authorization.permissions import Permission
 from node.coordinator.state.audit.audit_records import CLUSTER
-from node.coordinator.state.feature_levels import TEMPLATES_LEVEL
 from node.errors import Conflict, RequestInvalid, TooLarge
+from node.feature_levels import TEMPLATES_LEVEL
 from node.features.templates import render
 from node.features.templates.background import TemplateService
 from node.features.templates.instantiation.api import (

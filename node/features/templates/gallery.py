@@ -13,8 +13,8 @@ from collections.abc import AsyncGenerator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from node.coordinator.state.feature_levels import TEMPLATES_LEVEL
 from node.errors import Conflict, NotFound
+from node.feature_levels import TEMPLATES_LEVEL
 from node.features.templates.background import TemplateService
 from node.features.templates.format.packed import CatalogueEntry
 from node.features.templates.format.template import Template, TemplateInvalid, read_template

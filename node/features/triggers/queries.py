@@ -13,8 +13,9 @@ from node.authorization.permissions import Permission
 from node.cluster.rpc.queries import Mutation, Query
 from node.coordinator.leader.security.authorizer import workflow_of
 from node.coordinator.state.cluster.members import PauseInfo
-from node.coordinator.state.resources.workflows import LABELS_LEVEL, resolve
+from node.coordinator.state.resources.workflows import resolve
 from node.errors import AgreementNeeded, Conflict, NotFound, RequestInvalid
+from node.feature_levels import LABELS_LEVEL
 from node.features.triggers import state as commands
 from node.features.triggers.backfills.queries import (
     BackfillView,

@@ -14,6 +14,7 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.cluster.members import PauseInfo
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.refusal import Refusal
+from node.feature_levels import TRIGGERS_LEVEL
 from node.features.triggers.backlog import release_backlog
 from node.features.triggers.message_triggers.rows import PARTITIONS, TRIGGERS, MessageTrigger
 from node.features.triggers.message_triggers.state import (
@@ -59,7 +60,6 @@ from node.features.triggers.run_lifecycle import (
 from node.tenants import key_of
 from thaiyyal.api.workflows.names import split_name
 
-_LEVEL = 4
 _TABLES = (
     SCHEDULES,
     SCHEDULE_PROGRESS,
@@ -82,7 +82,7 @@ _MESSAGE_TRIGGER_COMMANDS = (
 class PutScheduleCommand(Command, frozen=True, tag=121):
     """Creates or updates a schedule. `before` is the watermark that the leader saw, or None for a new schedule."""
 
-    feature_level: ClassVar[int] = _LEVEL
+    feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
     name: str
     schedule: Schedule
@@ -155,7 +155,7 @@ class PutScheduleCommand(Command, frozen=True, tag=121):
 class RotateWebhookUrlCommand(Command, frozen=True, tag=133):
     """Replaces the secret token of a webhook, which invalidates its previous URL."""
 
-    feature_level: ClassVar[int] = _LEVEL
+    feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
     name: str
     hook: bytes
@@ -174,7 +174,7 @@ class RotateWebhookUrlCommand(Command, frozen=True, tag=133):
 class DeleteScheduleCommand(Command, frozen=True, tag=122):
     """Deletes a schedule. Started runs continue. Queued runs are cancelled, except those of a message trigger."""
 
-    feature_level: ClassVar[int] = _LEVEL
+    feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
     name: str
 
@@ -214,7 +214,7 @@ class DeleteScheduleCommand(Command, frozen=True, tag=122):
 class PauseScheduleCommand(Command, frozen=True, tag=123):
     """Pauses or resumes a schedule. `before` is the watermark up to which the leader has decided."""
 
-    feature_level: ClassVar[int] = _LEVEL
+    feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
     name: str
     before: Watermark
@@ -243,7 +243,7 @@ class PauseScheduleCommand(Command, frozen=True, tag=123):
 class AdvanceSchedule(InternalCommand, frozen=True, tag=124):
     """Records skipped or missed times, or a new next time. Runs that start use `commands.Start` instead."""
 
-    feature_level: ClassVar[int] = _LEVEL
+    feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
     name: str
     before: Watermark
@@ -273,7 +273,7 @@ class AdvanceSchedule(InternalCommand, frozen=True, tag=124):
 class ReportLateRun(InternalCommand, frozen=True, tag=125):
     """Starts the failure handler for a run that has not started and is past its deadline."""
 
-    feature_level: ClassVar[int] = _LEVEL
+    feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
     name: str
     time: float
@@ -291,7 +291,7 @@ class ReportLateRun(InternalCommand, frozen=True, tag=125):
 class PutBackfillCommand(Command, frozen=True, tag=126):
     """Creates a backfill."""
 
-    feature_level: ClassVar[int] = _LEVEL
+    feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
     name: str
     id: str
@@ -322,7 +322,7 @@ class PutBackfillCommand(Command, frozen=True, tag=126):
 class ChangeBackfillCommand(Command, frozen=True, tag=127):
     """Pauses, resumes or cancels a backfill. Started runs continue; cancelling also cancels the queued runs."""
 
-    feature_level: ClassVar[int] = _LEVEL
+    feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
     name: str
     id: str
@@ -352,7 +352,7 @@ class ChangeBackfillCommand(Command, frozen=True, tag=127):
 class AdvanceBackfill(InternalCommand, frozen=True, tag=128):
     """Moves a backfill past times that it skips, or finishes it."""
 
-    feature_level: ClassVar[int] = _LEVEL
+    feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
     name: str
     id: str
@@ -379,7 +379,7 @@ class AdvanceBackfill(InternalCommand, frozen=True, tag=128):
 class RecordRejectedDeliveryCommand(InternalCommand, frozen=True, tag=131):
     """Logs and stores a rejected delivery. An accepted delivery is stored with the start of its run."""
 
-    feature_level: ClassVar[int] = _LEVEL
+    feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
     name: str
     id: str
@@ -398,7 +398,7 @@ class RecordRejectedDeliveryCommand(InternalCommand, frozen=True, tag=131):
 class PutCalendarCommand(Command, frozen=True, tag=129):
     """Creates or updates a calendar."""
 
-    feature_level: ClassVar[int] = _LEVEL
+    feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
     name: str
     definition: bytes
@@ -428,7 +428,7 @@ class PutCalendarCommand(Command, frozen=True, tag=129):
 class DeleteCalendarCommand(Command, frozen=True, tag=130):
     """Deletes a calendar, unless a schedule uses it."""
 
-    feature_level: ClassVar[int] = _LEVEL
+    feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
     name: str
 

@@ -11,9 +11,8 @@ from node.api.requests.workflow_names import check_labels_supported
 from node.api.responses.problems import invalid_value
 from node.api.senders.signatures import is_custom_hmac
 from node.api.server import Call
-from node.coordinator.state.feature_levels import LEVEL_0_23
-from node.coordinator.state.resources.packages import PACKAGES_LEVEL
 from node.errors import Conflict
+from node.feature_levels import LEVEL_0_23, PACKAGES_LEVEL
 from node.features.triggers.definition import (
     INPUTS_BYTES_MAX,
     ScheduleBody,

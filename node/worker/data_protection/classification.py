@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from node.feature_levels import PARTIAL_MASKS_LEVEL
 from node.language import codec
 from node.language.classification.reads import ReadSet, StepFlow
 from node.language.messages import (
@@ -67,8 +68,6 @@ _ITEM, _RESULTS, _MARKS = map(codec.encode, ("item", "results", "marks"))
 _NEEDED: Final = (b"\x82" + codec.encode(CLASSIFICATION_NEEDED), b"\x81" + codec.encode(KEYS_NEEDED))
 _MISS: Final = codec.encode({"found": False, "value": None})
 _HOSTS_MAX: Final = 100
-_PARTIAL_MASKS_LEVEL: Final = 20
-"""The cluster feature level from which texts are masked in parts."""
 
 
 class _Label(NamedTuple):
@@ -155,7 +154,7 @@ class TaskClassifier:
             self._propagate(step, resumed if step == steps[0] else _NONE)
         self._task_label = _merge_labels(self._seen.values())
         # Older nodes would skip the readable parts of such texts when they encrypt an existing execution.
-        if self._task_label.classes and task.level >= _PARTIAL_MASKS_LEVEL:
+        if self._task_label.classes and task.level >= PARTIAL_MASKS_LEVEL:
             self._encrypted = task
             self.has_messages = any(self._plan.steps[step].type in MESSAGE_TYPES for step in steps)
         return replace(task, inputs=inputs, state=state, context=context, item=item, resume=resume)

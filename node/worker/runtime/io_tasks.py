@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator
 from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 
+from node.feature_levels import EXTENDED_VALUES_LEVEL
 from node.language.codec import use_legacy_encoding
 from node.language.messages import SegmentResult
 from node.worker.messages import ToStop
@@ -95,7 +96,7 @@ class IoTasks:
             self._returned(attempt.ticket)
             return
         current_attempt.set(attempt)
-        use_legacy_encoding.set(attempt.task.level < 2)
+        use_legacy_encoding.set(attempt.task.level < EXTENDED_VALUES_LEVEL)
         started_ns = time.monotonic_ns()
         outcome: SegmentResult | BaseException
         try:

@@ -14,10 +14,11 @@ from node.coordinator.coordinator import Coordinator
 from node.coordinator.run.commands.tenants import ReportCalls
 from node.coordinator.settings import Settings
 from node.coordinator.state.audit.audit_records import DONE, AuditRecord, ReportedCall, record_of
+from node.feature_levels import AUDIT_LOG_LEVEL
 from node.features.audit.streams.background import AuditStreamManager
 from node.features.audit.streams.feed import StreamTiming
 from node.features.audit.streams.queries import GetAuditStream, PutAuditStreamRequest
-from node.features.audit.streams.state import LEVEL, STREAMS, AuditStream, AuditStreamSpec
+from node.features.audit.streams.state import STREAMS, AuditStream, AuditStreamSpec
 from node.features.audit.streams.views import StreamView
 from node.worker.settings import WorkerSettings
 from tests.unit.coordinator.rig import running
@@ -102,7 +103,7 @@ class Leader:
 @contextlib.asynccontextmanager
 async def leading(folder: Path, worker: WorkerSettings | None = None, **pace: Any) -> AsyncIterator[Leader]:
     async with running(
-        folder / "n", {}, settings=Settings(flush_interval_s=0.02), serve=True, level=LEVEL
+        folder / "n", {}, settings=Settings(flush_interval_s=0.02), serve=True, level=AUDIT_LOG_LEVEL
     ) as rig:
         leader = Leader(rig.engine, replace(QUICK, **pace), worker or WorkerSettings())
         streaming = asyncio.create_task(leader.streamer.run())

@@ -18,9 +18,9 @@ from node.coordinator.state.cost.budgets import BudgetTerms
 from node.coordinator.state.cost.prices import NodePrice, Prices, price_list_of
 from node.coordinator.state.cost.usage import DAY_S
 from node.coordinator.state.executions.breakpoints import Breakpoint
-from node.coordinator.state.feature_levels import BREAKPOINTS_LEVEL, COST_LEVEL
 from node.coordinator.state.state import Stage
 from node.errors import Overloaded
+from node.feature_levels import BREAKPOINTS_LEVEL, COST_LEVEL
 from node.features import schema
 from node.features.backup import recovery as recovering
 from node.features.backup import restore as restoring

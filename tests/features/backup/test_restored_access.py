@@ -13,8 +13,8 @@ from node.authorization.evaluator import TENANT
 from node.caller import Caller, acting_as
 from node.coordinator.state.auth.api_tokens import ApiToken
 from node.coordinator.state.auth.rbac import TemporaryGrant
-from node.coordinator.state.feature_levels import LEVEL_0_23, REGIONS_LEVEL
 from node.errors import Forbidden, NotFound
+from node.feature_levels import LEVEL_0_23, REGIONS_LEVEL
 from node.features import schema
 from node.features.access.policies.state import PutGrant
 from node.features.access.sessions.state import SESSIONS, CreateSession

@@ -11,7 +11,7 @@ import aiohttp
 import pytest
 
 from node.coordinator.state.audit.audit_records import record_of
-from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.feature_levels import LEVEL_0_23
 from node.features.audit.compliance.evidence_collector import collect_evidence
 from node.features.audit.compliance.report import ReportEvidence, ReportPeriod, build_report
 from node.features.audit.compliance.signed_files import render_report_files

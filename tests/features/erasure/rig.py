@@ -13,6 +13,7 @@ from node.coordinator.state.cluster.members import ClusterMember
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.privacy.key_rows import KeyRow
 from node.coordinator.state.privacy.legal_holds import LegalHold
+from node.feature_levels import DATA_SUBJECTS_LEVEL
 from node.features.privacy.erasure import queries as q
 from node.features.privacy.erasure import state as c
 from node.features.privacy.erasure.driver import ErasureDriver
@@ -75,7 +76,8 @@ class Office:
     async def join(self, node):
         _, token = await self.leader.create_token("voter", 60, 1)
         await self.leader.admit(
-            token.hash, ClusterMember(node, f"{node}:1", "", "voter", "1", 1, None, {}, level=c.FEATURE_LEVEL)
+            token.hash,
+            ClusterMember(node, f"{node}:1", "", "voter", "1", 1, None, {}, level=DATA_SUBJECTS_LEVEL),
         )
 
     async def hold(self, name, **what):
@@ -116,6 +118,6 @@ def waits(erasure):
 @contextlib.asynccontextmanager
 async def in_office(directory, signer=None, log=None, **settings):
     given = {"settings": Settings(**settings), "clock": MovedClock(), "log": log}
-    async with running(directory, {"plan": PLAN}, capacity=0, level=c.FEATURE_LEVEL, **given) as rig:
+    async with running(directory, {"plan": PLAN}, capacity=0, level=DATA_SUBJECTS_LEVEL, **given) as rig:
         rig.engine.signer = lambda: signer
         yield Office(rig.engine)

@@ -3,7 +3,7 @@
 import jsonschema
 import pytest
 
-from node.coordinator.state.feature_levels import OPTIMIZING_LEVEL
+from node.feature_levels import OPTIMIZING_LEVEL
 from node.features.api import routes, schemas
 from tests.decisions_rig import ask, deciding
 from tests.features.optimizing.trying_rig import WRITE, found, order, trying

@@ -6,8 +6,8 @@ from msgspec.structs import replace
 from node.caller import Caller
 from node.coordinator.run import commands as c
 from node.coordinator.run.commands.workflows import RegistrationDetails
-from node.coordinator.state.feature_levels import OPTIMIZING_LEVEL
 from node.coordinator.state.resources.releases import ReleaseTerms
+from node.feature_levels import OPTIMIZING_LEVEL
 from node.features.optimizer import rows
 from node.features.optimizer.rows import AnalysisSummary, Experiment, SuggestionResult
 from node.features.optimizer.state import (

@@ -9,9 +9,10 @@ from node.coordinator.run.commands.workflows import RegistrationDetails
 from node.coordinator.state.audit.audit_records import CLUSTER
 from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.resources.connections import StoredConnection
-from node.coordinator.state.resources.packages import PACKAGES_LEVEL, StoredPackage, Wheel
+from node.coordinator.state.resources.packages import StoredPackage, Wheel
 from node.coordinator.state.resources.vault import VaultRow
 from node.coordinator.state.tables import encode
+from node.feature_levels import PACKAGES_LEVEL
 from node.features.integrations.packages import state
 from node.features.integrations.packages.state import AddPackage, DropVersionsWith, RemovePackage
 from node.language.packages.descriptions import (

@@ -8,10 +8,10 @@ from node.coordinator.run.commands.releases import BeginRelease
 from node.coordinator.run.commands.workflows import RegistrationDetails
 from node.coordinator.run.releases import canary_analysis
 from node.coordinator.state.executions.active_time import active_s
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.resources.releases import OutcomeTally, ReleaseTerms
 from node.coordinator.state.resources.workflows import MoveAuthor
 from node.coordinator.state.state import encode_execution
+from node.feature_levels import LEVEL_0_23
 from node.language import codec
 from tests.replaying import Witness
 from tests.unit.coordinator.plans import Machine, Seg, chain, done, failed, make_plan, retrying, waits

@@ -14,7 +14,7 @@ from node.api.shared.notifications import notification_request, start_notificati
 from node.caller import Caller, acting_as
 from node.coordinator.state.auth.principals import PRINCIPALS, Principal, Principals
 from node.coordinator.state.cost.budgets import BudgetTerms
-from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.feature_levels import LEVEL_0_23
 from node.features.analytics.slos.queries import PutSloMutation
 from node.features.analytics.slos.state import SLOS, SloTerms
 from node.features.cost.budgets.queries import PutBudgetMutation

@@ -11,8 +11,8 @@ from urllib.error import HTTPError
 import pytest
 
 from node.api.auth.authentication import Unauthenticated
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.refusal import Refusal
+from node.feature_levels import LEVEL_0_23
 from node.features.access.sessions import background, state
 from node.features.access.sessions.background import CACHE_S, SessionService
 from node.features.access.sessions.state import IDLE_S, LIFETIME_S, ConsoleSession, ConsoleSessions

@@ -14,7 +14,7 @@ import pytest
 
 from node.api.responses.render import to_json_data
 from node.coordinator.compiler import language_compiler
-from node.coordinator.state.feature_levels import TEMPLATES_LEVEL
+from node.feature_levels import TEMPLATES_LEVEL
 from node.features.editor.test_runs.planning.sample_definition import build_sample_run
 from node.features.editor.test_runs.planning.samples import read_sample
 from node.features.editor.test_runs.sample_runs.local import run_sample

@@ -10,8 +10,8 @@ import pytest
 from node.coordinator.operations import ForkOperation, RetryOperation
 from node.coordinator.run import commands as c
 from node.coordinator.run.approvals.decisions import waiting_for
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.errors import Conflict
+from node.feature_levels import LEVEL_0_23
 from node.language import codec
 from tests.level2_rig import Level2, level2, results
 from tests.scenario.level2.test_decisions import ANN, BOB, EVE, YES, refused, send

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 from node.coordinator.run import commands as c
 from node.coordinator.run.interventions.breakpoints import attempts_at_breakpoints
 from node.coordinator.state.executions.breakpoints import Breakpoint
-from node.coordinator.state.feature_levels import BREAKPOINTS_LEVEL
 from node.coordinator.state.state import State
+from node.feature_levels import BREAKPOINTS_LEVEL
 from node.features.debugging.breakpoints.state import AddBreakpoint, ExtendBreakpoint, RemoveBreakpoint
 from node.language.messages import Concurrency, RateLimit, StepPolicy
 from tests.sim.coordinator.cluster_world import ClusterWorld

@@ -16,7 +16,6 @@ from node.coordinator.engine import FULL_TEST_RUN, TEST_RUN_TAG
 from node.coordinator.operations import PauseOperation, ResumeOperation, TerminateOperation
 from node.coordinator.settings import Settings
 from node.coordinator.state.executions.breakpoints import Breakpoint
-from node.coordinator.state.feature_levels import BREAKPOINTS_LEVEL
 from node.coordinator.state.flow_control.breakers import (
     ANSWERED,
     CLOSED,
@@ -38,6 +37,7 @@ from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.state import Stage
 from node.errors import NotFound
+from node.feature_levels import BREAKPOINTS_LEVEL
 from node.features.debugging.breakpoints.state import AddBreakpoint
 from node.features.queues.queries import ForceBreakerState, ListBreakers
 from node.language.messages import BREAKPOINT, SegmentResult, StepError, Wait

@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from node.coordinator.compiler import language_compiler
 from node.coordinator.shared_keys import shared_key_warnings
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.state import Stage
 from node.errors import RequestInvalid
+from node.feature_levels import LEVEL_0_23
 from node.language.messages import Concurrency
 from tests.unit.coordinator.test_slot_lending import ONE, Cluster, stages, step, workflow
 

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from node.coordinator.run import commands as c
-from node.coordinator.state.feature_levels import REGIONS_LEVEL
+from node.feature_levels import REGIONS_LEVEL
 from node.sites import NO_SITE, Site, site_of
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.coordinator.plans import Machine

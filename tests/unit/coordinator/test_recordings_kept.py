@@ -17,7 +17,6 @@ from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings, with_limits
 from node.coordinator.state.effects import FinishedExecution
 from node.coordinator.state.executions.recordings import encode_recorded_events
-from node.coordinator.state.feature_levels import RECORDING_LEVEL
 from node.coordinator.state.state import encode_execution
 from node.coordinator.state.store import history_copy
 from node.coordinator.state.store.copies import begin_copy, install_history, install_live
@@ -26,6 +25,7 @@ from node.coordinator.state.store.recording_rows import ROW_BYTES
 from node.coordinator.state.store.retention_exemptions import RetentionExemptions
 from node.coordinator.state.store.stores import Stores
 from node.errors import Unavailable
+from node.feature_levels import RECORDING_LEVEL
 from node.features import schema
 from node.language.messages import ClassifiedDataUse, NewDataKey, SegmentResult, StepError, Wait
 from tests.transcripts import transcribed

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.state import HOLDS_SLOT, Execution, Gate, Stage, State, scopes_of
+from node.feature_levels import LEVEL_0_23
 from node.language import codec
 from node.language.messages import Concurrency, ControlPlan, SegmentResult, StepPolicy
 from tests.unit.coordinator.plans import (

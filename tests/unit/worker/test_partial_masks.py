@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.feature_levels import LEVEL_0_23
 from node.features.privacy.classification.values import ValueReencryptor
 from node.language import codec
 from node.language.messages import StepError

@@ -34,15 +34,15 @@ from node.coordinator.run.lifecycle.classification import classification_for_sta
 from node.coordinator.run.lifecycle.idempotency_keys import dedupe_key_of
 from node.coordinator.state.effects import CommandRefused, StartAccepted
 from node.coordinator.state.executions.program import key_expressions
-from node.coordinator.state.resources.workflows import (
-    LABELS_LEVEL,
-    NO_DRAW,
-    ResolvedVersion,
-    draw_of,
-    resolve,
-)
+from node.coordinator.state.resources.workflows import NO_DRAW, ResolvedVersion, draw_of, resolve
 from node.coordinator.state.state import State
 from node.errors import NotFound, Overloaded, RequestInvalid, ThaiyyalError, without_frames
+from node.feature_levels import (
+    APPROVAL_QUORUM_LEVEL,
+    EXTENDED_FIELDS_LEVEL,
+    IDEMPOTENCY_KEYS_LEVEL,
+    LABELS_LEVEL,
+)
 from node.telemetry.trace_ids import normalize_trace
 from node.tenants import key_of
 from node.values.classified_inputs import merge_classifications
@@ -262,7 +262,8 @@ async def _submit_start(
         key,
         _digest(request, _workflow_fingerprint(request, compiled), inputs) if key is not None else b"",
         keys,
-        request.trace and normalize_trace(request.trace, with_state=coordinator.cluster_level() >= 2),
+        request.trace
+        and normalize_trace(request.trace, with_state=coordinator.cluster_level() >= EXTENDED_FIELDS_LEVEL),
         starter,
         request.claim,
         may_create_tokens(coordinator, request.by),
@@ -366,7 +367,7 @@ def may_create_tokens(coordinator: Coordinator, caller: Caller | None) -> bool:
     Such a caller can act under several logins, which matters for approvals (see
     node/coordinator/run/approvals/approval_quorum.py).
     """
-    if caller is None or not caller.role or coordinator.cluster_level() < 5:
+    if caller is None or not caller.role or coordinator.cluster_level() < APPROVAL_QUORUM_LEVEL:
         return False
     if permits(caller, Permission.ACCESS):
         return True
@@ -380,7 +381,7 @@ def may_create_tokens(coordinator: Coordinator, caller: Caller | None) -> bool:
 def _normalize_key(coordinator: Coordinator, tenant: str, key: str) -> str:
     """Unquote an idempotency key. The quotes stay at feature level 1, and for keys that were stored with them."""
     state = coordinator.replica.state
-    return key if state.level < 2 or (tenant, key) in state.dedupe else plain_key(key)
+    return key if state.level < IDEMPOTENCY_KEYS_LEVEL or (tenant, key) in state.dedupe else plain_key(key)
 
 
 async def _check_repeated(coordinator: Coordinator, request: StartRequest, id: str) -> None:

@@ -43,10 +43,10 @@ from node.coordinator.run.interventions.operation_rules import build_fork
 from node.coordinator.run.recordings.recorded_events import InheritedValues
 from node.coordinator.state.effects import StartAccepted
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.feature_levels import RECORDING_LEVEL
 from node.coordinator.state.state import Execution, decode_control, decode_execution, encode_execution
 from node.coordinator.state.tables import encode as encode_control
 from node.errors import Conflict, Forbidden, NotFound, NotRecorded, RequestInvalid, TooLarge
+from node.feature_levels import EXTENDED_FIELDS_LEVEL, RECORDING_LEVEL
 from node.language.analysis.state_uses import StateUse
 from node.language.messages import ControlPlan, NewDataKey, WorkflowClassification
 from node.language.packages.pins import missing_package_message
@@ -250,7 +250,9 @@ async def _prepare(
             x.timeout_s = program.plan.max_execution_time_s or 0.0
     else:
         await coordinator.signals.check_fork(origin, x, own, results)
-    x.trace = normalize_trace(operation.trace, with_state=coordinator.cluster_level() >= 2)
+    x.trace = normalize_trace(
+        operation.trace, with_state=coordinator.cluster_level() >= EXTENDED_FIELDS_LEVEL
+    )
     x.by_admin = x.by_admin or may_create_tokens(coordinator, current_caller())
     x.keys = _policy_keys(origin, own, x, program, operation)
     given = msgspec.msgpack.decode(operation.row, type=NewDataKey) if operation.row else None

@@ -54,6 +54,7 @@ from node.coordinator.state.executions.journal import EntryKind, operation_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import Attempt, Execution, Scope, Stage, scope_at, scopes_of, times_migrated
 from node.errors import Conflict, NotFound, RequestInvalid, ThaiyyalError
+from node.feature_levels import EXTENDED_FIELDS_LEVEL
 from node.language import codec
 from node.language.messages import ApproverRequirements, ControlPlan
 from node.values.classified_format import mask_classified_text, may_contain_classified
@@ -186,7 +187,7 @@ class SignalHandler:
                 await self._coordinator.read_barrier()  # This replica may lack an acknowledged write.
                 is_current = True
                 continue
-            by = resolve_actor()[0] if self._coordinator.cluster_level() >= 2 else ""
+            by = resolve_actor()[0] if self._coordinator.cluster_level() >= EXTENDED_FIELDS_LEVEL else ""
             command = c.Signal(
                 id, name, validated.payload, key, by, validated.to, validated.segments, migrations
             )
@@ -233,7 +234,7 @@ class SignalHandler:
         """
         state = self._coordinator.replica.state
         program = state.definitions[x.plan].program
-        has_level = state.level >= 2
+        has_level = state.level >= EXTENDED_FIELDS_LEVEL
         if x.ending:
             raise Conflict(f"execution {x.id} is ending ({x.ending}), and takes no more signals")
         if x.key_rows:
@@ -298,7 +299,7 @@ class SignalHandler:
         is_placed: bool,
     ) -> _ValidatedSignal:
         """Address the signal to the first of these waiting steps that accepts it from the caller."""
-        has_level = self._coordinator.replica.state.level >= 2
+        has_level = self._coordinator.replica.state.level >= EXTENDED_FIELDS_LEVEL
         others: list[str] = []
         refusal: ThaiyyalError | None = None
         decisions: dict[int, bytes] = {}  # Cached, because thousands of loop iterations may wait.

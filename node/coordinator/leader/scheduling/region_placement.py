@@ -14,8 +14,8 @@ from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.coordinator.state.cluster.regions import RegionTables, members_in
 from node.coordinator.state.effects import FinishedExecution, ReadyAttempt
 from node.coordinator.state.executions.region_latency import total_region_wait_us, with_region_wait
-from node.coordinator.state.feature_levels import REGIONS_LEVEL
 from node.coordinator.state.state import AttemptKey
+from node.feature_levels import REGIONS_LEVEL
 from node.language.messages import SegmentResult
 from node.language.policies.regions import REGION
 

@@ -27,10 +27,8 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.commands.workflows import RegistrationDetails
 from node.coordinator.run.lifecycle.classification import predates_classification
 from node.coordinator.shared_keys import shared_key_warnings
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.resources.releases import SHARE_SCALE
 from node.coordinator.state.resources.workflows import (
-    LABELS_LEVEL,
     MoveAuthor,
     StoredVersion,
     StoredWorkflow,
@@ -40,6 +38,15 @@ from node.coordinator.state.resources.workflows import (
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, Forbidden, NotFound, Problem, RequestInvalid, ThaiyyalError, Unavailable
+from node.feature_levels import (
+    CLASSIFICATION_LEVEL,
+    CONNECTIONS_LEVEL,
+    DRAFTS_LEVEL,
+    LABELS_LEVEL,
+    LEVEL_0_23,
+    PACKAGES_LEVEL,
+    SIGNED_WORKFLOWS_LEVEL,
+)
 from node.language.classification.declarations import workflow_classes_max
 from node.language.messages import WorkflowClassification
 from node.language.packages.pins import declared_pins_in, missing_package_message
@@ -82,16 +89,23 @@ async def register_workflow(
     if options.hold or options.from_file:
         coordinator.check_level(LABELS_LEVEL)
     if signers:
-        coordinator.check_level(7)
+        coordinator.check_level(SIGNED_WORKFLOWS_LEVEL)
     compiled = await coordinator._definitions.compiled(payload)
     check_feature_levels(coordinator, compiled)
-    if coordinator.state.level >= 11 and compiled.control.level == 1 and b'"packages"' in compiled.payload:
+    if (
+        coordinator.state.level >= PACKAGES_LEVEL
+        and compiled.control.level == 1
+        and b'"packages"' in compiled.payload
+    ):
         for pin in await coordinator._definitions.offload(len(payload), lambda: _required_packages(compiled)):
             if pin not in coordinator.state.packages:
                 raise Conflict(missing_package_message(pin))
     written = _without_stored_facts(coordinator.state, workflow_id, compiled)
     check_declared_classification(
-        coordinator, own_tenant(), workflow_id if coordinator.state.level < 8 else "", written
+        coordinator,
+        own_tenant(),
+        workflow_id if coordinator.state.level < CLASSIFICATION_LEVEL else "",
+        written,
     )
     if (
         classification := classification_of(coordinator.state, own_tenant(), "", compiled.control)
@@ -111,7 +125,7 @@ async def register_workflow(
     if why := command.conflict_reason(coordinator.state.workflows.get(row)):
         raise Conflict(why)
     found = await _compatibility_with_live(coordinator, command, compiled, options)
-    if coordinator.cluster_level() < 6:  # Older replicas cannot read these fields.
+    if coordinator.cluster_level() < DRAFTS_LEVEL:  # Older replicas cannot read these fields.
         command = replace(command, if_version=None, if_hash=None)
     first = definition_to_put(coordinator, compiled)
     size = 0 if first is None else len(first.payload) + len(first.control)
@@ -295,16 +309,18 @@ def check_declared_classification(
     written, state = compiled.written, coordinator.state
     if not (written.problems or written.subjects or written.item_subjects):
         return
-    if state.level >= 8 and not written.problems:
+    if state.level >= CLASSIFICATION_LEVEL and not written.problems:
         return
     if predates_classification(state, tenant, workflow_id, compiled.plan):
         return
-    if state.level >= 8:
+    if state.level >= CLASSIFICATION_LEVEL:
         problems = [Problem(each.path, each.message) for each in written.problems]
         text = f"{problems[0].path}: {problems[0].message}"
         raise RequestInvalid(text, code="workflow_invalid", status=422, problems=problems)
     if written.subjects or written.item_subjects:
-        _check_feature_level(coordinator, FeatureRequirement(8, "subject", "it has `subject`"))
+        _check_feature_level(
+            coordinator, FeatureRequirement(CLASSIFICATION_LEVEL, "subject", "it has `subject`")
+        )
 
 
 def _without_stored_facts(state: State, workflow_id: str, compiled: CompiledDefinition) -> CompiledDefinition:
@@ -352,14 +368,16 @@ def definition_to_put(
     state, classification = coordinator.state, compiled.control.marks
     is_stored = not anyway and coordinator._leader.has_definition(compiled.plan)
     if is_stored and (
-        classification is None or state.level < 8 or state.definitions[compiled.plan].plan.marks
+        classification is None
+        or state.level < CLASSIFICATION_LEVEL
+        or state.definitions[compiled.plan].plan.marks
     ):
         return None
     compiled = fit_to_target_nodes(coordinator, compiled)
     control = compiled.control_bytes
-    if state.level < 11:
+    if state.level < CONNECTIONS_LEVEL:
         segments = tuple(replace(each, repeatable=False) for each in compiled.control.segments)
-        classification = classification if state.level >= 8 else None
+        classification = classification if state.level >= CLASSIFICATION_LEVEL else None
         control = encode(replace(compiled.control, segments=segments, connections=(), marks=classification))
     return c.PutDefinition(compiled.plan, compiled.payload, control)
 

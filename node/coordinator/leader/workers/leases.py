@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import Final
 
 from node.coordinator.state.cluster.members import MembershipTables
-from node.coordinator.state.feature_levels import REGIONS_LEVEL
+from node.feature_levels import REGIONS_LEVEL
 from node.sites import site_of
 
 LEASE_EXTENSION_S: Final = 2.5

@@ -20,8 +20,8 @@ from node.coordinator.run.lifecycle.results import duration_s
 from node.coordinator.settings import Settings
 from node.coordinator.state.cost.usage import kind_of
 from node.coordinator.state.effects import ReadyAttempt
-from node.coordinator.state.feature_levels import ANALYTICS_LEVEL, COST_LEVEL, LEVEL_0_23
 from node.coordinator.state.state import AttemptKey, Stage, scope_at, size_of
+from node.feature_levels import ANALYTICS_LEVEL, COST_LEVEL, EXTENDED_FIELDS_LEVEL, LEVEL_0_23
 from node.language.messages import AttemptOccupancy, SegmentResult, StepError, Wait
 from node.worker.messages import AttemptLoss, TaskOutcome
 from node.worker.task_errors import was_cancelled
@@ -213,11 +213,19 @@ class ReportHandler:
         if result.error is not None and details is not None:
             heartbeat = details
             size += len(details)
-        if result.retry_after_s and self._leader.cluster_level < 2:
+        if result.retry_after_s and self._leader.cluster_level < EXTENDED_FIELDS_LEVEL:
             result = msgspec.structs.replace(result, retry_after_s=0)
-        if result.spawn is not None and result.spawn.digest and self._leader.cluster_level < 2:
+        if (
+            result.spawn is not None
+            and result.spawn.digest
+            and self._leader.cluster_level < EXTENDED_FIELDS_LEVEL
+        ):
             result = msgspec.structs.replace(result, spawn=msgspec.structs.replace(result.spawn, digest=b""))
-        if result.error is not None and result.error.item and self._leader.cluster_level < 2:
+        if (
+            result.error is not None
+            and result.error.item
+            and self._leader.cluster_level < EXTENDED_FIELDS_LEVEL
+        ):
             result = msgspec.structs.replace(result, error=msgspec.structs.replace(result.error, item=""))
         if result.error is not None and self._leader.cluster_level < LEVEL_0_23:
             result = msgspec.structs.replace(

@@ -20,9 +20,9 @@ from node.coordinator.replay.process import limits
 from node.coordinator.replay.process.data_provider import JobDataProvider, JobResources
 from node.coordinator.replay.process.job_session import JobSession
 from node.coordinator.replay.process.messages import JobFinished
-from node.coordinator.state.feature_levels import RECORDING_LEVEL
 from node.errors import NotRecorded, Overloaded, Unavailable
 from node.failure import deserialize_error
+from node.feature_levels import RECORDING_LEVEL
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator

@@ -20,8 +20,8 @@ from node.coordinator.run.encoded_values import NIL
 from node.coordinator.state.auth.api_tokens import EXTERNAL_LOGIN_PREFIXES
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.state import ApprovalVote, Attempt, Execution, Scope, scopes_of
+from node.feature_levels import LEVEL_0_23
 from node.language import codec
 from node.language.messages import ApproverRequirements
 from node.language.v2.steps.approval_decisions import DECISIONS

@@ -30,8 +30,8 @@ from node.coordinator.state.executions.approval_request import (
 )
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.state import Attempt, Execution, LoopBody, Scope
+from node.feature_levels import APPROVAL_FORMS_LEVEL, LEVEL_0_23
 from node.language import codec
 from node.language.messages import StepError, Wait
 from node.values.references import ReferenceInvalid, array_of, items_of, object_of
@@ -68,7 +68,7 @@ def approval_request_of(scope: Scope, attempt: Attempt) -> ApprovalRequest:
 
 def _is_approval(t: Transition, program: Program, attempt: Attempt) -> bool:
     step = program.segments[attempt.segment].steps[0]
-    return t.state.level >= 6 and program.plan.step_types[step] == APPROVAL
+    return t.state.level >= APPROVAL_FORMS_LEVEL and program.plan.step_types[step] == APPROVAL
 
 
 def open_approval(

@@ -10,8 +10,8 @@ from sys import intern
 from typing import TYPE_CHECKING, Final
 
 from node.caller import NODE_SUBJECT
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.state import Execution
+from node.feature_levels import LEVEL_0_23
 
 if TYPE_CHECKING:
     from node.coordinator.run.transition import Transition

@@ -19,6 +19,7 @@ from node.coordinator.state.executions.approval_request import (
     ApprovalActivity,
 )
 from node.coordinator.state.state import Stage, scope_at
+from node.feature_levels import APPROVAL_FORMS_LEVEL
 
 _OPERATIONS: Final = {
     DELEGATED: "handOnQuestion",
@@ -34,7 +35,7 @@ class PostApprovalMessage(Command, frozen=True, tag=39):
     `key` is an idempotency key.
     """
 
-    feature_level = 6
+    feature_level = APPROVAL_FORMS_LEVEL
     id: str
     step: str
     place: WaitingAttemptKey

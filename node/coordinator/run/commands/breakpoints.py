@@ -13,9 +13,9 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.effects import CommandRefused, CommandResponse
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.feature_levels import BREAKPOINTS_LEVEL
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import Attempt, Execution, Scope, times_migrated
+from node.feature_levels import BREAKPOINTS_LEVEL
 from node.values.references import is_object
 
 

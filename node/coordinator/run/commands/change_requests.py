@@ -26,6 +26,7 @@ from node.coordinator.state.commands import AuditDescription, Command, InternalC
 from node.coordinator.state.effects import CommandRefused, CommandResponse
 from node.coordinator.state.privacy.key_rows import KeyRow
 from node.coordinator.state.refusal import Refusal
+from node.feature_levels import CHANGE_REQUESTS_LEVEL, DATA_SUBJECTS_LEVEL
 from node.language.messages import NewDataKey
 from node.values.classified_format import encode_classes, key_scope_of
 
@@ -33,7 +34,7 @@ from node.values.classified_format import encode_classes, key_scope_of
 class StoreChangeRequest(Command, frozen=True, tag=150):
     """Store a call as a change request, and respond with its number. A repeated call gets the same number."""
 
-    feature_level = 5
+    feature_level = CHANGE_REQUESTS_LEVEL
     tenant: str
     request: ChangeRequest
     key: NewDataKey | None = None  # the key of `request.encrypted_body`; from feature level 8 on
@@ -54,7 +55,7 @@ class StoreChangeRequest(Command, frozen=True, tag=150):
 class EraseChangeRequestKeys(InternalCommand, frozen=True, tag=222):
     """Erase the classified data and the key rows of change requests that have ended or expired."""
 
-    feature_level = 8
+    feature_level = DATA_SUBJECTS_LEVEL
     requests: list[tuple[str, int]]
 
     def apply(self, t: Transition) -> None:
@@ -76,7 +77,7 @@ class EraseChangeRequestKeys(InternalCommand, frozen=True, tag=222):
 class AddChangeApproval(Command, frozen=True, tag=151):
     """Add one approval to a change request. `lost` names earlier approvers who no longer count."""
 
-    feature_level = 5
+    feature_level = CHANGE_REQUESTS_LEVEL
     tenant: str
     number: int
     agreed: ChangeApproval
@@ -106,7 +107,7 @@ class ExpediteChangeRequest(Command, frozen=True, tag=157):
     The requester may make similar calls until `until`.
     """
 
-    feature_level = 5
+    feature_level = CHANGE_REQUESTS_LEVEL
     tenant: str
     number: int
     reason: str
@@ -135,7 +136,7 @@ class CloseChangeRequest(Command, frozen=True, tag=152):
     An urgent request can still be refused after it was executed, which revokes the permission for similar calls.
     """
 
-    feature_level = 5
+    feature_level = CHANGE_REQUESTS_LEVEL
     tenant: str
     number: int
     status: str
@@ -168,7 +169,7 @@ class RequireMoreApprovals(Command, frozen=True, tag=159):
     `counts` has an (approver, rule) pair for each existing approval that also counts for a new rule.
     """
 
-    feature_level = 5
+    feature_level = CHANGE_REQUESTS_LEVEL
     tenant: str
     number: int
     asked: tuple[RequiredApproval, ...]
@@ -202,7 +203,7 @@ class RequireMoreApprovals(Command, frozen=True, tag=159):
 class RefreshRequestLogin(InternalCommand, frozen=True, tag=160):
     """Update the role and groups of a change request's requester or approver."""
 
-    feature_level = 5
+    feature_level = CHANGE_REQUESTS_LEVEL
     tenant: str
     number: int
     login: Caller
@@ -230,7 +231,7 @@ class RefreshRequestLogin(InternalCommand, frozen=True, tag=160):
 class StoreChangeResponse(InternalCommand, frozen=True, tag=161):
     """Store the response of a change request's call, if this `carrier` executed it."""
 
-    feature_level = 5
+    feature_level = CHANGE_REQUESTS_LEVEL
     tenant: str
     number: int
     carrier: str
@@ -250,7 +251,7 @@ class ClaimChangeRequest(InternalCommand, frozen=True, tag=153):
     has no commands.
     """
 
-    feature_level = 5
+    feature_level = CHANGE_REQUESTS_LEVEL
     tenant: str
     number: int
     carrier: str = ""

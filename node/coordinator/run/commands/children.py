@@ -18,7 +18,6 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import InternalCommand
 from node.coordinator.state.effects import CommandResponse, EndedChild
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.state import (
     Attempt,
     Execution,
@@ -29,6 +28,7 @@ from node.coordinator.state.state import (
     decode_execution,
     scope_at,
 )
+from node.feature_levels import LEVEL_0_23
 from node.language import codec
 
 Waiting = tuple[Execution, Program, Scope, Attempt]

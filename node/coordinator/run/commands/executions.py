@@ -31,9 +31,9 @@ from node.coordinator.state.executions.enum_constants import STAGE_ACTIVE, STAGE
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.resources.workflows import NO_DRAW
 from node.coordinator.state.state import Attempt, AttemptKey, Execution, Scope, Stage, times_migrated
+from node.feature_levels import APPROVAL_QUORUM_LEVEL, LEVEL_0_23
 from node.language.messages import NewDataKey, SegmentResult, StepError, UsageAmount
 
 MESSAGE_REFUSED: Final = "message_refused"
@@ -114,7 +114,7 @@ class Start(Command, frozen=True, tag=1, gc=False):
             starter=starter,
             is_recorded_later=True,
         )
-        if state.level >= 5:
+        if state.level >= APPROVAL_QUORUM_LEVEL:
             x.started_by, x.by_admin = (), self.by_admin
             t.record_initiator(x)
         if self.row is not None:

@@ -15,8 +15,8 @@ from node.coordinator.state.cluster.members import (
 from node.coordinator.state.cluster.trust import Trust
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.effects import CommandRefused, CommandResponse
-from node.coordinator.state.feature_levels import COST_LEVEL, LEVEL_0_23, REGIONS_LEVEL
 from node.coordinator.state.refusal import Refusal
+from node.feature_levels import BASE_LEVEL, COST_LEVEL, LEVEL_0_23, REGIONS_LEVEL
 from node.resource_offer import ResourceOffer
 from node.tenants import name_of
 
@@ -81,7 +81,7 @@ class MemberUp(InternalCommand, frozen=True, tag=17):
     slots: int
     queues: list[str] | None
     labels: dict[str, str]
-    level: int = 1  # the highest feature level that it supports
+    level: int = BASE_LEVEL  # the highest feature level that it supports
     offer: ResourceOffer | None = None  # from feature level 14 on
 
     def apply(self, t: Transition) -> CommandResponse:

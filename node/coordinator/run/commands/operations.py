@@ -31,7 +31,6 @@ from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.feature_levels import LEVEL_0_23, RECORDING_LEVEL
 from node.coordinator.state.state import (
     PHASE_MASK,
     Execution,
@@ -42,6 +41,7 @@ from node.coordinator.state.state import (
     times_migrated,
     values_of,
 )
+from node.feature_levels import LEVEL_0_23, RECORDING_LEVEL, RESUMABLE_LOOPS_LEVEL
 from node.language.messages import NewDataKey, StepError
 
 
@@ -156,7 +156,7 @@ class Revive(Command, frozen=True, tag=34):
             t.count_bytes(x, len(self.value) - len(x.outputs.get(self.step, b"")))
             t.retain_payloads(x, self.value)
             x.outputs[self.step] = self.value
-            if state.level >= 3:
+            if state.level >= RESUMABLE_LOOPS_LEVEL:
                 t.discard_loop_progress(x, x, segment)  # the supplied result replaces its progress
             resolved_by_person(x, program, segment, ())
             _record_skip(t, x, program, segment, (), self)

@@ -10,6 +10,7 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.effects import FeatureRecord
 from node.coordinator.state.tables import encode
+from node.feature_levels import CLASSIFICATION_LEVEL
 from node.values.classified_format import DataClasses, merge_classes
 
 READ_LOG_PREFIX: Final = "read/"
@@ -30,7 +31,7 @@ class ClassifiedDataRead(Struct, frozen=True, array_like=True):
 class RecordRead(Command, frozen=True, tag=178):
     """Record the data classes that the caller is about to read, by execution."""
 
-    feature_level = 8
+    feature_level = CLASSIFICATION_LEVEL
     seen: dict[str, DataClasses]
     why: str
 

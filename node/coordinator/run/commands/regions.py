@@ -5,7 +5,7 @@ from __future__ import annotations
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.cluster.regions import HomeRegion
 from node.coordinator.state.commands import InternalCommand
-from node.coordinator.state.feature_levels import REGIONS_LEVEL
+from node.feature_levels import REGIONS_LEVEL
 
 
 class SetHome(InternalCommand, frozen=True, tag=460):

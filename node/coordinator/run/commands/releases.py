@@ -24,7 +24,6 @@ from node.coordinator.state.resources.releases import (
     ReleaseTerms,
 )
 from node.coordinator.state.resources.workflows import (
-    LABELS_LEVEL,
     MoveAuthor,
     StoredWorkflow,
     VersionLabel,
@@ -32,6 +31,7 @@ from node.coordinator.state.resources.workflows import (
     resolve,
 )
 from node.coordinator.state.state import State
+from node.feature_levels import LABELS_LEVEL
 from node.tenants import name_of
 from thaiyyal.api.workflows.names import LIVE, VersionPin
 

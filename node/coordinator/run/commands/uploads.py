@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import InternalCommand
 from node.coordinator.state.refusal import Refusal
+from node.feature_levels import CLASSIFICATION_LEVEL
 
 marked_uploads_max: Final = 1000
 """The maximum number of an execution's tracked uploads that are still stored."""
@@ -20,7 +21,7 @@ marked_uploads_max: Final = 1000
 class TrackClassifiedUploads(InternalCommand, frozen=True, tag=221):
     """Add uploads to a key row, so that they are deleted with its keys unless they expire first."""
 
-    feature_level = 8
+    feature_level = CLASSIFICATION_LEVEL
     row: bytes
     names: list[bytes]
 

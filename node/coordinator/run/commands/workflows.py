@@ -17,7 +17,6 @@ from node.coordinator.state.executions.program import Program
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.resources.releases import CanaryRelease
 from node.coordinator.state.resources.workflows import (
-    LABELS_LEVEL,
     DeletedWorkflow,
     MoveAuthor,
     StoredVersion,
@@ -25,6 +24,7 @@ from node.coordinator.state.resources.workflows import (
     equivalent_plans_max,
 )
 from node.coordinator.state.state import State, StoredDefinition, decode_control
+from node.feature_levels import CLASSIFICATION_LEVEL, LABELS_LEVEL
 from node.tenants import name_of
 from thaiyyal.api.workflows.names import LIVE
 
@@ -56,7 +56,7 @@ class PutDefinition(InternalCommand, frozen=True, tag=9):
             if all(pin in t.state.packages for pin in plan.packages):
                 t.state.definitions[self.plan] = StoredDefinition(self.payload, plan, Program(plan))
         elif (
-            t.state.level >= 8
+            t.state.level >= CLASSIFICATION_LEVEL
             and not known.plan.marks
             and (classification := decode_control(self.control).marks)
         ):
@@ -206,7 +206,7 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
                 each for each in (*version.earlier_plans, version.plan) if each != self.plan
             )
             version = replace(version, plan=self.plan, earlier_plans=earlier_plans[-equivalent_plans_max:])
-        if state.level >= 8 and definition.plan.marks is not None:
+        if state.level >= CLASSIFICATION_LEVEL and definition.plan.marks is not None:
             version = replace(version, has_marks=True)
         if more := [name for name in self.signers if name not in version.signers]:
             version = replace(

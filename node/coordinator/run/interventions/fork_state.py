@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from node.coordinator.run.encoded_values import NIL
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.state import (
     Attempt,
     Execution,
@@ -24,6 +23,7 @@ from node.coordinator.state.state import (
     spawn_values,
     steps_left,
 )
+from node.feature_levels import LEVEL_0_23
 from node.language.messages import Wait
 
 if TYPE_CHECKING:

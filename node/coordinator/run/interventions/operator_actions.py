@@ -12,7 +12,6 @@ from node.coordinator.state.executions.active_time import update_stopwatch
 from node.coordinator.state.executions.approval_request import DECIDED, ENDED
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.feature_levels import ANALYTICS_LEVEL
 from node.coordinator.state.state import (
     Attempt,
     Execution,
@@ -24,6 +23,7 @@ from node.coordinator.state.state import (
     scope_at,
     scopes_of,
 )
+from node.feature_levels import ANALYTICS_LEVEL
 from node.language.messages import StepError
 
 if TYPE_CHECKING:

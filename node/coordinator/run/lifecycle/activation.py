@@ -23,7 +23,6 @@ from node.coordinator.state.executions.enum_constants import (
 from node.coordinator.state.executions.journal import JournalEntry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.state import (
     PHASE_MASK,
     Attempt,
@@ -37,6 +36,7 @@ from node.coordinator.state.state import (
     steps_left,
     values_of,
 )
+from node.feature_levels import INHERITED_DOUBT_LEVEL, LEVEL_0_23
 from node.language.messages import TRY_BITS
 from node.values.policy_keys import compute_keys_or_shared
 
@@ -189,7 +189,7 @@ def open_segment(t: Transition, x: Execution, program: Program, scope: Scope, se
     local = program.local[segment]
     scope.phases[local] = (scope.phases[local] & ~PHASE_MASK) | PHASE_OPEN
     attempt = Attempt(segment, 1 + ((x.generation + x.loops_again + x.times_stopped) << TRY_BITS))
-    if scope.doubts and t.state.level >= 10 and not x.has_retry_state:
+    if scope.doubts and t.state.level >= INHERITED_DOUBT_LEVEL and not x.has_retry_state:
         attempt.is_unsure = segment in scope.doubts
     if x.retry_state is not None and in_doubt_write(x, program, scope, segment) is not None:
         attempt.is_unsure = True

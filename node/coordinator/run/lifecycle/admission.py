@@ -22,7 +22,6 @@ from node.coordinator.state.effects import CommandRefused, TimerKey, TimerSet
 from node.coordinator.state.executions.active_time import update_stopwatch
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.flow_control.keyed_state import KeyedLimitExceeded
 from node.coordinator.state.flow_control.slots import (
     TURN,
@@ -34,6 +33,7 @@ from node.coordinator.state.flow_control.slots import (
     workflow_slot_key,
 )
 from node.coordinator.state.state import PHASE_MASK, Execution, Gate, SegmentPhase, State, budget_queue_key
+from node.feature_levels import EARLY_SLOT_RELEASE_LEVEL, LEVEL_0_23
 from node.language.messages import StepError
 from node.values.policy_keys import compute_keys_or_shared
 
@@ -83,7 +83,7 @@ def unavailable_slots(
         if x.status:
             if can_borrow:  # a borrowed slot returns to its lender, which only the index can tell
                 t.keys_to_settle += tuple(slots.forget(x.id))
-            elif t.state.level >= 4:  # below level 4, it kept its slot until the end of the batch
+            elif t.state.level >= EARLY_SLOT_RELEASE_LEVEL:
                 ended += slots.held_by(x, key)
         elif segment == TURN:
             if x.gate == Gate.TURN and x.starter is not None and (x.tenant, x.starter.key) == key:

@@ -23,8 +23,7 @@ from node.coordinator.state.executions.active_time import active_us, own_active_
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, format_step_error
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import ChildLink, place_key
-from node.coordinator.state.feature_levels import LEVEL_0_23
-from node.coordinator.state.resources.workflows import LABELS_LEVEL, NO_DRAW, draw_of, resolve
+from node.coordinator.state.resources.workflows import NO_DRAW, draw_of, resolve
 from node.coordinator.state.state import (
     Attempt,
     Execution,
@@ -36,6 +35,7 @@ from node.coordinator.state.state import (
     scope_at,
     scopes_of,
 )
+from node.feature_levels import LABELS_LEVEL, LEVEL_0_23
 from node.language import codec
 from node.language.messages import SegmentResult, StepError, Wait
 from node.telemetry.trace_ids import execution_span, with_parent_span

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.privacy.key_rows import KeyRow, execution_of
 from node.coordinator.state.state import Execution, Scope, State, scope_at
+from node.feature_levels import CLASSIFICATION_LEVEL
 from node.language.messages import ClassifiedDataUse, ControlPlan, NewDataKey, WorkflowClassification
 from node.tenants import key_of
 from node.values.class_keys import SEED_BYTES, derive_key_part
@@ -76,7 +77,11 @@ def declared_classification(
     """Return the effective part of the classification in the plan with this hash. The rest are treated as
     editor keys.
     """
-    if written is None or state.level < 8 or predates_classification(state, tenant, workflow_id, plan):
+    if (
+        written is None
+        or state.level < CLASSIFICATION_LEVEL
+        or predates_classification(state, tenant, workflow_id, plan)
+    ):
         return None
     if written.is_sure:
         return written

@@ -8,7 +8,6 @@ from node.coordinator.run.recordings.recorded_events import LimitRejected, Looku
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program, RateRule, SlotRule
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.flow_control.keyed_state import KeyedLimitExceeded
 from node.coordinator.state.flow_control.slots import (
     TURN,
@@ -23,6 +22,7 @@ from node.coordinator.state.flow_control.slots import (
     workflow_name,
 )
 from node.coordinator.state.state import Attempt, Execution, Gate, Scope, Stage, State, index_slots, scope_at
+from node.feature_levels import LEVEL_0_23
 from node.language.messages import StepError
 
 if TYPE_CHECKING:

@@ -24,7 +24,6 @@ from node.coordinator.run.retries.retry_tracking import child_link, is_lost, mar
 from node.coordinator.state.effects import TimerKey, TimerSet
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.state import (
     PHASE_MASK,
     Attempt,
@@ -39,6 +38,13 @@ from node.coordinator.state.state import (
     partial_body_bytes,
     spawn_of,
     spawn_values,
+)
+from node.feature_levels import (
+    INHERITED_DOUBT_LEVEL,
+    LEVEL_0_23,
+    LONG_LOOPS_LEVEL,
+    LOOP_CHECKS_LEVEL,
+    RESUMABLE_LOOPS_LEVEL,
 )
 from node.language import codec
 from node.language.messages import Spawn, StepError
@@ -86,12 +92,16 @@ def spawn(
         _give_outcome(t, x, program, scope, attempt, progress.outcome, spawn.digest, count)
         return
     too_long = _too_long(t, x, program, scope, attempt, spawn, progress.results.count(b""))
-    if too_long is not None and t.state.level < 3:
+    if too_long is not None and t.state.level < LONG_LOOPS_LEVEL:
         t.fail_permanently(x, program, scope, attempt, too_long, None)
         return
     if attempt.resume is None:
         attempt.items_before = 0  # a restart reuses the same paths and keys
-        if attempt.failures or attempt.generation or (attempt.is_unsure and t.state.level >= 10):
+        if (
+            attempt.failures
+            or attempt.generation
+            or (attempt.is_unsure and t.state.level >= INHERITED_DOUBT_LEVEL)
+        ):
             x.loops_again += 1  # fences late reports from the earlier iterations
     if resumes and scope.kept is not None:
         del scope.kept[attempt.segment]  # its bytes now count as the loop's
@@ -118,7 +128,7 @@ def spawn(
         begun=progress.begun,
         begun_bytes=progress.begun_bytes,
         is_summed=too_long is not None or is_summarized(scope),
-        size=sum(map(len, progress.results)) if t.state.level >= 3 else 0,
+        size=sum(map(len, progress.results)) if t.state.level >= LONG_LOOPS_LEVEL else 0,
         is_bare=spawn.is_bare,
         keys=spawn.keys,
     )
@@ -160,9 +170,10 @@ def _too_long(
     Such a loop is summarized in the journal. Below feature level 3, it fails with this error before it has any effects.
     """
     body, most = program.segments[attempt.segment].body, t.state.limits.journal_max
-    if body is None or count < 2 or t.state.level < 2:  # the rounds of a `while_loop` come one by one
+    # The rounds of a `while_loop` come one by one.
+    if body is None or count < 2 or t.state.level < LOOP_CHECKS_LEVEL:
         return None
-    if t.state.level >= 3:
+    if t.state.level >= LONG_LOOPS_LEVEL:
         most = most // 2 if scope.body else summary_threshold(t)  # the other half is for enclosing loops
     each = max(program.min_journal_entries(body), _FAILED_ENTRIES)
     left = most - len(x.journal) - 1
@@ -206,14 +217,14 @@ def _advance_loop(
         if (
             len(x.journal) > summary_threshold(t)
             and not loop.is_summed
-            and t.state.level >= 3
+            and t.state.level >= LONG_LOOPS_LEVEL
             and len(loop.items) > 1
         ):
             loop.is_summed = True  # the journal has grown more than expected
             record_loop_progress(t, x, program, scope, attempt, loop, is_due=True)
         begun = loop.begun.pop(index, None) if loop.begun else None
         path = (*scope.path, attempt.items_before + index)
-        chosen: list[int] | None = [] if t.state.level >= 3 else None
+        chosen: list[int] | None = [] if t.state.level >= RESUMABLE_LOOPS_LEVEL else None
         child = begun or LoopBody(body, path, bytearray(size), size, {}, {}, {}, None, chosen=chosen)
         if begun is None and x.retry_state is not None:
             child.loop_edits = x.retry_state.loop_edits
@@ -255,7 +266,7 @@ def _give_outcome(
 ) -> None:
     """Resume the loop step with its outcome after all items have ended."""
     attempt.items_before += count
-    if t.state.level >= 3:
+    if t.state.level >= RESUMABLE_LOOPS_LEVEL:
         attempt.digest = digest
     t.resume(x, program, scope, attempt, outcome)
 
@@ -279,7 +290,9 @@ def drop_loop(t: Transition, x: Execution, attempt: Attempt, loop: LoopState) ->
 def save_loop_progress(t: Transition, x: Execution, scope: Scope, attempt: Attempt, loop: LoopState) -> None:
     """Drop a failed loop as `drop_loop` does, but save its progress for a retry."""
     t.drop_loop(x, attempt, loop)
-    if not _may_continue(t, loop) or (t.state.level < 3 and (scope.body or not any(loop.results))):
+    if not _may_continue(t, loop) or (
+        t.state.level < RESUMABLE_LOOPS_LEVEL and (scope.body or not any(loop.results))
+    ):
         return
     for index in loop.failed_at or ():
         loop.results[index] = b""
@@ -434,7 +447,7 @@ def strip_for_retry(program: Program, scope: LoopBody) -> LoopBody:
 def late_result(t: Transition, program: Program, scope: Scope) -> bytes | None:
     """Return the result of a body that was being stopped but completed anyway, or None."""
     if (
-        t.state.level < 2
+        t.state.level < LOOP_CHECKS_LEVEL
         or scope.unresolved
         or any(p & PHASE_MASK == SegmentPhase.FAILED for p in scope.phases)
     ):
@@ -447,7 +460,7 @@ def body_ended(
 ) -> None:
     """Handle a loop body that has completed, or has failed and has nothing running."""
     inside = list(t.subtree(x, program, scope))
-    if error is not None and t.state.level >= 3:
+    if error is not None and t.state.level >= RESUMABLE_LOOPS_LEVEL:
         for each in reversed(inside[1:]):
             save_stopped_iteration(t, x, program, each)
     for each in inside:
@@ -461,12 +474,12 @@ def body_ended(
     segment = program.loop_of[scope.body]
     attempt = parent.attempts.get(segment) if parent is not None else None
     if parent is None or attempt is None or attempt.loop is None:
-        if t.state.level >= 3:
+        if t.state.level >= RESUMABLE_LOOPS_LEVEL:
             save_stopped_iteration(t, x, program, scope)
         return  # the loop itself is ending
     loop, index = attempt.loop, scope.path[-1] - attempt.items_before
     loop.results[index] = result
-    if t.state.level >= 3:  # older versions do not count this, so it starts with the level
+    if t.state.level >= LONG_LOOPS_LEVEL:  # older versions do not count this, so it starts with the level
         loop.size += len(result)
     t.count_bytes(x, len(result))
     loop.running -= 1
@@ -477,7 +490,7 @@ def body_ended(
         if _may_continue(t, loop):
             loop.failed_at = loop.failed_at or []
             loop.failed_at.append(index)
-            if t.state.level >= 3 and has_progress(scope):
+            if t.state.level >= RESUMABLE_LOOPS_LEVEL and has_progress(scope):
                 save_partial_iteration(t, x, program, loop, index, scope)
     if loop.is_summed:
         record_loop_progress(t, x, program, parent, attempt, loop)
@@ -493,7 +506,7 @@ def body_ended(
 
 
 def _is_too_large(t: Transition, loop: LoopState) -> bool:
-    return loop.size > t.state.limits.loop_results_bytes_max and t.state.level >= 3
+    return loop.size > t.state.limits.loop_results_bytes_max and t.state.level >= LONG_LOOPS_LEVEL
 
 
 def _too_large(t: Transition, program: Program, attempt: Attempt, loop: LoopState) -> StepError:

@@ -14,8 +14,8 @@ from node.coordinator.run.retries.retry_tracking import write_succeeded
 from node.coordinator.state.executions.enum_constants import KIND_DONE, PHASE_DONE
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, encode_timings
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.feature_levels import BREAKPOINTS_LEVEL
 from node.coordinator.state.state import LIVE, Attempt, Execution, Scope, SegmentPhase, steps_left
+from node.feature_levels import BREAKPOINTS_LEVEL, ERROR_PORT_VARIABLES_LEVEL
 from node.language.messages import BREAKPOINT, SegmentResult, StepError
 from node.language.v2.steps.approval_forms import REMIND_S_MIN
 from node.values.references import REFERENCE_MARKER, REFERENCE_MARKER_BYTE
@@ -85,7 +85,7 @@ def _store_outputs(t: Transition, x: Execution, scope: Scope, result: SegmentRes
         if REFERENCE_MARKER_BYTE in output and REFERENCE_MARKER in output:
             t.retain_payloads(x, output)
     t.count_bytes(x, size)
-    if result.state is not None and (result.error is None or t.state.level < 7):
+    if result.state is not None and (result.error is None or t.state.level < ERROR_PORT_VARIABLES_LEVEL):
         store_shared_state(t, x, scope, result.state)
 
 

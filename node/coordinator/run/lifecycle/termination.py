@@ -15,7 +15,6 @@ from node.coordinator.state.executions.approval_request import ENDED
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.state import (
     Attempt,
     Execution,
@@ -27,6 +26,7 @@ from node.coordinator.state.state import (
     parent_scope,
     scopes_of,
 )
+from node.feature_levels import LEVEL_0_23, RESUMABLE_LOOPS_LEVEL
 from node.language.durations import format_duration
 from node.language.messages import SegmentResult, StepError
 
@@ -159,7 +159,7 @@ def finish(t: Transition, x: Execution, status: str) -> None:
     state = t.state
     definition = state.definitions[x.plan]
     may_continue = status == "failed" or (status == "cancelled" and _is_continuable_child(t, x))
-    if may_continue and state.level >= 3:
+    if may_continue and state.level >= RESUMABLE_LOOPS_LEVEL:
         for scope in reversed(list((x.scopes or {}).values())):  # innermost first
             t.save_stopped_iteration(x, definition.program, scope)
     state.held -= x.held

@@ -16,6 +16,7 @@ from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.flow_control.keyed_state import KeyedLimitExceeded
 from node.coordinator.state.state import Attempt, Execution, Scope, Stage, steps_left
+from node.feature_levels import CLASSIFICATION_LEVEL, EXTENDED_FIELDS_LEVEL
 from node.language import codec
 from node.language.durations import format_duration
 from node.language.messages import StepError, Wait
@@ -54,7 +55,11 @@ def wait(t: Transition, x: Execution, program: Program, scope: Scope, attempt: A
             return
         attempt.name = name
         attempt.due = t.now + wait.duration_s if wait.duration_s is not None else 0.0
-        if wait.data is not None and t.state.level >= 2 and program.plan.step_types[wait.step] == APPROVAL:
+        if (
+            wait.data is not None
+            and t.state.level >= EXTENDED_FIELDS_LEVEL
+            and program.plan.step_types[wait.step] == APPROVAL
+        ):
             attempt.approvers = wait.data
             t.count_bytes(x, len(wait.data))
         t.park_with_timeout(x, scope, attempt, Stage.SIGNAL)
@@ -239,7 +244,7 @@ def signal(
 
 def _cached(t: Transition, x: Execution, scope: Scope, value: bytes | None) -> bytes:
     """Encode the result of a cache lookup. A classified value is a miss unless the step may use its keys."""
-    lock = key_scope_of(value) if value is not None and t.state.level >= 8 else None
+    lock = key_scope_of(value) if value is not None and t.state.level >= CLASSIFICATION_LEVEL else None
     if lock is None:
         return _found(value)
     return (

@@ -32,7 +32,6 @@ from node.coordinator.run.recordings.recorded_events import (
 from node.coordinator.state.commands import Command
 from node.coordinator.state.executions.active_time import update_stopwatch
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.feature_levels import RECORDING_LEVEL
 from node.coordinator.state.state import (
     PHASE_MASK,
     Attempt,
@@ -43,6 +42,7 @@ from node.coordinator.state.state import (
     times_migrated,
 )
 from node.coordinator.state.tables import encode
+from node.feature_levels import RECORDING_LEVEL
 from node.language.messages import SegmentResult
 
 if TYPE_CHECKING:

@@ -12,8 +12,8 @@ from zlib import crc32
 
 from node.coordinator.state.executions.active_time import active_s
 from node.coordinator.state.resources.releases import SLICES, CanaryRelease, OutcomeTally, ReleaseCounts
-from node.coordinator.state.resources.workflows import LABELS_LEVEL
 from node.coordinator.state.state import Execution, State
+from node.feature_levels import LABELS_LEVEL
 from node.tenants import key_of
 
 if TYPE_CHECKING:

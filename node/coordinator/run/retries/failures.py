@@ -12,8 +12,14 @@ from node.coordinator.run.recordings.recorded_events import LookupKind
 from node.coordinator.run.retries.in_doubt_writes import is_still_unreachable, leaves_doubt
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.feature_levels import LEVEL_0_23, TEMPLATES_LEVEL
 from node.coordinator.state.state import Attempt, Execution, Scope, SegmentPhase, Stage, size_of
+from node.feature_levels import (
+    ERROR_PORT_VARIABLES_LEVEL,
+    EXTENDED_FIELDS_LEVEL,
+    LEVEL_0_23,
+    LOOP_FAILURE_ATTRIBUTION_LEVEL,
+    TEMPLATES_LEVEL,
+)
 from node.language import codec
 from node.language.messages import RetryPolicy, SegmentPlan, SegmentResult, StepError
 from node.language.mocks.sample_steps import ENDS_TEST_RUN
@@ -237,7 +243,11 @@ def fail_permanently(
     plan = program.segments[attempt.segment]
     # only the last step of a segment has error edges; a loop is the first of its segment
     blamed = program.last_steps[attempt.segment]
-    is_its_own = (len(plan.steps) == 1 or t.state.level < 8) if is_loop else error.node in (None, blamed)
+    is_its_own = (
+        (len(plan.steps) == 1 or t.state.level < LOOP_FAILURE_ATTRIBUTION_LEVEL)
+        if is_loop
+        else error.node in (None, blamed)
+    )
     ends_test_run = error.type == ENDS_TEST_RUN and t.state.level >= TEMPLATES_LEVEL
     is_handled = bool(plan.error_edges) and is_its_own and not ends_test_run
     if result is not None and attempt.resume is not None and attempt.resume.startswith(RECEIVED):
@@ -264,7 +274,7 @@ def fail_permanently(
         t.add_journal_entry(x, program, scope, failed)
     t.drop_edit(x, attempt)
     if is_handled:
-        if result is not None and result.state is not None and t.state.level >= 7:
+        if result is not None and result.state is not None and t.state.level >= ERROR_PORT_VARIABLES_LEVEL:
             t.store_shared_state(x, scope, result.state)
         _handle_failure(t, x, program, scope, attempt, error, plan)
         return
@@ -307,7 +317,7 @@ def with_loop_location(
     t: Transition, program: Program, scope: Scope, error: StepError, step: str
 ) -> StepError:
     """Add the current loop item and location to an error that does not have them yet."""
-    if scope.body == 0 or error.path or t.state.level < 2:
+    if scope.body == 0 or error.path or t.state.level < EXTENDED_FIELDS_LEVEL:
         return error
     item = error.item if len(error.item) <= _ITEM_CHARS_MAX else ""
     return replace(

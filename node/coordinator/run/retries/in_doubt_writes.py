@@ -12,8 +12,8 @@ from node.coordinator.run.retries.retry_tracking import retry_state_of
 from node.coordinator.run.retries.write_errors import UNKNOWN_OUTCOME, may_have_taken_effect
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import InDoubtWrite, place_key
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.state import Attempt, Execution, LoopBody, Scope
+from node.feature_levels import CONNECTIONS_LEVEL, IN_DOUBT_WRITES_LEVEL, INHERITED_DOUBT_LEVEL, LEVEL_0_23
 from node.language.messages import StepError
 
 if TYPE_CHECKING:
@@ -91,10 +91,10 @@ def left_doubt_before_0_23(level: int, was_in_doubt: bool, error: StepError) -> 
     is_silent = (
         error.code in _NOT_SENT
         or (error.code == "http_status" and error.retryable)
-        or (error.code in _REQUEST_NOT_BUILT and level >= 10)
-        or (error.code in _NOT_CONNECTED and level >= 11)
+        or (error.code in _REQUEST_NOT_BUILT and level >= INHERITED_DOUBT_LEVEL)
+        or (error.code in _NOT_CONNECTED and level >= CONNECTIONS_LEVEL)
     )
-    return level >= 3 and (error.code in UNKNOWN_OUTCOME or (was_in_doubt and is_silent))
+    return level >= IN_DOUBT_WRITES_LEVEL and (error.code in UNKNOWN_OUTCOME or (was_in_doubt and is_silent))
 
 
 def is_still_unreachable(attempt: Attempt, error: StepError) -> bool:
@@ -157,7 +157,7 @@ def note_doubt(
 
     `error` is that of the last attempt, or None if the step is stopped before its next attempt.
     """
-    if t.state.level < 3 or not program.writes[attempt.segment]:
+    if t.state.level < IN_DOUBT_WRITES_LEVEL or not program.writes[attempt.segment]:
         return
     if error is None or leaves_doubt(t.state.level, program, attempt, error):
         suffix = key_suffix(x, program, scope, attempt)

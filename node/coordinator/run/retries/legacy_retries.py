@@ -17,7 +17,6 @@ from node.coordinator.run.retries.write_errors import may_have_taken_effect
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import ChildLink, InDoubtWrite, place_key
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.state import (
     PHASE_MASK,
     Execution,
@@ -29,6 +28,7 @@ from node.coordinator.state.state import (
     encode_execution,
     scopes_of,
 )
+from node.feature_levels import LEVEL_0_23
 
 Place = tuple[int, Path]  # (segment, loop path)
 

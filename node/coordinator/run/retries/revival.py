@@ -13,8 +13,8 @@ from node.coordinator.run.retries.retry_tracking import AnyEntry, belongs_to
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import RetryState
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.state import Execution, Scope, State, StoredDefinition, values_of
+from node.feature_levels import LEVEL_0_23
 
 if TYPE_CHECKING:
     from node.coordinator.run.transition import Transition

@@ -11,8 +11,8 @@ from typing import Final
 
 from node.coordinator.state.executions.deadletters import BY_POLICY
 from node.coordinator.state.executions.journal import EntryKind
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.state import Execution, Gate, Stage, State, Stopwatch, scopes_of
+from node.feature_levels import LEVEL_0_23
 
 DECLARED_STAGES: Final = frozenset({Stage.TIMER, Stage.SIGNAL, Stage.BREAKPOINT, Stage.CHILD})
 """Backoff, limits, circuit breakers and dead letters are not among these, because a worse version causes them."""

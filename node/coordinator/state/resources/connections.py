@@ -14,7 +14,6 @@ from msgspec import Struct
 
 from node.coordinator.state.resources.vault import VaultRow
 
-CONNECTIONS_LEVEL: Final = 11
 HTTP: Final = "http"
 """The built-in connection type."""
 

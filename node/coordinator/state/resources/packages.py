@@ -15,8 +15,6 @@ from msgspec import Struct
 from node.coordinator.state.tables import Rows, Table
 from node.language.packages.descriptions import PackageDescription
 
-PACKAGES_LEVEL: Final = 11
-
 Kind = Literal["steps", "connections", "triggers"]
 KINDS: Final[tuple[Kind, ...]] = ("steps", "connections", "triggers")
 

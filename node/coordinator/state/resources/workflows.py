@@ -20,8 +20,6 @@ from node.coordinator.state.resources.releases import SHARE_SCALE, CanaryRelease
 from node.coordinator.state.tables import Rows, Table
 from thaiyyal.api.workflows.names import LIVE, VersionPin
 
-LABELS_LEVEL: Final = 10
-"""The feature level that introduces labels. Below it, `live` is the newest version."""
 labels_max: Final = 20
 """The maximum number of labels per workflow, including `live`."""
 versions_max: Final = 1000

@@ -21,6 +21,7 @@ from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.key_row_reader import LiveKeyRowReader
 from node.coordinator.state.store.sqlite import StoreDamaged, insert_rows, open_database, open_reader
 from node.coordinator.state.tables import SqliteTable
+from node.feature_levels import BASE_LEVEL
 
 _FORMAT: Final = 2  # format 1 had no members, tokens or HTTP clients; they load as empty
 _FORMATS_READ: Final = (1, 2)
@@ -66,7 +67,7 @@ class LiveStore:
         Raises `LevelUnknown` or `StoreDamaged`.
         """
         found = self._connection.execute("SELECT level FROM level").fetchone()
-        level = found[0] if found else 1
+        level = found[0] if found else BASE_LEVEL
         check_level_supported(level, self._level)  # before anything is read that this version may not know
         self._check_known()
         state = State(self._tables)

@@ -20,7 +20,6 @@ from node.coordinator.settings import Settings
 from node.coordinator.state.audit.audit_chain import AuditRow
 from node.coordinator.state.effects import FeatureRecord, FinishedExecution
 from node.coordinator.state.executions.recordings import NumberedEvent, RecordingPart, parts_of
-from node.coordinator.state.feature_levels import RECORDING_LEVEL
 from node.coordinator.state.schema import CORE, Tables
 from node.coordinator.state.state import State
 from node.coordinator.state.store.analytics_backlog import AnalyticsBacklog, IngestionProgress
@@ -34,6 +33,7 @@ from node.coordinator.state.store.retention import PLAN_REFRESH_S
 from node.coordinator.state.store.retention_exemptions import RetentionExemptions
 from node.coordinator.state.tables import encode
 from node.errors import Unavailable
+from node.feature_levels import RECORDING_LEVEL
 
 log = logging.getLogger(__name__)
 

@@ -19,6 +19,7 @@ from node.authorization.policies import PoliciesInvalid, parse_policies, rules_b
 from node.authorization.step_evaluator import StepPolicyEvaluator
 from node.authorization.step_schema import STEP_RESOURCE_TYPES
 from node.errors import Conflict, Problem, RequestInvalid, Unavailable
+from node.feature_levels import EGRESS_LOG_LEVEL, UNANNOUNCED_LEVEL
 from node.features.access.egress_log.background import EgressLogRecorder
 from node.features.access.egress_log.queries import EgressLogEntry, EgressLogView, GetEgressLog
 from node.features.access.egress_log.report import (
@@ -28,7 +29,6 @@ from node.features.access.egress_log.report import (
     merge_entries,
     suggest_policies,
 )
-from node.features.access.egress_log.state import LEVEL
 
 TAG: Final = "access"
 
@@ -142,8 +142,11 @@ async def plan_egress_policy(call: Call) -> AnyReply:
 
 
 async def _fetch_egress_log(call: Call, log_query: GetEgressLog) -> EgressLogView:
-    if 1 < call.node.level() < LEVEL:  # The leader may be too old to understand the query.
-        raise Conflict(f"this needs feature level {LEVEL} of the cluster: upgrade all of its nodes first")
+    # The leader may be too old to understand the query.
+    if UNANNOUNCED_LEVEL < call.node.level() < EGRESS_LOG_LEVEL:
+        raise Conflict(
+            f"this needs feature level {EGRESS_LOG_LEVEL} of the cluster: upgrade all of its nodes first"
+        )
     with suppress(Unavailable):  # No steps run in this process.
         await call.node.service(EgressLogRecorder).flush()
     found = await call.call_leader(log_query)

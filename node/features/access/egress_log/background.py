@@ -21,11 +21,11 @@ from node.caller import Caller
 from node.cluster.background import BackgroundService, NodeContext
 from node.coordinator.state.audit.audit_records import ReportedCall, clean
 from node.errors import ThaiyyalError
+from node.feature_levels import EGRESS_LOG_LEVEL
 from node.features.access.egress_log.buffer import EgressBuffer, EgressKey, EgressStats
 from node.features.access.egress_log.queries import ReportEgress
 from node.features.access.egress_log.state import (
     EGRESS_LOG,
-    LEVEL,
     OTHERS,
     RETENTION_S,
     EgressObservation,
@@ -255,7 +255,7 @@ class EgressLogRecorder(BackgroundService):
         """Send all due accesses and return whether that succeeded. They stay buffered while the feature level is too
         low.
         """
-        while self._node.level() >= LEVEL and (batch := self._buffer.take()):
+        while self._node.level() >= EGRESS_LOG_LEVEL and (batch := self._buffer.take()):
             try:
                 await self._node.call_leader(ReportEgress(self._observations(batch)))
             except ThaiyyalError as error:
@@ -308,5 +308,5 @@ class EgressLogRecorder(BackgroundService):
     async def drain(self) -> None:
         """Report the remaining denials and accesses before shutdown."""
         self._flush_audit_counts()
-        if self._node.level() >= LEVEL:
+        if self._node.level() >= EGRESS_LOG_LEVEL:
             await self.flush(DRAIN_S)

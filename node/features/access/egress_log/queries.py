@@ -17,9 +17,9 @@ from node.authorization.step_schema import actions_of
 from node.cluster.rpc.queries import Mutation, Query
 from node.coordinator.leader.security.authorizer import workflow_of
 from node.coordinator.state.auth.rbac import ALL
+from node.feature_levels import EGRESS_LOG_LEVEL
 from node.features.access.egress_log.state import (
     EGRESS_LOG,
-    LEVEL,
     RETENTION_S,
     EgressObservation,
     EgressRecord,
@@ -82,7 +82,7 @@ class GetEgressLog(Query[EgressLogView], frozen=True, tag=1):
     workflow: str = ""
 
     async def execute(self, leader: Coordinator) -> EgressLogView:
-        leader.check_level(LEVEL)
+        leader.check_level(EGRESS_LOG_LEVEL)
         since = leader.cluster_clock.now() - min(self.within_s, RETENTION_S)
         may_read = cache(lambda id: leader.authorizer.may(Permission.READ, workflow_of(id)))
         uses = [

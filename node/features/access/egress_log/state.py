@@ -12,8 +12,8 @@ from node.authorization.step_evaluator import StepAction
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import InternalCommand
 from node.coordinator.state.tables import Rows, Table
+from node.feature_levels import EGRESS_LOG_LEVEL
 
-LEVEL: Final = 7
 RETENTION_S: Final = 100 * 86400.0
 """The retention time after the last use, long enough for workflows that run once a quarter."""
 step_resources_max: Final = 100
@@ -190,7 +190,7 @@ EGRESS_LOG: Final = Table(
 class RecordEgress(InternalCommand, frozen=True, tag=176):
     """Add a node's observations to the egress log."""
 
-    feature_level = LEVEL
+    feature_level = EGRESS_LOG_LEVEL
     sightings: list[EgressObservation]
 
     def apply(self, context: ApplyContext) -> None:
@@ -202,7 +202,7 @@ class RecordEgress(InternalCommand, frozen=True, tag=176):
 class PruneEgressLog(InternalCommand, frozen=True, tag=177):
     """Delete rows that have been unused for `RETENTION_S`."""
 
-    feature_level = LEVEL
+    feature_level = EGRESS_LOG_LEVEL
 
     def apply(self, context: ApplyContext) -> None:
         EGRESS_LOG.of(context.state).prune(context.now)

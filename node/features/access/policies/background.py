@@ -22,7 +22,8 @@ from node.cluster.rpc.queries import LeaderCaller
 from node.coordinator.leader.security.authorization_context import caller_cache_key
 from node.coordinator.leader.security.authorizer import Authorizer
 from node.errors import ThaiyyalError
-from node.features.access.policies.queries import LEVEL, AuthorizeCall, HasPoliciesOrGrants, ReportGrantUsage
+from node.feature_levels import ACCESS_POLICIES_LEVEL, UNANNOUNCED_LEVEL
+from node.features.access.policies.queries import AuthorizeCall, HasPoliciesOrGrants, ReportGrantUsage
 
 CACHE_TTL_S: Final = 5.0
 USAGE_REPORT_INTERVAL_S: Final = 60.0
@@ -45,7 +46,7 @@ class CallAuthorizationService(BackgroundService):
         self,
         call_leader: LeaderCaller,
         rights: Authorizer | None,
-        level: Callable[[], int] = lambda: LEVEL,
+        level: Callable[[], int] = lambda: ACCESS_POLICIES_LEVEL,
         is_standby: Callable[[], bool] = lambda: False,
         is_current: Callable[[], bool] = lambda: True,
     ) -> None:
@@ -68,7 +69,8 @@ class CallAuthorizationService(BackgroundService):
         """Return whether the caller's tenant has policies or grants, or None if the leader must be asked."""
         if self._rights is not None and self._may_use_replica(caller):
             return self._rights.has_rules_or_grants(caller.tenant)
-        if 1 < self._level() < LEVEL:  # The leader may be too old to understand the query.
+        # The leader may be too old to understand the query.
+        if UNANNOUNCED_LEVEL < self._level() < ACCESS_POLICIES_LEVEL:
             return False
         cached = self._has_policies_cache.get((caller.tenant, allows_local_reads()))
         return cached[0] if cached is not None and cached[1] > self._loop.time() else None

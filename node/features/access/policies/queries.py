@@ -36,9 +36,8 @@ from node.coordinator.leader.security.authorization_context import grant_applies
 from node.coordinator.run.approvals.decisions import login_of, names_of
 from node.coordinator.state.auth.api_tokens import ALL_TENANTS
 from node.coordinator.state.auth.rbac import ALL, PolicyText, TemporaryGrant
-from node.coordinator.state.feature_levels import LEVEL_0_23
-from node.coordinator.state.resources.connections import CONNECTIONS_LEVEL
 from node.errors import AgreementNeeded, Conflict, NotFound, Problem, RequestInvalid, Unavailable
+from node.feature_levels import ACCESS_POLICIES_LEVEL, CONNECTIONS_LEVEL, LEVEL_0_23, STEP_POLICIES_LEVEL
 from node.features.access.policies import state as commands
 from node.features.access.policies.impact_analysis import PastCallHistory, read_past_calls
 from node.tenants import key_of
@@ -46,10 +45,6 @@ from node.tenants import key_of
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
-LEVEL: Final = 5
-"""The feature level that policies and grants require."""
-STEPS_LEVEL: Final = 7
-"""The feature level that step policies require. Older nodes would not enforce them."""
 GRANT_S_MAX: Final = 30 * 86400.0
 LOOKED_UP_MAX: Final = 100
 """The maximum number of workflows looked up per policy text. Each costs a policy evaluation on the leader's loop."""
@@ -103,7 +98,7 @@ class PutPoliciesRequest(Mutation[PolicyText], frozen=True, tag=143):
     `Conflict`, and `AgreementNeeded` if a policy that requires approval would change.
     """
 
-    feature_level = LEVEL
+    feature_level = ACCESS_POLICIES_LEVEL
     asked_by = "any node"
     tenant: str
     text: str
@@ -153,7 +148,10 @@ def _check_level(leader: Coordinator, policies: tuple[AccessPolicy, ...]) -> Non
         elif "use" in rule.step_actions or 'type": "Connection"' in rule.canonical_json:
             what, level = "is about connections", CONNECTIONS_LEVEL
         elif rule.step_actions or rule.reads_signers:
-            what, level = "is about steps" if rule.step_actions else "asks who has signed", STEPS_LEVEL
+            what, level = (
+                "is about steps" if rule.step_actions else "asks who has signed",
+                STEP_POLICIES_LEVEL,
+            )
         else:
             continue
         try:
@@ -359,7 +357,7 @@ class GrantRoleRequest(Mutation[GrantView], frozen=True, tag=144):
     Raises `AgreementNeeded` if the caller may not grant it without approval.
     """
 
-    feature_level = LEVEL
+    feature_level = ACCESS_POLICIES_LEVEL
     asked_by = "any node"
     tenant: str
     id: str
@@ -418,7 +416,7 @@ def _is_granted_by_cluster_admin(leader: Coordinator, caller: Caller) -> bool:
 class RevokeGrantRequest(Mutation[None], frozen=True, tag=145):
     """Revoke a grant. Raises `NotFound`."""
 
-    feature_level = LEVEL
+    feature_level = ACCESS_POLICIES_LEVEL
     asked_by = "any node"
     tenant: str
     id: str

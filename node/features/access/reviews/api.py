@@ -33,6 +33,7 @@ from node.authorization.permissions import Permission
 from node.coordinator.run.approvals.decisions import login_of
 from node.coordinator.state.auth.rbac import ALL
 from node.errors import Conflict
+from node.feature_levels import COMPLIANCE_LEVEL, UNANNOUNCED_LEVEL
 from node.features.access.reviews.entries import AccessReviewEntry, deny_all_policy
 from node.features.access.reviews.queries import (
     FindReviewEntries,
@@ -40,7 +41,6 @@ from node.features.access.reviews.queries import (
     ListReviewEntries,
     RecordReviewDecisions,
 )
-from node.features.access.reviews.state import LEVEL
 
 TAG: Final = "access"
 
@@ -132,8 +132,10 @@ async def _revocation_call(call: Call, entry: AccessReviewEntry) -> CapturedCall
 
 def _check_feature_level(call: Call) -> None:
     """Raise `Conflict` if the leader may be too old to understand review requests."""
-    if 1 < call.node.level() < LEVEL:  # Level 1 means not yet known.
-        raise Conflict(f"reviews need feature level {LEVEL} of the cluster: upgrade all its members first")
+    if UNANNOUNCED_LEVEL < call.node.level() < COMPLIANCE_LEVEL:
+        raise Conflict(
+            f"reviews need feature level {COMPLIANCE_LEVEL} of the cluster: upgrade all its members first"
+        )
 
 
 def _entry_json(entry: AccessReviewEntry, own_login: str) -> dict[str, Any]:

@@ -10,8 +10,8 @@ from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.auth.rbac import ALL
 from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.tables import Rows, Table
+from node.feature_levels import COMPLIANCE_LEVEL
 
-LEVEL: Final = 9
 decisions_max: Final = 50_000
 """The limit across all tenants, at about 200 bytes each. Beyond it, the oldest tenth is deleted."""
 
@@ -35,7 +35,7 @@ REVIEW_DECISIONS: Final = Table(
 class ReviewAccess(Command, frozen=True, tag=241):
     """Record a decision to keep or revoke access. `what` names the role, and its holder if that is not `id`."""
 
-    feature_level = LEVEL
+    feature_level = COMPLIANCE_LEVEL
     tenant: str
     id: str
     what: str

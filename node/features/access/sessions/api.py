@@ -16,8 +16,8 @@ from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.coordinator.state.auth import api_tokens
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.errors import Conflict
+from node.feature_levels import LEVEL_0_23
 from node.features.access.sessions.background import SessionService
 
 TAG: Final = "login"

@@ -19,9 +19,9 @@ from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.local_reads.request_context import allows_local_reads
 from node.cluster.rpc.queries import LeaderCaller, Query
 from node.coordinator.state.commands import Command
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.state import State
 from node.errors import ThaiyyalError
+from node.feature_levels import LEVEL_0_23, UNANNOUNCED_LEVEL
 from node.features.access.sessions.queries import (
     CreateSessionRequest,
     EndSessionRequest,
@@ -127,7 +127,7 @@ class SessionService(BackgroundService):
 
     def _is_upgrading(self) -> bool:
         """Return whether the leader may run a release without sessions. Level 1 means that the level is not known."""
-        return 1 < self._level() < LEVEL_0_23
+        return UNANNOUNCED_LEVEL < self._level() < LEVEL_0_23
 
     async def _lookup(self, query: Query[T], *, is_limited: bool = False) -> T:
         key, now = (query, allows_local_reads()), clocks.elapsed()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.feature_levels import LEVEL_0_23
 from node.features.access.sessions import state as commands
 from node.features.access.sessions.state import REVOKED_JWTS, SESSIONS, ConsoleSession
 

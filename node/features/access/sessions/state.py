@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
+from node.feature_levels import LEVEL_0_23
 
 IDLE_S: Final = 3600.0
 """A session that is not renewed for this long expires."""

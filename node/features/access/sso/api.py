@@ -24,7 +24,7 @@ from node.authorization.permissions import Permission
 from node.caller import Caller, set_caller
 from node.coordinator.state.audit.audit_records import CLUSTER, DONE, ReportedCall
 from node.coordinator.state.auth.api_tokens import ALL_TENANTS
-from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.feature_levels import LEVEL_0_23
 
 TAG: Final = "login"
 TAG_ABOUT: Final = "Log people in by the OpenID Connect issuer, for commands and the console"

@@ -30,8 +30,8 @@ from node.authorization.permissions import ROLES, Permission, list_permissions
 from node.caller import person_of
 from node.coordinator.state.auth.access import QUOTA_ADMISSION_FIELDS, QUOTA_SCHEDULING_FIELDS, Quota
 from node.coordinator.state.auth.api_tokens import ALL_TENANTS, ApiToken
-from node.coordinator.state.feature_levels import COST_LEVEL, GRAPHQL_LEVEL
 from node.errors import NotFound, Problem
+from node.feature_levels import COST_LEVEL, GRAPHQL_LEVEL
 from node.features.access.tokens.background import ApiAccess
 from node.features.access.tokens.leader import needs_cost_level
 from node.features.access.tokens.queries import ConfirmApiTokenRequest, ConfirmGrantRequest

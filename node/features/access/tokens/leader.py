@@ -17,8 +17,8 @@ from node.coordinator.state.auth.access import (
     Quota,
 )
 from node.coordinator.state.auth.api_tokens import ApiToken
-from node.coordinator.state.feature_levels import COST_LEVEL, GRAPHQL_LEVEL
 from node.errors import Forbidden
+from node.feature_levels import APPROVAL_QUORUM_LEVEL, COST_LEVEL, GRAPHQL_LEVEL
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -47,7 +47,11 @@ class AccessRegistry:
         ttl_s = min(ttl_s, self._latest_expiry(current_caller(), token.role) - now)
         above_until = now + token.above_until if token.above_until else 0.0
         by = self._coordinator.authorizer.token_of(token.created_by)
-        through = by.external_creator if by is not None and self._coordinator.cluster_level() >= 5 else ""
+        through = (
+            by.external_creator
+            if by is not None and self._coordinator.cluster_level() >= APPROVAL_QUORUM_LEVEL
+            else ""
+        )
         token = replace(token, expires_at=now + ttl_s, above_until=above_until, made_through=through)
         command = c.CreateApiToken(token)
         created: ApiToken = await self._coordinator.propose(command, size=len(token.name) + 200)

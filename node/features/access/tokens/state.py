@@ -6,8 +6,8 @@ from msgspec.structs import replace
 
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.refusal import Refusal
+from node.feature_levels import LEVEL_0_23
 
 
 class ConfirmApiToken(Command, frozen=True, tag=481):

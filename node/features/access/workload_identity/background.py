@@ -13,6 +13,7 @@ from node.authorization.audiences import CERTIFICATE_AUDIENCE
 from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.rpc.leader_client import LeaderClient
 from node.errors import Conflict, NotLeader, OutcomeUnknown, Overloaded, ThaiyyalError, Unavailable
+from node.feature_levels import UNANNOUNCED_LEVEL, WORKLOAD_IDENTITY_LEVEL
 from node.features.access.workload_identity.key_manager import WorkloadKeyManager
 from node.features.access.workload_identity.queries import (
     PUBLISHED,
@@ -22,7 +23,7 @@ from node.features.access.workload_identity.queries import (
     WorkloadCredentialRequest,
 )
 from node.features.access.workload_identity.signer import WorkloadCredentialSigner, names_per_s_max
-from node.features.access.workload_identity.state import LEVEL, get_issuer_state
+from node.features.access.workload_identity.state import get_issuer_state
 from node.worker.broker.access_broker import AccessSession
 
 SIGN_TIMEOUT_S: Final = 30.0
@@ -104,9 +105,11 @@ class WorkloadIdentityService(BackgroundService):
         times.append(now)
 
     async def _call_leader(self, method: str, payload: bytes, timeout_s: float) -> bytes:
-        if 1 < self._node.level() < LEVEL:  # The leader may be too old to understand the request.
+        # The leader may be too old to understand the request.
+        if UNANNOUNCED_LEVEL < self._node.level() < WORKLOAD_IDENTITY_LEVEL:
             raise Conflict(
-                f"names for steps need feature level {LEVEL} of the cluster: upgrade all its members first "
+                f"names for steps need feature level {WORKLOAD_IDENTITY_LEVEL} of the cluster: "
+                "upgrade all its members first "
                 "(`thaiyyal-node members` shows their versions)"
             )
         try:

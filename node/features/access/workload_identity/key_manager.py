@@ -17,12 +17,12 @@ from node.beat import until_beat
 from node.cluster.background import NodeContext
 from node.coordinator.coordinator import Coordinator
 from node.errors import Forbidden, NotFound, NotLeader, RequestInvalid, ThaiyyalError, Unavailable
+from node.feature_levels import WORKLOAD_IDENTITY_LEVEL
 from node.features.access.workload_identity.keyring import WorkloadKeyring
 from node.features.access.workload_identity.private_keys import WorkloadPrivateKeys
 from node.features.access.workload_identity.queries import FETCH_KEYS, STORE_KEYS, ReportWorkloadIssuer
 from node.features.access.workload_identity.rotation import needs_new_key, next_step, with_key
 from node.features.access.workload_identity.state import (
-    LEVEL,
     SetWorkloadIssuerState,
     WorkloadIssuerState,
     get_issuer_state,
@@ -75,7 +75,7 @@ class WorkloadKeyManager:
 
         Raises `NotLeader`, `Unavailable` or `Conflict`.
         """
-        self._coordinator.check_level(LEVEL)
+        self._coordinator.check_level(WORKLOAD_IDENTITY_LEVEL)
         deadline = self._clock() + _WAIT_S
         while self._issuer_state.now is None or not self._is_issuer_reported:
             await self._wait_for_reconcile(deadline)
@@ -85,7 +85,7 @@ class WorkloadKeyManager:
 
     async def signer(self) -> tuple[WorkloadIssuerState, WorkloadPrivateKeys]:
         """Return the issuer state and the active private keys. Raises `NotLeader`, `Unavailable` or `Conflict`."""
-        self._coordinator.check_level(LEVEL)
+        self._coordinator.check_level(WORKLOAD_IDENTITY_LEVEL)
         deadline = self._clock() + _WAIT_S
         while True:
             key = self._issuer_state.now
@@ -131,7 +131,7 @@ class WorkloadKeyManager:
             reconciled_at = loop.time()
 
     async def _reconcile(self) -> None:
-        if self._coordinator.cluster_level() < LEVEL or self._node.watch.leader_id is None:
+        if self._coordinator.cluster_level() < WORKLOAD_IDENTITY_LEVEL or self._node.watch.leader_id is None:
             return
         if not self._is_issuer_reported:
             await self._report_issuer()

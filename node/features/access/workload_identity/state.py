@@ -12,8 +12,8 @@ from node.coordinator.state.commands import AuditDescription, Command, InternalC
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import Rows, Table
+from node.feature_levels import WORKLOAD_IDENTITY_LEVEL
 
-LEVEL: Final = 7
 _ROW_KEY: Final = "issuer"
 
 
@@ -86,7 +86,7 @@ def get_issuer_state(state: State) -> WorkloadIssuerState:
 class SetWorkloadIssuerState(InternalCommand, frozen=True, tag=166):
     """Apply a step of `rotation.py`. The command is refused unless it was computed from the current revision."""
 
-    feature_level = LEVEL
+    feature_level = WORKLOAD_IDENTITY_LEVEL
     names: WorkloadIssuerState
 
     def apply(self, context: ApplyContext) -> None:
@@ -98,7 +98,7 @@ class SetWorkloadIssuerState(InternalCommand, frozen=True, tag=166):
 class RotateWorkloadKeys(Command, frozen=True, tag=167):
     """Request a new key. With `at_once`, also withdraw all existing keys."""
 
-    feature_level = LEVEL
+    feature_level = WORKLOAD_IDENTITY_LEVEL
     at_once: bool
 
     def apply(self, context: ApplyContext) -> None:
@@ -117,7 +117,7 @@ class RotateWorkloadKeys(Command, frozen=True, tag=167):
 class SetWorkloadIssuer(Command, frozen=True, tag=168):
     """Set the issuer URL that a voter was started with. `node` becomes `WorkloadIssuerState.issuer_node`."""
 
-    feature_level = LEVEL
+    feature_level = WORKLOAD_IDENTITY_LEVEL
     issuer: str
     node: str
 

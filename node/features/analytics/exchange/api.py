@@ -41,7 +41,6 @@ from node.api.shared.analytics import (
 )
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission
-from node.coordinator.state.feature_levels import ANALYTICS_LEVEL
 from node.errors import (
     NotFound,
     OutcomeUnknown,
@@ -51,6 +50,7 @@ from node.errors import (
     ThaiyyalError,
     TooLarge,
 )
+from node.feature_levels import ANALYTICS_LEVEL
 from node.features.analytics.api_helpers import PERIOD_PARAMETERS, parse_period, tables_of
 from node.features.analytics.background import AnalyticsService
 from node.features.analytics.exchange import limits

@@ -11,9 +11,9 @@ from msgspec import Struct
 
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command
-from node.coordinator.state.feature_levels import ANALYTICS_LEVEL
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
+from node.feature_levels import ANALYTICS_LEVEL
 from node.features.analytics.exchange import limits
 from node.features.analytics.store.parts import TablePart
 

@@ -32,8 +32,8 @@ from node.api.router import Route
 from node.api.server import Call
 from node.api.shared.analytics import tenant_scope_of
 from node.authorization.permissions import Permission
-from node.coordinator.state.feature_levels import ANALYTICS_LEVEL
 from node.errors import Problem, RequestInvalid
+from node.feature_levels import ANALYTICS_LEVEL
 from node.features.analytics import limits
 from node.features.analytics.api_helpers import tables_of
 from node.features.analytics.saved_queries import queries

@@ -12,9 +12,9 @@ from msgspec import Struct
 
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command
-from node.coordinator.state.feature_levels import ANALYTICS_LEVEL
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Table
+from node.feature_levels import ANALYTICS_LEVEL
 from node.features.analytics.saved_queries.named_rows import TenantNamedRows, TenantNameKey
 
 __all__ = [

@@ -38,8 +38,8 @@ from node.api.shared.analytics import (
 )
 from node.authorization.permissions import Permission
 from node.caller import acting_as
-from node.coordinator.state.feature_levels import ANALYTICS_LEVEL
 from node.errors import ThaiyyalError
+from node.feature_levels import ANALYTICS_LEVEL
 from node.features.analytics.api_helpers import tables_of
 from node.features.analytics.saved_queries.named_rows import TenantNameKey
 from node.features.analytics.schema import DAY_S

@@ -13,8 +13,8 @@ from node.authorization.permissions import Permission
 from node.caller import resolve_actor
 from node.cluster.rpc.queries import Mutation, Query
 from node.coordinator.leader.security.authorizer import workflow_of
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.errors import AgreementNeeded, NotFound
+from node.feature_levels import LEVEL_0_23
 from node.features.analytics.saved_queries.named_rows import TenantNameKey
 from node.features.analytics.slos import state
 from node.features.analytics.slos.analytics_queries import SloCountRequest

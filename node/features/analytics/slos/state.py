@@ -18,9 +18,9 @@ from msgspec.structs import replace
 
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
-from node.coordinator.state.feature_levels import ANALYTICS_LEVEL
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Table
+from node.feature_levels import ANALYTICS_LEVEL
 from node.features.analytics.saved_queries.named_rows import TenantNamedRows, TenantNameKey
 from node.features.analytics.slos.burn_rate import SloStatus, SloTerms
 from node.features.analytics.slos.notification import BREACH_INPUT_NAMES

@@ -26,7 +26,7 @@ from node.api.shared.approvals import PATH_QUERY, approval_query_of
 from node.api.shared.approvals import approval_object as question_object
 from node.authorization.permissions import Permission
 from node.coordinator.state.auth.change_requests import AGREED, WAITING
-from node.coordinator.state.resources.workflows import LABELS_LEVEL
+from node.feature_levels import LABELS_LEVEL, STEP_ADDRESSING_LEVEL
 from node.features.approvals.change_requests.background import ChangeRequestService
 from node.features.approvals.change_requests.classified_bodies import decrypt_request_body
 from node.features.approvals.change_requests.label_moves import parse_label_move
@@ -104,7 +104,8 @@ async def get_approval(call: Call) -> AnyReply:
     information.
     """
     approval_query = await approval_query_of(call)
-    is_legacy = call.node.level() < 6 and not approval_query.path  # an older leader lists no loop paths
+    # An older leader lists no loop paths.
+    is_legacy = call.node.level() < STEP_ADDRESSING_LEVEL and not approval_query.path
     return Reply(
         as_json(
             question_object(

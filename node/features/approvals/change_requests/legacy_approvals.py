@@ -11,6 +11,7 @@ from node.coordinator.leader.operations.approvals import ApprovalRequestView
 from node.coordinator.run.encoded_values import NIL
 from node.coordinator.state.executions.approval_request import WAITING
 from node.errors import NotFound
+from node.feature_levels import APPROVAL_FORMS_LEVEL
 from node.features.approvals.change_requests.queries import ListPendingApprovals
 
 
@@ -48,5 +49,5 @@ async def approval_from_list(call: Call, query: GetApproval) -> ApprovalRequestV
             )
     raise NotFound(
         f"step {query.step[:200]} of execution {query.execution_id} does not wait for your decision; other questions "
-        "are shown once every node has feature level 6"
+        f"are shown once every node has feature level {APPROVAL_FORMS_LEVEL}"
     )

@@ -31,12 +31,12 @@ from node.authorization.permissions import Permission, permits
 from node.coordinator.run.commands.interventions import InterventionKind
 from node.coordinator.state.audit.audit_records import DONE, ReportedCall
 from node.errors import Conflict
+from node.feature_levels import COMPLIANCE_LEVEL, UNANNOUNCED_LEVEL
 from node.features.audit.compliance.checks import CHECKS
 from node.features.audit.compliance.findings import DAY_MS
 from node.features.audit.compliance.queries import GenerateComplianceReport
 from node.features.audit.compliance.report import RESULTS, ReportPeriod
 from node.features.audit.compliance.standards import STANDARDS
-from node.features.audit.compliance.state import LEVEL
 
 TAG: Final = "compliance"
 TAG_ABOUT: Final = "What the audit log and the state show of a period, by the controls of a standard"
@@ -112,8 +112,10 @@ async def _report_reply(call: Call, name: str, *, as_files: bool) -> Reply:
     if period.until <= period.since:
         raise invalid_query("to", f"{parameters['to']} is before the first day, {parameters['from']}")
     # An older leader cannot decode the query. Level 1 means not yet known.
-    if 1 < call.node.level() < LEVEL:
-        raise Conflict(f"reports need feature level {LEVEL} of the cluster: upgrade all its members first")
+    if UNANNOUNCED_LEVEL < call.node.level() < COMPLIANCE_LEVEL:
+        raise Conflict(
+            f"reports need feature level {COMPLIANCE_LEVEL} of the cluster: upgrade all its members first"
+        )
     cluster = str(call.node.facts().get("cluster_id", ""))
     result = await call.call_leader(
         GenerateComplianceReport(standard, cluster, period, as_files, _organization(parameters))

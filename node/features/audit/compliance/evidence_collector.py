@@ -24,6 +24,7 @@ from node.coordinator.state.audit.audit_records import CLUSTER, AuditRecord, rec
 from node.coordinator.state.auth.rbac import ALL
 from node.coordinator.state.store.audit import ChainPosition
 from node.errors import Conflict, Overloaded, Unavailable
+from node.feature_levels import COMPLIANCE_LEVEL
 from node.features.audit.compliance import state
 from node.features.audit.compliance.checks import CHECKS
 from node.features.audit.compliance.coverage import ROLLBACKS, PeriodExtent, find_period_extent
@@ -172,7 +173,7 @@ class EvidenceCollector:
         return msgspec.json.decode(zlib.decompress(row.look), type=StateEvidence) if row is not None else None
 
     async def _store_evidence(self, state_evidence: StateEvidence) -> None:
-        if not self._extent.is_over or self._leader.cluster_level() < state.LEVEL:
+        if not self._extent.is_over or self._leader.cluster_level() < COMPLIANCE_LEVEL:
             return
         packed = await asyncio.to_thread(zlib.compress, msgspec.json.encode(state_evidence))
         caller = current_caller()

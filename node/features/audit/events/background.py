@@ -13,8 +13,9 @@ from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.audit.audit_records import CLUSTER
 from node.coordinator.state.auth.api_tokens import ALL_TENANTS
 from node.errors import ThaiyyalError
+from node.feature_levels import AUDIT_LOG_LEVEL
 from node.features.audit.events.queries import ReportNodeSettings
-from node.features.audit.events.state import EXPIRED_TOKENS, LEVEL, ExpireApiToken
+from node.features.audit.events.state import EXPIRED_TOKENS, ExpireApiToken
 
 log = logging.getLogger(__name__)
 
@@ -44,7 +45,7 @@ class AuditEventRecorder(BackgroundService):
         while True:
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, POLL_S)
-            if node.level() < LEVEL:
+            if node.level() < AUDIT_LOG_LEVEL:
                 continue
             try:
                 await self._report_settings()

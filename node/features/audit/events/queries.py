@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Final
 from node.caller import Caller
 from node.cluster.rpc.queries import Mutation
 from node.coordinator.state.audit.audit_records import CLUSTER, INITIAL_SETTINGS, TEXT_CHARS_MAX
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.errors import RequestInvalid
+from node.feature_levels import LEVEL_0_23
 from node.features.audit.events import state
 
 if TYPE_CHECKING:

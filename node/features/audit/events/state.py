@@ -12,8 +12,8 @@ from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import Rows, Table
+from node.feature_levels import AUDIT_LOG_LEVEL
 
-LEVEL: Final = 9
 DEFAULT: Final = "=default"
 
 
@@ -53,7 +53,7 @@ class RecordNodeSettings(Command, frozen=True, tag=250):
     The value `DEFAULT` means that a setting was reset.
     """
 
-    feature_level = LEVEL
+    feature_level = AUDIT_LOG_LEVEL
     node: str
     changed: dict[str, str]
     is_initial: bool = False
@@ -79,7 +79,7 @@ class RecordNodeSettings(Command, frozen=True, tag=250):
 class ExpireApiToken(Command, frozen=True, tag=251):
     """Record that an API token has expired. It stays listed until it is revoked or evicted."""
 
-    feature_level = LEVEL
+    feature_level = AUDIT_LOG_LEVEL
     id: str
     about: str
 

@@ -25,6 +25,7 @@ from node.api.router import CHECKED_ON_LOOKUP, Route
 from node.api.server import Call
 from node.authorization.permissions import Permission, permits
 from node.errors import Conflict
+from node.feature_levels import AUDIT_LOG_LEVEL, UNANNOUNCED_LEVEL
 from node.features.audit.log.queries import (
     NEWEST,
     AuditFilter,
@@ -36,7 +37,6 @@ from node.features.audit.log.queries import (
     ProveAuditRecord,
     stream_export,
 )
-from node.features.audit.log.state import LEVEL
 
 TAG: Final = "audit"
 
@@ -188,8 +188,10 @@ async def _prepend(first: bytes, chunks: AsyncIterator[bytes]) -> AsyncIterator[
 
 def _check_feature_level(call: Call) -> None:
     """Raise `Conflict` if the leader may be too old to understand the query."""
-    if 1 < call.node.level() < LEVEL:
-        raise Conflict(f"this needs feature level {LEVEL} of the cluster: upgrade all of its nodes first")
+    if UNANNOUNCED_LEVEL < call.node.level() < AUDIT_LOG_LEVEL:
+        raise Conflict(
+            f"this needs feature level {AUDIT_LOG_LEVEL} of the cluster: upgrade all of its nodes first"
+        )
 
 
 def _visible_tenant(call: Call, query: dict[str, str]) -> str | None:

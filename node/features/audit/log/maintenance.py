@@ -24,6 +24,7 @@ from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.audit.audit_records import CLUSTER
 from node.coordinator.state.audit.audit_segments import AuditSegment
 from node.errors import NotLeader, ThaiyyalError, Unavailable
+from node.feature_levels import AUDIT_LOG_LEVEL
 from node.features.audit.log.archive_folders import ArchivePool, BestEffortArchiveSource
 from node.features.audit.log.archiver import SegmentArchiver
 from node.features.audit.log.certificate_authorities import CertificateAuthorityTracker
@@ -37,7 +38,6 @@ from node.features.audit.log.segment_transfer import (
 from node.features.audit.log.state import (
     ARCHIVES,
     EXTERNAL_SERVICES,
-    LEVEL,
     ExternalAuditService,
     ExternalServiceStatus,
     RecordExternalServiceStatus,
@@ -167,7 +167,7 @@ class AuditMaintenance:
             while True:
                 await until_beat(unless=self._wake)
                 self._wake.clear()
-                if coordinator.cluster_level() < LEVEL:
+                if coordinator.cluster_level() < AUDIT_LOG_LEVEL:
                     continue
                 now = coordinator.clock.monotonic()
                 for name, job in self.jobs.items():

@@ -26,11 +26,12 @@ from node.coordinator.state.executions.journal import expand
 from node.coordinator.state.state import Execution, decode_execution
 from node.coordinator.state.store.history_copy import decode_record
 from node.errors import Conflict, ThaiyyalError, Unavailable
+from node.feature_levels import AUDIT_LOG_LEVEL
 from node.features.audit.log.archive_format import SegmentStatement, build_statement
 from node.features.audit.log.certificate_authorities import sign_chain_head
 from node.features.audit.log.maintenance import get_audit_maintenance
 from node.features.audit.log.proofs import build_inclusion_proof
-from node.features.audit.log.state import LEVEL, RecordFinalizeRequest
+from node.features.audit.log.state import RecordFinalizeRequest
 from node.features.audit.log.status import AuditStatus, build_audit_status
 from node.features.audit.log.verification.export_verifier import record_line, seal_line, withheld_line
 from node.identity.chain_signatures import AUDIT
@@ -192,7 +193,7 @@ class ProveAuditRecord(Query[Plain], frozen=True, tag=4):
     tenant: str | None
 
     async def execute(self, leader: Coordinator) -> Plain:
-        leader.check_level(LEVEL)
+        leader.check_level(AUDIT_LOG_LEVEL)
         return msgspec.json.encode(await build_inclusion_proof(leader, self.number, self.tenant))
 
 
@@ -211,7 +212,7 @@ class FinalizeAuditSegment(Mutation[SegmentStatement], frozen=True, tag=229):
     """Finalize the open segment, with the audit record of this call as its last record."""
 
     asked_by = "any node"
-    feature_level = LEVEL
+    feature_level = AUDIT_LOG_LEVEL
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> SegmentStatement:
         await leader.propose(RecordFinalizeRequest())

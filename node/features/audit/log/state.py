@@ -12,8 +12,8 @@ from node.coordinator.state.audit.audit_segments import SEGMENTS, AuditSegment, 
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
+from node.feature_levels import AUDIT_LOG_LEVEL
 
-LEVEL: Final = 9
 STORED_STAMPS_MAX: Final = 32
 """The number of recent timestamps that are replicated, so that none is lost with a leader.
 
@@ -80,7 +80,7 @@ def find_archive(
 class AddFinalizedSegment(InternalCommand, frozen=True, tag=223):
     """Add a segment after the leader has packed the oldest open records, or found them deleted."""
 
-    feature_level = LEVEL
+    feature_level = AUDIT_LOG_LEVEL
     segment: AuditSegment
 
     def apply(self, context: ApplyContext) -> None:
@@ -97,7 +97,7 @@ class DropSegments(Command, frozen=True, tag=224):
     `records` is a range such as "801-950" if the loss was premature, and empty otherwise.
     """
 
-    feature_level = LEVEL
+    feature_level = AUDIT_LOG_LEVEL
     first: int
     last: int
     records: str
@@ -121,7 +121,7 @@ class DropSegments(Command, frozen=True, tag=224):
 class RestoreSegment(Command, frozen=True, tag=252):
     """Record that the files of a lost segment were restored on the leader."""
 
-    feature_level = LEVEL
+    feature_level = AUDIT_LOG_LEVEL
     number: int
     records: str
 
@@ -141,7 +141,7 @@ class RecordArchiveProgress(InternalCommand, frozen=True, tag=225):
     `is_whole` means that it also has the records of segment `written`.
     """
 
-    feature_level = LEVEL
+    feature_level = AUDIT_LOG_LEVEL
     archive: ArchiveProgress
     is_whole: bool
 
@@ -162,7 +162,7 @@ class RecordArchiveProgress(InternalCommand, frozen=True, tag=225):
 class StoreTimestamp(InternalCommand, frozen=True, tag=226):
     """Store a segment's timestamp. Duplicate and out-of-order timestamps are ignored."""
 
-    feature_level = LEVEL
+    feature_level = AUDIT_LOG_LEVEL
     segment: int
     at_ms: int
     answer: bytes
@@ -180,7 +180,7 @@ class StoreTimestamp(InternalCommand, frozen=True, tag=226):
 class StoreAuthority(InternalCommand, frozen=True, tag=227):
     """Store a CA's file. The first version is never replaced."""
 
-    feature_level = LEVEL
+    feature_level = AUDIT_LOG_LEVEL
     cluster: str
     fingerprint: str
     text: bytes
@@ -194,7 +194,7 @@ class StoreAuthority(InternalCommand, frozen=True, tag=227):
 class RecordExternalServiceStatus(Command, frozen=True, tag=228):
     """Record that archiving or timestamping has started, stopped, been failing for a while, or recovered."""
 
-    feature_level = LEVEL
+    feature_level = AUDIT_LOG_LEVEL
     outlet: ExternalAuditService
     event: Literal["start", "stop", "fail", "resume"]
     address: str
@@ -217,7 +217,7 @@ class RecordExternalServiceStatus(Command, frozen=True, tag=228):
 class RecordFinalizeRequest(Command, frozen=True, tag=229):
     """Write the audit record for a request to finalize the open segment. The command has no other effect."""
 
-    feature_level = LEVEL
+    feature_level = AUDIT_LOG_LEVEL
 
     def apply(self, context: ApplyContext) -> None:
         return None

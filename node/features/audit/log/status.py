@@ -7,8 +7,8 @@ from typing import Any
 from msgspec import Struct
 
 from node.coordinator.state.audit.audit_segments import AuditSegment
+from node.feature_levels import AUDIT_LOG_LEVEL
 from node.features.audit.log.maintenance import AuditMaintenance
-from node.features.audit.log.state import LEVEL
 
 _DAY_MS = 86_400_000
 
@@ -102,8 +102,8 @@ def collect_audit_metrics(maintenance: AuditMaintenance) -> dict[str, Any]:
 
 
 def _problem(maintenance: AuditMaintenance, *jobs: str) -> str | None:
-    if maintenance.coordinator.cluster_level() < LEVEL:
-        return f"segments are cut from feature level {LEVEL} on, when all members are upgraded"
+    if maintenance.coordinator.cluster_level() < AUDIT_LOG_LEVEL:
+        return f"segments are cut from feature level {AUDIT_LOG_LEVEL} on, when all members are upgraded"
     return "; ".join(filter(None, (maintenance.jobs[name].problem for name in jobs))) or None
 
 

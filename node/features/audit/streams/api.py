@@ -34,6 +34,7 @@ from node.authorization import evaluator
 from node.authorization.permissions import Permission, permits
 from node.coordinator.state.audit.audit_records import CLUSTER
 from node.errors import Conflict
+from node.feature_levels import AUDIT_LOG_LEVEL, UNANNOUNCED_LEVEL
 from node.features.audit.streams.destinations import parse_destination
 from node.features.audit.streams.queries import (
     DeleteAuditStreamRequest,
@@ -43,7 +44,7 @@ from node.features.audit.streams.queries import (
     PutAuditStreamRequest,
 )
 from node.features.audit.streams.source import backlog_per_s_max
-from node.features.audit.streams.state import LEVEL, AuditStreamSpec, StreamFormat, StreamKey
+from node.features.audit.streams.state import AuditStreamSpec, StreamFormat, StreamKey
 from node.features.audit.streams.views import StreamState, StreamView
 
 TAG: Final = "audit"
@@ -196,7 +197,7 @@ def _is_operator(call: Call) -> bool:
 
 def _is_level_too_low(call: Call) -> bool:
     """Return whether the leader may be too old for stream requests. Level 1 means that the level is not known yet."""
-    return 1 < call.node.level() < LEVEL
+    return UNANNOUNCED_LEVEL < call.node.level() < AUDIT_LOG_LEVEL
 
 
 def _owner(call: Call) -> str:
@@ -215,7 +216,7 @@ def _key(call: Call) -> StreamKey:
         raise invalid_value("name", "has 1 to 64 letters, digits, `.`, `-` and `_`, and begins with no sign")
     if _is_level_too_low(call):
         raise Conflict(
-            f"streams need feature level {LEVEL} of the cluster: upgrade all its members first "
+            f"streams need feature level {AUDIT_LOG_LEVEL} of the cluster: upgrade all its members first "
             "(`thaiyyal-node members` shows their versions)"
         )
     return _owner(call), call.parameters["name"]

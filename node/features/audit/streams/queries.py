@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from node.caller import current_caller
 from node.cluster.rpc.queries import Mutation, Query
 from node.errors import NotFound, RequestInvalid
+from node.feature_levels import AUDIT_LOG_LEVEL
 from node.features.audit.streams import state
 from node.features.audit.streams.background import get_stream_manager
 from node.features.audit.streams.destinations import parse_destination
@@ -54,7 +55,7 @@ class PutAuditStreamRequest(Mutation[StreamView], frozen=True, tag=230):
     since: float | None = None
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> StreamView:
-        leader.check_level(state.LEVEL)
+        leader.check_level(AUDIT_LOG_LEVEL)
         manager, spec = get_stream_manager(leader), self.spec
         try:
             manager.url_settings(spec)

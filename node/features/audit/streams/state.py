@@ -12,9 +12,8 @@ from node.coordinator.state.audit.audit_records import CLUSTER
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
+from node.feature_levels import AUDIT_LOG_LEVEL
 from node.features.audit.streams.progress import StreamProgress
-
-LEVEL: Final = 9
 
 # `apply` depends on these three limits, so changing one requires a new feature level.
 cluster_streams_max: Final = 16
@@ -88,7 +87,7 @@ class PutStream(Command, frozen=True, tag=230):
     without the path, which may contain a secret.
     """
 
-    feature_level = LEVEL
+    feature_level = AUDIT_LOG_LEVEL
     owner: str
     name: str
     spec: AuditStreamSpec
@@ -130,7 +129,7 @@ class PutStream(Command, frozen=True, tag=230):
 class PauseStream(Command, frozen=True, tag=231):
     """Pause or resume a stream, keeping its position."""
 
-    feature_level = LEVEL
+    feature_level = AUDIT_LOG_LEVEL
     owner: str
     name: str
     is_paused: bool
@@ -146,7 +145,7 @@ class PauseStream(Command, frozen=True, tag=231):
 class DeleteStream(Command, frozen=True, tag=232):
     """Delete a stream and its position."""
 
-    feature_level = LEVEL
+    feature_level = AUDIT_LOG_LEVEL
     owner: str
     name: str
 
@@ -161,7 +160,7 @@ class DeleteStream(Command, frozen=True, tag=232):
 class RecordStreamProgress(InternalCommand, frozen=True, tag=233):
     """Store a stream's confirmed progress. This writes no audit record, because that would have to be streamed too."""
 
-    feature_level = LEVEL
+    feature_level = AUDIT_LOG_LEVEL
     owner: str
     name: str
     run: int
@@ -180,7 +179,7 @@ class RecordStreamHealth(Command, frozen=True, tag=234):
     The command is refused if the health is unchanged, so each change has exactly one audit record.
     """
 
-    feature_level = LEVEL
+    feature_level = AUDIT_LOG_LEVEL
     owner: str
     name: str
     since: float

@@ -41,8 +41,8 @@ from node.coordinator.state.cost.budgets import (
     budget_key,
 )
 from node.coordinator.state.cost.usage import DAY_S
-from node.coordinator.state.feature_levels import COST_LEVEL
 from node.errors import Forbidden, NotFound
+from node.feature_levels import COST_LEVEL
 from node.features.cost.budgets.queries import (
     BudgetSnapshot,
     BudgetSummary,

@@ -16,8 +16,8 @@ from node.cluster.rpc.queries import Mutation, Query
 from node.coordinator.leader.chunked_scan import scan_in_chunks
 from node.coordinator.leader.security.authorizer import workflow_of
 from node.coordinator.state.cost.budgets import BUDGETS, Budget, BudgetKey, BudgetTerms, budget_id
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.errors import NotFound, RequestInvalid, ThaiyyalError
+from node.feature_levels import LEVEL_0_23
 from node.features.cost.budgets import state
 from node.features.cost.budgets.evaluation import evaluate_budgets
 from node.features.cost.budgets.notification import sample_notice_inputs

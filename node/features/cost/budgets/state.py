@@ -19,8 +19,8 @@ from node.coordinator.state.cost.budgets import (
     Status,
     budget_id,
 )
-from node.coordinator.state.feature_levels import COST_LEVEL
 from node.coordinator.state.refusal import Refusal
+from node.feature_levels import COST_LEVEL
 from node.tenants import key_of
 
 __all__ = [

@@ -19,7 +19,7 @@ from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
-from node.coordinator.state.feature_levels import COST_LEVEL
+from node.feature_levels import COST_LEVEL
 from node.features.cost.prices.parser import PricesBody, parse_prices, prices_object
 from node.features.cost.prices.queries import GetPrices, PricesView, SetPricesMutation
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.cost.prices import PRICE_LIST_KEY, PRICES, PriceList, Prices, price_list_of
-from node.coordinator.state.feature_levels import COST_LEVEL
+from node.feature_levels import COST_LEVEL
 
 __all__ = ["PRICES", "SetPrices"]
 

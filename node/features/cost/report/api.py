@@ -25,8 +25,8 @@ from node.api.shared.analytics import (
 )
 from node.authorization.permissions import Permission
 from node.coordinator.state.cost.usage import DAY_S
-from node.coordinator.state.feature_levels import COST_LEVEL
 from node.errors import Conflict
+from node.feature_levels import COST_LEVEL
 from node.features.cost.calendar_days import day_text, parse_day, parse_month
 from node.features.cost.money import DIGITS, format_fixed_point, round_preserving_sum
 from node.features.cost.pricing import HOUR_S, BillLine

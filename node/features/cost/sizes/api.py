@@ -18,7 +18,7 @@ from node.api.shared.analytics import (
 )
 from node.authorization.permissions import Permission
 from node.coordinator.state.cost.usage import DAY_S
-from node.coordinator.state.feature_levels import COST_LEVEL
+from node.feature_levels import COST_LEVEL
 from node.features.cost.right_sizing import advice as steps
 from node.features.cost.right_sizing.measurement import MeasuredStepUsage, UsageDistribution
 from node.features.cost.sizes import nodes

@@ -35,8 +35,8 @@ from node.api.router import CHECKED_ON_LOOKUP, Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.coordinator.state.executions.breakpoints import breakpoint_s_max, held_executions_max
-from node.coordinator.state.feature_levels import BREAKPOINTS_LEVEL
 from node.errors import Conflict
+from node.feature_levels import BREAKPOINTS_LEVEL
 from node.features.debugging.breakpoints import queries as q
 from node.features.debugging.breakpoints.state import BreakpointView
 

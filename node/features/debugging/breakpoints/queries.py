@@ -23,7 +23,6 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.interventions.breakpoints import timer_of
 from node.coordinator.run.interventions.operation_rules import is_repetition
 from node.coordinator.state.executions.breakpoints import Breakpoint, breakpoint_s_max, held_executions_max
-from node.coordinator.state.feature_levels import BREAKPOINTS_LEVEL
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import Execution, times_migrated
 from node.errors import (
@@ -35,6 +34,7 @@ from node.errors import (
     RequestInvalid,
     ThaiyyalError,
 )
+from node.feature_levels import BREAKPOINTS_LEVEL
 from node.features.debugging.breakpoints import state
 from node.features.debugging.breakpoints.state import BreakpointView, not_found_message, view_of
 from node.language.v2.expressions.grammar import CompiledExpression, compile_expression, references_in

@@ -14,9 +14,9 @@ from node.coordinator.state.executions.breakpoints import (
     breakpoint_s_max,
     breakpoints_max,
 )
-from node.coordinator.state.feature_levels import BREAKPOINTS_LEVEL
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State, scope_at
+from node.feature_levels import BREAKPOINTS_LEVEL
 
 
 class PausedStepView(Struct, frozen=True, array_like=True):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command
-from node.coordinator.state.feature_levels import BREAKPOINTS_LEVEL
+from node.feature_levels import BREAKPOINTS_LEVEL
 
 
 class RecordExport(Command, frozen=True, tag=430):

@@ -21,7 +21,7 @@ from node.caller import masked_reads
 from node.cluster.payloads.offload import offload_if_large
 from node.cluster.rpc.queries import Query
 from node.coordinator.replay.process.pool import recording_level_error
-from node.coordinator.state.feature_levels import RECORDING_LEVEL
+from node.feature_levels import RECORDING_LEVEL
 from node.features.debugging.time_travel.openapi import SCHEMAS as SCHEMAS
 from node.features.debugging.time_travel.queries import (
     EvaluateAtEvent,

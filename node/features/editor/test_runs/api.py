@@ -31,6 +31,7 @@ from node.authorization.permissions import Permission
 from node.caller import acting_as
 from node.coordinator.engine import FULL_TEST_RUN, TEST_RUN_TAG, StartRequest
 from node.errors import AgreementNeeded, Conflict, Forbidden, NotFound, Problem, RequestInvalid, ThaiyyalError
+from node.feature_levels import TEST_RUNS_LEVEL
 from node.features.editor.test_runs.background import EditorProcessPool
 from node.features.editor.test_runs.classification import classify_test_run
 from node.features.editor.test_runs.installed_steps import PythonStepInfo, packages_for
@@ -222,9 +223,9 @@ async def start_test_run(call: Call) -> AnyReply:
     except AgreementNeeded as error:
         approval_needed = error  # validate first, so that nobody is asked to approve an invalid request
     fields = await call.read(TrialBody)
-    if call.node.level() < 6:  # an older leader would treat it as a normal execution
+    if call.node.level() < TEST_RUNS_LEVEL:  # an older leader would treat it as a normal execution
         raise Conflict(
-            "a trial needs feature level 6 of the cluster: upgrade the nodes that `status` names first"
+            f"a trial needs feature level {TEST_RUNS_LEVEL} of the cluster: upgrade the nodes that `status` names first"
         )
     key = key_as_sent(call, fields.idempotency_key)
     if fields.up_to and fields.to_end:

@@ -11,6 +11,7 @@ from contextlib import suppress
 from node.api.server import Call
 from node.cluster.payloads.queries import GetInputClassification
 from node.errors import RequestInvalid
+from node.feature_levels import CLASSIFICATION_LEVEL
 from node.features.editor.test_runs.messages import DerivedTestRun, RunOutline
 from node.language.messages import WorkflowClassification
 from node.language.mocks.provided_results import PREFIX
@@ -26,7 +27,7 @@ async def classify_test_run(
     if (
         classification is not None
         and not (classification.subjects or classification.inputs)
-        and call.node.level() < 8
+        and call.node.level() < CLASSIFICATION_LEVEL
     ):
         classification = None  # below feature level 8, a step's `class` is just an editor key
     if call.node.opening.may_have_marks(tenant, or_unheard=True):

@@ -59,8 +59,8 @@ from node.coordinator.operations import (
     StepWaitReason,
     TerminateOperation,
 )
-from node.coordinator.state.feature_levels import LEVEL_0_23, RECORDING_LEVEL
 from node.errors import Conflict, Problem, ThaiyyalError
+from node.feature_levels import LEVEL_0_23, RECORDING_LEVEL, STEP_ADDRESSING_LEVEL
 from node.features.executions.control.queries import (
     CancelExecution,
     ExplainExecution,
@@ -348,7 +348,8 @@ async def signal(call: Call) -> AnyReply:
         text = "`path` is that of a step: say which, with `step`"
         raise ApiError("invalid_value", text, problems=[Problem(path="step", message=text)])
     key, id = idempotency_key_of(call, fields.key) or "", await execution_id_of(call)
-    if fields.step and (fields.path or call.node.level() >= 6):  # Older leaders route signals only by name.
+    # Older leaders route signals only by name.
+    if fields.step and (fields.path or call.node.level() >= STEP_ADDRESSING_LEVEL):
         return execution_reply(
             await call.call_leader(SendSignalToStep(id, name, payload, key, fields.step, tuple(fields.path)))
         )

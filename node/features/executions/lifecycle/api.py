@@ -33,6 +33,7 @@ from node.caller import acting_as, masked_reads
 from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionView, StartRequest, Status
 from node.coordinator.state.feature_levels import LEVEL
 from node.errors import AgreementNeeded, RequestInvalid, ThaiyyalError
+from node.feature_levels import EXECUTION_INPUTS_LEVEL
 from node.features.executions.lifecycle.openapi import SCHEMAS as SCHEMAS
 from node.features.executions.lifecycle.queries import GetExecutionWithInputs
 from node.features.executions.lifecycle.starts import (
@@ -179,7 +180,7 @@ async def get_execution(call: Call) -> AnyReply:
     wait_s = query.number("wait_s")
     stale = is_stale_read(query)
     execution_id, steps = await execution_id_of(call), query.flag("steps")
-    if not query.flag("inputs") or call.node.level() < 8:
+    if not query.flag("inputs") or call.node.level() < EXECUTION_INPUTS_LEVEL:
         view = await call.node.engine.get(execution_id, steps=steps, wait_s=wait_s, stale=stale)
         return Reply(execution_json(view), headers=stale_read_headers(call, stale))
     if wait_s:

@@ -10,13 +10,9 @@ from msgspec import json
 
 from node.api.server import Call
 from node.authorization.step_validation import CONNECTION_NAME
-from node.coordinator.state.resources.connections import (
-    CONNECTIONS_LEVEL,
-    HTTP,
-    StoredConnection,
-    connection_in,
-)
+from node.coordinator.state.resources.connections import HTTP, StoredConnection, connection_in
 from node.errors import Conflict, Problem
+from node.feature_levels import CONNECTIONS_LEVEL, UNANNOUNCED_LEVEL
 from node.features.integrations.connections import http_type
 from node.features.integrations.connections.validation import (
     EditedConnection,
@@ -47,7 +43,7 @@ def is_below_level(call: Call) -> bool:
 
     Level 1 does not count, because it means that a worker has not heard from a leader yet.
     """
-    return 1 < call.node.level() < CONNECTIONS_LEVEL
+    return UNANNOUNCED_LEVEL < call.node.level() < CONNECTIONS_LEVEL
 
 
 def check_level(call: Call) -> None:

@@ -10,9 +10,9 @@ import msgspec
 
 from node.cluster.background import BackgroundService, NodeContext
 from node.coordinator.state.feature_levels import level_not_reached_error
-from node.coordinator.state.resources.packages import PACKAGES_LEVEL
 from node.coordinator.state.tables import encode
 from node.errors import RequestInvalid, ThaiyyalError, Unavailable
+from node.feature_levels import PACKAGES_LEVEL
 from node.features.integrations.packages.distribution import FOLLOW, PackageDistributor
 from node.features.integrations.packages.environments import PackageEnvironments
 from node.features.integrations.packages.folders import PackageFolders

@@ -17,9 +17,10 @@ from node.coordinator.state.audit.audit_records import CLUSTER
 from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.resources.connections import types_in
-from node.coordinator.state.resources.packages import KINDS, PACKAGES_LEVEL, PackageCatalog, StoredPackage
+from node.coordinator.state.resources.packages import KINDS, PackageCatalog, StoredPackage
 from node.coordinator.state.resources.workflows import StoredWorkflow
 from node.coordinator.state.state import State
+from node.feature_levels import PACKAGES_LEVEL
 from node.tenants import name_of
 
 packages_max: Final = 200

@@ -18,6 +18,7 @@ from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, Problem, TooLarge
+from node.feature_levels import CLASSIFICATION_LEVEL
 from node.features.privacy.classification.queries import (
     ClassificationView,
     DeleteClassificationMutation,
@@ -162,9 +163,10 @@ async def reencrypt_executions(call: Call) -> AnyReply:
 
 async def _class_key(call: Call) -> bytes:
     """Return the tenant's class key. Raises Conflict below feature level 8, where nodes cannot read its row."""
-    if call.node.level() < 8:
+    if call.node.level() < CLASSIFICATION_LEVEL:
         raise Conflict(
-            "marks need feature level 8 of the cluster: upgrade the nodes that `status` names first"
+            f"marks need feature level {CLASSIFICATION_LEVEL} of the cluster: "
+            "upgrade the nodes that `status` names first"
         )
     return await call.node.vault.ready_class_key(call.caller.tenant)
 

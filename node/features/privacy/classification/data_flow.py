@@ -15,6 +15,7 @@ from node.coordinator.run.lifecycle.classification import declared_classificatio
 from node.coordinator.state.resources.workflows import StoredVersion, StoredWorkflow
 from node.coordinator.state.state import decode_control
 from node.errors import Conflict, RequestInvalid
+from node.feature_levels import CLASSIFICATION_LEVEL
 from node.language.classification.declarations import EVERY_INPUT, built_in_of
 from node.language.classification.propagation import ClassifiedDataFlow, ClassPropagator
 from node.language.definition import DeclaredClassification, ValidationIssue
@@ -31,7 +32,8 @@ if TYPE_CHECKING:
 analyzed_workflows_max: Final = 100
 """The maximum number of sub-workflows that one query analyzes. Each set of input classes counts separately."""
 LEGACY_VERSION_WARNING: Final = (
-    "this version was registered below feature level 8, so its `class` and `subject` mark nothing: "
+    f"this version was registered below feature level {CLASSIFICATION_LEVEL}, "
+    "so its `class` and `subject` mark nothing: "
     "register it again"
 )
 

@@ -26,6 +26,7 @@ from node.coordinator.state.state import (
     values_of,
 )
 from node.coordinator.state.tables import Rows, Table, encode
+from node.feature_levels import CLASSIFICATION_LEVEL
 from node.language.messages import WorkflowClassification
 from node.values.classified_format import key_scope_of
 from node.values.classified_inputs import classes_in
@@ -41,7 +42,7 @@ The limit is enforced in `apply`, so it must be equal on all replicas.
 class PutClassification(Command, frozen=True, tag=210):
     """Stores the classification of a workflow, replacing any earlier one."""
 
-    feature_level = 8
+    feature_level = CLASSIFICATION_LEVEL
     tenant: str
     workflow: str
     marks: WorkflowClassification
@@ -67,7 +68,7 @@ class PutClassification(Command, frozen=True, tag=210):
 class DeleteClassification(Command, frozen=True, tag=211):
     """Deletes the stored classification of a workflow. Encrypted data stays encrypted."""
 
-    feature_level = 8
+    feature_level = CLASSIFICATION_LEVEL
     tenant: str
     workflow: str
 
@@ -106,7 +107,7 @@ class ReencryptExecution(InternalCommand, frozen=True, tag=212):
     The leader must check that the replaced record is still the latest one (`candidates.py`).
     """
 
-    feature_level = 8
+    feature_level = CLASSIFICATION_LEVEL
     record: bytes
     row: KeyRow
     instead_of: bytes  # `key_row_digest` of the previous row
@@ -167,7 +168,7 @@ class ReencryptExecution(InternalCommand, frozen=True, tag=212):
 class RetainReplacedPayloads(InternalCommand, frozen=True, tag=213):
     """Retains replaced payloads that the history scan started at `began` found to be still in use."""
 
-    feature_level = 8
+    feature_level = CLASSIFICATION_LEVEL
     tenant: str
     began: float
     names: list[bytes]
@@ -185,7 +186,7 @@ class DropReplacedPayloads(InternalCommand, frozen=True, tag=214):
     Returns how many of them remain because of executions that are live, or that ended after the scan started.
     """
 
-    feature_level = 8
+    feature_level = CLASSIFICATION_LEVEL
     tenant: str
     began: float
     names: list[bytes]

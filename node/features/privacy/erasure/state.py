@@ -10,7 +10,7 @@ per shard.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import ClassVar, Final
+from typing import ClassVar
 
 from msgspec.structs import replace
 
@@ -23,6 +23,7 @@ from node.coordinator.state.privacy.key_rows import LAST, KeyRow
 from node.coordinator.state.privacy.legal_holds import LegalHold, has_keys
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
+from node.feature_levels import DATA_SUBJECTS_LEVEL
 from node.features.privacy.erasure.item_rows import (
     ITEM_LOOKUP_COST,
     ROWS_PER_BATCH,
@@ -49,15 +50,13 @@ from node.tenants import name_of
 from node.values.classified_format import ROW_BYTES, merge_classes
 from node.values.classified_inputs import classes_in
 
-FEATURE_LEVEL: Final = 8
-
 # ---- data classes ------------------------------------------------------------------------------------------
 
 
 class PutDataClass(Command, frozen=True, tag=180):
     """Creates or updates a data class."""
 
-    feature_level = FEATURE_LEVEL
+    feature_level = DATA_SUBJECTS_LEVEL
     tenant: str
     name: str
     row: DataClass
@@ -78,7 +77,7 @@ class PutDataClass(Command, frozen=True, tag=180):
 class DeleteDataClass(Command, frozen=True, tag=181):
     """Deletes a data class. Values that still have it are retained as long as the history."""
 
-    feature_level = FEATURE_LEVEL
+    feature_level = DATA_SUBJECTS_LEVEL
     tenant: str
     name: str
 
@@ -106,7 +105,7 @@ class ExpireKeyRows(InternalCommand, frozen=True, tag=182):
     `history_keep_s` is the leader's setting. Returns how many executions and key-value entries lost keys.
     """
 
-    feature_level = FEATURE_LEVEL
+    feature_level = DATA_SUBJECTS_LEVEL
     ids: list[bytes]
     history_keep_s: float
 
@@ -185,7 +184,7 @@ def _drop_uploads(context: ApplyContext, names: Iterable[bytes]) -> None:
 class PutLegalHold(Command, frozen=True, tag=183):
     """Places a legal hold. If it already exists, only its reason changes."""
 
-    feature_level = FEATURE_LEVEL
+    feature_level = DATA_SUBJECTS_LEVEL
     tenant: str
     name: str
     hold: LegalHold
@@ -215,7 +214,7 @@ class PutLegalHold(Command, frozen=True, tag=183):
 class ReleaseLegalHold(Command, frozen=True, tag=184):
     """Releases a legal hold, so that the erasures and expiries that it blocked can proceed."""
 
-    feature_level = FEATURE_LEVEL
+    feature_level = DATA_SUBJECTS_LEVEL
     tenant: str
     name: str
 
@@ -231,7 +230,7 @@ class ReleaseLegalHold(Command, frozen=True, tag=184):
 class AddLegalHoldPayloads(InternalCommand, frozen=True, tag=185):
     """Adds the payloads of already ended executions to the legal hold that was placed at `since`."""
 
-    feature_level = FEATURE_LEVEL
+    feature_level = DATA_SUBJECTS_LEVEL
     tenant: str
     name: str
     since: float
@@ -262,7 +261,7 @@ class RequestErasure(Command, frozen=True, tag=186):
     and the leader retries.
     """
 
-    feature_level = FEATURE_LEVEL
+    feature_level = DATA_SUBJECTS_LEVEL
     tenant: str
     number: int
     subject: bytes
@@ -319,7 +318,7 @@ def erasure_number_for(state: State, tenant: str, subject: bytes, key: str) -> i
 
 
 class _ErasureCommand(Command, frozen=True):
-    feature_level: ClassVar[int] = FEATURE_LEVEL
+    feature_level: ClassVar[int] = DATA_SUBJECTS_LEVEL
     tenant: str
     number: int
 
@@ -520,7 +519,7 @@ class RecordReplicaNodes(InternalCommand, frozen=True, tag=195):
     Such a node may receive keys. If it is removed before it scrubs its disk, the receipts must list it.
     """
 
-    feature_level = FEATURE_LEVEL
+    feature_level = DATA_SUBJECTS_LEVEL
 
     def apply(self, context: ApplyContext) -> None:
         erasures, nodes = ERASURES.of(context.state), replica_nodes(context.state)
@@ -534,7 +533,7 @@ class RecordReplicaNodes(InternalCommand, frozen=True, tag=195):
 class StartScrub(Command, frozen=True, tag=193):
     """Starts a scrub and returns its number."""
 
-    feature_level = FEATURE_LEVEL
+    feature_level = DATA_SUBJECTS_LEVEL
 
     def apply(self, context: ApplyContext) -> int:
         return SCRUBS.of(context.state).start(context.now, replica_nodes(context.state))
@@ -546,7 +545,7 @@ class StartScrub(Command, frozen=True, tag=193):
 class ConfirmScrub(InternalCommand, frozen=True, tag=194):
     """Records that a node scrubbed its disk after the scrub started, or that it never had a key."""
 
-    feature_level = FEATURE_LEVEL
+    feature_level = DATA_SUBJECTS_LEVEL
     node: str
     number: int
     has_no_keys: bool = False

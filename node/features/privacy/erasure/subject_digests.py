@@ -19,7 +19,7 @@ from node.api.server import Call
 from node.authorization.evaluator import TENANT
 from node.caller import DRY_RUN
 from node.errors import Conflict
-from node.features.privacy.erasure.state import FEATURE_LEVEL
+from node.feature_levels import DATA_SUBJECTS_LEVEL
 from node.values.class_keys import hash_subjects
 from node.values.data_subjects import SubjectInvalid, normalize_subject
 
@@ -64,8 +64,10 @@ async def hash_request_subject(call: Call, subject: str, **stored_texts: str) ->
                 )
     except SubjectInvalid as error:
         raise invalid_value("subject", str(error)) from None
-    if call.node.level() < FEATURE_LEVEL:
-        raise Conflict(f"this needs feature level {FEATURE_LEVEL} of the cluster: upgrade all nodes first")
+    if call.node.level() < DATA_SUBJECTS_LEVEL:
+        raise Conflict(
+            f"this needs feature level {DATA_SUBJECTS_LEVEL} of the cluster: upgrade all nodes first"
+        )
     return hash_subjects(await call.node.vault.ready_class_key(call.caller.tenant), [subject])
 
 

@@ -27,6 +27,7 @@ from node.authorization.permissions import Permission, permits
 from node.caller import acting_as
 from node.coordinator.leader.security.key_release import ClassifiedDataRead
 from node.errors import Conflict, Overloaded, ThaiyyalError
+from node.feature_levels import DATA_SUBJECTS_LEVEL
 from node.features.privacy.subject_requests import unclassified
 from node.features.privacy.subject_requests.archive import ExportArchive
 from node.features.privacy.subject_requests.document import ByteStream, ExportDocument
@@ -288,8 +289,10 @@ async def _stream(
 
 async def _create_reader(call: Call) -> SubjectDataReader:
     call.query()
-    if call.node.level() < 8:
-        raise Conflict("this needs feature level 8 of the cluster: upgrade all nodes first")
+    if call.node.level() < DATA_SUBJECTS_LEVEL:
+        raise Conflict(
+            f"this needs feature level {DATA_SUBJECTS_LEVEL} of the cluster: upgrade all nodes first"
+        )
     return await SubjectDataReader.of(call.node, call.caller.tenant)
 
 

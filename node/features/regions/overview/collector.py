@@ -15,8 +15,8 @@ from node.cluster.background import NodeContext
 from node.cluster.regions.latency import LatencyTable, build_latency_table
 from node.cluster.regions.survival import RegionVote, fatal_regions
 from node.cluster.rpc.leader_client import LeaderClient
-from node.coordinator.state.feature_levels import REGIONS_LEVEL
 from node.errors import NotLeader, OutcomeUnknown, Unavailable
+from node.feature_levels import REGIONS_LEVEL
 from node.features.regions.overview.summary import (
     RegionNode,
     RegionObservations,

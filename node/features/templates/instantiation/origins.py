@@ -11,8 +11,8 @@ from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.server import Call
 from node.api.shared.queries import GetWorkflow
 from node.coordinator.engine import WorkflowView
-from node.coordinator.state.feature_levels import TEMPLATES_LEVEL
 from node.errors import NotFound, RequestInvalid
+from node.feature_levels import TEMPLATES_LEVEL
 from node.features.templates.format.origin import OriginInvalid, TemplateOrigin, read_template_origin
 from node.features.templates.format.packed import CatalogueEntry
 from node.features.templates.gallery import catalogues_for, current_entry

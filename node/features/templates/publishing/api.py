@@ -14,7 +14,7 @@ from node.api.router import CHECKED_ON_LOOKUP, Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.cluster.payloads.offload import offload_if_large
-from node.coordinator.state.feature_levels import TEMPLATES_LEVEL
+from node.feature_levels import TEMPLATES_LEVEL
 from node.features.templates.publishing.queries import GetExecutionSample
 
 searched_texts_max: Final = 20_000

@@ -10,8 +10,8 @@ from node.coordinator.run.commands.executions import Start
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.resources.packages import PACKAGES_LEVEL
 from node.coordinator.state.state import State
+from node.feature_levels import PACKAGES_LEVEL
 from node.features.triggers.message_triggers.ledger import LedgerStep, PartitionLedger
 from node.features.triggers.message_triggers.rows import (
     PARTITIONS,

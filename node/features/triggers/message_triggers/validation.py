@@ -7,9 +7,10 @@ from secrets import token_hex
 from typing import TYPE_CHECKING, Literal
 
 from node.coordinator.state.resources.connections import connection_in
-from node.coordinator.state.resources.packages import PACKAGES_LEVEL, PackageCatalog
+from node.coordinator.state.resources.packages import PackageCatalog
 from node.coordinator.state.state import State
 from node.errors import Conflict, Problem, RequestInvalid
+from node.feature_levels import PACKAGES_LEVEL
 from node.features.triggers.definition import definition_of
 from node.features.triggers.message_triggers.rows import PARTITIONS, TRIGGERS, MessageTrigger
 from node.features.triggers.message_triggers.subscription import TriggerSubscription

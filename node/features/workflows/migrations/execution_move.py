@@ -26,7 +26,6 @@ from node.coordinator.state.executions.journal import (
     operation_entry,
     steps_of,
 )
-from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.flow_control.slots import workflow_slot_key
 from node.coordinator.state.state import (
     PHASE_MASK,
@@ -45,6 +44,7 @@ from node.coordinator.state.state import (
     scopes_of,
     times_migrated,
 )
+from node.feature_levels import LEVEL_0_23
 from node.features.workflows.migrations.breakpoints import lift_breakpoints, restore_breakpoints
 from node.features.workflows.migrations.compatibility import MigrationFit
 from node.features.workflows.migrations.inputs import MigratedInputs, with_defaults

@@ -21,6 +21,7 @@ from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.resources.releases import SLICES
 from node.coordinator.state.state import Execution, Stage, State, scopes_of
 from node.coordinator.state.tables import Rows, Table
+from node.feature_levels import MIGRATIONS_LEVEL
 from node.features.workflows.migrations.compatibility import MigrationFit
 from node.features.workflows.migrations.execution_move import (
     move_execution,
@@ -179,7 +180,7 @@ def target_of(state: State, tenant: str, migration: Migration) -> bytes | None:
 class CreateMigration(Command, frozen=True, tag=320):
     """Stores a new migration. Repeating it with the same ID changes nothing."""
 
-    feature_level = 10
+    feature_level = MIGRATIONS_LEVEL
     tenant: str
     migration: Migration
 
@@ -214,7 +215,7 @@ class EndMigration(Command, frozen=True, tag=321):
     An empty `outcome` means that all executions were processed.
     """
 
-    feature_level = 10
+    feature_level = MIGRATIONS_LEVEL
     tenant: str
     workflow_id: str
     id: str
@@ -244,7 +245,7 @@ class EndMigration(Command, frozen=True, tag=321):
 class ClearMigration(InternalCommand, frozen=True, tag=323):
     """Deletes the progress rows of an ended migration, and resumes the executions that it paused."""
 
-    feature_level = 10
+    feature_level = MIGRATIONS_LEVEL
     tenant: str
     id: str
 
@@ -271,7 +272,7 @@ class MoveExecutions(InternalCommand, frozen=True, tag=322):
     An execution is paused until its running attempts have ended.
     """
 
-    feature_level = 10
+    feature_level = MIGRATIONS_LEVEL
     tenant: str
     id: str
     target: bytes

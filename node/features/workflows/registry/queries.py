@@ -23,6 +23,7 @@ from node.caller import RECOVERY, current_caller
 from node.cluster.rpc.queries import Mutation, OnceKey, Query
 from node.coordinator.engine import RegistrationOptions, WorkflowView
 from node.errors import AgreementNeeded, NotFound, Problem, RequestInvalid
+from node.feature_levels import SIGNED_WORKFLOWS_LEVEL
 from node.features.workflows.registry import state
 from node.features.workflows.registry.signed_files import explain_mismatch, parse_signed_file
 from node.features.workflows.registry.state import SIGNERS, SigningKey
@@ -142,7 +143,7 @@ class RegisterSigned(Mutation[WorkflowView], frozen=True, tag=175):
     The leader derives the ID, definition and signers from the file and its signatures.
     """
 
-    feature_level = 7
+    feature_level = SIGNED_WORKFLOWS_LEVEL
     asked_by = "any node"
     file: Plain
     signatures: tuple[str, ...]

@@ -16,8 +16,8 @@ from node.api.router import CHECKED_ON_LOOKUP, Route
 from node.api.server import Call
 from node.authorization.evaluator import TENANT
 from node.authorization.permissions import Permission
-from node.authorization.signers import LEVEL
 from node.errors import AgreementNeeded, Conflict
+from node.feature_levels import SIGNED_WORKFLOWS_LEVEL
 from node.features.workflows.registry.queries import (
     AddSigningKeyMutation,
     ListSigningKeys,
@@ -38,9 +38,10 @@ class KeyBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 def check_level(call: Call) -> None:
     """Raise `Conflict` if the feature level is too low, because an older leader does not know these requests."""
-    if call.node.level() < LEVEL:
+    if call.node.level() < SIGNED_WORKFLOWS_LEVEL:
         raise Conflict(
-            f"signed workflows need feature level {LEVEL} of the cluster: upgrade the nodes that `status` names first"
+            f"signed workflows need feature level {SIGNED_WORKFLOWS_LEVEL} of the cluster: "
+            "upgrade the nodes that `status` names first"
         )
 
 
@@ -56,7 +57,11 @@ def check_level(call: Call) -> None:
 async def list_keys(call: Call) -> AnyReply:
     """List the keys that may sign the tenant's workflows."""
     call.query()
-    found = await call.call_leader(ListSigningKeys(call.caller.tenant)) if call.node.level() >= LEVEL else []
+    found = (
+        await call.call_leader(ListSigningKeys(call.caller.tenant))
+        if call.node.level() >= SIGNED_WORKFLOWS_LEVEL
+        else []
+    )
     return Reply(as_json({"keys": [_object(view) for view in found]}))
 
 

@@ -13,6 +13,7 @@ from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
+from node.feature_levels import SIGNED_WORKFLOWS_LEVEL
 
 
 class SigningKey(Struct, array_like=True, frozen=True, gc=False):
@@ -50,7 +51,7 @@ SIGNERS: Final = Table("signers", "tenant TEXT, name TEXT, row BLOB", Signers, h
 class AddSigningKey(Command, frozen=True, tag=173):
     """Adds a key under a signer's name. Repeating it changes nothing."""
 
-    feature_level = 7
+    feature_level = SIGNED_WORKFLOWS_LEVEL
     tenant: str
     name: str
     fingerprint: str
@@ -87,7 +88,7 @@ class AddSigningKey(Command, frozen=True, tag=173):
 class RemoveSigningKey(Command, frozen=True, tag=174):
     """Removes a key, or all keys of the name if `fingerprint` is empty. Registered versions are not affected."""
 
-    feature_level = 7
+    feature_level = SIGNED_WORKFLOWS_LEVEL
     tenant: str
     name: str
     fingerprint: str

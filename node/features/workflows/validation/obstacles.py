@@ -15,8 +15,8 @@ from node.coordinator.leader.scheduling.sandbox_rules import is_python
 from node.coordinator.leader.scheduling.scheduler import labels_of
 from node.coordinator.oversized_steps import find_oversized_steps
 from node.coordinator.remote_step_types import PythonStep, python_steps
-from node.coordinator.state.feature_levels import COST_LEVEL
 from node.coordinator.state.resources.connections import HTTP
+from node.feature_levels import COST_LEVEL
 from node.features.workflows.validation.locations import ValidationFinding, locate_name
 from node.features.workflows.validation.queries import CandidateWorker, ClusterReadiness
 from node.language.errors import StepFailed

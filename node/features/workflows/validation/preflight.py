@@ -14,7 +14,6 @@ from node.api.shared.queries import GetWorkflow
 from node.authorization.evaluator import CLUSTER, PolicyResource
 from node.authorization.permissions import Permission
 from node.coordinator.payload_validation import CheckReport, problems_max
-from node.coordinator.state.resources.workflows import LABELS_LEVEL
 from node.errors import (
     AgreementNeeded,
     Forbidden,
@@ -24,6 +23,7 @@ from node.errors import (
     ThaiyyalError,
     Unavailable,
 )
+from node.feature_levels import LABELS_LEVEL
 from node.features.workflows.validation.locations import PartialWorkflow, ValidationFinding, locate_problem
 from node.features.workflows.validation.obstacles import ObstacleChecker
 from node.features.workflows.validation.queries import ClusterReadiness, GetClusterReadiness

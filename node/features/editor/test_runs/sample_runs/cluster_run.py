@@ -19,8 +19,8 @@ from node.caller import acting_as, current_caller
 from node.cluster.background import BackgroundService
 from node.cluster.payloads.offload import offload_if_large
 from node.coordinator.engine import FULL_TEST_RUN, TERMINAL, TEST_RUN_TAG, StartRequest
-from node.coordinator.state.feature_levels import TEMPLATES_LEVEL
 from node.errors import AgreementNeeded, Conflict, NotFound, ThaiyyalError
+from node.feature_levels import TEMPLATES_LEVEL
 from node.features.editor.test_runs.sample_runs.queries import GetVerdict
 from node.telemetry.trace_ids import current_trace
 
