@@ -217,6 +217,7 @@ nav: # An entry without a title uses the first heading of its page.
           - reference/limits/regions.md
       - metrics.md
       - compatibility.md
+      - reference/old-names.md
       - changelog.md
   - Internals:
       - architecture.md

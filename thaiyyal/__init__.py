@@ -5,14 +5,15 @@ Start with `client.py`. This package imports nothing from the rest of the projec
     client.py       `Client`, and `SyncClient` for programs without asyncio
     models.py       executions, workflows and other response types
     errors.py       the exceptions of the client
-    api/kv.py       the key-value store
     files.py        files as inputs and results
     step_types.py   the `step_type` decorator, and how a function's parameters are filled
     testing.py      helpers that test a step package without a node
     api/            the API calls of each feature, such as `client.audit`
     contract/       connections, triggers and the other interfaces for step packages
     host/           the process that runs the code of a package
+    _client/        the implementation of both clients
     _transport/     HTTP, credentials, retries and failover
+    _aliases.py     the import paths and names of earlier releases
 """
 
 from __future__ import annotations

@@ -163,6 +163,7 @@ RENAMED: Final = {
         "Preview": "ErasurePreview",
         "Wait": "ErasureBlocker",
     },
+    "errors": {"named_in": "parse_failover_hint"},
     "forks": {"ForecastStep": "ForkPreviewStep", "Forecast": "ForkPreview"},
     "graphql": {"KEYED": "IDEMPOTENT_MUTATIONS"},
     "graphql_text": {"operation_of": "find_operation", "waited_s": "clamp_wait_s"},
@@ -240,6 +241,7 @@ RENAMED: Final = {
         "Making": "TemplateUseOptions",
         "Updating": "TemplateUpdateOptions",
     },
+    "testing": {"checked": "validate_yielded"},
     "trials": {
         "Source": "SampleDataSource",
         "Sight": "StepScope",
@@ -261,9 +263,17 @@ RENAMED: Final = {
         "fields_ahead": "upload_large_fields",
         "fetched": "fetch_references",
     },
+    "values": {"Connection": "ClusterConnection"},
     "ways": {"Way": "Endpoint", "Ways": "EndpointResolver"},
 }
 """The current name of each released name that has changed, by released module."""
+
+
+def add_old_names(released: str, namespace: dict[str, object]) -> None:
+    """Add the old names of a released module to its namespace, except for names that it imports lazily."""
+    for old, new in RENAMED.get(released, {}).items():
+        if new in namespace:
+            namespace[old] = namespace[new]
 
 
 class AliasImporter:
@@ -282,8 +292,7 @@ class AliasImporter:
         """Register the current module under the released path, and add the released names to it."""
         released = placeholder.__name__.removeprefix("thaiyyal.")
         module = import_module(f"thaiyyal.{MOVED[released]}")
-        for old, new in RENAMED.get(released, {}).items():
-            setattr(module, old, getattr(module, new))
+        add_old_names(released, vars(module))
         # Another thread that imports the same path may already hold the placeholder.
         vars(placeholder).update({k: v for k, v in vars(module).items() if not k.startswith("__")})
         sys.modules[placeholder.__name__] = module

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from thaiyyal import _aliases
 from thaiyyal._transport.failover import parse_failover_hint
 
 
@@ -26,7 +27,7 @@ class Untrusted(Unreachable):
 class WaitsForAgreement(ClientError):
     """Raised if a policy requires other people to approve the call, which has had no effect yet.
 
-    The cluster executes the call automatically once it is approved. Use `client.decisions.wait(error.request)` to wait
+    The cluster executes the call automatically once it is approved. Use `client.approvals.wait(error.request)` to wait
     for that.
 
     - `request`: the id of the change request, such as `rq-17`.
@@ -83,3 +84,6 @@ class NotRecorded(ApiError):
     def __init__(self, status: int, problem: Mapping[str, Any]) -> None:
         super().__init__(status, problem)
         self.exact_until: int | None = problem.get("exact_until")
+
+
+_aliases.add_old_names("errors", globals())

@@ -21,6 +21,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, NoReturn, TypeVar
 
+from thaiyyal import _aliases
 from thaiyyal.contract.connections import Connection, ConnectionFailed, open_guarded
 from thaiyyal.contract.introspection import check_for_package, describe_step
 from thaiyyal.contract.invocation import call_step, call_trigger, validate_yielded
@@ -220,3 +221,6 @@ async def reading(
     finally:
         task.cancel()
         await asyncio.wait([task])
+
+
+_aliases.add_old_names("testing", globals())

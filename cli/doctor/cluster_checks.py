@@ -159,7 +159,7 @@ async def _packages(client: Client) -> Sequence[Package]:
 
 async def _change_requests(client: Client) -> Sequence[ChangeRequest]:
     try:
-        calls, _ = await client.decisions.list()
+        calls, _ = await client.approvals.list()
     except ApiError:
         return ()
     return [each for each in calls if not each.has_ended]

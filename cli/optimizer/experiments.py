@@ -61,7 +61,7 @@ def try_command(
     """
     if dry_run and follow:
         raise click.UsageError("a dry run begins nothing that could be followed")
-    plan = call_optimizer(addresses, lambda client: client.optimizing.plan(workflow, numbers, **terms))
+    plan = call_optimizer(addresses, lambda client: client.optimizer.plan(workflow, numbers, **terms))
     if dry_run and as_json:
         print_json(plan)
         return
@@ -73,7 +73,7 @@ def try_command(
     if dry_run:
         return
     started = call_optimizer(
-        addresses, lambda client: client.optimizing.try_out(workflow, numbers, reason=reason, **terms)
+        addresses, lambda client: client.optimizer.try_out(workflow, numbers, reason=reason, **terms)
     )
     if follow:
         _print_end(
@@ -108,7 +108,7 @@ async def _follow(client: Client, workflow: str, numbers: tuple[int, ...]) -> Js
     """Print the progress until none of the suggestions is running or queued, and return the last response."""
     last_stage, last_wait = None, ""
     while True:
-        found = await client.optimizing.suggestions(workflow)
+        found = await client.optimizer.suggestions(workflow)
         experiment = found["trying"]
         if experiment is None or {*numbers}.isdisjoint([*experiment["numbers"], *experiment["waiting"]]):
             return found
@@ -156,9 +156,9 @@ def auto_command(workflow: str, switch: str | None, addresses: list[str], as_jso
     found = call_optimizer(
         addresses,
         lambda client: (
-            client.optimizing.suggestions(workflow)
+            client.optimizer.suggestions(workflow)
             if switch is None
-            else client.optimizing.set_auto(workflow, switch == "on")
+            else client.optimizer.set_auto(workflow, switch == "on")
         ),
     )
     if as_json:

@@ -39,14 +39,14 @@ def list_command(workflow: str, look: bool, addresses: list[str], as_json: bool)
     """
 
     async def request(client: Client) -> JsonObject:
-        found = await client.optimizing.suggestions(workflow)
+        found = await client.optimizer.suggestions(workflow)
         is_empty = not found["suggestions"]  # Only attempts on workers make an analysis stale.
         if found["missing"] or not (look or found["is_stale"] or is_empty):
             return found
         if sys.stderr.isatty():
             note(f"looking at the executions of {workflow}@{found['version']} …")
         try:
-            return await client.optimizing.look(workflow)
+            return await client.optimizer.look(workflow)
         except ApiError as error:
             if look or found["looked_at"] is None or error.status not in (429, 503):
                 raise
@@ -135,7 +135,7 @@ def show_command(
         raise click.UsageError("a patch names its file: give a path, not standard input")
     if patch and as_json:
         raise click.UsageError("give --patch or --json, not both")
-    found = call_optimizer(addresses, lambda client: client.optimizing.suggestion(workflow, number))
+    found = call_optimizer(addresses, lambda client: client.optimizer.suggestion(workflow, number))
     if as_json:
         print_json(found)
     elif patch:
@@ -202,7 +202,7 @@ def _quote_for_shell(sql: str) -> str:
 def no_command(workflow: str, number: int, reason: str, addresses: list[str], as_json: bool) -> None:
     """Decline a suggestion until its evidence has doubled."""
     found = call_optimizer(
-        addresses, lambda client: client.optimizing.decline(workflow, number, reason=reason)
+        addresses, lambda client: client.optimizer.decline(workflow, number, reason=reason)
     )
     title = next((f" ({each['title']})" for each in found["outcomes"] if each["number"] == number), "")
     text = f"declined {number}{title}; it comes back only when its evidence has doubled"

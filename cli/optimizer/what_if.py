@@ -80,7 +80,7 @@ def what_if_command(
         raise click.UsageError("give a suggestion's number or --patch, not both")
     definition = None if file is None else _definition(file)
     found = call_optimizer(
-        addresses, lambda client: client.optimizing.what_if(workflow, workflow=definition, **change)
+        addresses, lambda client: client.optimizer.what_if(workflow, workflow=definition, **change)
     )
     if as_json:
         print_json(found)

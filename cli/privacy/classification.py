@@ -80,17 +80,17 @@ def mark_command(
             "--remove takes all kept marks away; to keep some, give these without --remove"
         )
     if remove:
-        call_node(addresses, lambda client: client.marks.remove(workflow))
+        call_node(addresses, lambda client: client.classification.remove(workflow))
         text = f"no marks are kept for {workflow} any more; what is sealed stays so"
         report_result(text, {"workflow": workflow, "removed": True}, as_json=as_json)
         return
     if is_given:
         classification = call_node(
             addresses,
-            lambda client: client.marks.put(workflow, subjects=subjects, inputs=inputs, steps=steps),
+            lambda client: client.classification.put(workflow, subjects=subjects, inputs=inputs, steps=steps),
         )
     else:
-        classification = call_node(addresses, lambda client: client.marks.get(workflow))
+        classification = call_node(addresses, lambda client: client.classification.get(workflow))
     if as_json:
         print_json(asdict(classification))
         return
@@ -129,7 +129,7 @@ def reseal_command(workflow: str, dry_run: bool, addresses: list[str], as_json: 
         note(f"{_executions(so_far.sealed + so_far.unchanged)} so far")
 
     done = call_node(
-        addresses, lambda client: client.marks.reseal(workflow, dry_run=dry_run, on_page=on_page)
+        addresses, lambda client: client.classification.reseal(workflow, dry_run=dry_run, on_page=on_page)
     )
     for line in [] if as_json else _reencryption_lines(done, "to seal" if dry_run else "sealed"):
         out_console().print(one_line(line))

@@ -53,7 +53,9 @@ def find_command(
 
     SUBJECT is the value of a workflow's `subject` expression, such as an email address or a customer number.
     """
-    found = dict(call_node(addresses, lambda client: client.people.find(subject, limit=limit, cursor=cursor)))
+    found = dict(
+        call_node(addresses, lambda client: client.subject_requests.find(subject, limit=limit, cursor=cursor))
+    )
     if not as_json:
         if as_list or cursor:
             _print_items(found)
@@ -62,7 +64,7 @@ def find_command(
     if search:
         with _progress_status(lambda count: f"searched {count} executions") as progress:
             found["unmarked"] = call_node(
-                addresses, lambda client: client.people.search(subject, progress=progress)
+                addresses, lambda client: client.subject_requests.search(subject, progress=progress)
             )
     if as_json:
         print_json(found)
@@ -112,8 +114,8 @@ def export_command(
         with _progress_status(lambda size: f"export: {size_text(size)}") as progress:
             try:
                 if subject is None:
-                    return await client.people.export_login(login or "", out, progress=progress)
-                return await client.people.export(
+                    return await client.subject_requests.export_login(login or "", out, progress=progress)
+                return await client.subject_requests.export(
                     subject, out, shared=shared, workflow_id=workflow, progress=progress
                 )
             except OSError as error:
@@ -150,7 +152,7 @@ def export_command(
 @json_option
 def reads_command(subject: str, addresses: list[str], as_json: bool) -> None:
     """List who has read a person's data, when and why, newest first."""
-    found = call_node(addresses, lambda client: client.people.reads(subject))
+    found = call_node(addresses, lambda client: client.subject_requests.reads(subject))
     if as_json:
         print_json(found)
         return
@@ -193,7 +195,7 @@ def check_command(workflow: str | None, sample: int, addresses: list[str], as_js
     Email addresses are recognized by their format. Bank accounts, card numbers and national ids are recognized by their
     check digits. The exit status is 1 if anything is found.
     """
-    found = call_node(addresses, lambda client: client.people.check(workflow, sample=sample))
+    found = call_node(addresses, lambda client: client.subject_requests.check(workflow, sample=sample))
     if as_json:
         print_json(found)
     elif workflow and not (found["executions"] or found["hidden"]):

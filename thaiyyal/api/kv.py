@@ -1,7 +1,7 @@
-"""`client.values`: the key-value store of the cluster.
+"""`client.kv`: the key-value store of the cluster.
 
-    flag = await client.values.put("flags/new-checkout", True)
-    await client.values.put("flags/new-checkout", False, if_revision=flag.revision)  # compare and set
+    flag = await client.kv.put("flags/new-checkout", True)
+    await client.kv.put("flags/new-checkout", False, if_revision=flag.revision)  # compare and set
 
 The store is linearizable. Once a write has returned, every later read sees it, on any node.
 """
@@ -32,7 +32,7 @@ class Value:
 
 
 class ValueCalls:
-    """The methods of `client.values`. Each can raise `ApiError` or `Unreachable`.
+    """The methods of `client.kv`. Each can raise `ApiError` or `Unreachable`.
 
     Every write has its own idempotency key, so a retry after a lost response is safe.
     """
@@ -81,7 +81,7 @@ class ValueCalls:
 
 
 class SyncValues:
-    """The blocking version of `ValueCalls`, available as `SyncClient.values`."""
+    """The blocking version of `ValueCalls`, available as `SyncClient.kv`."""
 
     def __init__(self, calls: ValueCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls

@@ -1,8 +1,8 @@
-"""`client.optimizing`: optimizer suggestions, experiments and simulations.
+"""`client.optimizer`: optimizer suggestions, experiments and simulations.
 
-    found = await client.optimizing.look("order")
-    await client.optimizing.try_out("order", [each["number"] for each in found["suggestions"][:2]])
-    await client.optimizing.what_if("order", workers=6, rate=2)
+    found = await client.optimizer.look("order")
+    await client.optimizer.try_out("order", [each["number"] for each in found["suggestions"][:2]])
+    await client.optimizer.what_if("order", workers=6, rate=2)
 
 Results are the JSON objects of the HTTP API. A suggestion's number identifies one change, and is never reused.
 """
@@ -30,7 +30,7 @@ class ExperimentOptions(TypedDict, total=False):
 
 
 class OptimizerCalls:
-    """The methods of `client.optimizing`. Each can raise `ApiError` or `Unreachable`."""
+    """The methods of `client.optimizer`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection

@@ -111,7 +111,7 @@ def command(context: click.Context, everything: bool, addresses: list[str], as_j
         return
 
     async def request(client: Client) -> tuple[Sequence[ChangeRequest], Sequence[Approval]]:
-        calls, approvals = await client.decisions.list(all=everything)
+        calls, approvals = await client.approvals.list(all=everything)
         if as_json:
             return calls, approvals
         first = [_with_details(client, each) for each in calls[:_DETAILED_REQUESTS_MAX]]
@@ -130,7 +130,7 @@ def command(context: click.Context, everything: bool, addresses: list[str], as_j
 async def _with_details(client: Client, decision: ChangeRequest) -> ChangeRequest:
     """Fetch a change request with its proposed change, or return it as listed if it no longer exists."""
     try:
-        return await client.decisions.get(decision.id)
+        return await client.approvals.get(decision.id)
     except ApiError:
         return decision
 
@@ -190,7 +190,7 @@ def show_command(id: str, addresses: list[str], as_json: bool) -> None:
     if parse_approval_id(id)[1]:
         _show_approval(id, addresses, as_json=as_json)
         return
-    decision = call_node(addresses, lambda client: client.decisions.get(id))
+    decision = call_node(addresses, lambda client: client.approvals.get(id))
     if as_json:
         print_json(dict(decision.raw))
     else:
@@ -274,7 +274,7 @@ def agree_command(
         _answer(id, "approved", ApprovalInput(pairs, files, comment), addresses, as_json=as_json)
         return
     _check_no_form(pairs, files)
-    decision = call_node(addresses, lambda client: client.decisions.agree(id, comment=comment))
+    decision = call_node(addresses, lambda client: client.approvals.agree(id, comment=comment))
     _print_outcome(decision, as_json=as_json)
     _check_done(decision)
 
@@ -300,7 +300,7 @@ def refuse_command(
     else:
         _check_no_form(pairs, files)
         _print_outcome(
-            call_node(addresses, lambda client: client.decisions.refuse(id, comment=comment)), as_json=as_json
+            call_node(addresses, lambda client: client.approvals.refuse(id, comment=comment)), as_json=as_json
         )
 
 
@@ -345,7 +345,7 @@ def hand_on_command(id: str, to: str, comment: str, addresses: list[str], as_jso
 
     WHOM is a login such as ann, or a group such as group:finance.
     """
-    question = call_node(addresses, lambda client: client.decisions.hand_on(id, to, text=comment))
+    question = call_node(addresses, lambda client: client.approvals.hand_on(id, to, text=comment))
     report_result(f"{id}: handed on to {to}", question.raw, as_json=as_json)
 
 
@@ -360,7 +360,7 @@ def ask_back_command(id: str, text: str, addresses: list[str], as_json: bool) ->
 
     Their reply appears in `show`.
     """
-    question = call_node(addresses, lambda client: client.decisions.ask_back(id, text))
+    question = call_node(addresses, lambda client: client.approvals.ask_back(id, text))
     report_result(f"{id}: asked back, and waits on", question.raw, as_json=as_json)
 
 
@@ -372,7 +372,7 @@ def ask_back_command(id: str, text: str, addresses: list[str], as_json: bool) ->
 @json_option
 def reply_command(id: str, text: str, addresses: list[str], as_json: bool) -> None:
     """Reply to an approver's question."""
-    question = call_node(addresses, lambda client: client.decisions.reply(id, text))
+    question = call_node(addresses, lambda client: client.approvals.reply(id, text))
     report_result(f"{id}: replied", question.raw, as_json=as_json)
 
 
@@ -384,7 +384,7 @@ def reply_command(id: str, text: str, addresses: list[str], as_json: bool) -> No
 def withdraw_command(id: str, comment: str, addresses: list[str], as_json: bool) -> None:
     """Withdraw your own change request."""
     _print_outcome(
-        call_node(addresses, lambda client: client.decisions.withdraw(id, comment=comment)), as_json=as_json
+        call_node(addresses, lambda client: client.approvals.withdraw(id, comment=comment)), as_json=as_json
     )
 
 
@@ -398,7 +398,7 @@ def urgent_command(id: str, reason: str, addresses: list[str], as_json: bool) ->
 
     The policy must allow this, and approval is still required within a day.
     """
-    decision = call_node(addresses, lambda client: client.decisions.urgent(id, reason=reason))
+    decision = call_node(addresses, lambda client: client.approvals.urgent(id, reason=reason))
     _print_outcome(decision, as_json=as_json)
     _check_done(decision)
 
@@ -421,11 +421,11 @@ def wait_command(id: str, timeout_s: float | None, addresses: list[str], as_json
         )
 
     async def wait(client: Client) -> ChangeRequest:
-        needed = "; ".join((await client.decisions.get(id)).waits_for)
+        needed = "; ".join((await client.approvals.get(id)).waits_for)
         with waiting_for(
             f"approval of change request {id}: {needed}" if needed else f"change request {id} to run"
         ):
-            return await client.decisions.wait(id, timeout_s=timeout_s)
+            return await client.approvals.wait(id, timeout_s=timeout_s)
 
     found = call_node(addresses, wait)
     _print_outcome(found, as_json=as_json)

@@ -83,7 +83,7 @@ def command(
 
     async def work(client: Client) -> TestRun:
         try:
-            started = await client.trials.start(
+            started = await client.test_runs.start(
                 source.json,
                 step,
                 up_to=up_to,
@@ -97,7 +97,7 @@ def command(
             refusal.what_to_do = _advice(refusal, up_to=up_to) or refusal.what_to_do
             raise
         await follow(client, started, StepCount(), as_json=True, lines=False)
-        return await client.trials.get(started.id)
+        return await client.test_runs.get(started.id)
 
     test_run = call_node(addresses, work)
     if as_json:

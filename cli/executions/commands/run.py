@@ -158,10 +158,10 @@ def command(
 
         async def run_sample_on_node(client: Client) -> SampleVerdict:
             if workflow_id is None:
-                return await client.trials.on_sample(text or "", sample)
+                return await client.test_runs.on_sample(text or "", sample)
             registered = await client.get_workflow(workflow_id, version=version)
             given = with_inputs(sample, apply_declared_types(pairs, registered.payload))
-            return await client.trials.on_sample(registered.payload or {}, given)
+            return await client.test_runs.on_sample(registered.payload or {}, given)
 
         finish_test_run(
             run_sample_locally(text, sample, modules)

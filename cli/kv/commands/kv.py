@@ -31,7 +31,7 @@ _stale_option = click.option(
 @json_option
 def get_command(key: str, stale: bool, addresses: list[str], as_json: bool) -> None:
     """Print the value of KEY as JSON. Add --json to include its revision."""
-    found = call_node(addresses, lambda client: client.values.get(key, stale=stale))
+    found = call_node(addresses, lambda client: client.kv.get(key, stale=stale))
     print_json(_object(found) if as_json else found.value)
 
 
@@ -71,7 +71,7 @@ def set_command(
     about = list(filter(None, subjects)) if subjects else None
     stored = call_node(
         addresses,
-        lambda client: client.values.put(
+        lambda client: client.kv.put(
             key, json_or_text(value), if_revision=if_revision, classes=classes or None, subject=about
         ),
     )
@@ -94,7 +94,7 @@ def list_command(
 ) -> None:
     """List the values whose key starts with PREFIX, sorted by key."""
     values, next_cursor = call_node(
-        addresses, lambda client: client.values.list(prefix=prefix, limit=limit, cursor=cursor, stale=stale)
+        addresses, lambda client: client.kv.list(prefix=prefix, limit=limit, cursor=cursor, stale=stale)
     )
     if as_json:
         print_json({"items": list(map(_object, values)), "cursor": next_cursor})
@@ -118,7 +118,7 @@ def list_command(
 @node_option
 def delete_command(key: str, if_revision: int | None, addresses: list[str]) -> None:
     """Delete the value of KEY."""
-    call_node(addresses, lambda client: client.values.delete(key, if_revision=if_revision))
+    call_node(addresses, lambda client: client.kv.delete(key, if_revision=if_revision))
 
 
 def _object(value: Value) -> dict[str, object]:

@@ -89,14 +89,14 @@ class ChaosWorkload:
             revision = 0
             with suppress(ClientError):
                 try:
-                    revision = (await client.values.get(KEY)).revision
+                    revision = (await client.kv.get(KEY)).revision
                 except ApiError as error:
                     if error.code != "not_found":
                         raise
                 else:
                     self.operations.append(RegisterOperation(began, time.monotonic(), revision, False))
                 began = time.monotonic()
-                changed = await client.values.put(KEY, began, if_revision=revision)
+                changed = await client.kv.put(KEY, began, if_revision=revision)
                 self.operations.append(RegisterOperation(began, time.monotonic(), changed.revision, True))
             await asyncio.sleep(START_INTERVAL_S / 2)
 

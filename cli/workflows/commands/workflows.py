@@ -272,7 +272,7 @@ def show_command(
 
     async def fetch_data_flow(client: Client) -> DataFlow:
         number = (await client.get_workflow(id, version=pin)).version if isinstance(pin, str) else pin
-        return await client.marks.way(id, version=number)
+        return await client.classification.way(id, version=number)
 
     async def fetch_details(client: Client) -> tuple[Workflow, list[str], VersionUsage]:
         workflow = await client.get_workflow(id, version=pin)

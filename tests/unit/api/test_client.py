@@ -78,7 +78,7 @@ async def test_a_wait_that_is_over_leaves_the_execution_running(client: Client) 
 async def test_a_start_waits_for_longer_than_one_request_does(
     served: Served, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("thaiyyal.client._wait_slice_s", 0.01)
+    monkeypatch.setattr("thaiyyal._client.async_client._wait_slice_s", 0.01)
     starting = asyncio.create_task(client.start(HOLD, wait_s=30))
     await until(lambda: starting.done() or served.api.counters.by_route.get(("/v1/executions/{id}", 200)))
     assert not starting.done()
@@ -279,7 +279,7 @@ async def test_a_batch_has_one_answer_per_start(client: Client) -> None:
 
 
 async def test_a_batch_takes_what_a_start_takes(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("thaiyyal.client._wait_slice_s", 0.01)
+    monkeypatch.setattr("thaiyyal._client.async_client._wait_slice_s", 0.01)
     one = {"workflow": NUMBER, "inputs": {"n": 1}, "priority": 7, "tags": {"a": "b"}, "idempotency_key": "k"}
     single = await client.start(**one)  # type: ignore[arg-type]
     [again] = await client.batch([Start(**one)])  # type: ignore[arg-type]

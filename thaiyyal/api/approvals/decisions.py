@@ -1,4 +1,4 @@
-"""`client.decisions`: change requests and approval steps.
+"""`client.approvals`: change requests and approval steps.
 
 A policy (`client.access.put_rules`) can require that other people approve an API call. The call then becomes a change
 request, such as `rq-17`, which the cluster executes once it is approved. `Client(when_held=…)` makes every call wait
@@ -7,13 +7,13 @@ for this automatically.
     try:
         await client.register_workflow(workflow, workflow_id="payout")
     except WaitsForAgreement as pending:
-        await client.decisions.wait(pending.request)
+        await client.approvals.wait(pending.request)
 
 An `approval` step waits for a person to respond:
 
-    for approval in (await client.decisions.list())[1]:
-        question = await client.decisions.question(approval.question)
-        await client.decisions.answer(question, "voucher", {"limit": 50})
+    for approval in (await client.approvals.list())[1]:
+        question = await client.approvals.question(approval.question)
+        await client.approvals.answer(question, "voucher", {"limit": 50})
 """
 
 from __future__ import annotations
@@ -152,7 +152,7 @@ def parse_approval_id(id: str) -> tuple[str, str]:
 
 
 class DecisionCalls:
-    """The methods of `client.decisions`. Each can raise `ApiError` or `Unreachable`."""
+    """The methods of `client.approvals`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
@@ -271,7 +271,7 @@ class DecisionCalls:
 
 
 class SyncDecisions:
-    """The blocking version of `DecisionCalls`, available as `SyncClient.decisions`."""
+    """The blocking version of `DecisionCalls`, available as `SyncClient.approvals`."""
 
     def __init__(self, calls: DecisionCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls

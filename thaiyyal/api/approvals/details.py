@@ -1,4 +1,4 @@
-"""The form and status of an `approval` step, as `client.decisions.question` returns them."""
+"""The form and status of an `approval` step, as `client.approvals.question` returns them."""
 
 from __future__ import annotations
 

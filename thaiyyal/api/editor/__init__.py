@@ -1,1 +1,1 @@
-"""Client calls for the editor. Start with `step_tests.py` (`client.trials`). `drafts.py` is `client.drafts`."""
+"""Client calls for the editor. Start with `test_runs.py` (`client.test_runs`). `drafts.py` is `client.drafts`."""

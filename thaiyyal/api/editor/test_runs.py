@@ -1,13 +1,13 @@
-"""`client.trials`: test runs of single steps or whole workflows.
+"""`client.test_runs`: test runs of single steps or whole workflows.
 
-    test_run = await client.trials.run(workflow, "price", execution=last.id)
+    test_run = await client.test_runs.run(workflow, "price", execution=last.id)
     assert test_run.results["price"] == 119
 
 Values come from `inputs`, then from the sample data that is pinned in the workflow (`_samples`), and then from
 `execution`. That is one id, or a list in which the first execution that has the value wins. In a loop, `item` is the
 index of the element, or a list of indexes for nested loops.
 
-    verdict = await client.trials.on_sample(workflow, {"results": {"read": [{"id": 7}]}, "expect": {"rows": 1}})
+    verdict = await client.test_runs.on_sample(workflow, {"results": {"read": [{"id": 7}]}, "expect": {"rows": 1}})
     assert verdict.passed, verdict.differences
 """
 
@@ -110,7 +110,7 @@ def parse_verdict(answer: Mapping[str, Any]) -> SampleVerdict:
 
 
 class TestRunCalls:
-    """The methods of `client.trials`. Each can raise `ApiError` or `Unreachable`."""
+    """The methods of `client.test_runs`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
@@ -226,7 +226,7 @@ class TestRunCalls:
 
 
 class SyncTestRuns:
-    """The blocking version of `TestRunCalls`, available as `SyncClient.trials`."""
+    """The blocking version of `TestRunCalls`, available as `SyncClient.test_runs`."""
 
     def __init__(self, calls: TestRunCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls

@@ -1,9 +1,9 @@
-"""`client.marks`: classifies the personal data of a workflow, and shows where it flows.
+"""`client.classification`: classifies the personal data of a workflow, and shows where it flows.
 
 For example:
 
-    await client.marks.put("order", subjects=["context.email"], inputs={"iban": "payment"})
-    hosts = (await client.marks.way("order")).hosts
+    await client.classification.put("order", subjects=["context.email"], inputs={"iban": "payment"})
+    hosts = (await client.classification.way("order")).hosts
 """
 
 from __future__ import annotations
@@ -110,7 +110,7 @@ class ReencryptionResult:
 
 
 class ClassificationCalls:
-    """The methods of `client.marks`. Each can raise `ApiError` or `Unreachable`."""
+    """The methods of `client.classification`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
@@ -174,7 +174,7 @@ class ClassificationCalls:
 
 
 class SyncClassification:
-    """The blocking version of `ClassificationCalls`, available as `SyncClient.marks`."""
+    """The blocking version of `ClassificationCalls`, available as `SyncClient.classification`."""
 
     def __init__(self, calls: ClassificationCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls

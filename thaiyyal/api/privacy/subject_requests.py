@@ -1,8 +1,8 @@
-"""`client.people`: finds and exports a person's data for a data subject request.
+"""`client.subject_requests`: finds and exports a person's data for a data subject request.
 
     async with Client("10.0.0.1:7410", why="request of 3 March") as client:
-        found = await client.people.find("customer17@example.org")
-        await client.people.export("customer17@example.org", "customer17.zip")
+        found = await client.subject_requests.find("customer17@example.org")
+        await client.subject_requests.export("customer17@example.org", "customer17.zip")
 
 Results are the JSON objects of the HTTP API (docs/features/people.md).
 """
@@ -33,7 +33,7 @@ _EXAMPLES_MAX: Final = 5
 
 
 class SubjectRequestCalls:
-    """The methods of `client.people`."""
+    """The methods of `client.subject_requests`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection

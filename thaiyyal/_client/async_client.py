@@ -1,0 +1,847 @@
+"""The async `Client`. `thaiyyal/client.py` describes how it handles failures."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Mapping, Sequence
+from contextlib import aclosing
+from dataclasses import replace
+from functools import cached_property
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, Final, Literal, Unpack, overload
+from urllib.parse import quote
+
+import aiohttp
+
+from thaiyyal._client.sub_apis import SubApiAlias, sub_api
+from thaiyyal._transport.connection import DEFAULT_ADDRESS, ClusterConnection, RetrySettings, StreamFailures
+from thaiyyal._transport.payloads import fetch_references, upload_if_large, upload_large_fields
+from thaiyyal.api.access.signing import signed_fields
+from thaiyyal.api.approvals.change_requests import ChangeRequestWaiter, WhenHeld
+from thaiyyal.api.executions import forks
+from thaiyyal.api.executions.forks import ForkFrom, ForkOptions, ForkPreview
+from thaiyyal.api.executions.starts import (
+    WAITING_CLIENTS_LIMIT,
+    Payload,
+    Start,
+    StartBatch,
+    new_idempotency_key,
+    parse_payload,
+    start_body,
+)
+from thaiyyal.api.executions.step_logs import StepLine, StepLines, parse_step_line, parse_step_lines
+from thaiyyal.api.graphql.calls import GraphQLAnswer, GraphQLCalls
+from thaiyyal.api.workflows.names import VersionPin
+from thaiyyal.errors import ApiError
+from thaiyyal.files import File
+from thaiyyal.models import (
+    TERMINAL,
+    Event,
+    Execution,
+    ExecutionFailed,
+    ExecutionSummary,
+    Page,
+    WaitTimeout,
+    Workflow,
+    parse_dataclass,
+    parse_event,
+    parse_execution,
+    parse_workflow,
+)
+
+if TYPE_CHECKING:
+    from thaiyyal._transport.pending import PendingRequest
+    from thaiyyal.api.access.control import AccessCalls
+    from thaiyyal.api.access.sso import LoginCalls
+    from thaiyyal.api.analytics.queries import Analytics
+    from thaiyyal.api.approvals.decisions import DecisionCalls
+    from thaiyyal.api.audit.compliance import ComplianceCalls
+    from thaiyyal.api.audit.log import AuditCalls
+    from thaiyyal.api.cluster import ClusterCalls
+    from thaiyyal.api.cost import Cost
+    from thaiyyal.api.dead_letters import DeadLetterCalls
+    from thaiyyal.api.debugging.breakpoints import BreakpointCalls
+    from thaiyyal.api.debugging.time_travel import (
+        Evaluation,
+        EvaluationScope,
+        ExecutionSnapshot,
+        Seq,
+        TimeTravelCalls,
+        ValueLineage,
+    )
+    from thaiyyal.api.editor.drafts import DraftCalls
+    from thaiyyal.api.editor.test_runs import TestRunCalls
+    from thaiyyal.api.integrations.connections import ConnectionCalls
+    from thaiyyal.api.integrations.packages import PackageCalls
+    from thaiyyal.api.kv import ValueCalls
+    from thaiyyal.api.optimizer import OptimizerCalls
+    from thaiyyal.api.privacy.classification import ClassificationCalls
+    from thaiyyal.api.privacy.erasure import ErasureCalls
+    from thaiyyal.api.privacy.subject_requests import SubjectRequestCalls
+    from thaiyyal.api.regions import RegionCalls
+    from thaiyyal.api.templates.calls import TemplateCalls
+    from thaiyyal.api.templates.catalogues import CatalogueCalls
+    from thaiyyal.api.triggers.schedules import CalendarCalls, ScheduleCalls
+    from thaiyyal.api.workflows.migrations import MigrationCalls
+    from thaiyyal.api.workflows.releases import ReleaseCalls
+
+# The longest time that one request waits for an execution. Longer waits use several requests.
+_wait_slice_s: Final = 30.0
+# `execution_failed` is not final, because a retry adds more events. The node reports whether the stream has ended.
+_FINAL_EVENTS = frozenset(f"execution_{status}" for status in TERMINAL if status != "failed")
+
+
+class Client:
+    """The async client. It owns a connection pool, so use it with `async with`, or call `close()`."""
+
+    _time_travel: cached_property[TimeTravelCalls] = sub_api("debugging.time_travel", "TimeTravelCalls")
+    cluster: cached_property[ClusterCalls] = sub_api("cluster", "ClusterCalls")
+    regions: cached_property[RegionCalls] = sub_api("regions", "RegionCalls")
+    access: cached_property[AccessCalls] = sub_api("access.control", "AccessCalls")
+    logins: cached_property[LoginCalls] = sub_api("access.sso", "LoginCalls")
+    approvals: cached_property[DecisionCalls] = sub_api("approvals.decisions", "DecisionCalls")
+    dead_letters: cached_property[DeadLetterCalls] = sub_api("dead_letters", "DeadLetterCalls")
+    breakpoints: cached_property[BreakpointCalls] = sub_api("debugging.breakpoints", "BreakpointCalls")
+    kv: cached_property[ValueCalls] = sub_api("kv", "ValueCalls")
+    releases: cached_property[ReleaseCalls] = sub_api("workflows.releases", "ReleaseCalls")
+    migrations: cached_property[MigrationCalls] = sub_api("workflows.migrations", "MigrationCalls")
+    connections: cached_property[ConnectionCalls] = sub_api("integrations.connections", "ConnectionCalls")
+    packages: cached_property[PackageCalls] = sub_api("integrations.packages", "PackageCalls")
+    catalogues: cached_property[CatalogueCalls] = sub_api("templates.catalogues", "CatalogueCalls")
+    drafts: cached_property[DraftCalls] = sub_api("editor.drafts", "DraftCalls")
+    classification: cached_property[ClassificationCalls] = sub_api(
+        "privacy.classification", "ClassificationCalls"
+    )
+    subject_requests: cached_property[SubjectRequestCalls] = sub_api(
+        "privacy.subject_requests", "SubjectRequestCalls"
+    )
+    erasure: cached_property[ErasureCalls] = sub_api("privacy.erasure", "ErasureCalls")
+    test_runs: cached_property[TestRunCalls] = sub_api("editor.test_runs", "TestRunCalls")
+    templates: cached_property[TemplateCalls] = sub_api("templates.calls", "TemplateCalls")
+    schedules: cached_property[ScheduleCalls] = sub_api("triggers.schedules", "ScheduleCalls")
+    calendars: cached_property[CalendarCalls] = sub_api("triggers.schedules", "CalendarCalls")
+    audit: cached_property[AuditCalls] = sub_api("audit.log", "AuditCalls")
+    compliance: cached_property[ComplianceCalls] = sub_api("audit.compliance", "ComplianceCalls")
+    analytics: cached_property[Analytics] = sub_api("analytics.queries", "Analytics")
+    cost: cached_property[Cost] = sub_api("cost", "Cost")
+    optimizer: cached_property[OptimizerCalls] = sub_api("optimizer", "OptimizerCalls")
+
+    # The names that earlier releases used.
+    values = SubApiAlias(kv)
+    decisions = SubApiAlias(approvals)
+    marks = SubApiAlias(classification)
+    people = SubApiAlias(subject_requests)
+    trials = SubApiAlias(test_runs)
+    optimizing = SubApiAlias(optimizer)
+
+    def __init__(
+        self,
+        addresses: str | Sequence[str] = DEFAULT_ADDRESS,
+        *,
+        token: str | None = None,
+        tenant: str | None = None,
+        ca: str | os.PathLike[str] | None = None,
+        retry: RetrySettings | None = None,
+        when_held: WhenHeld | None = None,
+        why: str | None = None,
+        consistency: Literal["strong"] | None = None,
+        masked: bool = False,
+    ) -> None:
+        """Create a client for the nodes at `addresses`.
+
+        - `token`: the API token. The default is `THAIYYAL_API_TOKEN`, the session of `thaiyyal-node login`, or the
+          credential that a local node wrote for its own user.
+        - `tenant`: selects the tenant if the token is valid for several.
+        - `ca`: a file with the certificate to trust for HTTPS.
+        - `when_held`: waits for or overrides a required approval. Without it, such a call raises `WaitsForAgreement`.
+        - `why`: the reason for reading classified data, which is recorded with each read.
+        - `consistency`: `strong` sends every read to the leader. Otherwise, a multi-region cluster serves reads from a
+          region-local replica.
+        - `masked`: masks personal data in responses, so that no read of it is recorded.
+        """
+        self._connection = ClusterConnection(
+            addresses,
+            token=token,
+            tenant=tenant,
+            ca=ca,
+            retry=retry,
+            why=why,
+            consistency=consistency,
+            masked=masked,
+        )
+        self._connection.after_hold = ChangeRequestWaiter(self._connection, when_held or WhenHeld()).answer
+        self._graphql = GraphQLCalls(self._connection)
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        """The URLs of the nodes that the client was given."""
+        return self._connection.addresses
+
+    @property
+    def pending_requests(self) -> tuple[PendingRequest, ...]:
+        """The requests that have not ended, oldest first."""
+        return tuple(self._connection.pending)
+
+    async def __aenter__(self) -> Client:
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        await self.close()
+
+    @property
+    def owes_reason(self) -> bool:
+        """Whether a response had masked values that the client would have seen if it had passed `why`."""
+        return self._connection.owes_reason
+
+    async def close(self) -> None:
+        """Close all connections."""
+        await self._connection.close()
+
+    # --- executions
+
+    async def start(
+        self,
+        workflow: Mapping[str, Any] | str | bytes | None = None,
+        *,
+        workflow_id: str | None = None,
+        version: VersionPin = None,
+        inputs: Mapping[str, Any] | None = None,
+        priority: int | None = None,
+        tags: Mapping[str, str] | None = None,
+        idempotency_key: str | None = None,
+        wait_s: float = 0.0,
+    ) -> Execution:
+        """Start an execution. It is durable when this returns.
+
+        Pass a definition as `workflow` (an object or JSON text), or a registered workflow as `workflow_id` (`order`,
+        `order@8` or `order@staging`). A file in `inputs` is `bytes`, or a `File` with a type and name.
+
+        With `wait_s`, return when the execution ends or the time is up. If a busy cluster only accepts starts that do
+        not wait, the client starts the execution first and then waits for it.
+        """
+        request = Start(
+            workflow=workflow,
+            workflow_id=workflow_id,
+            version=version,
+            inputs=await upload_large_fields(self._connection, inputs),
+            priority=priority,
+            tags=tags,
+            idempotency_key=idempotency_key or new_idempotency_key(),
+        )
+        body, key = start_body(request), request.idempotency_key
+        if not wait_s:
+            return parse_execution(await self._connection.call("POST", "/v1/executions", body=body, key=key))
+        until = time.monotonic() + wait_s
+        first_s = min(wait_s, _wait_slice_s)
+        try:
+            response = await self._connection.call(
+                "POST",
+                "/v1/executions",
+                body={**body, "wait_s": first_s},
+                answer_s=first_s,
+                key=key,
+                not_repeated=WAITING_CLIENTS_LIMIT,
+            )
+        except ApiError as error:
+            if error.limit != WAITING_CLIENTS_LIMIT:
+                raise
+            response = await self._connection.call("POST", "/v1/executions", body=body, key=key)
+        execution = parse_execution(response)
+        left_s = until - time.monotonic()
+        if execution.is_terminal or left_s <= 0:
+            return execution
+        try:
+            ended = await self.wait(execution.id, timeout_s=left_s)
+        except WaitTimeout as timeout:
+            ended = timeout.execution
+        return replace(ended, deduplicated=execution.deduplicated)
+
+    async def run(
+        self,
+        workflow: Mapping[str, Any] | str | bytes | None = None,
+        *,
+        timeout_s: float | None = None,
+        **options: Any,
+    ) -> Execution:
+        """Start an execution and wait for it to end.
+
+        Raises `ExecutionFailed` unless it completes, and `WaitTimeout` after `timeout_s`.
+        """
+        first_wait = _wait_slice_s if timeout_s is None else min(timeout_s, _wait_slice_s)
+        started = time.monotonic()
+        execution = await self.start(workflow, wait_s=first_wait, **options)
+        if not execution.is_terminal:
+            left = None if timeout_s is None else timeout_s - (time.monotonic() - started)
+            execution = await self.wait(execution.id, timeout_s=left)
+        if execution.status != "completed":
+            raise ExecutionFailed(execution)
+        return execution
+
+    async def get(
+        self, execution_id: str, *, steps: bool = False, inputs: bool = False, wait_s: float = 0.0
+    ) -> Execution:
+        """Return an execution. With `wait_s`, first wait up to that long for it to end."""
+        query = ({"steps": "1"} if steps else {}) | ({"inputs": "1"} if inputs else {})
+        if wait_s > 0:
+            query["wait_s"] = f"{min(wait_s, 300.0):.3f}"
+        path = f"/v1/executions/{_quote_segment(execution_id)}"
+        return parse_execution(await self._connection.call("GET", path, query=query, answer_s=wait_s))
+
+    async def wait(self, execution_id: str, *, timeout_s: float | None = None) -> Execution:
+        """Wait for an execution to end with any status, and return it. Raises `WaitTimeout` after `timeout_s`."""
+        deadline = None if timeout_s is None else time.monotonic() + timeout_s
+        while True:
+            left = _wait_slice_s if deadline is None else min(_wait_slice_s, deadline - time.monotonic())
+            execution = await self.get(execution_id, wait_s=max(0.0, left))
+            execution_id = execution.id  # a partial id would cost a search in every request
+            if execution.is_terminal:
+                return execution
+            if deadline is not None and time.monotonic() >= deadline:
+                raise WaitTimeout(execution, timeout_s or 0.0)
+
+    async def list(
+        self,
+        *,
+        status: str | None = None,
+        workflow: str | None = None,
+        tag: tuple[str, str] | None = None,
+        text: str | None = None,
+        since: str | None = None,
+        until: str | None = None,
+        limit: int = 50,
+        cursor: str | None = None,
+    ) -> Page:
+        """Return a page of executions, newest first.
+
+        `text` matches part of the id, workflow, tags or error. `since` and `until` are RFC 3339 bounds on the creation
+        time. With these filters, a page can be empty and still have a cursor.
+        """
+        query = {"limit": str(limit)}
+        named = (("status", status), ("workflow", workflow), ("text", text), ("cursor", cursor))
+        for name, value in (*named, ("since", since), ("until", until)):
+            if value is not None:
+                query[name] = value
+        if tag is not None:
+            query["tag"] = f"{tag[0]}:{tag[1]}"
+        response = await self._connection.call("GET", "/v1/executions", query=query)
+        return Page(
+            tuple(parse_dataclass(ExecutionSummary, item) for item in response["executions"]),
+            response["cursor"],
+        )
+
+    async def cancel(self, execution_id: str, *, reason: str = "") -> Execution:
+        """Cancel an execution. This returns once the request is durable, so the status may still be `cancelling`."""
+        path = f"/v1/executions/{_quote_segment(execution_id)}/cancel"
+        return parse_execution(await self._connection.call("POST", path, body={"reason": reason}))
+
+    async def why(self, execution_id: str) -> Mapping[str, Any]:
+        """Explain why the steps of an execution are not progressing, and what would unblock them.
+
+        The result is `{"text", "to_change", "reasons": […]}`. Its `writes` lists the in-doubt writes, and the writes
+        that a retry would send with their idempotency keys.
+        """
+        return _as_mapping(
+            await self._connection.call("GET", f"/v1/executions/{_quote_segment(execution_id)}/why")
+        )
+
+    async def usage(
+        self,
+        *,
+        by: str = "workflow",
+        since: str | None = None,
+        until: str | None = None,
+        workflow: str | None = None,
+        tenant: str | None = None,
+        limit: int = 100,
+    ) -> Mapping[str, Any]:
+        """Return the resource usage of all attempts, grouped by workflow, tenant or day.
+
+        The result is `{"usage": [rows], "total": row, …}`. `since` and `until` are dates such as 2026-05-31. The
+        default is the last 30 days.
+        """
+        query = {"by": by, "limit": str(limit)}
+        for name, value in (("since", since), ("until", until), ("workflow", workflow), ("tenant", tenant)):
+            if value is not None:
+                query[name] = value
+        return _as_mapping(await self._connection.call("GET", "/v1/usage", query=query))
+
+    async def queues(self) -> tuple[Mapping[str, Any], ...]:
+        """List the queues that have tasks, are paused, or are named by a worker."""
+        return tuple((await self._connection.call("GET", "/v1/queues"))["queues"])
+
+    async def autoscale(
+        self, queue: str | None = None, *, slots_per_worker: int | None = None
+    ) -> Mapping[str, Any]:
+        """Return the load and the recommended number of workers: `{"total": {…}, "queues": {name: {…}}}`."""
+        query = {} if queue is None else {"queue": queue}
+        if slots_per_worker is not None:
+            query["slots_per_worker"] = str(slots_per_worker)
+        return _as_mapping(await self._connection.call("GET", "/v1/autoscale", query=query))
+
+    async def autoscale_work(self) -> Mapping[str, Any]:
+        """Return running and queued work by node requirement (`needs`), and each node's capacity (`nodes`)."""
+        return _as_mapping(await self._connection.call("GET", "/v1/autoscale/work"))
+
+    async def pause_queue(
+        self, queue: str, *, on: bool = True, reason: str = "", by: str = ""
+    ) -> tuple[Mapping[str, Any], ...]:
+        """Stop dispatching the tasks of a queue, or resume with `on=False`. Running tasks continue."""
+        path = f"/v1/queues/{_quote_segment(queue)}/{'pause' if on else 'resume'}"
+        response = await self._connection.call("POST", path, body={"reason": reason, "by": by}, repeatable=on)
+        return tuple(response["queues"])
+
+    async def secrets(self) -> tuple[Mapping[str, Any], ...]:
+        """List the secrets with their names, timestamps and, if linked, their `place`. Values are never returned."""
+        return tuple((await self._connection.call("GET", "/v1/secrets"))["secrets"])
+
+    async def set_secret(self, name: str, value: str) -> None:
+        """Create or replace a secret. It is durable when this returns."""
+        await self._connection.call("PUT", f"/v1/secrets/{_quote_segment(name)}", body={"value": value})
+
+    async def link_secret(self, name: str, place: str) -> None:
+        """Link a secret to an external location, such as `vault:database/creds/refunds`.
+
+        This replaces any secret with the same name.
+        """
+        await self._connection.call("PUT", f"/v1/secrets/{_quote_segment(name)}/link", body={"place": place})
+
+    async def unlink_secret(self, name: str) -> None:
+        """Remove the link to an external secret. This never deletes a secret that the cluster stores."""
+        await self._connection.call("DELETE", f"/v1/secrets/{_quote_segment(name)}/link")
+
+    async def delete_secret(self, name: str) -> None:
+        """Delete a stored or linked secret."""
+        await self._connection.call("DELETE", f"/v1/secrets/{_quote_segment(name)}")
+
+    async def blockers(self) -> Mapping[str, Any]:
+        """List everything that rejects new executions or keeps work from starting: `{"blockers", "truncated"}`."""
+        return _as_mapping(await self._connection.call("GET", "/v1/blockers"))
+
+    async def breakers(self) -> tuple[Mapping[str, Any], ...]:
+        """List the circuit breakers that are not closed, are forced, or have counted calls recently."""
+        return tuple((await self._connection.call("GET", "/v1/breakers"))["breakers"])
+
+    async def force_breaker(
+        self, breaker_id: str, state: str, *, reason: str = "", by: str = ""
+    ) -> tuple[Mapping[str, Any], ...]:
+        """Force a circuit breaker to stay `open` or `closed`, or return it to `auto`."""
+        body = {"state": state, "reason": reason, "by": by}
+        response = await self._connection.call(
+            "POST", f"/v1/breakers/{_quote_segment(breaker_id)}/force", body=body
+        )
+        return tuple(response["breakers"])
+
+    async def pause(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
+        """Pause an execution, so that no more of its tasks are dispatched.
+
+        Running tasks continue, and timers and signals are still accepted. The pause is durable when this returns.
+        """
+        return await self._control_execution(execution_id, "pause", reason=reason, by=by)
+
+    async def resume(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
+        """Resume a paused execution."""
+        return await self._control_execution(execution_id, "resume", reason=reason, by=by)
+
+    async def terminate(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
+        """Immediately end an execution and the children that it waits for.
+
+        Interrupted writes are recorded as in doubt.
+        """
+        return await self._control_execution(execution_id, "terminate", reason=reason, by=by)
+
+    async def retry(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
+        """Continue a failed execution from its unfinished steps. An in-doubt write keeps its idempotency key."""
+        return await self._control_execution(execution_id, "retry", reason=reason, by=by)
+
+    async def skip(
+        self,
+        execution_id: str,
+        step: str,
+        value: Any = None,
+        *,
+        path: Sequence[int] = (),
+        reason: str = "",
+        by: str = "",
+    ) -> Execution:
+        """Skip a waiting or failed step, and continue with `value` as its result."""
+        what = f"steps/{_quote_segment(step)}/skip"
+        value = await upload_if_large(self._connection, value)
+        return await self._control_execution(
+            execution_id, what, value=value, path=list(path), reason=reason, by=by
+        )
+
+    @overload
+    async def fork(
+        self,
+        execution_id: str,
+        from_step: str | None = None,
+        *,
+        dry_run: Literal[False] = False,
+        **options: Unpack[ForkOptions],
+    ) -> Execution: ...
+    @overload
+    async def fork(
+        self,
+        execution_id: str,
+        from_step: str | None = None,
+        *,
+        dry_run: Literal[True],
+        **options: Unpack[ForkOptions],
+    ) -> ForkPreview: ...
+    async def fork(
+        self,
+        execution_id: str,
+        from_step: str | None = None,
+        *,
+        inputs: Mapping[str, Any] | None = None,
+        results: Mapping[str, Any] | None = None,
+        reason: str = "",
+        by: str = "",
+        dry_run: bool = False,
+        **how: Unpack[ForkFrom],
+    ) -> Execution | ForkPreview:
+        """Start a new execution from an earlier state of this one.
+
+        The fork starts before `from_step` (in the loop iteration `path`), or after the event `at`. `inputs` replaces
+        the inputs, `results` replaces step results (`{"discount[2]": …}`), and `workflow` or `version` replaces the
+        definition. With `paused`, the fork starts paused. With `dry_run`, nothing starts, and the result says which
+        steps would be reused and which would run.
+
+        A fork has its own idempotency keys, so the dry run's `writes_again` may take effect twice.
+        """
+        options = ForkOptions(inputs=inputs, results=results, reason=reason, by=by, **how)
+        return await forks.fork(self._connection, execution_id, from_step, dry_run=dry_run, **options)
+
+    async def at(
+        self,
+        execution_id: str,
+        seq: Seq = "last",
+        *,
+        path: Sequence[int] | None = None,
+        step: str | None = None,
+    ) -> ExecutionSnapshot:
+        """Return the state of an execution after the event `seq`, or raise `NotRecorded`.
+
+        With `step`, the result includes that step's input and output.
+        """
+        return await self._time_travel.at(execution_id, seq, path=path, step=step)
+
+    async def evaluate(
+        self, execution_id: str, expression: str, *, first: bool = False, **where: Unpack[EvaluationScope]
+    ) -> Evaluation:
+        """Evaluate an expression against the state after the event `at`.
+
+        With `first`, find the first event from `at` onward at which the expression is true.
+        """
+        return await self._time_travel.evaluate(execution_id, expression, where, first=first)
+
+    async def origin(
+        self, execution_id: str, expression: str, **where: Unpack[EvaluationScope]
+    ) -> ValueLineage:
+        """Trace the lineage of an expression's value back to inputs, signals and external responses."""
+        return await self._time_travel.origin(execution_id, expression, where)
+
+    async def bundle(self, execution_id: str, *, values: Iterable[str] = (), logs: bool = False) -> bytes:
+        """Download a debug bundle of an execution and its children, for `debug` and `replay`.
+
+        Values are replaced by placeholders unless `values` names them, as in `["node.price", "inputs.total"]` or
+        `["*"]`. With `["*"]` and `logs`, the bundle includes the step logs.
+        """
+        return await self._time_travel.bundle(execution_id, values, logs=logs)
+
+    async def fetch(self, value: Any) -> Any:
+        """Return `value` with each large-value reference (`{"$payload": …, "bytes": …}`) replaced by its content."""
+        return await fetch_references(self._connection, value)
+
+    async def _control_execution(self, execution_id: str, action: str, **fields: Any) -> Execution:
+        """Send a control action with a new idempotency key, so that a retry after a lost connection is safe."""
+        path = f"/v1/executions/{_quote_segment(execution_id)}/{action}"
+        key = new_idempotency_key()
+        return parse_execution(
+            await self._connection.call("POST", path, body={**fields, "key": key}, key=key)
+        )
+
+    async def signal(
+        self,
+        execution_id: str,
+        name: str,
+        payload: Any = None,
+        *,
+        key: str | None = None,
+        step: str | None = None,
+        path: Sequence[int] = (),
+        require_path: bool = False,
+    ) -> Execution:
+        """Send a signal to the step that waits for it now or later.
+
+        The signal is durable when this returns, and `raw["signal"]` says whether a step has received it. To decide an
+        approval as this client's user, send `{"approved": True}` or `{"approved": False}`.
+
+        An execution accepts only one signal for each `key`. By default, each call generates its own key, so a retry
+        after a lost connection is safe.
+
+        `step` and `path` send the signal to one iteration of a step in a loop, which must be waiting. Pass them, or a
+        `key`, when you decide an approval in a loop. With `require_path`, such an approval rejects a signal without
+        `path`, unless only its first iteration is waiting.
+        """
+        url = f"/v1/executions/{_quote_segment(execution_id)}/signals/{_quote_segment(name)}"
+        payload = await upload_if_large(self._connection, payload)
+        key = key or new_idempotency_key()
+        body = {"payload": payload, "key": key}
+        if step or path:
+            body |= {"step": step, "path": list(path)}
+        elif require_path:
+            try:
+                strict = {**body, "require_path": True}
+                return parse_execution(await self._connection.call("POST", url, body=strict, key=key))
+            except ApiError as error:  # nodes before version 0.23 reject the field
+                if error.code != "unknown_field":
+                    raise
+        return parse_execution(await self._connection.call("POST", url, body=body, key=key))
+
+    async def history(self, execution_id: str, *, after: int = 0) -> tuple[Event, ...]:
+        """Return all events of an execution so far."""
+        events: list[Event] = []
+        position: int | None = after
+        while position is not None:
+            path = f"/v1/executions/{_quote_segment(execution_id)}/history"
+            # The node scans all earlier events for each page, so request the largest page that it allows.
+            response = await self._connection.call(
+                "GET", path, query={"after": str(position), "limit": "10000"}
+            )
+            events += [parse_event(item) for item in response["events"]]
+            position = response["next_after"]
+        return tuple(events)
+
+    async def events(self, execution_id: str, *, after: int = 0) -> AsyncIterator[Event]:
+        """Stream the events of an execution until it ends.
+
+        After a lost connection, the client tries to reconnect for `RetrySettings.total_max_s`, which covers a node
+        restart.
+        """
+        path = f"/v1/executions/{_quote_segment(execution_id)}/events"
+        failures = StreamFailures()
+        while True:
+            address = self._connection.choose(failures)
+            try:
+                async with aclosing(self._connection.events(address, path, {"after": str(after)})) as stream:
+                    async for kind, data in stream:
+                        if kind == "end":
+                            return
+                        failures.in_a_row = 0
+                        if not kind:
+                            continue
+                        event = parse_event(data)
+                        after = event.seq
+                        yield event
+                        if event.type in _FINAL_EVENTS:
+                            return
+            except (aiohttp.ClientError, TimeoutError, OSError) as error:
+                self._connection.lost(address, failures, error)
+            await self._connection.pause(failures.in_a_row)
+
+    async def batch(
+        self, starts: Iterable[Start | Payload], *, wait_s: float = 0.0
+    ) -> Sequence[Execution | ApiError]:
+        """Start many executions, and return one result for each start, in order.
+
+        Each item is a `Start`, which takes the arguments of `start`, or a workflow definition. The batch can have any
+        size and is not atomic. Starts that a busy cluster rejects are retried. With `wait_s`, return when all
+        executions have ended or the time is up.
+        """
+
+        async def wait(execution_id: str, left_s: float) -> Execution:
+            try:
+                return await self.wait(execution_id, timeout_s=left_s)
+            except WaitTimeout as timeout:
+                return timeout.execution
+
+        return await StartBatch(self._connection, starts).run(wait_s, wait, slice_s=_wait_slice_s)
+
+    # --- workflows and the node
+
+    async def register_workflow(
+        self,
+        workflow: Mapping[str, Any] | str | bytes,
+        *,
+        workflow_id: str | None = None,
+        name: str = "",
+        description: str = "",
+        if_version: int | None = None,
+        if_hash: str | None = None,
+        signatures: Sequence[str | bytes] = (),
+        hold: bool = False,
+        reason: str = "",
+        from_file: bool = False,
+        check_callers: bool = False,
+    ) -> Workflow:
+        """Register a workflow definition. An equivalent definition does not create a new version.
+
+        The `live` label moves to the version, unless `hold` stages it. With `check_callers`, the label does not move if
+        that would break callers.
+
+        With `if_version`, the call fails with `conflict` unless that version is live, or is the newest and staged. 0
+        requires a new workflow. `if_hash` makes the same check by `hash`.
+
+        `signatures` holds the contents of `.sig` files. `workflow` must then be the bytes of the signed JSON or YAML
+        file. A value that is not a signature raises `ValueError`, and nothing is sent.
+        """
+        body = signed_fields(workflow, signatures) if signatures else {"workflow": parse_payload(workflow)}
+        body |= {"name": name, "description": description}
+        if workflow_id is not None:
+            body["id"] = workflow_id
+        options = {"hold": hold, "reason": reason, "from_file": from_file, "check_callers": check_callers}
+        body |= {option: value for option, value in options.items() if value}
+        if if_version is not None:
+            body["if_version"] = if_version
+        if if_hash is not None:
+            body["if_hash"] = if_hash
+        return parse_workflow(await self._connection.call("POST", "/v1/workflows", body=body))
+
+    async def get_workflow(self, workflow_id: str, *, version: VersionPin = None) -> Workflow:
+        """Return a registered workflow (`order`, `order@8` or `order@staging`) with its definition."""
+        query = {} if version is None else {"version": str(version)}
+        return parse_workflow(
+            await self._connection.call("GET", f"/v1/workflows/{_quote_segment(workflow_id)}", query=query)
+        )
+
+    async def list_workflows(
+        self, *, limit: int = 100, cursor: str | None = None
+    ) -> tuple[tuple[Workflow, ...], str | None]:
+        """Return a page with the live version of each workflow, and the cursor for the next page."""
+        query = {"limit": str(limit)} | ({} if cursor is None else {"cursor": cursor})
+        response = await self._connection.call("GET", "/v1/workflows", query=query)
+        return tuple(parse_workflow(item) for item in response["workflows"]), response["cursor"]
+
+    async def list_workflow_versions(
+        self, workflow_id: str, *, limit: int = 20, before: int | None = None
+    ) -> tuple[tuple[Workflow, ...], int | None]:
+        """Return a page of versions without definitions, newest first, and the `before` for the next page."""
+        query = {"limit": str(limit)} | ({} if before is None else {"before": str(before)})
+        response = await self._connection.call(
+            "GET", f"/v1/workflows/{_quote_segment(workflow_id)}/versions", query=query
+        )
+        return tuple(parse_workflow(item) for item in response["versions"]), response["next_before"]
+
+    async def delete_workflow(self, workflow_id: str) -> None:
+        """Delete a workflow and all of its versions. Running executions continue."""
+        await self._connection.call("DELETE", f"/v1/workflows/{_quote_segment(workflow_id)}")
+
+    async def validate(
+        self, workflow: Mapping[str, Any] | str | bytes, *, cluster: bool = False
+    ) -> Mapping[str, Any]:
+        """Validate a workflow definition.
+
+        The result is `{"valid", "error", "problems": [{"path", "message", "code"}],
+        "steps_total"}`. With `cluster`, `runs` says whether this cluster can run the workflow now, and `obstacles` says
+        why not.
+        """
+        body = {"workflow": parse_payload(workflow), **({"cluster": True} if cluster else {})}
+        response = await self._connection.call("POST", "/v1/workflows:validate", body=body)
+        return _as_mapping(response)
+
+    async def import_workflow(
+        self, content: bytes, *, name: str = "", engine: str | None = None
+    ) -> Mapping[str, Any]:
+        """Convert a workflow file from another engine, without registering anything.
+
+        `name` is the file name. Pass `engine` if it cannot be detected from the file. The result is `{"engine",
+        "whole", "workflows", "constructs", "to_make", "files"}`.
+        """
+        query = {"name": name, **({"from": engine} if engine else {})}
+        body = File(content)
+        return _as_mapping(
+            await self._connection.call("POST", "/v1/imports", query=query, body=body, answer_s=60)
+        )
+
+    async def status(self) -> Mapping[str, Any]:
+        """Return the current status of the responding node."""
+        return _as_mapping(await self._connection.call("GET", "/v1/status"))
+
+    async def sbom(self) -> Mapping[str, Any]:
+        """Return the software bill of materials of the responding node, in CycloneDX format."""
+        return _as_mapping(await self._connection.call("GET", "/v1/sbom"))
+
+    # --- GraphQL
+
+    async def graphql(
+        self,
+        document: str | None = None,
+        variables: Mapping[str, Any] | None = None,
+        *,
+        document_id: str | None = None,
+        operation: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> GraphQLAnswer:
+        """Run a GraphQL query or mutation, given as text or as the `document_id` of a trusted document.
+
+        `operation` selects one of several operations. Raises `GraphQLError` if the document is rejected or all root
+        fields fail. A partial result lists its errors in `errors`.
+
+        `when_held` does not apply here. A mutation that needs approval produces an error that is also a
+        `WaitsForAgreement`.
+        """
+        return await self._graphql.ask(
+            document, variables, document_id=document_id, operation=operation, key=idempotency_key
+        )
+
+    def subscribe(
+        self,
+        document: str | None = None,
+        variables: Mapping[str, Any] | None = None,
+        *,
+        document_id: str | None = None,
+        operation: str | None = None,
+        after: str | None = None,
+    ) -> AsyncGenerator[GraphQLAnswer]:
+        """Stream the messages of a GraphQL subscription until it completes.
+
+        To resume, pass the `cursor` of the last received message as `after`. Like `events`, this reconnects to another
+        node without missing a message. It raises the same errors as `graphql`.
+        """
+        return self._graphql.subscribe(
+            document, variables, document_id=document_id, operation=operation, after=after
+        )
+
+    # --- logs
+
+    async def logs(self, execution_id: str, *, step: str | None = None) -> StepLines:
+        """Return the lines of all steps, or of one step. The result's `missing` says why some may be lost."""
+        path = f"/v1/executions/{_quote_segment(execution_id)}/logs"
+        response = await self._connection.call("GET", path, query={} if step is None else {"step": step})
+        return parse_step_lines(response)
+
+    async def follow_logs(self, execution_id: str, *, step: str | None = None) -> AsyncIterator[StepLine]:
+        """Stream the step logs of an execution until it ends. This reconnects automatically, like `events`."""
+        path = f"/v1/executions/{_quote_segment(execution_id)}/logs/live"
+        seen: set[str] = set()
+        failures = StreamFailures()
+        while True:
+            address = self._connection.choose(failures)
+            try:
+                async for kind, data in self._connection.events(
+                    address, path, {} if step is None else {"step": step}
+                ):
+                    if kind == "end":
+                        return
+                    failures.in_a_row = 0
+                    if not kind:
+                        continue
+                    line = parse_step_line(data)
+                    if line.id not in seen:
+                        seen.add(line.id)
+                        yield line
+            except (aiohttp.ClientError, TimeoutError, OSError) as error:
+                self._connection.lost(address, failures, error)
+            await self._connection.pause(failures.in_a_row)
+
+
+def _quote_segment(text: str) -> str:
+    return quote(text, safe="")
+
+
+def _as_mapping(response: Any) -> Mapping[str, Any]:
+    return response if isinstance(response, dict) else {}

@@ -1,0 +1,41 @@
+"""Declares sub-APIs, such as `client.audit`. Each is imported on first use, so that programs start quickly."""
+
+from __future__ import annotations
+
+from functools import cached_property
+from importlib import import_module
+from typing import Any, Final, Generic, TypeVar
+
+T = TypeVar("T")
+
+LAZY_NAMES: Final = dict.fromkeys(
+    ("Evaluation", "ExecutionSnapshot", "ValueLineage", "Seq", "EvaluationScope"), "debugging.time_travel"
+)
+"""Maps each name that is imported on first use to its module in `api/`. Declaring a sub-API adds its class."""
+
+
+def load(name: str) -> Any:
+    """Import and return one of `LAZY_NAMES`."""
+    return getattr(import_module(f"thaiyyal.api.{LAZY_NAMES[name]}"), name)
+
+
+def sub_api(module: str, name: str) -> cached_property[Any]:
+    """Declare a sub-API of `Client` by the name of its class, which is imported on first use."""
+    LAZY_NAMES[name] = module
+    return cached_property(lambda client: load(name)(client._connection))
+
+
+def sync_sub_api(module: str, name: str, wrapped: str) -> cached_property[Any]:
+    """Declare a sub-API of `SyncClient` that wraps the attribute `wrapped` of `Client`."""
+    LAZY_NAMES[name] = module
+    return cached_property(lambda client: load(name)(getattr(client._client, wrapped), client._wait))
+
+
+class SubApiAlias(Generic[T]):
+    """A second name for a sub-API. Unlike a property, it can be assigned, for example to a mock."""
+
+    def __init__(self, target: cached_property[T]) -> None:
+        self._target = target
+
+    def __get__(self, client: object, owner: type | None = None) -> T:
+        return self._target.__get__(client, owner)
