@@ -19,7 +19,6 @@ from typing import Final, NamedTuple
 from node.coordinator.state.cluster.members import ClusterMember
 from node.errors import Conflict, ThaiyyalError, Unavailable
 from node.feature_levels import BASE_LEVEL
-from node.feature_levels import COST_LEVEL as COST_LEVEL  # for leader/workers/remote_workers.py
 
 LEVEL: Final = 20
 """The highest feature level that any field or rule requires. node/feature_levels.py describes each level."""

@@ -11,8 +11,8 @@ from node.coordinator.leader.workers.sessions import RemoteSettings
 from node.coordinator.run import commands as c
 from node.coordinator.state.cluster.members import ClusterMember, Role
 from node.coordinator.state.effects import CommandResponse
-from node.coordinator.state.feature_levels import COST_LEVEL
 from node.errors import ThaiyyalError
+from node.feature_levels import COST_LEVEL
 from node.resource_offer import ResourceOffer
 from node.worker.task_protocol import (
     WorkerInfo,

@@ -35,8 +35,8 @@ from node.coordinator.leader.workers.sessions import RemoteSettings, SessionTabl
 from node.coordinator.leader.workers.takeover import TakeOver
 from node.coordinator.state.cluster.member_sites import SITE_REFUSED
 from node.coordinator.state.effects import CommandRefused
-from node.coordinator.state.feature_levels import COST_LEVEL
 from node.errors import RequestInvalid, ThaiyyalError
+from node.feature_levels import COST_LEVEL
 from node.language.messages import ResourceSize
 from node.resource_offer import ResourceOffer
 from node.worker.task_protocol import (
