@@ -16,11 +16,11 @@ from typing import Any, Final
 import uvloop
 
 from benchmarks.cost import cpu_us
-from benchmarks.engine_run import WAIT_S, register
-from benchmarks.load_client import Load, post
-from benchmarks.node_under_test import Node, running_nodes
-from benchmarks.report import children_of, machine, print_table
-from benchmarks.workloads import start_body, write_chain
+from benchmarks.harness.engine_run import WAIT_S, register
+from benchmarks.harness.load_client import Load, post
+from benchmarks.harness.node_under_test import Node, running_nodes
+from benchmarks.harness.report import children_of, machine, print_table
+from benchmarks.harness.workloads import start_body, write_chain
 
 SHORT: Final = 10
 RATIO_MAX: Final = 1.1

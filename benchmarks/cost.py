@@ -20,11 +20,19 @@ from typing import Any, Final
 
 import uvloop
 
-from benchmarks.engine_run import WAIT_S, register
-from benchmarks.load_client import Load, post
-from benchmarks.node_under_test import Node, running_nodes
-from benchmarks.report import machine, print_table
-from benchmarks.workloads import Workload, effectful_chain, fan_out, one_task, pure_chain, start_body, waiting
+from benchmarks.harness.engine_run import WAIT_S, register
+from benchmarks.harness.load_client import Load, post
+from benchmarks.harness.node_under_test import Node, running_nodes
+from benchmarks.harness.report import machine, print_table
+from benchmarks.harness.workloads import (
+    Workload,
+    effectful_chain,
+    fan_out,
+    one_task,
+    pure_chain,
+    start_body,
+    waiting,
+)
 
 WORKLOADS: Final = {"w1": one_task, "w2": effectful_chain, "w2p": pure_chain, "w3": fan_out, "w4": waiting}
 IN_FLIGHT: Final = 48
@@ -57,8 +65,8 @@ class Variant:
         """Median of the pairs of bursts, where it is with 95 % certainty, and between what half of the pairs lie."""
         ratios = sorted(sum(a) / sum(b) for a, b in zip(self.costs, other.costs, strict=True))
         count = len(ratios)
-        doubt = count**0.5  # order statistics: half the count ± 0.98 times its root
-        low, high = ratios[max(int(count / 2 - doubt), 0)], ratios[min(int(count / 2 + doubt), count - 1)]
+        margin = count**0.5  # order statistics: half the count ± 0.98 times its root
+        low, high = ratios[max(int(count / 2 - margin), 0)], ratios[min(int(count / 2 + margin), count - 1)]
         quarter = count // 4
         return (
             f"{median(ratios):.3f} (95 %: {low:.3f} to {high:.3f}; "

@@ -25,17 +25,17 @@ from typing import Any, Final
 
 import uvloop
 
-from benchmarks.engine_run import WAIT_S, register
-from benchmarks.load_client import Load as ClosedLoad
-from benchmarks.load_client import post
-from benchmarks.node_under_test import Node, running_nodes
+from benchmarks.harness.engine_run import WAIT_S, register
+from benchmarks.harness.load_client import Load as ClosedLoad
+from benchmarks.harness.load_client import post
+from benchmarks.harness.node_under_test import Node, running_nodes
+from benchmarks.harness.report import children_of, latency_figures, machine, print_table, process_use
+from benchmarks.harness.workloads import one_task, start_body
 from benchmarks.overload import Load, Phase
-from benchmarks.report import children_of, latency_figures, machine, print_table, process_use
-from benchmarks.workloads import one_task, start_body
 
 SHARE: Final = 0.7
 CAPACITY_S: Final = 15.0
-KEPT: Final = 300_000
+RETAINED: Final = 300_000
 """Ended executions, and records of the audit log: some minutes of them."""
 GROWTH_MAX: Final = {"p50_ms": 1.25, "p99_ms": 1.5, "node_mib": 1.1, "runners_mib": 1.1, "stores_mib": 1.1}
 """Of the last third to the second, in the median; latencies differ by that much from hour to hour."""
@@ -87,7 +87,7 @@ async def time_loops(took_us: list[float]) -> None:
 async def measure(nodes: int, minutes: int, seed: int) -> tuple[dict[str, Any], list[Minute]]:
     """What was measured before, and a row for each minute."""
     rng, rows = random.Random(seed), list[Minute]()
-    limits = [f"--limit={name}={KEPT}" for name in ("history_keep_max", "audit_keep_max")]
+    limits = [f"--limit={name}={RETAINED}" for name in ("history_keep_max", "audit_keep_max")]
     with tempfile.TemporaryDirectory(prefix="thaiyyal-endurance-") as directory:
         async with running_nodes(
             nodes=nodes, data_parent=Path(directory), slots="1" if nodes > 1 else "auto", options=limits

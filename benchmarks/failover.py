@@ -24,10 +24,10 @@ from typing import Any, NamedTuple
 
 import aiohttp
 
-from benchmarks.report import latency_figures, machine, print_table, write_json
-from tests import login
-from tests.cluster_process import Cluster, running_cluster
-from tests.node_process import NodeProcess
+from benchmarks.harness.report import latency_figures, machine, print_table, write_json
+from tests.support.nodes import login
+from tests.support.nodes.cluster_process import Cluster, running_cluster
+from tests.support.nodes.node_process import NodeProcess
 from tests.waiting import eventually
 
 EVERY_S = 0.02
@@ -75,7 +75,7 @@ class Watch:
         return min(started for asked, started in self.starts if asked >= moment) - moment
 
 
-class Lost(NamedTuple):
+class LeaderLoss(NamedTuple):
     """A leader, and what clients saw of that."""
 
     at: float
@@ -84,7 +84,7 @@ class Lost(NamedTuple):
     errors: list[str]
 
 
-def lose_leader(cluster: Cluster, *, pause: bool) -> Lost:
+def lose_leader(cluster: Cluster, *, pause: bool) -> LeaderLoss:
     """One round; the cluster is whole again afterwards."""
     leader = cluster.leader()
     others = [node.address for node in cluster.alive() if node is not leader]
@@ -111,7 +111,7 @@ def lose_leader(cluster: Cluster, *, pause: bool) -> Lost:
         else:
             leader.start()
     cluster.wait_formed(voters=3, up=5)
-    return Lost(lost_at, watch.first_start_after(lost_at), max(watch.answers), watch.errors)
+    return LeaderLoss(lost_at, watch.first_start_after(lost_at), max(watch.answers), watch.errors)
 
 
 def lose_worker(cluster: Cluster, worker: NodeProcess, file: Path) -> tuple[float, float]:

@@ -17,8 +17,8 @@ from typing import Any, Final
 
 import uvloop
 
-from benchmarks.node_under_test import running_nodes
-from benchmarks.report import children_of, machine, print_table, process_use
+from benchmarks.harness.node_under_test import running_nodes
+from benchmarks.harness.report import children_of, machine, print_table, process_use
 
 SETTLE_S: Final = 30.0
 """After the last node has joined: certificates, votes and copies are done, and each has met the others."""

@@ -11,11 +11,11 @@ from typing import Any, Final
 
 import uvloop
 
-from benchmarks.engine_run import WAIT_S, register
-from benchmarks.load_client import Load, post
-from benchmarks.node_under_test import running_nodes
-from benchmarks.report import machine, print_table, process_use
-from benchmarks.workloads import one_task, start_body
+from benchmarks.harness.engine_run import WAIT_S, register
+from benchmarks.harness.load_client import Load, post
+from benchmarks.harness.node_under_test import running_nodes
+from benchmarks.harness.report import machine, print_table, process_use
+from benchmarks.harness.workloads import one_task, start_body
 
 REST_S: Final = 15.0
 
@@ -26,16 +26,16 @@ async def measure(executions: int) -> dict[str, Any]:
     request = post("/v1/executions", start_body(workload, wait_s=WAIT_S))
     async with running_nodes(nodes=1, data_parent=None) as node:
 
-        def held() -> float:
+        def resident_mib() -> float:
             return round(process_use(node.pids[0]).rss_bytes / 2**20, 1)
 
         await register(node, workload)
-        found = {"before": held()}
+        found = {"before": resident_mib()}
         load = Load(request, statuses=(200,), must_hold=workload.holds)
         await load.run(node.host, node.port, in_flight=48, requests=executions)
-        found["at the end of the load"] = held()
+        found["at the end of the load"] = resident_mib()
         await asyncio.sleep(REST_S)
-        return {**found, f"{REST_S:g} s later": held()}
+        return {**found, f"{REST_S:g} s later": resident_mib()}
 
 
 if __name__ == "__main__":

@@ -27,9 +27,9 @@ from typing import Any, Final
 
 import uvloop
 
-from benchmarks.load_client import Connection, ask, get, logged_in, post
-from benchmarks.node_under_test import Node, NodeFailed, running_nodes
-from benchmarks.report import machine
+from benchmarks.harness.load_client import Connection, get, post, send_request, with_credentials
+from benchmarks.harness.node_under_test import Node, NodeFailed, running_nodes
+from benchmarks.harness.report import machine
 
 TASK_S: Final = 0.02
 SLOTS: Final = 2
@@ -74,7 +74,7 @@ class Load:
         self._idle: list[Connection] = []
         self._phase_of: dict[Connection, Phase] = {}
         self.connections = 0
-        self._request = logged_in(node.host, node.port, request)
+        self._request = with_credentials(node.host, node.port, request)
         self.not_sent = 0
         self.wrong = b""  # the first answer that is none of those expected
 
@@ -194,7 +194,7 @@ async def measure(arguments: argparse.Namespace) -> dict[str, Any]:
             with open(arguments.raw, "w") as file:
                 json.dump([normal.latencies, overload.latencies], file)
         after = await load.run(Phase("after"), 0.7 * capacity, max(arguments.normal_s, 8.0), rng)
-        _, stats = await ask(node.host, node.port, get("/v1/status"))
+        _, stats = await send_request(node.host, node.port, get("/v1/status"))
         load.close()
     refused = _admission(json.loads(stats))["refused_by_limit"]
     phases = (normal, overload, after)

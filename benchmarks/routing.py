@@ -21,9 +21,9 @@ from typing import Any, Final
 
 import uvloop
 
-from benchmarks.load_client import Connection, logged_in, post
-from benchmarks.node_under_test import Node, NodeFailed, running_nodes
-from benchmarks.report import CpuMeter, latency_figures, machine, print_table
+from benchmarks.harness.load_client import Connection, post, with_credentials
+from benchmarks.harness.node_under_test import Node, NodeFailed, running_nodes
+from benchmarks.harness.report import CpuMeter, latency_figures, machine, print_table
 
 STEPS: Final = 5
 TARGET_MS: Final = 15.0
@@ -42,7 +42,7 @@ class Load:
     def __init__(self, node: Node) -> None:
         self._node = node
         request = post("/v1/executions", json.dumps({"workflow": _WORKFLOW, "wait_s": 30}).encode())
-        self._request = logged_in(node.host, node.port, request)
+        self._request = with_credentials(node.host, node.port, request)
         self._idle: list[Connection] = []
         self._under_way = 0
         self.took: list[float] = []

@@ -19,9 +19,9 @@ from pathlib import Path
 from statistics import median
 from typing import Final
 
-from benchmarks.node_under_test import running_nodes
-from benchmarks.nodes_from import ROOT, program_and_folder
-from benchmarks.report import children_of, machine, print_table, process_use
+from benchmarks.harness.node_source import ROOT, program_and_folder
+from benchmarks.harness.node_under_test import running_nodes
+from benchmarks.harness.report import children_of, machine, print_table, process_use
 
 WORKFLOW: Final = {"nodes": [{"id": "one", "type": "number", "data": {"value": 1}}], "edges": []}
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from benchmarks.engine_run import Options, options_of, run, throughput
-from benchmarks.node_under_test import Node
-from benchmarks.workloads import one_task
+from benchmarks.harness.engine_run import Options, options_of, run, throughput
+from benchmarks.harness.node_under_test import Node
+from benchmarks.harness.workloads import one_task
 
 TITLE = "W1 one-task executions"
 

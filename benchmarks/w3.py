@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from benchmarks.engine_run import Options, options_of, run, throughput
-from benchmarks.node_under_test import Node
-from benchmarks.workloads import fan_out
+from benchmarks.harness.engine_run import Options, options_of, run, throughput
+from benchmarks.harness.node_under_test import Node
+from benchmarks.harness.workloads import fan_out
 
 TITLE = "W3 fan-out to 100 tasks and join"
 

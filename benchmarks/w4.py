@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from benchmarks.engine_run import Options, many_waiting, options_of, run
-from benchmarks.node_under_test import Node
-from benchmarks.workloads import waiting
+from benchmarks.harness.engine_run import Options, many_waiting, options_of, run
+from benchmarks.harness.node_under_test import Node
+from benchmarks.harness.workloads import waiting
 
 TITLE = "W4 10,000 waiting executions"
 EXECUTIONS = 10_000

@@ -84,7 +84,7 @@ def build(file: Path, *, machine: str, install: Callable[[Path], None], quick: b
         tree = work / "tree"
         components = _python(tree, machine)
         install(tree / SITE)
-        _make_it_ours(tree, components)
+        _customize_installation(tree, components)
         if not quick:
             _compile(tree, machine)
         size = sum(-(-path.lstat().st_size // 4096) * 4096 for path in _paths(tree))
@@ -218,7 +218,7 @@ def _in_binary(content: bytes, placeholder: bytes) -> bytes:
     return re.sub(string, lambda found: _in_text(found[0], placeholder).ljust(len(found[0]), b"\0"), content)
 
 
-def _make_it_ours(tree: Path, components: list[dict[str, Any]]) -> None:
+def _customize_installation(tree: Path, components: list[dict[str, Any]]) -> None:
     site, own = tree / SITE, tree / OWN
     shutil.rmtree(site / "bin", ignore_errors=True)  # scripts that name the builder's Python
     for name in ("RECORD", "REQUESTED", "direct_url.json"):  # without RECORD pip neither removes nor replaces
@@ -258,8 +258,8 @@ def _licences(site: Path, components: list[dict[str, Any]]) -> str:
 
 
 def _licence(component: dict[str, Any]) -> str:
-    said = [each.get("expression") or next(iter(each["license"].values())) for each in component["licenses"]]
-    return f"{component['name']} {component['version']}: {', '.join(said)}"
+    names = [each.get("expression") or next(iter(each["license"].values())) for each in component["licenses"]]
+    return f"{component['name']} {component['version']}: {', '.join(names)}"
 
 
 def _compile(tree: Path, machine: str) -> None:

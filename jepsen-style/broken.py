@@ -28,12 +28,12 @@ def early_timer() -> None:
     """Waits are over a second too soon."""
     from node.coordinator.run.transition import Transition
 
-    whole = Transition.wait
+    original = Transition.wait
 
     def wait(self: Any, x: Any, program: Any, scope: Any, attempt: Any, asked: Any) -> None:
         if asked.duration_s:
             asked = msgspec.structs.replace(asked, duration_s=max(asked.duration_s - 1.0, 0.0))
-        whole(self, x, program, scope, attempt, asked)
+        original(self, x, program, scope, attempt, asked)
 
     Transition.wait = wait  # type: ignore[method-assign]
 
@@ -57,10 +57,10 @@ def stale_reads() -> None:
     from node.cluster.rpc.forwarding import ClusterEngine
     from node.features.kv.queries import GetKv
 
-    whole = ClusterEngine.call_leader
+    original = ClusterEngine.call_leader
 
     async def ask(self: Any, question: Any, *, stale: bool = False) -> Any:
-        return await whole(self, question, stale=stale or isinstance(question, GetKv))
+        return await original(self, question, stale=stale or isinstance(question, GetKv))
 
     ClusterEngine.call_leader = ask  # type: ignore[method-assign]
 
@@ -70,7 +70,7 @@ def lost_tail() -> None:
     from node.coordinator.replica import Replica
     from raft.journal import FileJournal
 
-    whole = FileJournal.__init__
+    original = FileJournal.__init__
 
     async def never(self: Any) -> None:
         """With stores that are ahead of its log a node does not start, and nothing would be left to convict."""
@@ -84,7 +84,7 @@ def lost_tail() -> None:
             with segments[-1].open("r+b") as file:
                 file.seek(max(written - 20_000, 4096))
                 file.write(bytes(min(20_000, max(written - 4096, 0))))
-        whole(self, directory, *arguments, **options)
+        original(self, directory, *arguments, **options)
 
     FileJournal.__init__ = cut  # type: ignore[method-assign]
     Replica.run_flushes = never  # type: ignore[method-assign]
@@ -94,11 +94,11 @@ def lost_events() -> None:
     """One event in a thousand is missing from what is read of histories."""
     from node.coordinator.state.executions.journal import JournalExpander
 
-    whole = JournalExpander.feed
+    original = JournalExpander.feed
     count = itertools.count(1)
 
     def feed(self: Any, entries: Any) -> Any:
-        return (event for event in whole(self, entries) if next(count) % 1000)
+        return (event for event in original(self, entries) if next(count) % 1000)
 
     JournalExpander.feed = feed  # type: ignore[method-assign]
 
@@ -115,13 +115,13 @@ def no_attempt_check() -> None:
     from node.coordinator.run.commands import Completed
     from node.coordinator.state.state import scope_at
 
-    whole = Completed.apply
+    original = Completed.apply
 
     def apply(self: Any, t: Any) -> Any:
         x = t.state.executions.get(self.id)
         scope = x and scope_at(x, t.state.definitions[x.plan].program, self.segment, self.path)
         current = scope.attempts.get(self.segment) if scope else None
-        return whole(self if current is None else msgspec.structs.replace(self, attempt=current.number), t)
+        return original(self if current is None else msgspec.structs.replace(self, attempt=current.number), t)
 
     Completed.apply = apply  # type: ignore[method-assign]
 
@@ -132,11 +132,11 @@ def applied_twice() -> None:
 
     if not any("/node2/" in argument for argument in sys.argv):
         return
-    whole = Replica._apply
+    original = Replica._apply
 
     def apply(self: Any, batch: Any) -> Any:
-        whole(self, batch)
-        return whole(self, batch)
+        original(self, batch)
+        return original(self, batch)
 
     Replica._apply = apply  # type: ignore[method-assign]
 
@@ -164,14 +164,14 @@ def wall_clock_lease() -> None:
     from raft import leader_role
     from raft.driver import Raft
 
-    whole = Raft.read_barrier
+    original = Raft.read_barrier
     lease_until = 0.0
 
     async def read_barrier(self: Any) -> int:
         nonlocal lease_until
         if self.is_leader and time.time() - 60.0 < lease_until:
             return int(self._applied_index)
-        index = await whole(self)
+        index = await original(self)
         lease_until = time.time() + 1.0
         return index
 
@@ -205,10 +205,10 @@ def long_lease() -> None:
     """A worker that hears no leader goes on with its writes for a minute."""
     from node.worker.agent import WorkerAgent
 
-    whole = WorkerAgent.__init__
+    original = WorkerAgent.__init__
 
     def begin(self: Any, *arguments: Any, **options: Any) -> None:
-        whole(self, *arguments, **options)
+        original(self, *arguments, **options)
         self._settings = dataclasses.replace(self._settings, lease_s=60.0)
 
     WorkerAgent.__init__ = begin  # type: ignore[method-assign]
@@ -239,11 +239,11 @@ def one_copy() -> None:
     """A big value stays with the voter that took it, and the others fetch it only when somebody asks."""
     from node.cluster.payloads.service import PayloadService
 
-    whole = PayloadService._push_to
+    original = PayloadService._push_to
 
     async def push_to(self: Any, voter: str, *what: Any) -> None:
         if voter == self._node_id:
-            await whole(self, voter, *what)
+            await original(self, voter, *what)
 
     async def never(self: Any) -> None:
         await asyncio.Event().wait()

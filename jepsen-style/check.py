@@ -37,7 +37,9 @@ def main(arguments: list[str]) -> int:
             print(f"{path}: ERROR: {error}", file=sys.stderr)
             statuses.append(3)
             continue
-        print(f"{path}: {_words(outcome)} ({outcome.pairs} states, {time.perf_counter() - began:.2f} s)")
+        print(
+            f"{path}: {_describe_outcome(outcome)} ({outcome.pairs} states, {time.perf_counter() - began:.2f} s)"
+        )
         statuses.append(_STATUS[outcome.verdict])
     for status in (3, 1, 2):
         if status in statuses:
@@ -48,7 +50,7 @@ def main(arguments: list[str]) -> int:
 _STATUS = {Verdict.LINEARIZABLE: 0, Verdict.NOT_LINEARIZABLE: 1, Verdict.UNKNOWN: 2}
 
 
-def _words(outcome: Outcome) -> str:
+def _describe_outcome(outcome: Outcome) -> str:
     key = "" if outcome.key is None else f", key {outcome.key!r}"
     match outcome.verdict:
         case Verdict.LINEARIZABLE:

@@ -65,7 +65,7 @@ class Results:
         return "\n".join([HEAD, *map(line, rows)])
 
 
-def held(row: Row) -> bool:
+def has_passed(row: Row) -> bool:
     """Every promise."""
     return not any(row["verdicts"].values())
 
@@ -124,7 +124,7 @@ def run_until_broken(arguments: argparse.Namespace, voters: int, todo: list[str]
             seed = arguments.seed + 10 * NAMES.index(name) + voters
             row = one_cell(made, place, name, size=size, seed=seed, time_s=arguments.time)
             results.add(row)
-            whole = held(row)
+            whole = has_passed(row)
         if whole:
             row = {"fault": STOP, "nodes": size, "seed": arguments.seed, "verdicts": {"ends": made.stop()}}
             results.add(row)
@@ -156,7 +156,7 @@ def main(given: Sequence[str] | None = None) -> int:
             name
             for name in faults
             if (row := results.rows.get((str(layout) if layout else voters, name))) is None
-            or (arguments.again and not held(row))
+            or (arguments.again and not has_passed(row))
         ]
         try:
             while todo:
@@ -165,7 +165,7 @@ def main(given: Sequence[str] | None = None) -> int:
             print(f"no cluster: {error}", file=sys.stderr)
             return 3
     print(results.table())
-    return 0 if all(map(held, results.rows.values())) else 1
+    return 0 if all(map(has_passed, results.rows.values())) else 1
 
 
 if __name__ == "__main__":

@@ -55,14 +55,14 @@ _KINDS: Final[tuple[type[Workload], ...]] = (
     Register, Executions, Effects, Payments, Signals, Timers, Schedules, Cancel, Queue, History, Membership,
 )  # fmt: skip
 WORKLOADS: Final = {kind.name: kind for kind in _KINDS}
-OF_REGIONS: Final[dict[str, type[Workload]]] = {
+REGION_WORKLOADS: Final[dict[str, type[Workload]]] = {
     kind.name: kind for kind in (Values, Placed, Reads, Decisions)
 }
 
 
 def workloads_for(layout: Layout | None) -> dict[str, type[Workload]]:
     """What `all` means."""
-    return WORKLOADS | (OF_REGIONS if layout and len(layout.names) > 1 else {})
+    return WORKLOADS | (REGION_WORKLOADS if layout and len(layout.names) > 1 else {})
 
 
 def one_run(arguments: argparse.Namespace, directory: Path) -> Outcome:
@@ -134,7 +134,7 @@ def read_arguments(given: Sequence[str] | None) -> argparse.Namespace:
     if arguments.workloads == "all":
         arguments.workloads = known
         return arguments
-    names = names_in(parser, "--workloads", arguments.workloads, [*WORKLOADS, *OF_REGIONS])
+    names = names_in(parser, "--workloads", arguments.workloads, [*WORKLOADS, *REGION_WORKLOADS])
     if wrong := [name for name in names if name not in known]:
         parser.error(f"--workloads {','.join(wrong)}: there must be several regions, such as --regions 2,2,1")
     arguments.workloads = list(dict.fromkeys([*names, Decisions.name] if Decisions.name in known else names))

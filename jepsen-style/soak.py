@@ -32,7 +32,7 @@ from run import workloads_for
 STRETCH_S: Final = 300.0
 
 
-def go_on(arguments: argparse.Namespace, done: list[dict[str, Any]]) -> None:
+def run_stretches(arguments: argparse.Namespace, done: list[dict[str, Any]]) -> None:
     """Stretch after stretch on one cluster, until the time is over or something does not hold."""
     path = arguments.out / "stretches.jsonl"
     place = arguments.out / f"from-{len(done)}"
@@ -112,7 +112,7 @@ def main(given: Sequence[str] | None = None) -> int:
     done = [json.loads(line) for line in path.read_text().splitlines()] if path.exists() else []
     try:
         while sum(stretch["time_s"] for stretch in done) < arguments.minutes * 60:
-            go_on(arguments, done)
+            run_stretches(arguments, done)
     except (LabRefused, NodeTrouble) as error:
         print(f"no cluster: {error}", file=sys.stderr)
         return 3

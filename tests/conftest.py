@@ -17,8 +17,8 @@ import pytest
 from cli.ui import wait_notices
 
 if TYPE_CHECKING:
-    from tests.api_server import Served
-    from tests.embedded_node import EmbeddedNode, Tenant
+    from tests.support.nodes.api_server import Served
+    from tests.support.nodes.embedded_node import EmbeddedNode, Tenant
 
 pytest_plugins = ["tests.transcripts"]
 pytest.register_assert_rewrite("tests.stored_data.checks")
@@ -69,7 +69,7 @@ def _interruptible_children() -> None:
 @pytest.fixture
 async def served(tenant: Tenant) -> AsyncIterator[Served]:
     """An API server without a login for a new tenant on the shared node."""
-    from tests.api_server import serve
+    from tests.support.nodes.api_server import serve
 
     async with serve(tenant) as server:
         yield server
@@ -77,7 +77,7 @@ async def served(tenant: Tenant) -> AsyncIterator[Served]:
 
 @pytest.fixture(scope="session")
 def _suspended_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EmbeddedNode]:
-    from tests.embedded_node import embedded_node
+    from tests.support.nodes.embedded_node import embedded_node
 
     with embedded_node(tmp_path_factory.mktemp("shared-node") / "data") as node:
         node.suspend()

@@ -21,10 +21,10 @@ import uvloop
 from msgspec import Struct
 from msgspec.structs import asdict
 
-from benchmarks.engine_run import register
-from benchmarks.load_client import Load, post
-from benchmarks.node_under_test import Node
-from benchmarks.workloads import Workload, effectful_chain, one_task, start_body
+from benchmarks.harness.engine_run import register
+from benchmarks.harness.load_client import Load, post
+from benchmarks.harness.node_under_test import Node
+from benchmarks.harness.workloads import Workload, effectful_chain, one_task, start_body
 from node.process.peer import Peer
 from node.process.settings import NodeSettings
 

@@ -124,7 +124,7 @@ from raft import storage_api, transport
 from raft.journal import FileJournal, JournalSettings
 from raft.snapshots import FileSnapshotStore
 from tests import bundle_formats
-from tests.features.templates.to_be_used import greeting, template_of, written
+from tests.features.templates.example_templates import greeting, template_of, written
 from tests.format_names import recorded_name
 from tests.unit.coordinator.plans import Machine, chain
 

@@ -25,7 +25,7 @@ import uvloop
 from benchmarks.growth.fit import TOLERATED, power_law
 from benchmarks.growth.plot import log_plot
 from benchmarks.growth.points import GROWTHS, Figures
-from benchmarks.report import machine, write_json
+from benchmarks.harness.report import machine, write_json
 
 _FILE: Final = Path("benchmarks/growth/measured.json")
 _PLOTS: Final = Path("docs/assets/growth")

@@ -9,12 +9,12 @@ from statistics import mean
 from typing import Final, NamedTuple
 
 from benchmarks.cost import cpu_us
-from benchmarks.engine_run import WAIT_S, register
-from benchmarks.growth.coordinating import Figures
-from benchmarks.load_client import Load, ask, post
-from benchmarks.node_under_test import Node, running_nodes
-from benchmarks.report import children_of
-from benchmarks.workloads import Workload, one_task, start_body
+from benchmarks.growth.coordinator import Figures
+from benchmarks.harness.engine_run import WAIT_S, register
+from benchmarks.harness.load_client import Load, post, send_request
+from benchmarks.harness.node_under_test import Node, running_nodes
+from benchmarks.harness.report import children_of
+from benchmarks.harness.workloads import Workload, one_task, start_body
 
 _EXECUTIONS: Final = 1_000
 _IN_FLIGHT: Final = 64
@@ -60,21 +60,21 @@ async def payload(sizes: Sequence[int]) -> AsyncIterator[tuple[int, Figures]]:
         runners = children_of(node.pids[0])
         for size in sizes:
             rounds = max(1, min(50, 2**20 // size))
-            await _through(node, size, 0)
+            await _round_trip_payload(node, size, 0)
             before = cpu_us(node.pids[0]), sum(map(cpu_us, runners))
             for number in range(1, rounds + 1):
-                await _through(node, size, number)
+                await _round_trip_payload(node, size, number)
             after = cpu_us(node.pids[0]), sum(map(cpu_us, runners))
             took = [(b - a) / rounds / 1e6 for a, b in zip(before, after, strict=True)]
             yield size, {"total": {"the node, CPU s": took[0], "the runner, CPU s": took[1]}, "one": {}}
 
 
-async def _through(node: Node, size: int, number: int) -> None:
+async def _round_trip_payload(node: Node, size: int, number: int) -> None:
     text = random.Random(number).randbytes(size // 2).hex()
     head = (
         b"PUT /v1/payloads HTTP/1.1\r\nHost: bench\r\nContent-Type: text/plain\r\nContent-Length: %d\r\n\r\n"
     )
-    status, answer = await ask(node.host, node.port, head % len(text) + text.encode())
+    status, answer = await send_request(node.host, node.port, head % len(text) + text.encode())
     assert status == 201, (status, answer[:500])
     steps = [
         {"id": "in", "type": "expression", "data": {"expression": "inputs.value"}},
@@ -86,5 +86,7 @@ async def _through(node: Node, size: int, number: int) -> None:
         "inputs": {"value": {"$payload": json.loads(answer)["payload"]}},
         "wait_s": WAIT_S,
     }
-    status, answer = await ask(node.host, node.port, post("/v1/executions", json.dumps(body).encode()))
+    status, answer = await send_request(
+        node.host, node.port, post("/v1/executions", json.dumps(body).encode())
+    )
     assert b'"completed"' in answer, (status, answer[:500])

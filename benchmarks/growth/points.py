@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from benchmarks.growth import coordinating, nodes, storing
+from benchmarks.growth import coordinator, history_store, nodes
 
 Figures = dict[str, dict[str, float]]
 """`total` and `one`: name of the figure, with its unit -> value."""
@@ -36,22 +36,22 @@ GROWTHS: Final = {
         "Executions that wait",
         "live executions",
         (1_000, 10_000, 100_000, 1_000_000),
-        coordinating.live,
+        coordinator.live,
         slow=(1_000_000,),
     ),
     "history": Growth(
         "Executions that have ended",
         "executions in history.db",
         (1_000, 10_000, 100_000, 1_000_000),
-        storing.history,
+        history_store.history,
         slow=(1_000_000,),
     ),
-    "workers": Growth("Workers", "workers", (1, 10, 50, 100), coordinating.workers),
+    "workers": Growth("Workers", "workers", (1, 10, 50, 100), coordinator.workers),
     "definition": Growth(
-        "Steps of a definition", "steps", (10, 100, 1_000, 9_999), coordinating.definition, slow=(9_999,)
+        "Steps of a definition", "steps", (10, 100, 1_000, 9_999), coordinator.definition, slow=(9_999,)
     ),
     "fan-out": Growth(
-        "Steps at once in one execution", "steps at once", (10, 100, 1_000, 9_998), coordinating.fan_out
+        "Steps at once in one execution", "steps at once", (10, 100, 1_000, 9_998), coordinator.fan_out
     ),
     "payload": Growth(
         "Size of a value",

@@ -25,16 +25,16 @@ from typing import Any, Final
 
 import uvloop
 
-from benchmarks.load_client import WrongAnswer
-from benchmarks.node_under_test import NodeFailed
-from benchmarks.nodes_from import VARIABLE, built_file, chosen_file, python_of_nodes
+from benchmarks.harness.load_client import UnexpectedResponse
+from benchmarks.harness.node_source import VARIABLE, built_file, chosen_file, python_of_nodes
+from benchmarks.harness.node_under_test import NodeFailed
+from benchmarks.harness.report import machine, write_json
 from benchmarks.peers import celery_redis, dbos_sql, restate, thaiyyal_node
-from benchmarks.peers.children import PeerFailed
-from benchmarks.peers.installed import install
-from benchmarks.peers.measuring import OVERTIME_S, WORKLOADS, Workload, busy_percent, measure
-from benchmarks.peers.systems import Call, Running, System
+from benchmarks.peers.child_processes import PeerFailed
+from benchmarks.peers.installation import install
+from benchmarks.peers.measurement import OVERTIME_S, WORKLOADS, Workload, busy_percent, measure
+from benchmarks.peers.systems import Call, RunningSystem, System
 from benchmarks.peers.table import replace_in, table_of
-from benchmarks.report import machine, write_json
 
 SYSTEMS: Final = {
     system.name: system
@@ -52,7 +52,7 @@ async def run_all(systems: list[System], settings: dict[str, Any]) -> dict[str, 
     task, loop = asyncio.current_task(), asyncio.get_running_loop()
     assert task is not None
     loop.add_signal_handler(signal.SIGTERM, task.cancel)  # as Ctrl-C: what was started is ended
-    report = _begun(settings)
+    report = _resume_or_create_report(settings)
     for round_number in range(1, settings["rounds"] + 1):
         for system in systems:
             key = f"{system.name}/{round_number}"
@@ -88,10 +88,10 @@ async def run_once(system: System, seconds: float) -> dict[str, Any]:
     return figures
 
 
-async def _measured(workload: Workload, call: Call, running: Running, seconds: float) -> dict[str, Any]:
+async def _measured(workload: Workload, call: Call, running: RunningSystem, seconds: float) -> dict[str, Any]:
     try:
         return await measure(workload, call, running, seconds=seconds)
-    except WrongAnswer as error:
+    except UnexpectedResponse as error:
         return {"failed": str(error)[:200]}
     except TimeoutError:
         return {"failed": UNANSWERED}
@@ -101,7 +101,7 @@ def _text(result: dict[str, Any]) -> str:
     return f"{result['value']:,.1f}" if "value" in result else f"failed ({result['failed']})"
 
 
-def _begun(settings: dict[str, Any]) -> dict[str, Any]:
+def _resume_or_create_report(settings: dict[str, Any]) -> dict[str, Any]:
     """The report of the same command, if it was interrupted, or a new one."""
     if RESULTS.exists():
         report: dict[str, Any] = json.loads(RESULTS.read_text())

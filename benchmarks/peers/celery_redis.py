@@ -7,19 +7,19 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 
-from benchmarks.load_client import post
-from benchmarks.peers.children import Children
-from benchmarks.peers.installed import APPS, library_path, pinned
-from benchmarks.peers.systems import Running, System, calls_by_path
+from benchmarks.harness.load_client import post
+from benchmarks.peers.child_processes import ChildProcesses
+from benchmarks.peers.installation import APPS, library_path, pinned
+from benchmarks.peers.systems import RunningSystem, System, calls_by_path
 from node.process.bootstrap import free_port
 
 
-def _start(fsync: str) -> Callable[[Path, Path], AbstractAsyncContextManager[Running]]:
+def _start(fsync: str) -> Callable[[Path, Path], AbstractAsyncContextManager[RunningSystem]]:
     @asynccontextmanager
-    async def start(installed: Path, data: Path) -> AsyncIterator[Running]:
+    async def start(installed: Path, data: Path) -> AsyncIterator[RunningSystem]:
         redis_port, port = free_port("127.0.0.1"), free_port("127.0.0.1")
         environment = {"REDIS_URL": f"redis://127.0.0.1:{redis_port}/0", "PYTHONPATH": str(APPS)}
-        with Children(data) as children:
+        with ChildProcesses(data) as children:
             redis = children.start(
                 "redis",
                 shutil.which("redis-server") or installed / "system/usr/bin/redis-server",
@@ -41,7 +41,7 @@ def _start(fsync: str) -> Callable[[Path, Path], AbstractAsyncContextManager[Run
             )
             await children.listening(port)
             await children.answering(port, post("/w1", b"1"))
-            yield Running(
+            yield RunningSystem(
                 "127.0.0.1", port, {"redis": [redis], "workers": [worker], "application": [application]}
             )
             children.check()

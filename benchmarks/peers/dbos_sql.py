@@ -10,9 +10,9 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Final
 
-from benchmarks.peers.children import Children, as_user
-from benchmarks.peers.installed import APPS, library_path, pinned
-from benchmarks.peers.systems import Running, System, calls_by_path
+from benchmarks.peers.child_processes import ChildProcesses, as_user
+from benchmarks.peers.installation import APPS, library_path, pinned
+from benchmarks.peers.systems import RunningSystem, System, calls_by_path
 from node.process.bootstrap import free_port
 
 USER: Final = "nobody"
@@ -20,15 +20,15 @@ USER: Final = "nobody"
 
 
 @asynccontextmanager
-async def _with_sqlite(installed: Path, data: Path) -> AsyncIterator[Running]:
-    with Children(data) as children:
+async def _with_sqlite(installed: Path, data: Path) -> AsyncIterator[RunningSystem]:
+    with ChildProcesses(data) as children:
         port, pid = await _application(children, installed, f"sqlite:///{data}/dbos.sqlite")
-        yield Running("127.0.0.1", port, {"application": [pid]})
+        yield RunningSystem("127.0.0.1", port, {"application": [pid]})
         children.check()
 
 
 @asynccontextmanager
-async def _with_postgres(installed: Path, data: Path) -> AsyncIterator[Running]:
+async def _with_postgres(installed: Path, data: Path) -> AsyncIterator[RunningSystem]:
     programs = _postgres_programs(installed)
     cluster = data / "postgres"
     cluster.mkdir()
@@ -56,7 +56,7 @@ async def _with_postgres(installed: Path, data: Path) -> AsyncIterator[Running]:
         stdout=subprocess.DEVNULL,
     )
     database_port = free_port("127.0.0.1")
-    with Children(data) as children:
+    with ChildProcesses(data) as children:
         postgres = children.start(
             "postgres-server",
             *(programs / "postgres", "-D", cluster, "-p", str(database_port)),
@@ -68,11 +68,11 @@ async def _with_postgres(installed: Path, data: Path) -> AsyncIterator[Running]:
         await children.listening(database_port)
         url = f"postgresql://dbos@127.0.0.1:{database_port}/dbos"
         port, pid = await _application(children, installed, url)
-        yield Running("127.0.0.1", port, {"postgres": [postgres], "application": [pid]})
+        yield RunningSystem("127.0.0.1", port, {"postgres": [postgres], "application": [pid]})
         children.check()
 
 
-async def _application(children: Children, installed: Path, database_url: str) -> tuple[int, int]:
+async def _application(children: ChildProcesses, installed: Path, database_url: str) -> tuple[int, int]:
     """Its port and pid."""
     port = free_port("127.0.0.1")
     pid = children.start(

@@ -10,23 +10,23 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 from typing import Final
 
-from benchmarks.load_client import post
-from benchmarks.peers.children import Children
-from benchmarks.peers.installed import APPS, pinned_npm
-from benchmarks.peers.systems import Running, System, calls_by_path
+from benchmarks.harness.load_client import post
+from benchmarks.peers.child_processes import ChildProcesses
+from benchmarks.peers.installation import APPS, pinned_npm
+from benchmarks.peers.systems import RunningSystem, System, calls_by_path
 from node.process.bootstrap import free_port
 
 ARCHITECTURES: Final = {"x86_64": "x64", "aarch64": "arm64"}
 
 
-def _start(nodes: int) -> Callable[[Path, Path], AbstractAsyncContextManager[Running]]:
+def _start(nodes: int) -> Callable[[Path, Path], AbstractAsyncContextManager[RunningSystem]]:
     @asynccontextmanager
-    async def start(installed: Path, data: Path) -> AsyncIterator[Running]:
+    async def start(installed: Path, data: Path) -> AsyncIterator[RunningSystem]:
         fabric = [free_port("127.0.0.1") for _ in range(nodes)]
         ingress = [free_port("127.0.0.1") for _ in range(nodes)]
         admin = [free_port("127.0.0.1") for _ in range(nodes)]
         service_port = free_port("127.0.0.1")
-        with Children(data) as children:
+        with ChildProcesses(data) as children:
             application = installed / "restate_app.mjs"  # beside node_modules, where Node.js looks for them
             shutil.copy(APPS / application.name, application)
             service = children.start(
@@ -59,7 +59,7 @@ def _start(nodes: int) -> Callable[[Path, Path], AbstractAsyncContextManager[Run
             uri = json.dumps({"uri": f"http://127.0.0.1:{service_port}"}).encode()
             await children.answering(admin[0], post("/deployments", uri))
             await children.answering(ingress[0], post("/Flows/w1", b"1"))
-            yield Running("127.0.0.1", ingress[0], {"server": servers, "service": [service]})
+            yield RunningSystem("127.0.0.1", ingress[0], {"server": servers, "service": [service]})
             children.check()
 
     return start

@@ -7,7 +7,7 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from pathlib import Path
 
-from benchmarks.load_client import post
+from benchmarks.harness.load_client import post
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,7 +20,7 @@ class Call:
 
 
 @dataclass(frozen=True, slots=True)
-class Running:
+class RunningSystem:
     """`parts`: pids by kind of process; all that descends from them belongs to the kind."""
 
     host: str
@@ -39,7 +39,7 @@ class System:
     durability: str
     processes: str
     calls: Mapping[str, Call]
-    start: Callable[[Path, Path], AbstractAsyncContextManager[Running]]
+    start: Callable[[Path, Path], AbstractAsyncContextManager[RunningSystem]]
     nodes: int = 1
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any, Final
 
-from benchmarks.peers.measuring import WAITING, WORKLOADS, Workload
+from benchmarks.peers.measurement import WAITING, WORKLOADS, Workload
 from benchmarks.peers.systems import System
 
 BEGIN: Final = "<!-- python -m benchmarks.peers --docs writes from here -->"

@@ -7,11 +7,19 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from importlib.metadata import version
 from pathlib import Path
 
-from benchmarks.engine_run import WAIT_S, register
-from benchmarks.load_client import post
-from benchmarks.node_under_test import running_nodes
-from benchmarks.peers.systems import Call, Running, System
-from benchmarks.workloads import Workload, effectful_chain, fan_out, one_task, pure_chain, start_body, waiting
+from benchmarks.harness.engine_run import WAIT_S, register
+from benchmarks.harness.load_client import post
+from benchmarks.harness.node_under_test import running_nodes
+from benchmarks.harness.workloads import (
+    Workload,
+    effectful_chain,
+    fan_out,
+    one_task,
+    pure_chain,
+    start_body,
+    waiting,
+)
+from benchmarks.peers.systems import Call, RunningSystem, System
 
 WORKLOADS = {
     workload.name: workload
@@ -24,15 +32,15 @@ def _call(workload: Workload) -> Call:
     return Call(post("/v1/executions", start_body(workload, wait_s=wait_s)), workload.holds)
 
 
-def _start(nodes: int) -> Callable[[Path, Path], AbstractAsyncContextManager[Running]]:
+def _start(nodes: int) -> Callable[[Path, Path], AbstractAsyncContextManager[RunningSystem]]:
     @asynccontextmanager
-    async def start(_: Path, data: Path) -> AsyncIterator[Running]:
+    async def start(_: Path, data: Path) -> AsyncIterator[RunningSystem]:
         slots = "auto" if nodes == 1 else "1"
         async with running_nodes(nodes=nodes, data_parent=data, slots=slots) as node:
             for workload in WORKLOADS.values():
                 await register(node, workload)
             groups = node.groups()
-            yield Running(node.host, node.port, {"nodes": node.pids, "runners": groups["runners"]})
+            yield RunningSystem(node.host, node.port, {"nodes": node.pids, "runners": groups["runners"]})
 
     return start
 

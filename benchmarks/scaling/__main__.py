@@ -14,8 +14,8 @@ from typing import Any, Final
 import uvloop
 
 from benchmarks.growth.plot import log_plot
-from benchmarks.report import machine, print_table, write_json
-from benchmarks.scaling.measuring import measured
+from benchmarks.harness.report import machine, print_table, write_json
+from benchmarks.scaling.measurement import measure_costs
 from benchmarks.scaling.simulation import Costs, Outcome, World, simulate
 
 _FILE: Final = Path("benchmarks/scaling/costs.json")
@@ -39,7 +39,7 @@ def main() -> None:
     parser.add_argument("--plot", type=Path, default=_PLOT)
     chosen = parser.parse_args()
     if chosen.measure:
-        found = uvloop.run(measured(chosen.executions))
+        found = uvloop.run(measure_costs(chosen.executions))
         write_json(chosen.file, {"costs": found, "machine": machine()})
         print_table("one transition", list(found.items()))
         return
@@ -54,7 +54,7 @@ def main() -> None:
             world = World(hosts, groups, cores=chosen.cores, tasks=chosen.tasks, work_s=chosen.work_ms / 1000)
             outcome = _saturated(world, costs)
             lines.setdefault(_groups(groups), {})[hosts] = outcome.per_second
-            cells.append(f"{outcome.per_second:,.0f} {_why(outcome)}")
+            cells.append(f"{outcome.per_second:,.0f} {_bottleneck(outcome)}")
         print(f"| {' | '.join(cells)} |", flush=True)
     chosen.plot.parent.mkdir(parents=True, exist_ok=True)
     chosen.plot.write_text(log_plot("Executions a second at most", f"hosts with {chosen.cores} cores", lines))
@@ -74,7 +74,7 @@ def _groups(count: int) -> str:
     return f"{count} group{'s' if count > 1 else ''}"
 
 
-def _why(outcome: Outcome) -> str:
+def _bottleneck(outcome: Outcome) -> str:
     """What is used up: leaders, or hosts."""
     return "L" if outcome.loops >= _SATURATED else "H"
 

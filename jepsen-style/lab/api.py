@@ -83,7 +83,7 @@ class Api:
             raise ApiFailed(0, "unreachable", str(error)) from None
         except (aiohttp.ClientError, TimeoutError, OSError, ValueError) as error:
             raise Unknown(f"{type(error).__name__}: {error}") from None
-        return _judged(response.status, answer)
+        return _check_response(response.status, answer)
 
     async def stream(self, node: int, path: str, *, after: int) -> AsyncIterator[dict[str, Any]]:
         """Server-sent events behind the one with this id, until the node ends them. Raises ApiFailed, Unknown."""
@@ -98,7 +98,7 @@ class Api:
                 f"{self._address(node)}{path}", headers=headers, timeout=timeout
             ) as response:
                 if response.status >= 400:
-                    _judged(response.status, await response.json(content_type=None))
+                    _check_response(response.status, await response.json(content_type=None))
                 async for line in response.content:
                     if line.startswith(b"event: problem"):
                         raise Unknown((await response.content.readline()).decode())
@@ -108,7 +108,7 @@ class Api:
             raise Unknown(f"{type(error).__name__}: {error}") from None
 
 
-def _judged(status: int, answer: Any) -> Any:
+def _check_response(status: int, answer: Any) -> Any:
     """The answer, if it is none of the errors."""
     if status < 400:
         return answer

@@ -16,7 +16,7 @@ from lab.record import Failed, Unknown
 from thaiyyal import ApiError, Client, Unreachable
 
 WINDOW_S: Final = 1.0
-KNOCK_S: Final = 0.2
+NODE_PROBE_S: Final = 0.2
 PROBE: Final = {"nodes": [{"id": "n", "type": "number", "data": {"value": 1}}], "edges": []}
 
 
@@ -39,7 +39,7 @@ async def _try(run: Run, client: Client) -> None:
         run.record.write("probe", "served", began=began, value=round(run.record.now() - began, 3))
 
 
-async def knock(run: Run) -> None:
+async def probe_nodes(run: Run) -> None:
     """Ask one node after the other to start something, without waiting for the last answer.
 
     The clients of the workloads wait for theirs, so that in the end all of them stand at a node that is cut off: what
@@ -49,11 +49,11 @@ async def knock(run: Run) -> None:
         for count, node in enumerate(itertools.cycle(run.nodes)):
             if run.stopping.is_set():
                 return
-            tries.create_task(_knock(run, node, count), name="knock")
-            await run.pause(KNOCK_S)
+            tries.create_task(_probe_node(run, node, count), name="knock")
+            await run.pause(NODE_PROBE_S)
 
 
-async def _knock(run: Run, node: int, count: int) -> None:
+async def _probe_node(run: Run, node: int, count: int) -> None:
     with contextlib.suppress(Failed, Unknown), run.record.operation("knock", count, "start", node=node):
         await run.api.call(node, "POST", "/v1/executions", {"workflow": PROBE}, timeout_s=2.0)
 

@@ -16,15 +16,15 @@ from workloads.decisions import Decisions, StandsStill
 from workloads.verdicts import UNKNOWN, judge
 
 from lab.api import Api
-from lab.availability import gaps, knock, probe, served, slowest_s
+from lab.availability import gaps, probe, probe_nodes, served, slowest_s
 from lab.cluster import Cluster
 from lab.faults import AFTER_GONE, GONE, Field, single, stops_all, strike
-from lab.health import Health, kept, look
+from lab.health import Health, find_leaks, read_health
 from lab.nodes import NodeTrouble
 from lab.record import Recorder, read_history
 from lab.replicas import differences
 from lab.report import page
-from tests.ledger import Ledger, ledger
+from tests.support.servers.ledger import Ledger, ledger
 
 SETTLE_S: Final = 1.0
 PAUSE_S: Final = (0.5, 2.0)
@@ -55,7 +55,7 @@ def run_cell(cluster: Cluster, directory: Path, plan: Plan) -> Outcome:
     directory.mkdir(parents=True, exist_ok=True)
     cluster.wait_whole()
     nodes = cluster.nodes
-    before = [look(node) for node in nodes.all]
+    before = [read_health(node) for node in nodes.all]
     logs = {node.log_path: node.log_path.stat().st_size for node in nodes.all}
     recorder = Recorder(directory / "history.jsonl")
     net = cluster.network
@@ -66,7 +66,7 @@ def run_cell(cluster: Cluster, directory: Path, plan: Plan) -> Outcome:
     trouble: BaseException | None = None
     try:
         with ledger(host=net.address(net.client)) as sink:
-            asyncio.run(_live(cluster, plan, recorder, sink))
+            asyncio.run(_run_workloads(cluster, plan, recorder, sink))
     except* StandsStill:
         stands_still = True
     except* NodeTrouble as troubles:
@@ -86,7 +86,7 @@ def run_cell(cluster: Cluster, directory: Path, plan: Plan) -> Outcome:
         verdicts[Decisions.name] = judge(Decisions, parts[Decisions.name])
     else:
         verdicts = {name: judge(kind, parts[name]) for name, kind in plan.workloads.items()}
-        verdicts |= _last_looks(cluster, before)
+        verdicts |= _final_checks(cluster, before)
     verdicts["logs"] = [
         f"there is a traceback in {path}: {found[-1500:]}"
         for path, begin in logs.items()
@@ -101,7 +101,7 @@ def run_cell(cluster: Cluster, directory: Path, plan: Plan) -> Outcome:
     return Outcome(verdicts, figures)
 
 
-async def _live(cluster: Cluster, plan: Plan, recorder: Recorder, sink: Ledger) -> None:
+async def _run_workloads(cluster: Cluster, plan: Plan, recorder: Recorder, sink: Ledger) -> None:
     """Clients and faults side by side for so long, then the mending, then the last looks of the workloads."""
     nodes = cluster.nodes
     hosts = [node.host for node in nodes.all]
@@ -121,7 +121,7 @@ async def _live(cluster: Cluster, plan: Plan, recorder: Recorder, sink: Ledger) 
             for workload in workloads:
                 for number in range(workload.clients):
                     tasks.create_task(workload.client(run, number), name=f"{workload.name}.{number}")
-            tasks.create_task(knock(run), name="knock")
+            tasks.create_task(probe_nodes(run), name="knock")
             tasks.create_task(probe(run, run.addresses, run.token), name="probe")
             tasks.create_task(_faults(run, field, plan, possible), name="faults")
         await field.mend()
@@ -168,14 +168,14 @@ async def _faults(run: Run, field: Field, plan: Plan, possible: Sequence[str]) -
         run.stopping.set()
 
 
-def _last_looks(cluster: Cluster, before: Sequence[Health]) -> dict[str, list[str]]:
+def _final_checks(cluster: Cluster, before: Sequence[Health]) -> dict[str, list[str]]:
     nodes = cluster.nodes
     try:
         cluster.wait_whole()
     except NodeTrouble as error:
         return {"whole": [str(error)]}
     data_dirs = [node.data_dir for node in nodes.voters]
-    return {"whole": [], "replicas": differences(data_dirs, "live.db"), "kept": kept(nodes.all, before)}
+    return {"whole": [], "replicas": differences(data_dirs, "live.db"), "kept": find_leaks(nodes.all, before)}
 
 
 def _traceback(path: Path, begin: int) -> str:

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from lab.disks import Disk, mount_for_ourselves
+from lab.disks import Disk, enter_private_mount_namespace
 from lab.faults import LIKE_DISKS, NEED_DISKS, NEED_SHIM, single
 from lab.layout import Layout
 from lab.network import LabRefused, Network, network
@@ -91,7 +91,7 @@ def cluster(
         left_out |= dict.fromkeys(NEED_SHIM & set(faults), "there is no C compiler")
     wants_disks = (NEED_DISKS | LIKE_DISKS) & set(faults)
     if wants_disks:
-        mount_for_ourselves()
+        enter_private_mount_namespace()
     with contextlib.ExitStack() as stack:
         net = stack.enter_context(network(voters + workers + 1, seed=seed))
         if layout is not None:

@@ -26,7 +26,7 @@ MS_PRIVATE: Final = 1 << 18
 BUSY_S: Final = 10.0
 
 
-def mount_for_ourselves() -> None:
+def enter_private_mount_namespace() -> None:
     """From now on this thread, and what it starts, mounts for itself alone. There is no way back."""
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.unshare(CLONE_NEWNS) or libc.mount(b"none", b"/", None, MS_REC | MS_PRIVATE, None):

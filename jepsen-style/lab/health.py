@@ -30,7 +30,7 @@ class Health:
     tasks: Counter[str]  # by name, without numbers
 
 
-def look(node: Node) -> Health:
+def read_health(node: Node) -> Health:
     """Raises OSError when its process is gone."""
     assert node.process is not None
     node.tasks_path.unlink(missing_ok=True)
@@ -42,17 +42,17 @@ def look(node: Node) -> Health:
         time.sleep(0.01)
     tasks = Counter(json.loads(node.tasks_path.read_text()))
     # Which of two nodes has dialled is chance, and who was dialled has these for it. Open files count connections.
-    tasks -= Counter(dict.fromkeys(SERVING, _dialled(process)))
+    tasks -= Counter(dict.fromkeys(SERVING, _inbound_connections(process)))
     return Health(len(list((process / "fd").iterdir())), pages * 4096, tasks)
 
 
-def _dialled(process: Path) -> int:
+def _inbound_connections(process: Path) -> int:
     """Connections that are established at its cluster port."""
     rows = [line.split() for line in (process / "net" / "tcp").read_text().splitlines()[1:]]
     return sum(row[1].endswith(f":{CLUSTER_PORT:04X}") and row[3] == "01" for row in rows)
 
 
-def kept(nodes: Sequence[Node], before: Sequence[Health]) -> list[str]:
+def find_leaks(nodes: Sequence[Node], before: Sequence[Health]) -> list[str]:
     """A sentence for each node that has too much, or much more than who had most, also after some time of quiet."""
     files = max(health.files for health in before) + FILES_MORE_MAX
     most: Counter[str] = Counter()
@@ -62,7 +62,7 @@ def kept(nodes: Sequence[Node], before: Sequence[Health]) -> list[str]:
     while True:
         wrong = []
         for node in nodes:
-            now = look(node)
+            now = read_health(node)
             more = now.tasks - most
             if now.files > files:
                 wrong.append(f"node {node.host} has {now.files} open files; {files} is the bound")

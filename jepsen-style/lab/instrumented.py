@@ -36,7 +36,7 @@ def _name_of(task: asyncio.Task[Any]) -> str:
     return getattr(task.get_coro(), "__qualname__", name) if name.startswith("Task-") else name
 
 
-def tell_tasks(*_: object) -> None:
+def dump_tasks(*_: object) -> None:
     """How many tasks there are of each name, without the ids and numbers in it."""
     names = Counter(re.sub(r"[0-9a-f]{6,}|[0-9]+", "#", _name_of(task)) for task in asyncio.all_tasks())
     path = Path(os.environ["LAB_TASKS"])
@@ -56,16 +56,16 @@ def die_in_next_write(*_: object) -> None:
     LocalFiles.write_at = write_at  # type: ignore[method-assign]
 
 
-def cut_log_often(entries: int) -> None:
+def snapshot_often(entries: int) -> None:
     """By the settings of Raft, which no option of the command sets."""
     import node.process.main
 
-    whole = node.process.main.run_peer
+    original = node.process.main.run_peer
 
     def run_peer(settings: Any, **options: Any) -> None:
         chunk_bytes = settings.raft.snapshot_chunk_bytes if "--region" in sys.argv else CHUNK_BYTES
         raft = replace(settings.raft, snapshot_log_entries=entries, snapshot_chunk_bytes=chunk_bytes)
-        whole(replace(settings, raft=raft), **options)
+        original(replace(settings, raft=raft), **options)
 
     node.process.main.run_peer = run_peer
 
@@ -84,13 +84,13 @@ if __name__ == "__main__":
 
         enter(os.open(host, os.O_RDONLY))
     signal.signal(signal.SIGUSR1, die_in_next_write)
-    signal.signal(signal.SIGUSR2, tell_tasks)
+    signal.signal(signal.SIGUSR2, dump_tasks)
     if sys.argv[1] != "none":
         from broken import BREAKS
 
         BREAKS[sys.argv[1]]()
     if entries := int(os.environ["LAB_LOG_ENTRIES"]):
-        cut_log_often(entries)
+        snapshot_often(entries)
     if stable_s := os.environ.get("LAB_STABLE_S"):
         vote_soon(float(stable_s))
     from cli.main import main

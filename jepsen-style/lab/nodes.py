@@ -16,7 +16,7 @@ from urllib.error import URLError
 from urllib.request import ProxyHandler, Request, build_opener
 
 from lab.network import Network
-from tests import forks
+from tests.support.nodes import fork_server
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 API_PORT: Final = 7410
@@ -77,7 +77,7 @@ class Node:
                 environment["LAB_HOST"] = str(self._network.namespace(self.host))
                 _, script, *first = self._program
                 streams = (0, log.fileno(), log.fileno())
-                self.process = forks.start_script(
+                self.process = fork_server.start_script(
                     Path(script), [*first, *words], env=environment, streams=streams
                 )
             else:

@@ -18,7 +18,7 @@ from typing import Any, Final
 from lab.layout import Layout
 from lab.network import Network, network
 from lab.nodes import CLUSTER_PORT, INSTRUMENTED, ROOT, START_S, Node, Nodes, wait_until
-from tests import forks
+from tests.support.nodes import fork_server
 from thaiyyal.client import RetrySettings, SyncClient
 
 ROUND_TRIPS_MS: Final = (80.0, 150.0, 200.0)
@@ -157,7 +157,7 @@ def rig(
     places = [*layout.places(0), *workers]
     directory.mkdir(parents=True, exist_ok=True)
     if not env:
-        forks.prepare()
+        fork_server.prepare()
     with network(len(places) + 1 + JOINS_MAX, seed=1) as net:
         net.spread(dict(enumerate(places, start=1)), layout.round_trips())
         nodes = Nodes(

@@ -134,7 +134,7 @@ class Switch:
         """Until standard input ends."""
         hosts = {tap: number for number, tap in self._taps.items()}
         watched = [*hosts, sys.stdin.fileno()]
-        tell({"ready": True})
+        _reply({"ready": True})
         pending = b""
         while True:
             # Not epoll, which rounds each wait up to whole milliseconds.
@@ -148,7 +148,7 @@ class Switch:
                 *lines, pending = (pending + got).split(b"\n")
                 for line in lines:
                     self._obey(json.loads(line))
-                    tell({"done": True, "stats": dict(self._fabric.stats)})
+                    _reply({"done": True, "stats": dict(self._fabric.stats)})
             self._hand_out_due()
 
     def _obey(self, order: Mapping[str, Any]) -> None:
@@ -219,7 +219,7 @@ def open_tap(namespace: str) -> int:
     return tap
 
 
-def tell(answer: Mapping[str, Any]) -> None:
+def _reply(answer: Mapping[str, Any]) -> None:
     """One line to whoever started this."""
     print(json.dumps(answer), flush=True)
 

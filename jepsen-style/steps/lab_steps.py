@@ -6,7 +6,7 @@ import asyncio
 import time
 from typing import Any
 
-from tests.process.cluster_steps import tell
+from tests.process.cluster_steps import post_to_ledger
 from thaiyyal import StepContext, StepFailed, step_type
 
 
@@ -16,7 +16,7 @@ async def lab_pay(
 ) -> Any:
     """Works, takes effect, works on: a crash meets it before, in between or after."""
     await asyncio.sleep(before_s)
-    answer = await tell(url, n, ctx)
+    answer = await post_to_ledger(url, n, ctx)
     await asyncio.sleep(after_s)
     return {"receipt": answer["receipt"], "attempt": ctx.attempt}
 
@@ -26,7 +26,7 @@ async def lab_works(_: Any = None, *, url: str, seconds: float, ctx: StepContext
     """Tells the ledger the time, a few times a second, for as long as it is let."""
     until = time.monotonic() + seconds
     while True:
-        await tell(url, time.monotonic(), ctx)
+        await post_to_ledger(url, time.monotonic(), ctx)
         if time.monotonic() >= until:
             return ctx.attempt
         await asyncio.sleep(0.25)
@@ -41,9 +41,9 @@ async def lab_mirror(_: Any = None, *, text: str) -> str:
 @step_type("lab_hold", effect="read")
 async def lab_hold(_: Any = None, *, url: str, n: float, seconds: float, ctx: StepContext) -> Any:
     """Has a slot for some time, and says when it came and when it left."""
-    await tell(f"{url}-enter", n, ctx)
+    await post_to_ledger(f"{url}-enter", n, ctx)
     await asyncio.sleep(seconds)
-    await tell(f"{url}-leave", n, ctx)
+    await post_to_ledger(f"{url}-leave", n, ctx)
     return n
 
 
@@ -60,4 +60,4 @@ async def lab_cured(_: Any = None, *, url: str, n: float, ctx: StepContext) -> A
     """Fail in the first attempt, so that the step becomes a dead letter. Any later attempt is a payment."""
     if ctx.attempt == 1:
         raise StepFailed("not before it is driven again", code="curable", retryable=False)
-    return await tell(url, n, ctx)
+    return await post_to_ledger(url, n, ctx)

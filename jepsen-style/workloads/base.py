@@ -14,8 +14,8 @@ from lab.nodes import Node
 from lab.record import Recorder, Unknown
 from lab.shims import Shim
 
-from tests.ledger import Ledger
-from workloads.verdicts import Event, Judge
+from tests.support.servers.ledger import Ledger
+from workloads.verdicts import Event, HistoryChecker
 
 ENDS: Final = frozenset({"completed", "failed", "cancelled", "terminated"})
 PATIENCE_S: Final = 60.0
@@ -145,10 +145,10 @@ class Run:
 
     async def note_ends(self, workload: str, accepted: Mapping[str, str], timeout_s: float) -> None:
         """Write how each of these (key -> id) has ended, many at once."""
-        gate = asyncio.Semaphore(50)
+        semaphore = asyncio.Semaphore(50)
 
         async def note(key: str, execution_id: str) -> None:
-            async with gate:
+            async with semaphore:
                 found = await self.end_of(execution_id, timeout_s)
             error = found.get("error") or {}
             self.record.write(
@@ -164,7 +164,7 @@ class Run:
         await asyncio.gather(*(note(key, id) for key, id in accepted.items()))
 
 
-class Workload(Judge, Protocol):
+class Workload(HistoryChecker, Protocol):
     """One of the modules beside this one."""
 
     name: str

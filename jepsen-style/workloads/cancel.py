@@ -89,7 +89,7 @@ class Cancel:
     def check(events: list[Event]) -> list[str]:
         """Times are of the test's own host."""
         wrong = ended_once(events, allowed=frozenset({"completed", "cancelled"}))
-        asked = {event["key"] for event in events if event["type"] == "invoke" and event["f"] == "cancel"}
+        requested = {event["key"] for event in events if event["type"] == "invoke" and event["f"] == "cancel"}
         answered = {
             event["key"]: event for event in events if event["type"] == "ok" and event["f"] == "cancel"
         }
@@ -102,15 +102,15 @@ class Cancel:
         for key, end in ends(events).items():
             own, of_child = paid[key, "own"], paid[key, "child"]
             status, child = end["status"], children.get(key)
-            if status == "cancelled" and key not in asked:
+            if status == "cancelled" and key not in requested:
                 wrong.append(f"{key}: cancelled, and nobody asked for it")
-            for told in (seen.get(key), answered.get(key)):
+            for reported in (seen.get(key), answered.get(key)):
                 if (
-                    told
-                    and told["value"] != status
-                    and (told["value"], status) != ("cancelling", "cancelled")
+                    reported
+                    and reported["value"] != status
+                    and (reported["value"], status) != ("cancelling", "cancelled")
                 ):
-                    wrong.append(f"{key}: was {told['value']}, and in the end is {status}")
+                    wrong.append(f"{key}: was {reported['value']}, and in the end is {status}")
             if key in seen and any(moment > seen[key]["at"] for moment in own.values()):
                 wrong.append(f"{key}: paid after it was {seen[key]['value']}")
             if status == "completed" and len(own) < STEPS:
@@ -123,7 +123,7 @@ class Cancel:
                     if sum(moment > answered[key]["at"] for moment in moments.values()) > 1
                 ]
             if child is not None:
-                wrong += _child(key, status, child, len(of_child))
+                wrong += _check_child(key, status, child, len(of_child))
         return wrong
 
     @staticmethod
@@ -134,7 +134,7 @@ class Cancel:
         return {"executions cancelled": statuses.count("cancelled"), "sub-workflows": children}
 
 
-def _child(key: str, status: str, child: Event, paid: int) -> list[str]:
+def _check_child(key: str, status: str, child: Event, paid: int) -> list[str]:
     """It is cancelled only with who started it, and not when it is to go on alone."""
     may_be_cancelled = key.startswith("along") and status == "cancelled"
     if child["value"] != "completed" and not (may_be_cancelled and child["value"] == "cancelled"):

@@ -18,7 +18,7 @@ from node.features.triggers.recurrence.scheduled_times import spread_delay
 from workloads.verdicts import Event
 
 STEP: Final = 7  # from the second of one version to that of the next; 60 versions have seconds of their own
-TOLD_S: Final = 20.0
+CLOCK_STALENESS_S: Final = 20.0
 """So long a leader may go by what a clock has shown before it was set right: a voter that was killed meanwhile tells
 nothing until it is back."""
 COUNT_S: Final = 2.0
@@ -56,7 +56,7 @@ def moment_of(text: str) -> float:
 
 
 @dataclass(frozen=True, slots=True)
-class Walls:
+class ClockBounds:
     """What the leader may have taken for the time: wall time of this host, and how wrong the clocks of voters were."""
 
     began: float
@@ -74,7 +74,7 @@ class Walls:
         of_fewer = [
             ahead.get(leader, 0.0) if voters == 1 else offsets[min(voters, len(offsets)) // 2]
             for at, leader, voters in self.fewer
-            if first_at - TOLD_S <= at <= last_at + COUNT_S
+            if first_at - CLOCK_STALENESS_S <= at <= last_at + COUNT_S
         ]
         return self.began + last_at + max([offsets[len(offsets) // 2], *of_fewer])
 
@@ -88,24 +88,26 @@ class Walls:
         for jumps in self.clocks.values():
             offsets = [0.0]
             for (since, offset_s, drift), (until, *_) in zip(jumps, [*jumps[1:], (NEVER, 0, 0)], strict=True):
-                if since <= last_at and until >= first_at - TOLD_S:
+                if since <= last_at and until >= first_at - CLOCK_STALENESS_S:
                     offsets += [offset_s, offset_s + drift * (min(until, last_at) - since)]
             found.append(offsets)
         return found
 
 
-def walls(events: Sequence[Event]) -> Walls:
+def clock_bounds(events: Sequence[Event]) -> ClockBounds:
     """Of a history."""
     clocks: dict[int, list[tuple[float, float, float]]] = defaultdict(list)
     for event in events:
         if event["type"] == "clock":
             clocks[event["key"]].append(tuple(event["value"]))
     began = next((event["value"] for event in events if event["type"] == "wall"), 0.0)
-    return Walls(began, clocks, [(e["at"], e["key"], e["value"]) for e in events if e["type"] == "voters"])
+    return ClockBounds(
+        began, clocks, [(e["at"], e["key"], e["value"]) for e in events if e["type"] == "voters"]
+    )
 
 
 @dataclass(slots=True)
-class Life:
+class Lifetime:
     """One version of a list, or a schedule with a spread from its beginning to its end."""
 
     version: int
@@ -129,11 +131,11 @@ class Life:
         return [time for time in times_of(name, self.version, after, until - later) if time > after]
 
 
-def lives(events: Sequence[Event]) -> dict[str, list[Life]]:
+def lifetimes(events: Sequence[Event]) -> dict[str, list[Lifetime]]:
     """Of each schedule, by what clients were told. Whoever changes or pauses one decides before that what is due; who
     deletes it does not."""
-    clocks = walls(events)
-    found: dict[str, list[Life]] = defaultdict(list)
+    clocks = clock_bounds(events)
+    found: dict[str, list[Lifetime]] = defaultdict(list)
     settled: dict[str, float] = {}
     begun_at: dict[tuple[str, str], float] = {}
     for event in events:
@@ -145,7 +147,7 @@ def lives(events: Sequence[Event]) -> dict[str, list[Life]]:
             assert life is not None
             life.closes = min(life.closes, clocks.began + event["value"])
             for each in found[name]:
-                each.closed = min(each.closed, clocks.latest(0.0, at + TOLD_S))
+                each.closed = min(each.closed, clocks.latest(0.0, at + CLOCK_STALENESS_S))
         elif event["type"] in ("ok", "info") and act in ("put", "pause", "resume", "delete"):
             since_at, is_known = begun_at[name, act], event["type"] == "ok"
             earliest, latest = clocks.earliest(since_at, at), clocks.latest(since_at, at)
@@ -157,5 +159,5 @@ def lives(events: Sequence[Event]) -> dict[str, list[Life]]:
                 life.closed = clocks.latest(0.0, at) if is_known else NEVER
             settled[name] = earliest
             if act == "put" and (life is None or name.startswith("list")):
-                found[name].append(Life(event["value"], earliest, latest if is_known else NEVER))
+                found[name].append(Lifetime(event["value"], earliest, latest if is_known else NEVER))
     return found

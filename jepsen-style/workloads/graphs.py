@@ -28,7 +28,7 @@ FAILURES: Final = 2
 WIDTH: Final = 4
 
 
-class Station(NamedTuple):
+class Stage(NamedTuple):
     """Its total is `adds`, the input n and what the stations before it gave; what comes of that depends on the kind."""
 
     kind: str
@@ -36,18 +36,18 @@ class Station(NamedTuple):
     sources: list[int]
 
 
-def random_graph(rng: random.Random) -> list[Station]:
+def random_graph(rng: random.Random) -> list[Stage]:
     """3 to 9 stations; the last one sums up all that no other uses."""
-    graph: list[Station] = []
+    graph: list[Stage] = []
     for index in range(rng.randint(2, 8)):
         sources = sorted(rng.sample(range(index), rng.randint(0, min(index, 3))))
-        graph.append(Station(rng.choice(KINDS), rng.randrange(100), sources))
-    used = {source for station in graph for source in station.sources}
-    graph.append(Station("sum", 0, [index for index in range(len(graph)) if index not in used]))
+        graph.append(Stage(rng.choice(KINDS), rng.randrange(100), sources))
+    used = {source for stage in graph for source in stage.sources}
+    graph.append(Stage("sum", 0, [index for index in range(len(graph)) if index not in used]))
     return graph
 
 
-def result_of(graph: list[Station], n: int) -> int:
+def result_of(graph: list[Stage], n: int) -> int:
     """Of the last station."""
     values: list[int] = []
     for kind, adds, sources in graph:
@@ -63,7 +63,7 @@ def result_of(graph: list[Station], n: int) -> int:
     return values[-1]
 
 
-def workflow_of(graph: list[Station]) -> dict[str, Any]:
+def workflow_of(graph: list[Stage]) -> dict[str, Any]:
     """Level 2. Station 3 begins with step t3, which has the total, and ends with step s3, which has its number."""
     nodes: list[dict[str, Any]] = []
     edges: list[dict[str, str]] = []
@@ -75,7 +75,9 @@ def workflow_of(graph: list[Station]) -> dict[str, Any]:
         }
         if type == "expression":
             policy["effect"] = "read" if len(nodes) % 3 else "write"
-        nodes.append({"id": id, "type": type, "data": data} | ({"policy": policy} if type in TRIED else {}))
+        nodes.append(
+            {"id": id, "type": type, "data": data} | ({"policy": policy} if type in RETRIED_TYPES else {})
+        )
         for source in sources:
             name, _, port = source.partition(":")
             edges.append({"source": name, "target": id} | ({"sourceHandle": port} if port else {}))
@@ -105,4 +107,4 @@ def workflow_of(graph: list[Station]) -> dict[str, Any]:
     return {"language": 2, "nodes": nodes, "edges": edges}
 
 
-TRIED: Final = frozenset({"expression", "lab_flaky"})
+RETRIED_TYPES: Final = frozenset({"expression", "lab_flaky"})

@@ -63,13 +63,15 @@ class History:
                     contextlib.aclosing(run.api.stream(rng.choice(run.nodes), path, after=last)) as events,
                 ):
                     async for event in events:
-                        heard.append(_shown(event))
+                        heard.append(_stable_fields(event))
         run.record.write(self.name, "read", key=key, node=0, parts=parts, value=heard)
 
     async def _read(self, run: Run, key: str, node: int) -> None:
         path = f"/v1/executions/{self._accepted[key]}/history"
         answer = await run.api.call(node, "GET", path, query={"limit": "10000"})
-        run.record.write(self.name, "read", key=key, node=node, value=[_shown(e) for e in answer["events"]])
+        run.record.write(
+            self.name, "read", key=key, node=node, value=[_stable_fields(e) for e in answer["events"]]
+        )
 
     async def finish(self, run: Run) -> None:
         """Once more, from every node."""
@@ -107,7 +109,7 @@ class History:
         return {"histories read": len(reads), "streams taken up again": taken_up}
 
 
-def _shown(event: dict[str, Any]) -> list[object]:
+def _stable_fields(event: dict[str, Any]) -> list[object]:
     """What must be the same whenever and wherever it is read."""
     return [event["seq"], event["type"], event.get("step"), event.get("attempt")]
 

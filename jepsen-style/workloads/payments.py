@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple
 from lab.api import ApiFailed
 from lab.record import Unknown
 
-from tests.ledger import Attempt, Behaviour
+from tests.support.servers.ledger import Attempt, Behaviour
 from workloads.base import ENDS, Event, Run, ended_once, ends
 
 PAGES: Final = 3

@@ -58,10 +58,10 @@ class Placed:
                     await run.ask("POST", f"/v1/executions/{id}/cancel")
         await run.note_ends(self.name, self._accepted, WAIT_S)
         moments: dict[tuple[str, int, str], list[float]] = defaultdict(list)
-        for told in run.ledger.attempts:
-            if told.name in self._requires:
-                moments[told.name, told.number, told.sender].append(
-                    told.body["n"] - run.record.began_monotonic
+        for report in run.ledger.attempts:
+            if report.name in self._requires:
+                moments[report.name, report.number, report.sender].append(
+                    report.body["n"] - run.record.began_monotonic
                 )
         for (key, attempt, sender), each in moments.items():
             during = [round(min(each), 4), round(max(each), 4)]
@@ -78,12 +78,14 @@ class Placed:
             [event for event in events if event["key"] in stranded],
             allowed=frozenset({"completed", "cancelled"}),
         )
-        asked = {event["key"]: event["value"] for event in events if event["type"] == "asked"}
+        placements = {event["key"]: event["value"] for event in events if event["type"] == "asked"}
         worked: dict[str, list[Event]] = defaultdict(list)
         for event in sorted((e for e in events if e["type"] == "worked"), key=lambda e: e["attempt"]):
             key, attempt, region = event["key"], event["attempt"], event["region"]
-            if asked[key].get("region", region) != region:
-                wrong.append(f"{key}: requires {asked[key]['region']}, and attempt {attempt} ran in {region}")
+            if placements[key].get("region", region) != region:
+                wrong.append(
+                    f"{key}: requires {placements[key]['region']}, and attempt {attempt} ran in {region}"
+                )
             for earlier in worked[key]:
                 if earlier["attempt"] == attempt:
                     wrong.append(f"{key}: attempt {attempt} ran on two nodes")

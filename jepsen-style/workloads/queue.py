@@ -20,7 +20,7 @@ ORDERED = 120
 OVERTAKEN_MAX = 12
 """At one worker: it has eight tasks for its slot (docs/adr/0013), which run at once and overtake each other."""
 
-DRIVE_AGAIN = ("/v1/dead-letters:redrive", {"code": "curable", "all": True})
+REDRIVE = ("/v1/dead-letters:redrive", {"code": "curable", "all": True})
 
 
 class Queue:
@@ -75,7 +75,7 @@ class Queue:
             {"slot": self._held, "poison": self._poison, "curable": self._curable}[kind][key] = accepted
             if rng.random() < 0.2:
                 with contextlib.suppress(ApiFailed, Unknown):
-                    await run.api.call(rng.choice(run.nodes), "POST", *DRIVE_AGAIN)
+                    await run.api.call(rng.choice(run.nodes), "POST", *REDRIVE)
             await run.pause(rng.uniform(0.0, 0.3))
 
     async def finish(self, run: Run) -> None:
@@ -102,7 +102,7 @@ class Queue:
         deadline = asyncio.get_running_loop().time() + WAIT_S
         left = dict(self._curable)
         while left and asyncio.get_running_loop().time() < deadline:
-            await run.ask("POST", *DRIVE_AGAIN)
+            await run.ask("POST", *REDRIVE)
             found = await asyncio.gather(*(run.end_of(id, 0.5) for id in left.values()))
             left = {key: left[key] for key, end in zip(left, found, strict=True) if end["status"] not in ENDS}
         await run.note_ends(self.name, self._curable, 0.0)
@@ -149,7 +149,7 @@ class Queue:
         poison = [event for event in events if str(event.get("key")).startswith("poison")]
         others = [event for event in events if str(event.get("key")).startswith(("slot", "curable"))]
         wrong = ended_once(others) + ended_once(poison, allowed=frozenset({"failed"}))
-        wrong += _slots(events)
+        wrong += _check_concurrency(events)
         cured = Counter(event["key"] for event in events if event["type"] == "cured")
         for key, end in ends(events).items():
             if key.startswith("curable") and end["status"] == "completed" and cured[key] != 1:
@@ -164,7 +164,7 @@ class Queue:
             if event["type"] == "letters_left" and event["value"]:
                 wrong.append(f"{len(event['value'])} letters are there after they were purged")
             if event["type"] == "ordered":
-                wrong += _overtaken(event["value"])
+                wrong += _check_priorities(event["value"])
         return wrong
 
     @staticmethod
@@ -178,7 +178,7 @@ class Queue:
         }
 
 
-def _slots(events: list[Event]) -> list[str]:
+def _check_concurrency(events: list[Event]) -> list[str]:
     """More of them at once than there are slots?
 
     A `read` is sent again when its worker seems lost, and may go on there without its slot: of a step that ran more
@@ -197,7 +197,7 @@ def _slots(events: list[Event]) -> list[str]:
     return []
 
 
-def _overtaken(came: list[tuple[str, int]]) -> list[str]:
+def _check_priorities(came: list[tuple[str, int]]) -> list[str]:
     """How many of lower priority went before one of a higher on the same worker: another one may be slower."""
     for position, (worker, priority) in enumerate(came):
         before = sum(w == worker and other < priority for w, other in came[:position])

@@ -80,20 +80,20 @@ class Reads:
             found = None
         kind = "strong" if query else "near" if "x-applied-index" in headers else "far"
         run.record.write(
-            self.name, "read", key=key, node=node, began=round(began, 4), kind=kind, value=_far(found)
+            self.name, "read", key=key, node=node, began=round(began, 4), kind=kind, value=_progress(found)
         )
 
     async def finish(self, run: Run) -> None:
         """The truth about each; then those that still wait are cancelled."""
-        gate = asyncio.Semaphore(20)
+        semaphore = asyncio.Semaphore(20)
 
         async def look(key: str, id: str) -> None:
-            async with gate:
+            async with semaphore:
                 began, found = round(run.record.now(), 4), None
                 with contextlib.suppress(ApiFailed):
                     found = await run.ask("GET", f"/v1/executions/{id}", query={"steps": "1"})
                 run.record.write(
-                    self.name, "read", key=key, node=0, began=began, kind="strong", value=_far(found)
+                    self.name, "read", key=key, node=0, began=began, kind="strong", value=_progress(found)
                 )
                 if found and found["status"] != "cancelled":
                     with contextlib.suppress(ApiFailed):  # it has ended meanwhile
@@ -107,7 +107,7 @@ class Reads:
         by_key: dict[str, list[Event]] = defaultdict(list)
         for event in events:
             by_key[event["key"]].append(event)
-        return [f"{key}: {wrong}" for key, each in by_key.items() for wrong in _wrong(each)]
+        return [f"{key}: {wrong}" for key, each in by_key.items() for wrong in _violations(each)]
 
     @staticmethod
     def seen(events: list[Event]) -> dict[str, int]:
@@ -116,7 +116,7 @@ class Reads:
         return {"reads answered in their region": kinds.count("near"), "strong ones": kinds.count("strong")}
 
 
-def _far(found: dict[str, Any] | None) -> list[int] | None:
+def _progress(found: dict[str, Any] | None) -> list[int] | None:
     """How far it has come."""
     if found is None:
         return None
@@ -124,7 +124,7 @@ def _far(found: dict[str, Any] | None) -> list[int] | None:
     return [done, int(found["status"] in ("cancelling", "cancelled"))]
 
 
-def _wrong(events: list[Event]) -> list[str]:
+def _violations(events: list[Event]) -> list[str]:
     """Of one execution. Nothing is read before its start was acknowledged."""
     wrong = []
     reads = [event for event in events if event["type"] == "read"]

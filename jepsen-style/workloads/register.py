@@ -91,8 +91,8 @@ class Register:
         """Wing and Gong's search for an order, key by key."""
         lines = []
         for event in events:
-            kept = {name: event[name] for name in ("process", "type", "f", "key", "value") if name in event}
-            lines.append(json.dumps({"order": len(lines), **kept}))
+            fields = {name: event[name] for name in ("process", "type", "f", "key", "value") if name in event}
+            lines.append(json.dumps({"order": len(lines), **fields}))
         outcome = check(parse_history(lines), model_named("cas-register", initial=None), time_limit_s=60.0)
         if outcome.verdict is Verdict.LINEARIZABLE:
             return []

@@ -28,14 +28,14 @@ from workloads.base import Event, Run
 from workloads.due_times import (
     COUNT_S,
     NEVER,
-    Life,
-    lives,
+    Lifetime,
+    clock_bounds,
+    lifetimes,
     moment_of,
     name_of,
     second_of,
     text_of,
     times_of,
-    walls,
 )
 
 WAIT_S: Final = 60.0
@@ -167,10 +167,10 @@ class Schedules:
                 at = moment - run.record.began_monotonic
                 if host <= run.voters:
                     run.record.write(self.name, "clock", key=host, value=[at, offset_s, drift])
-        gate = asyncio.Semaphore(20)
-        await asyncio.gather(*(self._look(run, name, gate) for name in self._versions))
+        semaphore = asyncio.Semaphore(20)
+        await asyncio.gather(*(self._look(run, name, semaphore) for name in self._versions))
         found = await run.executions(workflow=WORKFLOW)
-        await asyncio.gather(*(self._note_end(run, each["id"], gate) for each in found))
+        await asyncio.gather(*(self._note_end(run, each["id"], semaphore) for each in found))
         for attempt in run.ledger.attempts:
             if attempt.name.startswith("due/") and attempt.is_first:
                 at = attempt.at - run.record.began_monotonic
@@ -188,14 +188,14 @@ class Schedules:
                     await self._put(run, self.clients, name, rng)
             until = run.record.now() + WAIT_S
             while True:
-                asked, now = run.record.now(), time.time()
+                read_at, now = run.record.now(), time.time()
                 coming = (await run.ask("GET", path))["next"]
                 starts = moment_of(coming[0].get("starts_at", coming[0]["time"])) if coming else NEVER
-                if starts > now or asked > until:
+                if starts > now or read_at > until:
                     break
                 await asyncio.sleep(0.2)
             late = "" if starts > now else f"what was due at {coming[0]['time']} is not decided"
-            run.record.write(self.name, "looked", key=name, value=asked, error=late)
+            run.record.write(self.name, "looked", key=name, value=read_at, error=late)
             if not coming:
                 run.record.write(self.name, "used_up", key=name)
             await run.ask("POST", f"{path}/pause", {"reason": "the end"})
@@ -229,11 +229,11 @@ class Schedules:
         wrong = [f"{e['key']}: {e['value']}: {e['error']}" for e in events if e["type"] == "refused"]
         wrong += [f"{e['key']}: {e['error']}" for e in events if e["type"] == "looked" and e["error"]]
         wrong += [f"{e['key']}: nothing is due any more" for e in events if e["type"] == "used_up"]
-        found = lives(events)
+        found = lifetimes(events)
         logs = {event["key"]: event["value"] for event in events if event["type"] == "log"}
         for name, log in logs.items():
             wrong += _decided_once(name, found[name], [line for line in log if "by" not in line])
-        wrong += _asked_once(events, logs)
+        wrong += _check_manual_runs(events, logs)
         return wrong + _one_execution_each(events, logs)
 
     @staticmethod
@@ -245,7 +245,7 @@ class Schedules:
                 counts["run by hand" if "by" in line else line["what"]] += line.get("count", 1)
         started = counts.pop("started", 0)
         others = "".join(f", {count} {what}" for what, count in sorted(counts.items()))
-        late = sorted(_late(events))
+        late = sorted(_start_delays(events))
         if late:
             others += f"; half ran within {late[len(late) // 2]:.2f} s, all within {late[-1]:.2f} s"
         return {f"due times started{others}": started}
@@ -262,7 +262,7 @@ def workflow() -> dict[str, Any]:
     return {"language": 2, "nodes": nodes, "edges": [{"source": "pay", "target": "time"}]}
 
 
-def _decided_once(name: str, found: list[Life], log: list[dict[str, Any]]) -> list[str]:
+def _decided_once(name: str, found: list[Lifetime], log: list[dict[str, Any]]) -> list[str]:
     """Each due time has one line, or is one of the several that a line stands for."""
     wrong = []
     may = [life.may(name) for life in found]
@@ -272,10 +272,10 @@ def _decided_once(name: str, found: list[Life], log: list[dict[str, Any]]) -> li
         first, last = moment_of(line["time"]), moment_of(line.get("until", line["time"]))
         is_of_one_version = line.get("reason", "").startswith(ALREADY_DECIDED)
         versions = [dues for dues in may if last in dues][-1:] if is_of_one_version else may
-        among, count = _among(versions, first, last), line.get("count", 1)
+        among, count = _covered_times(versions, first, last), line.get("count", 1)
         if not sum(due in must for due in among) <= count <= len(among):
-            said = f"{line['what']} for {line['time']} to {line.get('until', line['time'])}"
-            wrong.append(f"{name}: {count} due times are {said}, where {len(among)} were due")
+            description = f"{line['what']} for {line['time']} to {line.get('until', line['time'])}"
+            wrong.append(f"{name}: {count} due times are {description}, where {len(among)} were due")
         decided.update(among)
     for due, count in sorted(decided.items()):
         if count > 1:
@@ -284,7 +284,7 @@ def _decided_once(name: str, found: list[Life], log: list[dict[str, Any]]) -> li
     return wrong + [f"{name}: what was due at {text_of(due)} was never decided" for due in missing]
 
 
-def _among(may: list[list[int]], first: float, last: float) -> list[int]:
+def _covered_times(may: list[list[int]], first: float, last: float) -> list[int]:
     """What a line stands for, of the due times of each version. Clocks that were ahead have decided the future of one
     version, and not that of later ones."""
     ends = [number for number, dues in enumerate(may) if last in dues]
@@ -292,9 +292,9 @@ def _among(may: list[list[int]], first: float, last: float) -> list[int]:
     return [due for dues in versions for due in dues if first <= due <= last]
 
 
-def _late(events: list[Event]) -> Iterator[float]:
+def _start_delays(events: list[Event]) -> Iterator[float]:
     """How long after they were due runs have paid."""
-    began = walls(events).began
+    began = clock_bounds(events).began
     paid = {event["id"]: began + event["moment"] for event in events if event["type"] == "paid"}
     for event in events:
         for line in event["value"] if event["type"] == "log" else ():
@@ -307,20 +307,20 @@ def _starts(name: str, line: dict[str, Any]) -> float:
     return moment_of(line["time"]) + (0 if name.startswith("list") else second_of(name))
 
 
-def _asked_once(events: list[Event], logs: dict[str, Any]) -> list[str]:
+def _check_manual_runs(events: list[Event], logs: dict[str, Any]) -> list[str]:
     """Runs by hand: one for each key that was accepted, and none for what nobody asked for."""
     wrong = []
-    asked: dict[str, set[str]] = defaultdict(set)
+    requested: dict[str, set[str]] = defaultdict(set)
     accepted: dict[str, set[str]] = defaultdict(set)
     for event in events:
         if event["type"] == "invoke" and event["f"] == "run":
-            asked[event["key"]].add(event["value"])
+            requested[event["key"]].add(event["value"])
         elif event["type"] == "ok" and event["f"] == "run":
             accepted[event["key"]].add(event["id"])
     for name, log in logs.items():
         ids = [line["execution_id"] for line in log if "by" in line]
-        if len(ids) > len(asked[name]):
-            wrong.append(f"{name}: {len(asked[name])} runs were asked for, and {len(ids)} are in its log")
+        if len(ids) > len(requested[name]):
+            wrong.append(f"{name}: {len(requested[name])} runs were asked for, and {len(ids)} are in its log")
         wrong += [f"{name}: its log lacks {id}, which was asked for" for id in accepted[name] - set(ids)]
     return wrong
 
@@ -333,7 +333,7 @@ def _one_execution_each(events: list[Event], logs: dict[str, Any]) -> list[str]:
     for event in events:
         if event["type"] == "paid":
             paid[event["id"]].append(event["moment"])
-    clocks = walls(events)
+    clocks = clock_bounds(events)
     lines = [(name, line) for name, log in logs.items() for line in log if line["what"] == "started"]
     for id, count in Counter(line["execution_id"] for _, line in lines).items():
         if count > 1:

@@ -74,7 +74,9 @@ class Timers:
         """From the first try to start it, on one clock."""
         wrong = ended_once(events, allowed=frozenset({"completed", "cancelled"}))
         begun = {event["key"]: event for event in events if event["type"] == "begun"}
-        asked = {event["key"] for event in events if event["type"] == "invoke" and event["f"] == "cancel"}
+        cancel_requested = {
+            event["key"] for event in events if event["type"] == "invoke" and event["f"] == "cancel"
+        }
         over = {
             event["key"]: event["at"]
             for event in events
@@ -96,7 +98,7 @@ class Timers:
                 wrong.append(f"{key}: fired after it was cancelled")
             if key in found and found[key]["status"] == "completed" and not moments:
                 wrong.append(f"{key}: completed, and never fired")
-            if key in found and found[key]["status"] == "cancelled" and key not in asked:
+            if key in found and found[key]["status"] == "cancelled" and key not in cancel_requested:
                 wrong.append(f"{key}: cancelled, and nobody asked for it")
         return wrong
 

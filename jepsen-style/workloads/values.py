@@ -70,13 +70,13 @@ class Values:
 
     async def finish(self, run: Run) -> None:
         """Each one is fetched once more; the nodes that are left take turns. It gives up WAIT_S after the last end."""
-        gate = asyncio.Semaphore(8)
+        semaphore = asyncio.Semaphore(8)
         until = run.record.now() + WAIT_S
 
         async def fetch(place: int, key: str) -> None:
             nonlocal until
             node = run.nodes[place % len(run.nodes)]
-            async with gate:
+            async with semaphore:
                 if key in self._accepted:
                     end = await run.end_of(self._accepted[key], max(until - run.record.now(), 0.0))
                     if end["status"] == "completed":

@@ -16,7 +16,7 @@ class Undecided(Exception):
     """A checker met its bound of time or memory before it could tell."""
 
 
-class Judge(Protocol):
+class HistoryChecker(Protocol):
     """The part of a workload that reads histories."""
 
     @staticmethod
@@ -30,7 +30,7 @@ class Judge(Protocol):
         ...
 
 
-def judge(workload: type[Judge], events: list[Event]) -> list[str]:
+def judge(workload: type[HistoryChecker], events: list[Event]) -> list[str]:
     """The verdict on one workload's part of a history. What is broken is certain, however little else was seen."""
     try:
         broken = workload.check(events)

@@ -27,10 +27,7 @@ from node.peers.background import MeshTasks
 from node.peers.connection import PeerConnection
 from node.peers.connection_table import ConnectionTable, OnDown, OnFrames, OnUp, PeerPair
 from node.peers.dialler import LINK_PATH, Dialler
-from node.peers.hello import (
-    LocalNode,
-    removed_text,
-)
+from node.peers.hello import LocalNode, removed_text
 from node.peers.port import ClusterPort, Handler
 from node.peers.port_client import PortClient
 from node.peers.settings import PeerSettings, TrafficClass

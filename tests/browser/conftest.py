@@ -14,11 +14,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.browser.login_link import log_in
-from tests.browser.scene import OPTIONS, STEPS, fill
-from tests.cluster_process import Cluster, running_cluster
-from tests.ledger import Behaviour, ledger
-from tests.proxy_rig import NGINX, running_nginx
+from tests.browser.support.login_link import log_in
+from tests.browser.support.scene import OPTIONS, STEPS, fill
+from tests.support.nodes.cluster_process import Cluster, running_cluster
+from tests.support.servers.ledger import Behaviour, ledger
+from tests.support.servers.nginx import NGINX, running_nginx
 from thaiyyal._transport.credentials import find_local_access
 
 playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")

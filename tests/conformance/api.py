@@ -12,11 +12,11 @@ from typing import Any
 
 import aiohttp
 
-from tests import login
 from tests.conformance.cases import ROOT, Case
 from tests.conformance.compare import Outcome
 from tests.conformance.exceptions import check
 from tests.conformance.server import RouteServer
+from tests.support.nodes import login
 from tests.waiting import until
 
 _NODE_SETTINGS = frozenset({"allow_http", "allow_localhost"})

@@ -24,11 +24,11 @@ class Difference:
     check: Callable[[Case, dict[str, Any], Outcome], list[str]]
 
 
-def _kills(case: Case) -> bool:
-    return bool(case.expect.get("crash")) and not _leads_nowhere(case)
+def _crashes_original(case: Case) -> bool:
+    return bool(case.expect.get("crash")) and not _has_dangling_edge(case)
 
 
-def _leads_nowhere(case: Case) -> bool:
+def _has_dangling_edge(case: Case) -> bool:
     """An edge from a node of the workflow to none: there a crash, here refused at load."""
     if not case.expect.get("crash") or not isinstance(case.workflow or case.raw, dict | str):
         return False
@@ -126,13 +126,13 @@ TABLE: tuple[Difference, ...] = (
     Difference(
         "an edge to nowhere",
         "an edge from a node to an unknown one crashes the original; here the workflow is refused at load",
-        _leads_nowhere,
+        _has_dangling_edge,
         _refused_at_load,
     ),
     Difference(
         "process death",
         "what kills the original's process is a step error that no fallback may hide",
-        _kills,
+        _crashes_original,
         _step_error,
     ),
     Difference(

@@ -48,7 +48,7 @@ async def run_family(
         if through_api and unsuitable_reason(case) is not None:
             tally.left_out += 1
             return
-        await _judge(case, run, places, tally)
+        await _run_and_tally(case, run, places, tally)
 
     await asyncio.gather(*(one(case) for case in load_family(family)))
     tally.seconds = time.perf_counter() - started
@@ -75,7 +75,7 @@ async def run_through_nodes(families: Sequence[str]) -> list[Tally]:
             try:
                 async with asyncio.TaskGroup() as tasks:
                     for case in cases:
-                        tasks.create_task(_judge(case, runner.run, places, tallies[case.family]))
+                        tasks.create_task(_run_and_tally(case, runner.run, places, tallies[case.family]))
             finally:
                 await runner.close()
             for case in cases:
@@ -83,7 +83,7 @@ async def run_through_nodes(families: Sequence[str]) -> list[Tally]:
     return list(tallies.values())
 
 
-async def _judge(
+async def _run_and_tally(
     case: Case, run: Callable[[Case], Awaitable[list[str]]], places: asyncio.Semaphore, tally: Tally
 ) -> None:
     async with places:

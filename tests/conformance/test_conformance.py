@@ -45,7 +45,7 @@ async def test_results_equal_the_recorded_ones(runner: LocalRunner, cases: list[
 
 
 @pytest.mark.parametrize("family", SHARED_FAMILIES)
-def test_families_from_other_projects_are_here(family: str):
+def test_families_from_other_projects_are_available(family: str):
     reason = missing_reason(family)
     if reason is not None:
         pytest.skip(reason)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.node_process import ROOT
+from tests.support.nodes.node_process import ROOT
 
 RUN = [sys.executable, str(ROOT / "jepsen-style" / "run.py")]
 NOT_POSSIBLE = 3

@@ -37,7 +37,7 @@ BROKEN = {  # what a node does wrong -> the run that must see it, and whose verd
 }
 
 
-def test_a_cluster_whose_majority_was_in_the_region_that_is_gone_is_convicted(tmp_path: Path) -> None:
+def test_losing_the_region_with_the_majority_is_reported_as_a_violation(tmp_path: Path) -> None:
     options = "--regions 2,1 --delays 80 --workers 0 --faults region-gone --workloads none --time 10"
     done = run(tmp_path / "run", *options.split())
     assert done.returncode == 1, f"{done.stdout}\n{done.stderr}"
@@ -45,8 +45,8 @@ def test_a_cluster_whose_majority_was_in_the_region_that_is_gone_is_convicted(tm
 
 
 @pytest.mark.parametrize("name", BROKEN)
-def test_a_node_that_breaks_a_promise_is_convicted(name: str, tmp_path: Path) -> None:
-    options, judge = BROKEN[name]
+def test_a_node_that_breaks_a_guarantee_is_detected(name: str, tmp_path: Path) -> None:
+    options, checker = BROKEN[name]
     done = run(tmp_path / "run", "--broken", name, "--workers", "0", "--seed", "1", *options.split())
     assert done.returncode == 1, f"{name} was not seen:\n{done.stdout}\n{done.stderr}"
-    assert f"{judge:12} BROKEN" in done.stdout
+    assert f"{checker:12} BROKEN" in done.stdout

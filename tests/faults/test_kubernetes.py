@@ -17,8 +17,8 @@ from urllib.request import Request, urlopen
 import pytest
 import yaml
 
-from tests.node_process import ROOT
-from tests.pods import Pod
+from tests.support.nodes.node_process import ROOT
+from tests.support.nodes.pods import Pod
 from tests.waiting import eventually
 
 KUBERNETES = ROOT / "deploy" / "kubernetes"
@@ -161,7 +161,7 @@ def pods(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pods]:
         pytest.skip(f"pods as processes are not possible here: {error}")
 
 
-def test_pods_found_a_cluster_join_it_and_find_each_other_at_new_addresses(pods: Pods) -> None:
+def test_pods_bootstrap_and_join_a_cluster_and_find_each_other_at_new_addresses(pods: Pods) -> None:
     steady = document("cluster/nodes.yaml", "StatefulSet")["spec"]["template"]
     [overlay] = yaml.safe_load((KUBERNETES / "first-node/kustomization.yaml").read_text())["patches"]
     patched = yaml.safe_load(overlay["patch"])["spec"]["template"]["spec"]["containers"][0]["env"]

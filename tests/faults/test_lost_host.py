@@ -12,7 +12,7 @@ from socket import create_server, socket
 import pytest
 from aiohttp import web
 
-from tests.regions_rig import LabRefused, Network, enter, network
+from tests.support.rigs.regions_rig import LabRefused, Network, enter, network
 from thaiyyal import Unreachable
 from thaiyyal._transport.connection import ClusterConnection, RetrySettings
 
@@ -83,7 +83,7 @@ async def served(
 
 
 @pytest.mark.parametrize("is_first", [False, True])
-async def test_calls_at_a_host_that_fell_silent_go_to_one_that_is_there(net: Network, is_first: bool) -> None:
+async def test_calls_to_a_silent_host_fail_over_to_a_live_one(net: Network, is_first: bool) -> None:
     async with served(net) as (hosts, connection), asyncio.timeout(60):
         if not is_first:
             assert await connection.call("POST", "/", key="before") == 1
@@ -92,7 +92,7 @@ async def test_calls_at_a_host_that_fell_silent_go_to_one_that_is_there(net: Net
         assert sorted(hosts.asked[-2:]) == [(3, "a"), (3, "b")]
 
 
-async def test_a_stream_may_be_quiet_and_ends_when_its_host_has_fallen_silent(net: Network) -> None:
+async def test_a_stream_may_be_idle_but_ends_when_its_host_goes_silent(net: Network) -> None:
     async with (
         served(net, retry=replace(HASTY, connect_timeout_s=0.5)) as (hosts, connection),
         contextlib.aclosing(connection.events(hosts.addresses[0], "/events", {})) as stream,
@@ -113,7 +113,7 @@ async def test_a_host_that_is_only_slow_is_waited_for(net: Network) -> None:
 
 
 @pytest.mark.parametrize(("region", "repeatable"), [(False, True), (True, False)])
-async def test_without_regions_or_where_nothing_may_be_repeated_the_answer_is_waited_for(
+async def test_the_client_waits_for_the_response_without_regions_or_if_it_cannot_retry(
     net: Network, region: bool, repeatable: bool
 ) -> None:
     retry = RetrySettings(late_s=0.01, connect_timeout_s=0.2, attempts_max=2)
@@ -125,7 +125,7 @@ async def test_without_regions_or_where_nothing_may_be_repeated_the_answer_is_wa
         assert hosts.asked == [(1, "before"), (1, "a")]
 
 
-async def test_when_all_are_silent_the_call_ends(net: Network) -> None:
+async def test_a_call_fails_when_all_hosts_are_silent(net: Network) -> None:
     retry = RetrySettings(late_s=0.01, connect_timeout_s=0.2, answer_timeout_s=600.0, attempts_max=2)
     async with served(net, retry=retry) as (hosts, connection), asyncio.timeout(60):
         await connection.call("POST", "/", key="before")

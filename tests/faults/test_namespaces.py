@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.node_process import NodeProcess
+from tests.support.nodes.node_process import NodeProcess
 from tests.waiting import eventually
 
 LEAVES = {"nodes": [{"id": "a", "type": "leaves_children"}], "edges": []}
@@ -28,7 +28,7 @@ def node_in(tmp_path: Path, *namespace: str) -> Iterator[NodeProcess]:
     tried = subprocess.run([*unshare, "true"], capture_output=True, text=True)
     if tried.returncode != 0:
         pytest.skip(f"no namespaces here (root makes them): {tried.stderr.strip()}")
-    node = NodeProcess(tmp_path / "data", "--slots", "1", "--load", "tests.process.leaving_steps")
+    node = NodeProcess(tmp_path / "data", "--slots", "1", "--load", "tests.process.orphan_process_steps")
     node.program = (*unshare, sys.executable, "-m", "cli.main")
     try:
         yield node.start()
@@ -81,7 +81,7 @@ def test_a_container_has_no_zombie_after_steps_that_leave_children(tmp_path: Pat
         assert [event["event"] for event in node.events()][-1] == "node.stopped"
 
 
-def test_writes_run_where_the_clock_that_counts_sleep_and_the_other_one_are_a_day_apart(
+def test_writes_run_when_the_boot_time_and_monotonic_clocks_are_a_day_apart(
     tmp_path: Path,
 ) -> None:
     """A lease is measured by one clock in the node and in its runners."""

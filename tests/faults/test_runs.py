@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.faults.lab_run import NOT_POSSIBLE, run
-from tests.node_process import ROOT
 from tests.seeds import fresh_seed
+from tests.support.nodes.node_process import ROOT
 
 ENDURANCE = os.environ.get("THAIYYAL_ENDURANCE") == "1"
 endurance_only = pytest.mark.skipif(not ENDURANCE, reason="`make soak SHARD=endurance-faults` runs it")
@@ -28,7 +28,7 @@ OF_REGIONS = "region-lost,region-cut,region-slow"
 
 
 @pytest.mark.parametrize("which", ["11", "13100498", "770746446", "another"] if ENDURANCE else ["11"])
-def test_every_promise_holds_through_faults(which: str, tmp_path: Path) -> None:
+def test_every_guarantee_holds_under_faults(which: str, tmp_path: Path) -> None:
     seed = int(which) if which.isdigit() else fresh_seed()
     faults = "all" if ENDURANCE else MIX
     done = run(tmp_path / "run", "--faults", faults, "--time", "90", "--seed", str(seed))
@@ -45,7 +45,7 @@ def test_retried_payments_take_effect_once_under_partitions_and_kills(tmp_path: 
     assert done.returncode == 0, f"seed {seed}:\n{done.stdout}\n{done.stderr}"
 
 
-def test_every_promise_holds_when_the_region_of_the_leader_never_comes_back(
+def test_every_guarantee_holds_when_the_region_of_the_leader_never_comes_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("LAB_STABLE_S", "1")
@@ -59,7 +59,7 @@ def test_every_promise_holds_when_the_region_of_the_leader_never_comes_back(
 @endurance_only
 @pytest.mark.timeout(1500)
 @pytest.mark.parametrize("faults", [OF_REGIONS, f"{OF_REGIONS},region-gone", "all"])
-def test_every_promise_holds_through_faults_in_regions(faults: str, tmp_path: Path) -> None:
+def test_every_guarantee_holds_under_faults_in_regions(faults: str, tmp_path: Path) -> None:
     seed = fresh_seed()
     done = run(
         tmp_path / "run", *f"{REGIONS} --faults {faults} --time 600 --seed {seed}".split(), timeout_s=1400
@@ -69,7 +69,7 @@ def test_every_promise_holds_through_faults_in_regions(faults: str, tmp_path: Pa
 
 @endurance_only
 @pytest.mark.timeout(1200)
-def test_a_cluster_bears_a_fault_a_minute(tmp_path: Path) -> None:
+def test_a_cluster_survives_one_fault_per_minute(tmp_path: Path) -> None:
     command = [
         sys.executable,
         str(ROOT / "jepsen-style" / "soak.py"),

@@ -14,7 +14,7 @@ import pytest
 
 from node.coordinator.leader.workers.remote_workers import RemoteSettings
 from node.process.failures import PeerFailed
-from tests.embedded_node import Tenant, embedded_node
+from tests.support.nodes.embedded_node import Tenant, embedded_node
 from tests.waiting import eventually
 
 WORKFLOW = {"nodes": [{"id": "a", "type": "number", "data": {"value": 7}}], "edges": []}

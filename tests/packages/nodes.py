@@ -8,8 +8,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from node.identity.master_keys import new_key_text
-from tests.cluster_process import Cluster, running_cluster
-from tests.packages.folders import wheels_of
+from tests.packages.wheel_folders import wheels_of
+from tests.support.nodes.cluster_process import Cluster, running_cluster
 
 ECHO = {
     "language": 2,

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from tests.packages.servers.certificates import certificates
-from tests.packages.servers.losing import losing
+from tests.packages.servers.losing import lossy_proxy
 from tests.transcripts import transcribed
 from tests.waiting import until
 from thaiyyal import ConnectionFailed, StepFailed, TriggerContext
@@ -71,7 +71,7 @@ async def names(rows: Any, count: int) -> list[str]:
     return [event.value["name"] for event in await rows.take(count)]
 
 
-async def held_back(rows: Any) -> None:
+async def wait_until_rows_are_withheld(rows: Any) -> None:
     """Until the trigger says that rows wait, which it does not give."""
     taking = asyncio.create_task(rows.take())
     await until(lambda: rows.position)
@@ -92,8 +92,8 @@ class AnyDatabase:
             assert await db.column(sql, v=name) == [name]
 
     async def test_columns_are_named_without_rows_and_none_hides_another(self, db):
-        answer = await db.query("select id, name, n as id, n as id_2 from items")
-        assert answer == {"rows": [], "columns": ["id", "name", "id_3", "id_2"], "count": 0, "next": None}
+        result = await db.query("select id, name, n as id, n as id_2 from items")
+        assert result == {"rows": [], "columns": ["id", "name", "id_3", "id_2"], "count": 0, "next": None}
 
     async def test_a_query_cannot_write(self, db):
         await db.insert("a")
@@ -104,7 +104,7 @@ class AnyDatabase:
 
     async def test_wrong_fields_say_what_to_do(self, db):
         every = "select * from items"
-        for running, said in (
+        for running, expected in (
             (db.query("select '%(a)s'", {"a": 1}), transcribed()),
             (db.query("select %(a)s", {"b": 1}), transcribed("parameters")),
             (db.query("-- nothing"), transcribed()),
@@ -117,7 +117,7 @@ class AnyDatabase:
             (db.execute("delete from items", rows=[{"id": 1}]), transcribed("rows")),
         ):
             error = await failure(running)
-            assert (error.code, error.retryable, error.message) == ("invalid_data", False, said)
+            assert (error.code, error.retryable, error.message) == ("invalid_data", False, expected)
         assert (await failure(db.query("select * from nothing_here"))).code == "not_found"
         assert (await failure(db.query(every, order_by=["idd"]))).code == "sql_failed"
 
@@ -289,9 +289,13 @@ class AnyServer(AnyDatabase):
         assert await db.column() == ["a", "b"]
 
     async def test_tls_is_verified_unless_said_otherwise(self, connect, server):
-        for tls, said in (("verify", "TLS verified"), ("unverified", "TLS not verified"), ("off", "no TLS")):
+        for tls, expected in (
+            ("verify", "TLS verified"),
+            ("unverified", "TLS not verified"),
+            ("off", "no TLS"),
+        ):
             async with opened(connect(tls=tls, ca=server.ca * (tls == "verify"))) as connection:
-                assert (await connection.test()).endswith(f", {said}")
+                assert (await connection.test()).endswith(f", {expected}")
 
     async def test_an_authority_is_taken_as_editors_and_forms_leave_it(self, connect, server):
         both = certificates().ca + server.ca
@@ -355,14 +359,17 @@ class AnyServer(AnyDatabase):
     @pytest.mark.parametrize("then", ["cut", "refuse"])
     async def test_a_commit_without_an_answer_is_looked_up(self, db, connect, server, then):
         ctx = Context()
-        async with losing(server.port, b"commit", then) as way, opened(connect(port=way.port)) as connection:
+        async with (
+            lossy_proxy(server.port, b"commit", then) as proxy,
+            opened(connect(port=proxy.port)) as connection,
+        ):
             far = Db(db.package, connection)
             if then == "refuse":
                 error = await failure(far.insert("a", ctx=ctx))
                 assert (error.code, error.retryable) == ("outcome_unknown", True)
-                way.then = "cut"
+                proxy.then = "cut"
             assert (await far.insert("a", ctx=ctx))["count"] == 1
-            assert way.lost.is_set()
+            assert proxy.lost.is_set()
         assert await db.column() == ["a"]
 
     async def test_a_repetition_that_cannot_look_up_its_key_says_nothing_of_the_attempt_before(
@@ -371,12 +378,18 @@ class AnyServer(AnyDatabase):
         ctx = Context()
         await db.insert("a", ctx=ctx)
         for word in (b"insert", b"select result"):
-            async with losing(server.port, word) as way, opened(connect(port=way.port)) as connection:
+            async with (
+                lossy_proxy(server.port, word) as proxy,
+                opened(connect(port=proxy.port)) as connection,
+            ):
                 error = await failure(Db(db.package, connection).insert("a", ctx=ctx))
             assert (error.code, error.retryable) == ("connection_failed", True)
 
     async def test_a_command_without_an_answer_has_an_unknown_outcome(self, db, connect, server):
-        async with losing(server.port, b"truncate") as way, opened(connect(port=way.port)) as connection:
+        async with (
+            lossy_proxy(server.port, b"truncate") as proxy,
+            opened(connect(port=proxy.port)) as connection,
+        ):
             assert (
                 await failure(Db(db.package, connection).command("truncate items"))
             ).code == "outcome_unknown"
@@ -385,7 +398,10 @@ class AnyServer(AnyDatabase):
         assert (await failure(db.command(self.numbers.format(10_001)))).code == "outcome_unknown"
 
     async def test_a_query_without_an_answer_has_the_code_of_all_packages(self, db, connect, server):
-        async with losing(server.port, b"items") as way, opened(connect(port=way.port)) as connection:
+        async with (
+            lossy_proxy(server.port, b"items") as proxy,
+            opened(connect(port=proxy.port)) as connection,
+        ):
             assert (await failure(Db(db.package, connection).column())).code == "unavailable"
 
     async def test_steps_go_on_after_a_restart_of_the_server(self, db, connect, server):
@@ -411,7 +427,7 @@ class AnyServer(AnyDatabase):
             await until(lambda: rows.position)
             await slow.run([pool.call("begin"), pool.call(INSERT, name="slow")])
             await db.insert("fast")
-            await held_back(rows)
+            await wait_until_rows_are_withheld(rows)
             await slow.run([pool.call(end)])
             wanted = ["slow", "fast"] if end == "commit" else ["fast"]
             assert await names(rows, len(wanted)) == wanted

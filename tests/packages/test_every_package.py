@@ -12,7 +12,7 @@ import pytest
 
 from packages.build import build, names
 from tests.packages import PACKAGES
-from tests.packages.folders import libraries_of
+from tests.packages.wheel_folders import libraries_of
 
 DESCRIBE = """
 import json, sys
@@ -26,7 +26,7 @@ print(json.dumps(describe_all()))
 
 
 @pytest.mark.parametrize("name", names())
-def test_a_wheel_is_whole_and_all_that_it_has_is_described(name, tmp_path):
+def test_a_wheel_is_complete_and_fully_documented(name, tmp_path):
     with zipfile.ZipFile(build(name, tmp_path)) as wheel:
         wheel.extractall(tmp_path)
     (tmp_path / "thaiyyal").symlink_to(PACKAGES.parent / "thaiyyal")

@@ -4,10 +4,10 @@ from datetime import UTC, datetime
 
 import pytest
 
-from tests.packages.failing import failing, is_in_doubt, refusal_of
+from tests.packages.failures import connection_test_error, failing, is_in_doubt
 from tests.packages.servers.graphql import POSTGRAPHILE, postgraphile
 from tests.packages.servers.scripted import scripted
-from tests.postgres import POSTGRES
+from tests.support.servers.postgres import POSTGRES
 from tests.transcripts import transcribed
 from thaiyyal.testing import Context, opened, run_step
 from thaiyyal_graphql import GraphQL, mutate, query
@@ -49,7 +49,7 @@ async def test_what_a_mutation_writes_a_query_reads(api):
         await run_step(mutate, mutation=CREATE, variables=given, connection=api)
 
 
-async def test_errors_beside_data_fail_the_step_unless_it_takes_them(api):
+async def test_errors_with_partial_data_fail_the_step_unless_partial_is_set(api):
     with failing("refused", "out of order"):
         await run_step(query, query="{ __typename broken }", connection=api)
     got = await run_step(query, query="{ __typename broken }", partial=True, connection=api)
@@ -74,20 +74,20 @@ async def test_a_wrong_query_is_not_sent(api, document, variables, said):
         await run_step(query, query=document, variables=variables, connection=api)
 
 
-async def test_too_large_an_answer_is_refused_and_the_connection_goes_on(api):
+async def test_an_oversized_response_is_rejected_and_the_connection_stays_usable(api):
     with failing("result_too_large"):
         await run_step(query, query="{ letters(count: 9000000) }", connection=api)
     assert await api.test() == transcribed("127.0.0.1")
 
 
-async def test_what_is_wrong_is_said_at_its_field(fields):
+async def test_connection_errors_name_their_field(fields):
     for name, value in (
         ("token", "wrong"),
         ("token", "a\nb: c"),
         ("url", fields["url"] + "x"),
         ("headers", {"Host": "a"}),
     ):
-        assert (await refusal_of(GraphQL(**fields | {name: value}))).field == name
+        assert (await connection_test_error(GraphQL(**fields | {name: value}))).field == name
 
 
 async def test_numbers_stay_exact_and_only_a_mutation_is_left_in_doubt():
@@ -119,7 +119,7 @@ async def test_numbers_stay_exact_and_only_a_mutation_is_left_in_doubt():
     assert [server.requests[-1].headers[name] for name in ("x-key", "idempotency-key")] == ["t", "k"]
 
 
-async def test_a_mutation_whose_answer_is_too_large_keeps_its_key():
+async def test_a_mutation_with_an_oversized_response_has_an_unknown_outcome():
     async with scripted(200, "x" * (9 << 20)) as server, opened(GraphQL(url=server.url)) as api:
         with failing("outcome_unknown", "8 MiB") as caught:
             await run_step(mutate, mutation="mutation { a }", connection=api)

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from tests.packages.failing import failing
+from tests.packages.failures import failing
 from thaiyyal.testing import run_step
 from thaiyyal_javascript import engines, run
 
@@ -17,7 +17,7 @@ def _no_process_stays():
     engines.end_idle()
 
 
-async def test_the_field_input_goes_before_the_input_of_the_step_even_when_it_is_null():
+async def test_the_input_field_overrides_the_step_input_even_when_null():
     assert await run_step(run, [1, 2], code="return input.map(n => n * 2)") == [2, 4]
     assert await run_step(run, 1, code="return [input]", input=None) == [None]
     assert await run_step(run, code="input") is None
@@ -36,7 +36,7 @@ async def test_a_script_may_wait_and_what_it_logs_is_printed(capsys):
     assert capsys.readouterr().out == 'n {"a":1}\n'
 
 
-async def test_a_script_finds_nothing_of_the_one_before_and_no_way_out():
+async def test_a_script_is_isolated_from_earlier_scripts_and_from_the_host():
     await run_step(run, code="globalThis.left = 1; Array.prototype.left = 2")
     names = ["left", "[].left", "require", "process", "fetch", "XMLHttpRequest", "read", "WebAssembly"]
     code = f"return [{', '.join(f'typeof {name}' for name in names)}]"

@@ -70,7 +70,7 @@ async def test_a_program_sees_no_environment_and_no_files(tmp_path):
         assert (await failure(program)).message == transcribed()
 
 
-async def test_a_program_without_an_end_is_ended_and_the_others_go_on():
+async def test_an_endless_program_is_stopped_while_others_continue():
     failed, other = await asyncio.gather(
         failure("last(repeat(1))", time_limit=0.2), run_step(run, program="1")
     )

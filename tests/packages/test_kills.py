@@ -19,11 +19,11 @@ import aio_pika
 import psycopg
 import pytest
 
-from tests.cluster_load import check_engines, check_logs, kill, restart
-from tests.cluster_process import Cluster
 from tests.packages.nodes import ECHO, nodes_with
 from tests.packages.servers import kafka, rabbitmq
-from tests.postgres import POSTGRES, postgres
+from tests.support.nodes.cluster_load import check_engines, check_logs, kill, restart
+from tests.support.nodes.cluster_process import Cluster
+from tests.support.servers.postgres import POSTGRES, postgres
 from tests.waiting import eventually
 from thaiyyal import Client, SyncClient
 

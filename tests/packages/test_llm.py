@@ -3,7 +3,7 @@
 import pytest
 
 from node.worker.hosts.package_meters import unreported_meters
-from tests.packages.failing import failing, refusal_of
+from tests.packages.failures import connection_test_error, failing
 from tests.packages.servers.llm import GGUF, LLAMA, llama
 from tests.packages.servers.scripted import scripted
 from tests.transcripts import transcribed
@@ -32,16 +32,16 @@ async def llm(fields):
         yield connection
 
 
-def saying(**message):
+def chat_response(**message):
     return {"choices": [{"message": message, "finish_reason": "stop"}]}
 
 
-async def test_a_chat_gives_its_text_and_counts_all_that_was_said(llm):
-    asked = {"prompt": "Hi", "options": {"grammar": 'root ::= "Grüße"'}, "connection": llm}
-    alone = await run_step(chat, **asked)
+async def test_a_chat_returns_its_text_and_counts_all_input_tokens(llm):
+    arguments = {"prompt": "Hi", "options": {"grammar": 'root ::= "Grüße"'}, "connection": llm}
+    alone = await run_step(chat, **arguments)
     assert (alone["text"], alone["complete"], alone["model"]) == ("Grüße", True, "tiny")
     history = [{"role": "user", "content": "x" * 100}, {"role": "assistant", "content": "y" * 100}]
-    longer = await run_step(chat, system="z" * 100, history=history, **asked)
+    longer = await run_step(chat, system="z" * 100, history=history, **arguments)
     assert longer["tokens"]["input"] > alone["tokens"]["input"] + 300
 
 
@@ -70,12 +70,12 @@ async def test_the_connection_test_reports_the_host_and_its_security():
         assert await llm.test() == transcribed("127.0.0.1", "TLS")
 
 
-async def test_what_is_wrong_is_said_at_its_field(fields, llm):
+async def test_connection_errors_name_their_field(fields, llm):
     result = await llm.test()
     assert "127.0.0.1" in result
     assert llm.web.security in result
     for name, value in (("token", "wrong"), ("token", None), ("url", fields["url"] + "x")):
-        assert (await refusal_of(Llm(**fields | {name: value}))).field == name
+        assert (await connection_test_error(Llm(**fields | {name: value}))).field == name
     for step, wrong in (
         (chat, {"options": {"stream": True}}),
         (chat, {"images": [b"a"]}),
@@ -86,7 +86,7 @@ async def test_what_is_wrong_is_said_at_its_field(fields, llm):
 
 
 async def test_nothing_of_the_environment_is_used_and_no_redirect_followed(monkeypatch):
-    async with scripted(200, saying(content="a")) as server, scripted() as other:
+    async with scripted(200, chat_response(content="a")) as server, scripted() as other:
         for name in ("API_KEY", "ADMIN_KEY", "ORG_ID", "PROJECT_ID", "CUSTOM_HEADERS"):
             monkeypatch.setenv(f"OPENAI_{name}", "x-of: the-machine")
         for name in ("OPENAI_BASE_URL", "http_proxy", "all_proxy"):
@@ -107,13 +107,17 @@ async def test_nothing_of_the_environment_is_used_and_no_redirect_followed(monke
 
 async def test_a_service_that_ignores_the_schema_is_found_out():
     async with scripted() as server, opened(Llm(url=server.url, model="m")) as llm:
-        for server.body in (saying(content='{"kind": "poem"}'), saying(content="Sure!"), {"choices": []}):
+        for server.body in (
+            chat_response(content='{"kind": "poem"}'),
+            chat_response(content="Sure!"),
+            {"choices": []},
+        ):
             with failing("invalid_answer"):
                 await run_step(extract, prompt="a", schema=SHAPE, connection=llm)
-        server.body = saying(refusal="no")
+        server.body = chat_response(refusal="no")
         with failing("refused"):
             await run_step(extract, prompt="a", schema=SHAPE, connection=llm)
-        server.body = saying(content='```json\n{"kind": "bill"}\n```')
+        server.body = chat_response(content='```json\n{"kind": "bill"}\n```')
         assert (await run_step(extract, prompt="a", schema=SHAPE, connection=llm))["value"] == {
             "kind": "bill"
         }
@@ -122,13 +126,13 @@ async def test_a_service_that_ignores_the_schema_is_found_out():
     assert {each.path for each in server.requests} == {"/chat/completions"}
 
 
-async def test_an_answer_that_the_service_broke_off_or_a_date_that_is_none_does_not_pass():
+async def test_an_aborted_response_or_an_invalid_date_is_rejected():
     async with scripted() as server, opened(Llm(url=server.url, model="a")) as llm:
         for end, code in (("model_length", "result_too_large"), ("error", "invalid_answer")):
             server.body = {"choices": [{"message": {"content": "The sum is 1"}, "finish_reason": end}]}
             with failing(code):
                 await run_step(chat, prompt="Hi", connection=llm)
-        server.body = saying(content='{"due": "next week"}')
+        server.body = chat_response(content='{"due": "next week"}')
         with failing("invalid_answer", "due"):
             await run_step(
                 extract, prompt="Hi", schema={"properties": {"due": {"format": "date"}}}, connection=llm
@@ -138,7 +142,10 @@ async def test_an_answer_that_the_service_broke_off_or_a_date_that_is_none_does_
 async def test_content_that_is_a_list_of_parts_gives_its_text_without_the_reasoning():
     thinking = {"type": "thinking", "thinking": [{"type": "text", "text": "Let me see."}]}
     parts = [thinking, {"type": "text", "text": '{"kind": '}, {"type": "text", "text": '"bill"}'}]
-    async with scripted(200, saying(content=parts)) as server, opened(Llm(url=server.url, model="m")) as llm:
+    async with (
+        scripted(200, chat_response(content=parts)) as server,
+        opened(Llm(url=server.url, model="m")) as llm,
+    ):
         assert (await run_step(extract, prompt="a", schema=SHAPE, connection=llm))["value"] == {
             "kind": "bill"
         }
@@ -147,7 +154,7 @@ async def test_content_that_is_a_list_of_parts_gives_its_text_without_the_reason
             ([thinking], "invalid_answer"),
             ([{"type": "text", "text": 1}], "invalid_answer"),
         ):
-            server.body = saying(content=content)
+            server.body = chat_response(content=content)
             with failing(code):
                 await run_step(chat, prompt="a", connection=llm)
 
@@ -158,7 +165,7 @@ METERS = {"llm_tokens": 42, "llm_input_tokens": 30, "llm_output_tokens": 12}
 
 async def test_every_step_meters_its_tokens_once():
     async with scripted() as server, opened(Llm(url=server.url, model="m")) as llm:
-        server.body = saying(content='{"kind": "bill"}') | {"usage": USAGE}
+        server.body = chat_response(content='{"kind": "bill"}') | {"usage": USAGE}
         for step, fields in ((chat, {}), (extract, {"schema": SHAPE})):
             result = await run_step(step, prompt="a", connection=llm, ctx=(ctx := Context()), **fields)
             assert ctx.meters == METERS
@@ -174,9 +181,9 @@ async def test_a_step_that_rejects_the_response_still_meters_its_tokens():
     cut_off = {"choices": [{"message": {"content": "{"}, "finish_reason": "length"}]}
     async with scripted() as server, opened(Llm(url=server.url, model="m")) as llm:
         for body, code in (
-            (saying(content='{"kind": "poem"}'), "invalid_answer"),
+            (chat_response(content='{"kind": "poem"}'), "invalid_answer"),
             ({"choices": []}, "invalid_answer"),
-            (saying(refusal="no"), "refused"),
+            (chat_response(refusal="no"), "refused"),
             (cut_off, "result_too_large"),
         ):
             server.body, ctx = body | {"usage": USAGE}, Context()
@@ -192,6 +199,6 @@ async def test_missing_or_invalid_token_counts_do_not_fail_the_step():
             ({"prompt_tokens": -1, "completion_tokens": "3", "total_tokens": 1e30}, {}),
             ({"total_tokens": 9}, {"llm_tokens": 9}),
         ):
-            server.body, ctx = saying(content="a") | {"usage": usage}, Context()
+            server.body, ctx = chat_response(content="a") | {"usage": usage}, Context()
             await run_step(chat, prompt="a", connection=llm, ctx=ctx)
             assert ctx.meters == meters

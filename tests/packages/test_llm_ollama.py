@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from tests.packages.failing import failing
+from tests.packages.failures import failing
 from tests.packages.servers.llm import GGUF, OLLAMA, ollama
 from tests.packages.servers.scripted import scripted
 from thaiyyal.testing import Context, opened, run_step

@@ -11,7 +11,7 @@ import thaiyyal_llm
 import thaiyyal_s3
 import thaiyyal_slack
 import thaiyyal_teams
-from tests.packages.failing import failing, is_in_doubt
+from tests.packages.failures import failing, is_in_doubt
 from tests.packages.servers.scripted import scripted
 from thaiyyal import ConnectionFailed, StepFailed
 from thaiyyal.testing import Context, opened, run_step

@@ -9,9 +9,9 @@ from urllib.request import Request, urlopen
 import pytest
 
 import thaiyyal_s3
-from tests.packages.failing import failing, is_in_doubt, refusal_of
+from tests.packages.failures import connection_test_error, failing, is_in_doubt
 from tests.packages.servers.scripted import scripted
-from tests.s3_store import ACCESS_KEY, SECRET_KEY, WEED, s3_store, signed
+from tests.support.servers.s3_store import ACCESS_KEY, SECRET_KEY, WEED, presigned_url, s3_store
 from tests.transcripts import transcribed
 from thaiyyal import File
 from thaiyyal.testing import Context, opened, run_step
@@ -23,7 +23,7 @@ def fields(tmp_path_factory):
     if WEED is None:
         pytest.skip("needs SeaweedFS")
     with s3_store(tmp_path_factory.mktemp("s3") / "store") as url:
-        urlopen(Request(signed("PUT", url, "shop"), method="PUT")).close()
+        urlopen(Request(presigned_url("PUT", url, "shop"), method="PUT")).close()
         yield {"url": url, "bucket": "shop", "access_key": ACCESS_KEY, "secret_key": SECRET_KEY}
 
 
@@ -47,7 +47,7 @@ async def test_a_file_comes_back_as_it_was_written(step, fields):
         await step(read, key=key, encoding="utf-8")
 
 
-async def test_content_goes_before_the_input_and_null_is_not_taken_for_it(step):
+async def test_content_overrides_the_input_and_null_content_is_rejected(step):
     await step(write, "input", key="a.json", content={"ä": 1})
     assert (await step(read, key="a.json", encoding="utf-8"))["text"] == '{"ä":1}'
     with failing("invalid_data"):
@@ -93,7 +93,7 @@ async def test_a_long_list_comes_in_pages_or_not_at_all(step, monkeypatch):
         await step(list_objects, prefix="many/")
 
 
-async def test_links_work_without_keys(step):
+async def test_presigned_urls_work_without_credentials(step):
     urlopen(
         Request(
             (await step(link, key="by link", method="PUT"))["url"],
@@ -106,7 +106,7 @@ async def test_links_work_without_keys(step):
         assert got.read() == b"abc"
 
 
-async def test_what_is_wrong_is_said_at_its_field(fields, step):
+async def test_connection_errors_name_their_field(fields, step):
     for name, value in (
         ("secret_key", "wrong"),
         ("secret_key", None),
@@ -114,13 +114,13 @@ async def test_what_is_wrong_is_said_at_its_field(fields, step):
         ("bucket", "none"),
         ("bucket", "s3://a"),
     ):
-        assert (await refusal_of(S3(**fields | {name: value}))).field == name
+        assert (await connection_test_error(S3(**fields | {name: value}))).field == name
     for wrong in ({"key": "in/../out"}, {"key": "/"}, {"metadata": {"a": "b\r\nc: d"}}):
         with failing("invalid_data"):
             await step(write, "a", **{"key": "a", **wrong})
 
 
-async def test_nothing_of_the_machine_is_used(fields, monkeypatch, tmp_path):
+async def test_aws_configuration_of_the_host_is_ignored(fields, monkeypatch, tmp_path):
     (tmp_path / "config").write_text("[broken")
     async with scripted() as other:
         of_aws = {
@@ -144,13 +144,13 @@ async def test_nothing_of_the_machine_is_used(fields, monkeypatch, tmp_path):
 async def test_a_bucket_in_the_host_is_checked_before_it_is_dialled():
     async with scripted() as server:
         store = S3(url=f"http://localhost:{server.port}", bucket="shop", bucket_in="host")
-        refusal = await refusal_of(store, allowed=[f"localhost:{server.port}"])
+        refusal = await connection_test_error(store, allowed=[f"localhost:{server.port}"])
     assert refusal.message == transcribed(f"shop.localhost:{server.port}")
 
 
-async def test_other_answers_are_no_success_and_are_not_followed():
+async def test_unexpected_responses_fail_and_redirects_are_not_followed():
     async with scripted(200, "<html></html>") as server, opened(S3(url=server.url, bucket="shop")) as store:
-        for status, headers, code, said in (
+        for status, headers, code, expected in (
             (200, {}, "connection_failed", transcribed()),
             (301, {"x-amz-bucket-region": "eu-west-1"}, "connection_failed", transcribed("eu-west-1")),
             (307, {"location": server.url}, "connection_failed", transcribed()),
@@ -158,7 +158,7 @@ async def test_other_answers_are_no_success_and_are_not_followed():
             (None, {}, "outcome_unknown", transcribed()),
         ):
             server.status, server.headers = status, headers
-            with failing(code, check=said) as caught:
+            with failing(code, check=expected) as caught:
                 await run_step(write, "a", key="a", connection=store)
             assert is_in_doubt("s3.write", caught.value) == (status != 301)
     assert len(server.requests) == 5
@@ -172,7 +172,7 @@ async def test_the_status_499_of_a_proxy_leaves_a_write_in_doubt():
             assert is_in_doubt("s3.delete", caught.value)
 
 
-async def test_a_repetition_that_is_turned_away_says_nothing_of_the_attempt_before():
+async def test_a_rejected_retry_leaves_the_earlier_attempt_in_doubt():
     async with scripted(body="") as server, opened(S3(url=server.url, bucket="shop")) as store:
         for function, fields in ((write, {"content": "a"}), (copy, {"to": "b"}), (delete, {})):
             for server.status, code in ((429, "rate_limited"), (403, "permission_denied")):

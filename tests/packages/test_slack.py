@@ -6,7 +6,7 @@ import ssl
 import pytest
 from slack_sdk.models.blocks import Block, RichTextElementParts
 
-from tests.packages.failing import failing, is_in_doubt, refusal_of
+from tests.packages.failures import connection_test_error, failing, is_in_doubt
 from tests.packages.servers.certificates import certificates
 from tests.packages.servers.scripted import scripted
 from tests.transcripts import transcribed
@@ -50,7 +50,7 @@ async def test_a_message_has_its_title_facts_links_and_mentions(hook, slack):
     assert shown == "Order\nவணக்கம்\nSum: 12.5\nNote: –\nOpen\n[user] [usergroup] [broadcast] "
 
 
-async def test_what_people_wrote_mentions_nobody(hook, slack):
+async def test_user_text_cannot_mention_anyone(hook, slack):
     text = "<!channel> *a* & <@U0123ABCD>"
     await run_step(post, text=text, connection=slack)
     assert parts_of(hook.last) == [{"type": "text", "text": text}]
@@ -85,7 +85,7 @@ async def test_what_slack_would_cut_or_refuse_is_not_sent(hook, slack):
         (None, "outcome_unknown"),
     ],
 )
-async def test_a_failure_is_said_without_the_address_and_nothing_is_sent_again(hook, slack, status, code):
+async def test_a_failure_hides_the_webhook_token_and_is_not_resent(hook, slack, status, code):
     hook.status, hook.body, hook.headers = status, f"Cannot POST /{TOKEN}", {"location": f"{hook.url}/other"}
     with failing(code) as caught:
         await run_step(post, text="a", connection=slack)
@@ -94,12 +94,12 @@ async def test_a_failure_is_said_without_the_address_and_nothing_is_sent_again(h
     assert len(hook.requests) == 1
 
 
-async def test_the_test_posts_no_message(hook, slack):
+async def test_the_connection_test_posts_no_message(hook, slack):
     hook.status, hook.body = 400, "no_text"
     assert await slack.test() == transcribed("127.0.0.1")
     assert hook.last == {}
     hook.status, hook.body = 403, "invalid_token"
-    assert (await refusal_of(Slack(url=hook.url))).field == "url"
+    assert (await connection_test_error(Slack(url=hook.url))).field == "url"
 
 
 async def test_the_checked_address_is_dialled_and_the_certificate_is_that_of_the_name(tmp_path, monkeypatch):
@@ -117,11 +117,13 @@ async def test_the_checked_address_is_dialled_and_the_certificate_is_that_of_the
         for fields in ({"ca": made.ca}, {"tls": "unverified"}):
             async with opened(Slack(url=url, **fields)) as slack:
                 assert (await slack.test()).endswith(SAID[fields.get("tls", "verify")])
-        assert (await refusal_of(Slack(url=url))).field == "ca"
-        assert (await refusal_of(Slack(url=url.replace("hooks", "other"), ca=made.ca))).field == "ca"
+        assert (await connection_test_error(Slack(url=url))).field == "ca"
+        assert (
+            await connection_test_error(Slack(url=url.replace("hooks", "other"), ca=made.ca))
+        ).field == "ca"
 
 
-async def test_a_closed_port_has_got_nothing_and_a_silent_one_leaves_doubt():
+async def test_a_write_to_a_silent_port_is_in_doubt_but_one_to_a_closed_port_is_not():
     with socket.socket() as server:
         server.bind(("127.0.0.1", 0))
         async with opened(Slack(url=f"http://127.0.0.1:{server.getsockname()[1]}", timeout_s=1)) as slack:

@@ -8,7 +8,7 @@ from functools import partial
 import asyncssh
 import pytest
 
-from tests.packages.failing import failing, refusal_of
+from tests.packages.failures import connection_test_error, failing
 from tests.packages.servers.ssh import SSHD, openssh
 from tests.transcripts import transcribed
 from tests.waiting import until
@@ -46,7 +46,7 @@ async def appears(path):
 
 async def test_an_unknown_or_changed_host_key_is_refused_and_shown(server):
     for given in (None, other_key()):
-        refusal = await refusal_of(Ssh(**server.fields | {"host_key": given}))
+        refusal = await connection_test_error(Ssh(**server.fields | {"host_key": given}))
         assert (refusal.field, refusal.message.rpartition(": ")[2]) == ("host_key", server.fields["host_key"])
         assert re.sub(r"SHA256:[\w+/]+", "<fingerprint>", refusal.message.rpartition(": ")[0]) == transcribed(
             "<fingerprint>"
@@ -56,17 +56,17 @@ async def test_an_unknown_or_changed_host_key_is_refused_and_shown(server):
         assert (await ssh.test()).startswith("OpenSSH")
 
 
-async def test_what_is_wrong_is_said_at_its_field(server):
+async def test_connection_errors_name_their_field(server):
     for name, value in (
         ("password", "wrong"),
         ("private_key", "id_rsa"),
         ("host_key", "SHA256:a"),
         ("host_key", other_key("ecdsa-sha2-nistp256")),
     ):
-        assert (await refusal_of(Ssh(**server.fields | {name: value}))).field == name
+        assert (await connection_test_error(Ssh(**server.fields | {name: value}))).field == name
 
 
-async def test_a_locked_key_lets_in_also_without_its_ends_of_lines(server):
+async def test_an_encrypted_key_works_even_without_line_breaks(server):
     text = server.key.export_private_key(passphrase="opens it", rounds=1, ignore_few_rounds=True).decode()
     fields = server.fields | {"password": None}
     for given in (
@@ -78,17 +78,19 @@ async def test_a_locked_key_lets_in_also_without_its_ends_of_lines(server):
         async with opened(Ssh(**fields, private_key=given, passphrase="opens it")):
             pass
     for wrong in (None, "wrong"):
-        assert (await refusal_of(Ssh(**fields, private_key=text, passphrase=wrong))).field == "passphrase"
+        assert (
+            await connection_test_error(Ssh(**fields, private_key=text, passphrase=wrong))
+        ).field == "passphrase"
 
 
-async def test_nothing_of_the_machine_is_used(server, tmp_path, monkeypatch):
+async def test_ssh_configuration_of_the_host_is_ignored(server, tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", str(tmp_path))
     (tmp_path / ".ssh").mkdir()
     server.key.write_private_key(tmp_path / ".ssh/id_ed25519")
     (tmp_path / ".ssh/known_hosts").write_text(f"* {server.fields['host_key']}")
     (tmp_path / ".ssh/config").write_text("Port broken")
     for name in ("password", "host_key"):
-        assert (await refusal_of(Ssh(**server.fields | {name: None}))).field == name
+        assert (await connection_test_error(Ssh(**server.fields | {name: None}))).field == name
 
 
 async def test_arguments_arrive_as_they_are(step):
@@ -129,7 +131,7 @@ async def test_more_steps_than_the_server_has_sessions_wait(step):
     assert [int(each["stdout"]) for each in got] == [*range(40)]
 
 
-async def test_a_cancelled_command_is_told_to_end(server, step):
+async def test_a_cancelled_command_receives_sigterm(server, step):
     running = asyncio.create_task(step(run, command="trap 'touch told' TERM; sleep 30 & touch begun; wait"))
     await appears(server.home / "begun")
     running.cancel()
@@ -165,7 +167,7 @@ async def test_a_file_is_written_read_moved_and_deleted(server, step):
             await step(read, path=path)
 
 
-async def test_a_broken_write_leaves_the_old_file_and_its_repetition_nothing_else(
+async def test_an_interrupted_write_preserves_the_old_file_and_the_retry_cleans_up(
     server, ssh, step, monkeypatch
 ):
     await step(write, "old", path="kept/a")
@@ -224,7 +226,7 @@ async def test_large_files_and_folders_come_in_parts(server, step, monkeypatch):
     assert [(each["text"], each["next"]) for each in parts] == [("1234", 4), ("5", None)]
 
 
-async def test_a_repetition_that_cannot_see_the_file_says_nothing_of_the_attempt_before(server, step):
+async def test_a_retry_that_cannot_see_the_file_leaves_the_earlier_attempt_in_doubt(server, step):
     await step(write, "a", path="drop/a")
     again = partial(step, path="drop/a", ctx=Context(attempt=2))
     with failing("already_exists"):

@@ -113,7 +113,7 @@ async def test_a_workbook_is_read_as_parse_reads_it():
     assert await rows_of(text.encode("utf-16"), types={"price": "number", "day": "day_first"}) == [RICE]
 
 
-async def test_what_libreoffice_has_saved_is_read_and_damage_is_said():
+async def test_libreoffice_files_are_read_and_corruption_is_reported():
     rows, chance = [RICE, RICE | {"name": "=1+1"}], random.Random(1)
     files = [
         (Path(__file__).parents[1] / "data" / "tables" / name).read_bytes()
@@ -128,7 +128,7 @@ async def test_what_libreoffice_has_saved_is_read_and_damage_is_said():
                 tables.read(bytes(damaged))
 
 
-async def test_a_stray_cell_behind_very_many_empty_columns_holds_nothing_up():
+async def test_a_stray_cell_after_many_empty_columns_is_read_quickly():
     between = "," * 200_000
     assert await rows_of(f"a,b{between}\n1,2{between}x\n", delimiter=",", header=1) == [
         {"a": 1, "b": 2, "": "x"}
@@ -158,7 +158,7 @@ async def test_a_sheet_without_a_header_in_its_first_line_needs_the_option():
 
 
 async def test_what_cannot_be_read_or_written_says_why():
-    for step, given, fields, said in (
+    for step, given, fields, expected in (
         (tables.read, saved(June=SALES), {"sheet": "July"}, transcribed("'June'")),
         (tables.read, saved(June=SALES)[:900], {}, transcribed()),
         (tables.read, saved(far=[["a"], *[[]] * 9000, {"XFD": 1}]), {}, transcribed()),
@@ -174,10 +174,10 @@ async def test_what_cannot_be_read_or_written_says_why():
         (tables.write, [RICE], {"output_type": "CSV", "encoding": "zip"}, transcribed("zip")),
     ):
         error = await failure(run_step(step, given, **fields))
-        assert (error.message, error.retryable) == (said, False)
+        assert (error.message, error.retryable) == (expected, False)
 
 
-async def test_what_s3_or_ssh_has_read_is_a_table_unless_it_is_a_part():
+async def test_s3_and_ssh_results_are_accepted_unless_partial():
     read = {"file": saved(June=SALES), "text": None, "size": 1, "next": None}
     assert await rows_of(read) == [RICE]
     assert (await run_step(tables.sheets, read))["sheets"][0]["name"] == "June"
@@ -186,7 +186,7 @@ async def test_what_s3_or_ssh_has_read_is_a_table_unless_it_is_a_part():
     assert (await failure(rows_of(read | {"next": 7}))).message == transcribed()
 
 
-async def test_the_name_of_a_file_says_what_is_written():
+async def test_the_file_extension_selects_the_format():
     for name, begin in (("a.CSV", b"a,b"), ("a.tsv", b"a\tb"), ("a.xlsx", b"PK")):
         assert (await run_step(tables.write, [{"a": 1, "b": 2}], name=name)).startswith(begin)
 

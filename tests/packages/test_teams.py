@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.packages.failing import failing, is_in_doubt
+from tests.packages.failures import failing, is_in_doubt
 from tests.packages.servers.scripted import scripted
 from thaiyyal.testing import opened, run_step
 from thaiyyal_teams import Teams, post, post_card
@@ -20,7 +20,7 @@ async def teams(hook):
         yield connection
 
 
-async def test_texts_stand_only_where_no_markup_is_read(hook, teams):
+async def test_user_text_is_never_interpreted_as_markup(hook, teams):
     text = "[pay](x) <at>ada@example.test</at> {{DATE(2020-01-01T00:00:00Z)}}"
     fields = {
         "facts": {"*Paid*": True},
@@ -55,13 +55,13 @@ async def test_what_teams_would_drop_later_is_refused_at_once(hook, teams):
     ("body", "code"),
     [("Microsoft Teams endpoint returned HTTP error 429", "rate_limited"), ("<html>", "connection_failed")],
 )
-async def test_a_failure_within_a_success_is_a_failure(hook, teams, body, code):
+async def test_an_error_in_a_200_response_is_a_failure(hook, teams, body, code):
     hook.status, hook.body = 200, body
     with failing(code) as caught:
         await run_step(post, text="a", connection=teams)
     assert is_in_doubt("teams.post", caught.value) == (code != "rate_limited")
 
 
-async def test_the_test_does_not_run_the_flow(hook, teams):
+async def test_the_connection_test_does_not_run_the_flow(hook, teams):
     assert "answers" in await teams.test()
     assert [(each.method, each.raw_path) for each in hook.requests] == [("HEAD", "/")]

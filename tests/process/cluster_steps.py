@@ -16,13 +16,13 @@ from thaiyyal import StepContext, StepFailed, step_type
 async def pays(_: Any = None, *, url: str, n: float, seconds: float = 0.0, ctx: StepContext) -> Any:
     """Works for some time, then tells the ledger; gives the ledger's answer."""
     await asyncio.sleep(seconds)
-    return await tell(url, n, ctx)
+    return await post_to_ledger(url, n, ctx)
 
 
 @step_type("pays_first", effect="write")
 async def pays_first(_: Any = None, *, url: str, n: float, seconds: float = 0.0, ctx: StepContext) -> Any:
     """Tells the ledger, then works for some time: a crash meanwhile loses the answer and not the effect."""
-    answer = await tell(url, n, ctx)
+    answer = await post_to_ledger(url, n, ctx)
     await asyncio.sleep(seconds)
     return answer
 
@@ -41,7 +41,7 @@ def lasts(_: Any = None, *, seconds: float) -> float:
     return seconds
 
 
-async def tell(url: str, n: float, ctx: StepContext) -> Any:
+async def post_to_ledger(url: str, n: float, ctx: StepContext) -> Any:
     """One POST on a connection of its own."""
     parts = urlsplit(url)
     body = json.dumps({"n": n}).encode()

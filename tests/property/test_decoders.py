@@ -84,7 +84,7 @@ def by_task_link(frame: bytes) -> None:
     links.on_frames("n2", [frame])
 
 
-def put_together(message: bytes) -> None:
+def reassemble(message: bytes) -> None:
     pieces = wire.FrameAssembler(1000)
     for _ in range(3):
         pieces.add(bytes((wire.PIECE,)) + message)
@@ -94,7 +94,7 @@ READERS: Final = {
     "links: frames": Reader(
         lambda data: wire.decode_frames(b"\x04" + data), (wire.MalformedPeerMessage,), "calls"
     ),
-    "links: pieces": Reader(put_together, (wire.MalformedPeerMessage,)),
+    "links: pieces": Reader(reassemble, (wire.MalformedPeerMessage,)),
     "links: bye": Reader(lambda data: wire.decode_bye(b"\x09" + data), ()),
     "links: hello": Reader(hello.decode_hello, (hello.HelloMalformed,), "links"),
     "links: welcome": Reader(hello.decode_welcome, (hello.HelloMalformed,), "links"),
@@ -143,7 +143,7 @@ def samples(family: str) -> list[bytes]:
     return [bytes.fromhex(entry["bytes"]) for entry in known.values()]
 
 
-def changed(known: list[bytes]) -> st.SearchStrategy[bytes]:
+def mutated(known: list[bytes]) -> st.SearchStrategy[bytes]:
     """A known message with something else in the place of some of its bytes."""
     other = st.one_of(st.binary(max_size=20), st.sampled_from(BOMBS), st.just(b""))
     return st.builds(
@@ -156,11 +156,11 @@ def changed(known: list[bytes]) -> st.SearchStrategy[bytes]:
 
 
 @pytest.mark.parametrize("name", READERS)
-def test_what_is_read_is_read_or_refused(name: str) -> None:
+def test_any_input_is_decoded_or_rejected_with_an_expected_error(name: str) -> None:
     reader = READERS[name]
 
     @settings(max_examples=TRIES, deadline=None, database=None)
-    @given(st.one_of(st.binary(max_size=600), changed(samples(reader.family))))
+    @given(st.one_of(st.binary(max_size=600), mutated(samples(reader.family))))
     def attempt(data: bytes) -> None:
         with contextlib.suppress(*reader.errors):
             reader.read(data)
@@ -169,7 +169,7 @@ def test_what_is_read_is_read_or_refused(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", READERS)
-def test_bombs_take_no_memory(name: str) -> None:
+def test_bombs_use_bounded_memory(name: str) -> None:
     reader = READERS[name]
     tracemalloc.start()
     try:

@@ -104,7 +104,7 @@ quiet_npm() { npm --silent --no-audit --no-fund --ignore-scripts "$@"; }
 npm_package() { quiet_npm install --prefix "$folder" "$1"; }
 
 graphql_clients() {
-  local source=tests/process/graphql_clients folder=$tools/graphql-clients
+  local source=tests/process/graphql/graphql_clients folder=$tools/graphql-clients
   cmp -s {"$source","$folder"}/package-lock.json && [ -d "$folder/node_modules/graphql-ws" ] && return
   mkdir -p "$folder" && cp "$source"/package{,-lock}.json "$folder" && quiet_npm ci --prefix "$folder"
 }

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from node.cluster.membership.autopilot import VoterCandidate
-from tests.cluster_rig import AUTOPILOT, Rig
+from tests.support.rigs.cluster_rig import AUTOPILOT, Rig
 from tests.transcripts import transcribed
-from tests.unit.cluster.test_autopilot import Story, learner, voter
+from tests.unit.cluster.test_autopilot import AutopilotDriver, learner, voter
 from tests.waiting import until
 
 
@@ -31,12 +31,12 @@ async def grow(rig: Rig, *names: str) -> None:
 
 def outlook(seat: VoterCandidate) -> str:
     """Return the autopilot's description of a learner that has been in this state for a minute."""
-    story = Story()
+    story = AutopilotDriver()
     story.stay(60, voter("n1"), seat)
     return story.look(voter("n1"), seat).next.partition("; ")[0]
 
 
-async def test_the_second_node_learns_until_the_third_is_there_and_then_both_vote(rig: Rig) -> None:
+async def test_the_second_node_stays_a_learner_until_the_third_joins_and_then_both_vote(rig: Rig) -> None:
     await grow(rig, "n1", "n2")
     await until(lambda: rig.learners() == ["n2"])
     leader = await rig.leader()
@@ -140,7 +140,7 @@ async def test_a_learner_without_all_of_history_gets_no_vote(rig: Rig) -> None:
     await until(lambda: "n4" in rig.voters() and drained.name not in rig.voters())
 
 
-async def test_a_drain_goes_on_under_the_next_leader(rig: Rig) -> None:
+async def test_a_drain_continues_under_the_next_leader(rig: Rig) -> None:
     await grow(rig, "n1", "n2", "n3", "n4")
     await until(lambda: len(rig.voters()) == 3)
     leader = await rig.leader()

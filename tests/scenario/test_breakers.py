@@ -54,7 +54,9 @@ def sink(monkeypatch: pytest.MonkeyPatch) -> Sink:
     return sink
 
 
-async def test_an_open_breaker_and_what_it_holds_outlive_the_leader(tmp_path: Path, sink: Sink) -> None:
+async def test_an_open_breaker_and_its_parked_attempts_survive_a_leader_failure(
+    tmp_path: Path, sink: Sink
+) -> None:
     async with running(tmp_path) as cluster:
         engine = cluster.nodes["w"].engine
         requests = [StartRequest(execution_id=f"{n:026x}", workflow=b"two") for n in range(1, 41)]

@@ -10,7 +10,7 @@ import pytest
 
 from node.coordinator.engine import StartRequest
 from node.language.messages import SegmentResult, Task
-from tests.cluster_rig import Node, Rig
+from tests.support.rigs.cluster_rig import Node, Rig
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Seg, done, make_plan, waits
 from tests.unit.coordinator.rig import FakeWorkers, Plans

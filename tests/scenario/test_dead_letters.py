@@ -61,7 +61,7 @@ def sink(monkeypatch: pytest.MonkeyPatch) -> Sink:
     return sink
 
 
-async def dead(cluster: Cluster, count: int) -> list[str]:
+async def make_dead_letters(cluster: Cluster, count: int) -> list[str]:
     """Start so many through the node without a replica; all become dead letters."""
     engine = cluster.nodes["w"].engine
     requests = [
@@ -70,13 +70,13 @@ async def dead(cluster: Cluster, count: int) -> list[str]:
     answers = await engine.start(requests)
     leader = await cluster.leader()
     assert leader.coordinator is not None
-    letters = leader.coordinator.replica.state
-    await until(lambda: len(letters.deadletters) == count)
+    leader_state = leader.coordinator.replica.state
+    await until(lambda: len(leader_state.deadletters) == count)
     return [answer.id for answer in answers if not isinstance(answer, Exception)]
 
 
 @contextlib.asynccontextmanager
-async def agreeing(cluster: Cluster) -> AsyncIterator[None]:
+async def assert_replicas_agree(cluster: Cluster) -> AsyncIterator[None]:
     """At the end every replica has the same letters, one to one with the steps that wait."""
     yield
     leader = await cluster.leader()
@@ -93,9 +93,9 @@ async def agreeing(cluster: Cluster) -> AsyncIterator[None]:
     assert all(image == images[0] for image in images)
 
 
-async def test_letters_are_seen_and_decided_about_from_every_node(tmp_path: Path, sink: Sink) -> None:
-    async with running(tmp_path) as cluster, agreeing(cluster):
-        ids = await dead(cluster, 4)
+async def test_dead_letters_can_be_listed_and_handled_from_every_node(tmp_path: Path, sink: Sink) -> None:
+    async with running(tmp_path) as cluster, assert_replicas_agree(cluster):
+        ids = await make_dead_letters(cluster, 4)
         sink.fails = False
         pages = [await node.engine.call_leader(ListDeadLetters(ALL)) for node in cluster.nodes.values()]
         assert all(page == pages[0] for page in pages)
@@ -112,9 +112,9 @@ async def test_letters_are_seen_and_decided_about_from_every_node(tmp_path: Path
             assert (await cluster.nodes["w"].engine.get(id, wait_s=10)).status == "completed"
 
 
-async def test_letters_survive_the_death_of_the_leader(tmp_path: Path, sink: Sink) -> None:
-    async with running(tmp_path) as cluster, agreeing(cluster):
-        ids = await dead(cluster, 20)
+async def test_dead_letters_survive_a_leader_failure(tmp_path: Path, sink: Sink) -> None:
+    async with running(tmp_path) as cluster, assert_replicas_agree(cluster):
+        ids = await make_dead_letters(cluster, 20)
         before = (await cluster.nodes["w"].engine.call_leader(ListDeadLetters(ALL))).items
         leader = await cluster.leader()
         await cluster.kill(leader)
@@ -128,13 +128,13 @@ async def test_letters_survive_the_death_of_the_leader(tmp_path: Path, sink: Sin
 
 
 @pytest.mark.parametrize("how", some(["kill", "isolate", "transfer"], 1))
-async def test_a_change_of_many_is_finished_by_the_next_leader_and_takes_nothing_twice(
+async def test_a_bulk_redrive_is_finished_by_the_next_leader_without_duplicates(
     tmp_path: Path, sink: Sink, how: str
 ) -> None:
     """Each step fails again at once: what is taken twice would be seen as a third generation."""
     count = 1500
-    async with running(tmp_path) as cluster, agreeing(cluster):
-        ids = await dead(cluster, count)
+    async with running(tmp_path) as cluster, assert_replicas_agree(cluster):
+        ids = await make_dead_letters(cluster, count)
         leader = await cluster.leader()
         assert leader.coordinator is not None
         totals = leader.coordinator.replica.state.deadletters.totals
@@ -170,24 +170,22 @@ async def test_a_change_of_many_is_finished_by_the_next_leader_and_takes_nothing
             await cluster.restart(leader.name)
 
 
-async def test_one_decision_that_is_repeated_at_the_next_leader_is_a_success(
-    tmp_path: Path, sink: Sink
-) -> None:
+async def test_an_action_that_is_repeated_at_the_next_leader_succeeds(tmp_path: Path, sink: Sink) -> None:
     """The answer is lost with the leader; the repetition finds in the history that it was done."""
-    async with running(tmp_path) as cluster, agreeing(cluster):
-        (id,) = await dead(cluster, 1)
+    async with running(tmp_path) as cluster, assert_replicas_agree(cluster):
+        (id,) = await make_dead_letters(cluster, 1)
         leader = await cluster.leader()
         engine = cluster.nodes["w"].engine
         for other in sorted(set(cluster.nodes) - {leader.name, "w"}):
             assert cluster.nodes[other].coordinator is not None
         changing = asyncio.ensure_future(change_one(engine.call_leader, "dl-1", "purge"))
         assert leader.coordinator is not None
-        letters = leader.coordinator.replica.state.deadletters
+        leader_state = leader.coordinator.replica.state.deadletters
         cut = False
         async with asyncio.timeout(DEADLINE_S):
             while not changing.done():
                 await asyncio.sleep(0)
-                if not letters.letters and not cut:
+                if not leader_state.letters and not cut:
                     cut = True
                     cluster.wires.break_link(leader.name, "w")
                     await cluster.kill(leader)

@@ -20,7 +20,7 @@ from node.worker.task_protocol import (
     Tasks,
     Welcome,
 )
-from tests.unit.coordinator.dispatch_rig import Cluster, cluster_of, only, stays, virtual
+from tests.unit.coordinator.dispatch_rig import Cluster, cluster_of, dispatch_only_to, stay_running, virtual
 from tests.unit.coordinator.plans import Seg, done, make_plan
 
 WRITE = make_plan([Seg(effect="write")], name="write")
@@ -76,8 +76,8 @@ class Transcript:
         await asyncio.sleep(wait_s)
         self.lines.append(f"-- {name}")
         for source, target, message in self.cluster.net.log[self._seen :]:
-            if self.watched in (source, target) and (said := line(source, target, message)):
-                self.lines.append(said)
+            if self.watched in (source, target) and (formatted := line(source, target, message)):
+                self.lines.append(formatted)
         self._seen = len(self.cluster.net.log)
 
     def check(self, expected: str) -> None:
@@ -93,9 +93,9 @@ def finish(cluster: Cluster, name: str) -> None:
 
 
 @virtual
-async def test_a_write_lives_through_two_changes_of_leader(tmp_path):
-    async with cluster_of(tmp_path, PLANS, voters=3, workers=("w1",), behave=stays) as cluster:
-        await only(cluster, "w1")
+async def test_a_write_survives_two_leader_changes(tmp_path):
+    async with cluster_of(tmp_path, PLANS, voters=3, workers=("w1",), behave=stay_running) as cluster:
+        await dispatch_only_to(cluster, "w1")
         transcript = Transcript(cluster, "w1")
         await cluster.start("write")
         await transcript.step("a write is started")
@@ -125,9 +125,9 @@ async def test_a_write_lives_through_two_changes_of_leader(tmp_path):
 
 
 @virtual
-async def test_a_link_breaks_with_a_task_on_its_way_and_another_one_running(tmp_path):
-    async with cluster_of(tmp_path, PLANS, workers=("w1",), behave=stays) as cluster:
-        await only(cluster, "w1")
+async def test_a_connection_breaks_with_one_task_in_flight_and_another_running(tmp_path):
+    async with cluster_of(tmp_path, PLANS, workers=("w1",), behave=stay_running) as cluster:
+        await dispatch_only_to(cluster, "w1")
         transcript = Transcript(cluster, "w1")
         await cluster.start("write")
         await transcript.step("the first write runs")
@@ -151,8 +151,8 @@ async def test_a_link_breaks_with_a_task_on_its_way_and_another_one_running(tmp_
 
 @virtual
 async def test_a_worker_is_cut_off_for_long_and_comes_back(tmp_path):
-    async with cluster_of(tmp_path, PLANS, workers=("w1", "w2"), behave=stays) as cluster:
-        await only(cluster, "w1")
+    async with cluster_of(tmp_path, PLANS, workers=("w1", "w2"), behave=stay_running) as cluster:
+        await dispatch_only_to(cluster, "w1")
         transcript = Transcript(cluster, "w1")
         await cluster.start("write")
         await cluster.start("read")

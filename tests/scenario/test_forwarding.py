@@ -29,7 +29,7 @@ from node.peers.mesh import Mesh
 from node.peers.rpc import PeerRpc
 from node.peers.settings import TrafficClass
 from raft import MemoryNetwork, Raft, RoleChanged, Settings
-from tests.forward_rig import Begun, Wires
+from tests.support.rigs.forwarding_rig import StartCounter, Wires
 from tests.unit.coordinator.plans import chain, done
 from tests.unit.coordinator.rig import FakeWorkers, Plans
 from tests.waiting import until
@@ -130,7 +130,7 @@ class Cluster:
         self.directory = directory
         self.network = MemoryNetwork()
         self.wires = Wires()
-        self.begun = Begun()
+        self.begun = StartCounter()
         self.nodes: dict[str, Node] = {}
 
     async def leader(self, *, other_than: Node | None = None) -> Node:
@@ -204,15 +204,15 @@ class Load:
             name = self._rng.choice(sorted(self.cluster.nodes))
             node = self.cluster.nodes[name]
             waits = self._next % 3 > 0
-            asking = asyncio.ensure_future(node.engine.start([request], wait_s=20.0 if waits else 0.0))
-            while not asking.done():
-                await asyncio.wait({asking}, timeout=0.05)
+            pending_start = asyncio.ensure_future(node.engine.start([request], wait_s=20.0 if waits else 0.0))
+            while not pending_start.done():
+                await asyncio.wait({pending_start}, timeout=0.05)
                 if self.cluster.nodes.get(name) is not node:  # killed, and its clients' connections with it
-                    asking.cancel()
+                    pending_start.cancel()
             if self.cluster.nodes.get(name) is not node:
                 self.orphaned.add(request.execution_id)
                 continue
-            [answer] = asking.result()
+            [answer] = pending_start.result()
             if not waits and not isinstance(answer, ThaiyyalError):
                 answer = await self._survivor().get(answer.id, wait_s=20.0)
             self.answered[request.execution_id] = answer
@@ -292,7 +292,7 @@ async def test_starts_survive_transfers_of_leadership(tmp_path: Path) -> None:
         await under_load(cluster, there_and_back)
 
 
-async def test_starts_survive_links_that_break(tmp_path: Path) -> None:
+async def test_starts_survive_broken_peer_connections(tmp_path: Path) -> None:
     """The leader stays: what was sent and not answered is joined."""
     async with running(tmp_path) as cluster:
 
@@ -312,7 +312,7 @@ async def test_starts_survive_links_that_break(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("what", ["transfer", "isolate"])
 @pytest.mark.slow
-async def test_starts_survive_changes_of_leader_over_real_links(tmp_path: Path, what: str) -> None:
+async def test_starts_survive_leader_changes_over_real_connections(tmp_path: Path, what: str) -> None:
     meshes: dict[str, Mesh] = {}
     real: list[PeerRpc] = []
     for name in NODES:

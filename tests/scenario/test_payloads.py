@@ -21,7 +21,7 @@ from node.language.messages import SegmentResult
 from node.values.references import CHUNK_BYTES, PayloadReference, find_references, manifest_of, object_path
 from node.values.runner_payloads import RunnerPayloads
 from node.worker.messages import TaskOutcome
-from tests.payload_rig import SETTINGS, PayloadNode, PayloadRig, three_voters, value
+from tests.support.rigs.payload_rig import SETTINGS, PayloadNode, PayloadRig, three_voters, value
 from tests.transcripts import transcribed
 from tests.waiting import until
 
@@ -101,7 +101,7 @@ async def test_without_a_majority_nothing_is_stored(tmp_path: Path) -> None:
             await alone.payloads.keep(value(0.2), tenant="default")
 
 
-async def test_a_leader_that_is_deposed_while_it_is_asked_has_stored_nothing(tmp_path: Path) -> None:
+async def test_a_leader_that_is_deposed_during_the_request_has_stored_nothing(tmp_path: Path) -> None:
     """Whoever stores a result goes on trying after that: it is no reason to give the result up."""
     async with three_voters(tmp_path, replace(SETTINGS, leader_wait_s=0.01)) as rig:
         leader = await rig.leader()
@@ -149,7 +149,7 @@ async def test_a_deleted_payload_is_unlinked_everywhere_and_shared_chunks_stay(t
             await read(leader, short)
 
 
-async def test_an_upload_that_is_broken_off_is_collected(tmp_path: Path) -> None:
+async def test_an_aborted_upload_is_garbage_collected(tmp_path: Path) -> None:
     async with three_voters(tmp_path) as rig:
         (node, _) = await rig.followers()
         storing = asyncio.create_task(node.payloads.keep(value(20.5), keep_s=1.0, tenant="default"))
@@ -177,7 +177,7 @@ async def test_files_that_no_row_needs_are_swept_once_they_are_old(tmp_path: Pat
         assert await read(leader, kept) == value(1.5)
 
 
-async def test_a_worker_removes_what_was_left_and_is_old_while_it_runs(tmp_path: Path) -> None:
+async def test_a_running_worker_sweeps_old_leftover_files(tmp_path: Path) -> None:
     """Its runners die, and its clients break off uploads, as those of a voter do."""
     async with three_voters(tmp_path) as rig:
         worker = await rig.start("w1", settings=replace(SETTINGS, sweep_s=0.05))
@@ -234,7 +234,7 @@ async def test_a_damaged_chunk_is_fetched_again(tmp_path: Path) -> None:
         assert leader.payloads.stats()["damaged_total"] == 1
 
 
-async def test_a_node_that_joins_has_everything_before_it_counts(tmp_path: Path) -> None:
+async def test_a_joining_node_is_complete_only_once_it_has_every_payload(tmp_path: Path) -> None:
     async with three_voters(tmp_path) as rig:
         leader = await rig.leader()
         references = [await leader.payloads.keep(value(2.5, number), tenant="default") for number in range(5)]
@@ -254,7 +254,7 @@ async def test_a_node_that_joins_has_everything_before_it_counts(tmp_path: Path)
         await until(lambda: all(holds(joined, reference) for reference in references))
 
 
-async def test_a_snapshot_tells_what_is_missing_and_it_counts_as_incomplete_until_it_is_here(
+async def test_a_node_is_incomplete_after_a_snapshot_until_it_has_the_missing_chunks(
     tmp_path: Path,
 ) -> None:
     async with three_voters(tmp_path) as rig:
@@ -288,7 +288,7 @@ async def test_a_worker_stores_uses_and_reads_without_a_replica(tmp_path: Path) 
             await worker.payloads.use([b"n" * 32], "default")
 
 
-async def test_voters_that_give_no_answer_are_asked_once_and_not_for_each_piece(tmp_path: Path) -> None:
+async def test_unresponsive_voters_are_tried_once_and_not_for_each_chunk(tmp_path: Path) -> None:
     async with three_voters(tmp_path) as rig:
         worker = await rig.start("w1")
         leader, followers = await rig.leader(), await rig.followers()
@@ -300,7 +300,7 @@ async def test_voters_that_give_no_answer_are_asked_once_and_not_for_each_piece(
             assert worker.calls.asked.count((follower.name, wire.GET)) <= 1
 
 
-async def test_no_node_gives_a_tenant_what_another_one_has_stored(tmp_path: Path) -> None:
+async def test_no_node_serves_a_payload_to_another_tenant(tmp_path: Path) -> None:
     async with three_voters(tmp_path) as rig:
         await rig.start("w1")
         one, *_ = await rig.followers()
@@ -320,7 +320,7 @@ async def test_no_node_gives_a_tenant_what_another_one_has_stored(tmp_path: Path
                 await node.payloads.use([theirs.hash], "umbrella")
 
 
-async def test_limits_are_told_as_what_they_are(tmp_path: Path) -> None:
+async def test_each_limit_raises_its_own_error(tmp_path: Path) -> None:
     async with three_voters(tmp_path) as rig:
         leader, (one, _) = await rig.leader(), await rig.followers()
         assert leader.coordinator is not None
@@ -334,7 +334,7 @@ async def test_limits_are_told_as_what_they_are(tmp_path: Path) -> None:
         await one.payloads.keep(value(1), tenant="default")
 
 
-async def test_voters_without_room_on_their_disks_refuse(tmp_path: Path) -> None:
+async def test_voters_without_free_disk_space_reject_payloads(tmp_path: Path) -> None:
     async with three_voters(tmp_path, replace(SETTINGS, disk_reserve_bytes=1 << 60)) as rig:
         leader = await rig.leader()
         with pytest.raises(StorageFull, match=str(1 << 60)):

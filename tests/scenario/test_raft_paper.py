@@ -43,7 +43,7 @@ SCHEDULES = [
 
 
 @pytest.mark.parametrize("schedule", SCHEDULES, ids=lambda function: function.__name__)
-def test_the_core_keeps_the_rule_of(schedule: Callable[[], None]) -> None:
+def test_the_core_passes_every_schedule_that_catches_a_mutant(schedule: Callable[[], None]) -> None:
     """Each of these stories convicts a mutant (tests/sim/raft/test_mutants.py); the real core passes all. R7, R10,
     R11."""
     schedule()
@@ -222,7 +222,7 @@ def test_stale_terms_change_nothing() -> None:
         assert answer.term == 5
 
 
-def test_a_closed_link_from_the_leader_shortens_the_wait_and_is_safe_when_it_lives() -> None:
+def test_a_closed_leader_connection_shortens_the_timeout_without_deposing_a_live_leader() -> None:
     """The kill of a leader is noticed at once; a link that closed for another reason deposes nobody."""
     lab = Lab("abc")
     leader = lab.elect("a")
@@ -331,7 +331,7 @@ def test_duplicated_and_reordered_appends_add_each_entry_once() -> None:
     assert [entry.index for entry in b.disk.durable.entries] == [1, 2, 3, 4, 5]
 
 
-def test_what_is_committed_is_never_removed_not_even_by_a_lying_leader() -> None:
+def test_committed_entries_are_never_removed_even_by_a_lying_leader() -> None:
     """Paper 5.4.3, R10: every leader's log holds the committed entries, so nothing said about them is obeyed."""
     lab = Lab("abc", logs={"b": [1, 2, 2]}, terms={"b": 3}, commits={"b": 2})
     b = lab["b"]
@@ -340,7 +340,7 @@ def test_what_is_committed_is_never_removed_not_even_by_a_lying_leader() -> None
     assert b.disk.durable.term_at(2) == 2
 
 
-def test_flow_control_bounds_what_is_under_way() -> None:
+def test_flow_control_limits_in_flight_appends() -> None:
     """One follower that does not answer holds back only itself, and only a bounded number of bytes."""
     settings = Settings(inflight_messages_max=4, append_entries_max=1, inflight_bytes_max=1 << 20)
     lab = Lab("abc", settings=settings)
@@ -382,7 +382,7 @@ def test_a_lost_append_is_noticed_without_a_new_command() -> None:
 # -- snapshots
 
 
-def test_a_follower_behind_the_log_gets_snapshot_and_tail_and_goes_on_without_a_new_command() -> None:
+def test_a_lagging_follower_catches_up_from_a_snapshot_and_the_tail_without_a_new_command() -> None:
     """Paper 7, R13; chunks, with one lost on the way."""
     settings = Settings(snapshot_chunk_bytes=16, snapshot_window_chunks=2)
     lab = Lab("abc", settings=settings)
@@ -465,7 +465,7 @@ def test_reads_that_come_together_share_one_round() -> None:
     assert len(leader.reads()) == 1
 
 
-def test_a_follower_asks_the_leader_for_its_readers() -> None:
+def test_a_follower_gets_its_read_index_from_the_leader() -> None:
     """Dissertation 6.4, R18."""
     lab = Lab("abc")
     leader = lab.elect("a")
@@ -612,7 +612,7 @@ def test_leadership_moves_to_the_target_and_commands_are_refused_meanwhile() -> 
     assert leader.core.leader_id == "c"
 
 
-def test_a_hand_over_waits_until_the_target_has_everything_and_ends_if_it_never_does() -> None:
+def test_a_transfer_waits_for_the_target_to_catch_up_and_is_abandoned_if_it_never_does() -> None:
     """Dissertation 3.10."""
     lab = Lab("abc")
     leader = lab.elect("a")

@@ -7,12 +7,12 @@ from itertools import product
 import pytest
 
 from node.cluster.membership.autopilot import Action, Learn
-from tests.regions_world import TWO_TWO_ONE, RaftWorld
 from tests.seeds import some
+from tests.support.rigs.regions_world import TWO_TWO_ONE, RaftWorld
 
 pytestmark = pytest.mark.no_cover
 
-WAYS = {
+REPLACEMENT_STEPS = {
     "a1": [">a2", "+cw2", "+a3", "-a1", "-cw2"],
     "a2": ["+cw2", "+a3", "-a2", "-cw2"],
     "b1": ["+cw2", "+b3", "-b1", "-cw2"],
@@ -22,7 +22,7 @@ WAYS = {
 """a1 leads."""
 LOSSES = [
     (old, step, region, has_arrived)
-    for old, way in WAYS.items()
+    for old, way in REPLACEMENT_STEPS.items()
     for step, region, has_arrived in product(range(1, len(way) + 1), "abc", (False, True))
 ]
 
@@ -52,24 +52,24 @@ def lose(world: RaftWorld, step: int, region: str, has_arrived: bool) -> None:
         world.run(1)
 
 
-def goes_on(world: RaftWorld) -> bool:
+def can_commit(world: RaftWorld) -> bool:
     return any(world.run(1).commits() for _ in range(3))
 
 
-@pytest.mark.parametrize("old", WAYS)
+@pytest.mark.parametrize("old", REPLACEMENT_STEPS)
 def test_a_second_node_in_the_witnesses_region_votes_while_a_voter_is_replaced(old: str) -> None:
     world = replacing(old).run(8)
-    assert world.changes() == WAYS[old]
+    assert world.changes() == REPLACEMENT_STEPS[old]
     assert world.shape() == "a2 b2 c1"
     assert world.decision.next == ""
 
 
-@pytest.mark.parametrize("old", WAYS)
-def test_whichever_region_is_lost_at_whichever_step_the_cluster_goes_on(old: str) -> None:
+@pytest.mark.parametrize("old", REPLACEMENT_STEPS)
+def test_the_cluster_survives_the_loss_of_any_region_at_any_step(old: str) -> None:
     for loss in [loss[1:] for loss in LOSSES if loss[0] == old]:
         world = replacing(old)
         lose(world, *loss)
-        assert goes_on(world), (loss, world.changes(), world.shape())
+        assert can_commit(world), (loss, world.changes(), world.shape())
 
 
 def test_when_the_lost_region_is_back_the_replacement_is_finished() -> None:
@@ -84,10 +84,8 @@ def test_when_the_lost_region_is_back_the_replacement_is_finished() -> None:
 
 
 @pytest.mark.parametrize(("old", "has_arrived"), [("a2", True), ("b1", False)])
-def test_to_add_one_then_remove_one_stops_the_cluster_if_their_region_is_lost(
-    old: str, has_arrived: bool
-) -> None:
+def test_a_plain_add_then_remove_loses_quorum_if_that_region_is_lost(old: str, has_arrived: bool) -> None:
     world = replacing(old, knows_regions=False)
     lose(world, 1, old[0], has_arrived)
     assert world.changes() == [f"+{old[0]}3"]
-    assert not goes_on(world)
+    assert not can_commit(world)

@@ -25,10 +25,16 @@ from node.language.loading.loader import load
 from node.language.plan import compile_plan
 from node.language.steps.registry import LEVEL1
 from node.worker.python_steps.user_steps import load_step_types
-from tests.bundles_rig import payload_of
-from tests.embedded_node import embedded_node
-from tests.process.test_examples import EXAMPLES, NAMES, SIGNALS, start
-from tests.scenario.replay_worlds import CALLED, TYPES, Troubled, changed, cut_otherwise
+from tests.process.single_node.test_examples import EXAMPLES, NAMES, SIGNALS, start
+from tests.scenario.replay_generators import (
+    CALLED,
+    TYPES,
+    FaultInjectedRun,
+    with_other_segments,
+    with_random_change,
+)
+from tests.support.nodes.embedded_node import embedded_node
+from tests.support.rigs.bundles_rig import payload_of
 
 IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 MODULES = ["examples.thumbnails", "examples.digest"]
@@ -96,13 +102,13 @@ def test_an_example_replays_to_the_same_journal_and_results_and_sends_nothing(ex
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_an_example_is_the_same_when_its_file_is_given_and_its_code_is_not(examples, name):
+def test_an_example_replays_the_same_from_its_file_without_its_code(examples, name):
     bundle, written = examples[name], json.loads((EXAMPLES / f"{name}.json").read_text())
     change = ReplayChange(workflow=json.dumps(written, indent=3).encode())
     assert replay(BundleRecordingReader(bundle), bundle.id, change).verdict.outcome == "same"
 
 
-def address_of(services: Services) -> str:
+def url_of(services: Services) -> str:
     return f"http://127.0.0.1:{services.server_address[1]}/files"
 
 
@@ -110,7 +116,7 @@ def address_of(services: Services) -> str:
 def test_500_simulated_executions_replay_to_the_same_journal_and_results_and_send_nothing(services):
     sent, seen = len(services.calls), Counter()
     for seed in range(2000 if IS_SOAK else 500):
-        bundle = Troubled(seed, seed // 10, address_of(services)).bundle()
+        bundle = FaultInjectedRun(seed, seed // 10, url_of(services)).bundle()
         reading, called = BundleRecordingReader(bundle), CALLED.total()
         assert_replays_alike(reading, TYPES, seed)
         assert CALLED.total() == called
@@ -127,29 +133,29 @@ def test_500_simulated_executions_replay_to_the_same_journal_and_results_and_sen
 
 @pytest.mark.parametrize("seed", [213, 260])
 def test_a_child_that_its_parent_has_continued_replays_alike(seed):
-    bundle = Troubled(seed, seed // 10, "http://shop.example").bundle()
+    bundle = FaultInjectedRun(seed, seed // 10, "http://shop.example").bundle()
     reading = BundleRecordingReader(bundle)
     events = [event for id in bundle.sources for event in reading.timeline(id).events]
     assert any(event.type == "execution_retried" and "parent" in event.detail for event in events)
     assert_replays_alike(reading, TYPES, seed)
 
 
-def test_other_cuts_and_stand_ins_are_no_difference_and_what_is_called_the_same_is_so():
+def test_segmentation_and_placeholders_make_no_difference_and_a_same_verdict_is_right():
     address, outcomes = "http://shop.example", Counter()
     for seed in range(600 if IS_SOAK else 40):
         rng, is_calm = random.Random(seed), seed % 2 == 0
-        run = Troubled(seed, seed // 3, address, is_calm=is_calm)
+        run = FaultInjectedRun(seed, seed // 3, address, is_calm=is_calm)
         bundle = run.bundle()
         reading = BundleRecordingReader(bundle)
 
-        change = ReplayChange(workflow=payload_of(cut_otherwise(run.workflow, rng)))
+        change = ReplayChange(workflow=payload_of(with_other_segments(run.workflow, rng)))
         assert replay(reading, bundle.id, change, step_types=TYPES).verdict.outcome == "same", seed
 
         hidden = BundleRecordingReader(bundle, redact_sources(bundle.sources, bundle.id, [], key=bytes(32)))
         verdict = replay(hidden, bundle.id, ReplayChange(), step_types=TYPES, has_placeholders=True).verdict
         assert verdict.outcome in ("same", "stand_ins_decide"), (seed, verdict)
 
-        other = changed(run.workflow, rng)
+        other = with_random_change(run.workflow, rng)
         replayed = replay(reading, bundle.id, ReplayChange(workflow=payload_of(other)), step_types=TYPES)
         outcomes[replayed.verdict.outcome] += 1
         if replayed.verdict.outcome == "not_replayed":
@@ -159,11 +165,11 @@ def test_other_cuts_and_stand_ins_are_no_difference_and_what_is_called_the_same_
         own = BundleRecordingReader(bundle, replayed.sources())
         assert all(own.timeline(id).last == len(own.timeline(id).events) for id in own.sources), seed
         if is_calm and replayed.verdict.outcome == "same":
-            really = Troubled(seed, seed // 3, address, is_calm=True, workflow=other)
+            really = FaultInjectedRun(seed, seed // 3, address, is_calm=True, workflow=other)
             really.bundle()
-            assert (really.x.status, asked_by(really)) == (run.x.status, asked_by(run)), seed
+            assert (really.x.status, requests_of(really)) == (run.x.status, requests_of(run)), seed
     assert min(outcomes[each] for each in ("same", "other_result", "asks_otherwise")) > 3
 
 
-def asked_by(run: Troubled) -> list[tuple[str, str]]:
+def requests_of(run: FaultInjectedRun) -> list[tuple[str, str]]:
     return sorted((request.method, request.url) for request in run.requests)

@@ -12,7 +12,7 @@ from node.features.debugging.replay.change import ReplayChange
 from node.features.debugging.replay.replay import replay
 from node.language.analysis.renamer import with_steps_renamed
 from node.language.steps.base import HttpResponse
-from tests.bundles_rig import Run, payload_of, step_types_of
+from tests.support.rigs.bundles_rig import Run, payload_of, step_types_of
 
 SHOP = "https://shop.example"
 STEPS = {
@@ -229,24 +229,24 @@ def assert_begins(verdict, kind, step, field):
 
 
 @pytest.mark.parametrize("name", PLANTED)
-def test_a_change_is_told_at_the_step_where_it_begins(name):
+def test_a_change_is_reported_at_the_first_affected_step(name):
     changed, expected = PLANTED[name]
     assert_begins(verdict_of(changed), *expected)
 
 
 @pytest.mark.parametrize("name", PLANTED)
-def test_it_is_told_there_when_all_steps_are_renamed_beside_it(name):
+def test_a_change_is_still_located_when_all_steps_are_also_renamed(name):
     changed, (kind, step, field) = PLANTED[name]
     ids = [node["id"] for node in changed["nodes"]]
     verdict = verdict_of(with_steps_renamed(changed, {id: f"{id}-2" for id in ids}).workflow)
     assert_begins(verdict, kind, f"{step}-2" if step in ids else step, field)
 
 
-def test_a_python_function_that_is_changed_is_told_at_its_step():
+def test_a_changed_python_function_is_reported_at_its_step():
     assert_begins(verdict_of(step_types=types(with_rounded_tax)), "not_repeatable", "tax", ("", 15, 20))
 
 
-def test_a_change_in_a_child_is_told_at_the_step_of_the_child():
+def test_a_change_in_a_child_is_reported_at_the_childs_step():
     assert_begins(verdict_of(child=ship("big")), "asks_otherwise", "book", ("body.size", "small", "big"))
 
 
@@ -298,6 +298,6 @@ HARMLESS = {
 
 
 @pytest.mark.parametrize("name", HARMLESS)
-def test_what_changes_nothing_for_the_execution_is_not_told(name):
+def test_a_change_without_effect_on_the_execution_is_not_reported(name):
     verdict = verdict_of(HARMLESS[name])
     assert (verdict.outcome, verdict.differences) == ("same", ())

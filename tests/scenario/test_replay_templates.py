@@ -24,8 +24,8 @@ from node.language.v2.link_targets import LinkedApprovals
 from node.language.v2.step_types import SHAPES
 from node.language.values import to_json
 from node.values.signed_links import LinkClaims, link_signer_for
-from tests.built_in import NAMES, built_in
-from tests.bundles_rig import ID, Run, payload_of
+from tests.support.rigs.bundles_rig import ID, Run, payload_of
+from tests.support.samples.built_in_templates import NAMES, built_in
 
 IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 CASES = [
@@ -34,7 +34,7 @@ CASES = [
 task_now = ContextVar("task_now")
 
 
-class OnSample(Run):
+class SampleRun(Run):
     """Steps that read or write give what the sample has, signals come a minute after their waits, links are signed."""
 
     def __init__(self, workflow, sample):
@@ -112,7 +112,7 @@ def with_other_ids(workflow, rng):
     return changed
 
 
-def asking_more(workflow, id):
+def with_changed_request(workflow, id):
     changed = copy.deepcopy(workflow)
     [node] = [node for node in changed["nodes"] if node["id"] == id]
     data = node.setdefault("data", {})
@@ -125,10 +125,10 @@ def asking_more(workflow, id):
 
 
 @pytest.mark.parametrize(("name", "sample"), CASES)
-def test_a_template_is_replayed_without_alarm_and_each_other_question_is_found(name, sample):
+def test_a_template_replays_without_false_alarms_and_each_changed_request_is_found(name, sample):
     template, rng = built_in(name), random.Random(f"{name} {sample}")
     workflow = {"language": 1} | template.workflow
-    run = OnSample(workflow, read_sample(template.samples[sample]))
+    run = SampleRun(workflow, read_sample(template.samples[sample]))
     bundle = run.bundle()
 
     for harmless in (None, with_other_ids(workflow, rng)):
@@ -137,7 +137,7 @@ def test_a_template_is_replayed_without_alarm_and_each_other_question_is_found(n
 
     asked = sorted(set(run.asked))
     for id in asked if IS_SOAK else rng.sample(asked, min(1, len(asked))):
-        verdict = verdict_of(bundle, asking_more(workflow, id))
+        verdict = verdict_of(bundle, with_changed_request(workflow, id))
         assert [(each.kind, each.step) for each in verdict.differences[:1]] == [("asks_otherwise", id)], (
             verdict
         )

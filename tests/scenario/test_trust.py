@@ -27,7 +27,7 @@ from node.errors import Conflict, Unavailable
 from node.identity.authority import CertificateAuthority, make_key_and_csr
 from node.identity.identity import NodeIdentity, bootstrap_cluster, load_ca_key, load_identity, store_identity
 from node.identity.manager import IdentityManager
-from tests.cluster_rig import Links, MemoryCalls
+from tests.support.rigs.cluster_rig import Links, MemoryCalls
 from tests.transcripts import transcribed
 from tests.waiting import until
 
@@ -112,8 +112,12 @@ class Node:
     async def _ask(self, address: str, path: str, body: bytes, *, answer_bytes_max: int) -> bytes:
         if {address, self.name} & self._log.links.dead:
             raise Unavailable("nobody is there")
-        told = self._log.nodes[address].keeper.identity
-        return encode(TrustBundle(revision=0, authorities=[told.ca_cert], gossip_keys=list(told.gossip_keys)))
+        peer_identity = self._log.nodes[address].keeper.identity
+        return encode(
+            TrustBundle(
+                revision=0, authorities=[peer_identity.ca_cert], gossip_keys=list(peer_identity.gossip_keys)
+            )
+        )
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
@@ -176,7 +180,7 @@ def settled(log: Log) -> bool:
     )
 
 
-async def test_everybody_gets_the_new_ca_and_holds_its_key_before_the_old_one_goes(log: Log) -> None:
+async def test_every_node_has_the_new_ca_and_its_key_before_the_old_one_is_retired(log: Log) -> None:
     before = log.nodes["a"].keeper.identity
     progress = await log.nodes["a"].rotating.replace_ca(finish=False)
     assert re.sub(r"\b[abc](, [abc])*\b", "<nodes>", progress) == transcribed()
@@ -190,7 +194,7 @@ async def test_everybody_gets_the_new_ca_and_holds_its_key_before_the_old_one_go
         await log.nodes["a"].rotating.replace_ca(finish=True)
 
 
-async def test_what_a_leader_had_made_and_nobody_else_has_is_made_anew_by_the_next_one(log: Log) -> None:
+async def test_the_next_leader_regenerates_keys_that_only_the_lost_leader_had(log: Log) -> None:
     log.links.dead |= {"b", "c"}
     await log.nodes["a"].rotating.replace_ca(finish=False)
     await log.nodes["a"].rotating.replace_gossip_keys()
@@ -205,14 +209,14 @@ async def test_what_a_leader_had_made_and_nobody_else_has_is_made_anew_by_the_ne
     assert log.trust().authority.now != lost.authority.next
 
 
-async def test_a_leader_that_dies_between_two_steps_is_gone_on_for(log: Log) -> None:
+async def test_the_next_leader_continues_an_interrupted_rotation(log: Log) -> None:
     await log.nodes["a"].rotating.replace_ca(finish=False)
     await until(lambda: log.trust().authority.before)
     log.lead("c")
     await until(lambda: settled(log))
 
 
-async def test_without_a_node_that_is_away_it_ends_in_a_hurry_only(log: Log) -> None:
+async def test_a_rotation_finishes_without_an_absent_node_only_when_forced(log: Log) -> None:
     log.links.dead = {"c"}
     await log.nodes["a"].rotating.replace_ca(finish=False)
     await until(lambda: "c (away)" in log.nodes["a"].rotating.explain())
@@ -223,7 +227,7 @@ async def test_without_a_node_that_is_away_it_ends_in_a_hurry_only(log: Log) -> 
     assert log.nodes["c"].keeper.identity.ca_cert != log.trust().authority.now, "it has to join anew"
 
 
-async def test_a_revoked_node_hears_nothing_more_and_what_it_knows_is_replaced(log: Log) -> None:
+async def test_a_revoked_node_gets_no_updates_and_the_keys_it_knows_are_rotated(log: Log) -> None:
     thief = log.nodes.pop("c")
     log.links.dead = {"c"}  # the others refuse it
     known = thief.keeper.identity
@@ -237,7 +241,7 @@ async def test_a_revoked_node_hears_nothing_more_and_what_it_knows_is_replaced(l
     assert thief.keeper.identity == known
 
 
-async def test_a_node_that_finds_no_leader_is_told_the_keys_by_anybody(log: Log) -> None:
+async def test_a_node_without_a_leader_gets_the_gossip_keys_from_any_peer(log: Log) -> None:
     away = log.nodes["c"]
     log.links.dead = {"c"}
     await log.nodes["a"].rotating.replace_gossip_keys()
@@ -249,7 +253,7 @@ async def test_a_node_that_finds_no_leader_is_told_the_keys_by_anybody(log: Log)
     await until(lambda: away.keeper.identity.gossip_keys[0] == key)
 
 
-async def test_a_certificate_that_does_not_hold_here_is_not_taken(
+async def test_a_certificate_that_is_invalid_by_the_local_clock_is_not_installed(
     log: Log, caplog: pytest.LogCaptureFixture
 ) -> None:
     """The leader's clock is a year behind, or this one ahead: what there is still works."""

@@ -13,11 +13,8 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.features.analytics.hands import ask
-from tests.features.templates.to_be_used import values_of
-from tests.marked import Person
-from tests.planted import see_through
-from tests.releases_rig import giving
+from tests.features.analytics.node_helpers import run_sql
+from tests.features.templates.example_templates import values_of
 from tests.stored_data.contents import (
     COUNT_STEPS,
     LOOP,
@@ -28,6 +25,9 @@ from tests.stored_data.contents import (
     wait_for_approval,
     wait_for_rows,
 )
+from tests.support.rigs.classified_data import Person
+from tests.support.rigs.releases_rig import workflow_returning
+from tests.support.samples.planted_faults import drive_to_completion
 from tests.waiting import DEADLINE_S, eventually
 from thaiyyal import NotRecorded, SyncClient
 from thaiyyal.errors import ApiError
@@ -60,7 +60,7 @@ def _assert_same_responses(person, responses):
 @check
 def audit(node, client, records):
     assert node.request("GET", "/v1/audit?limit=500")["records"][-len(records) :] == records
-    client.register_workflow(giving(0), workflow_id="audited")
+    client.register_workflow(workflow_returning(0), workflow_id="audited")
     assert node.request("POST", "/v1/audit:seal")["last"] > len(records) > 5
     lines = b"".join(gzip.decompress(file.read_bytes()) for file in sorted(node.data_dir.glob("audit/*.gz")))
     assert [json.loads(line) for line in lines.splitlines()[: len(records)]] == records[::-1]
@@ -141,13 +141,16 @@ def access_review(node, client, entry):
 def versions_without_labels(node, client, id):
     assert client.get(id).final_output == 4
     assert client.releases.rollback("order").labels["live"].version == 3
-    assert client.register_workflow(giving(2, viewport={"zoom": 2}), workflow_id="order").version == 2
+    assert (
+        client.register_workflow(workflow_returning(2, viewport={"zoom": 2}), workflow_id="order").version
+        == 2
+    )
     assert client.releases.release("order@4").release.old.earlier == 1
 
 
 @check
 def canary_and_migration(node, client, moved):
-    assert client.register_workflow(giving(2), workflow_id="gone").version == 2
+    assert client.register_workflow(workflow_returning(2), workflow_id="gone").version == 2
     found = client.releases.labels("tax")
     assert {name: label.version for name, label in found.labels.items()} == {"live": 1, "staging": 2}
     assert (found.release.status, found.release.new.failed) == ("running", 2)
@@ -174,7 +177,7 @@ def history_without_analytics(node, client, ids):
     client.analytics.put_query("q", "SELECT 1")
     client.run(workflow_id="quick")
     wait_for_rows(node, COUNT_STEPS, [[len(ids) + 1, 1]])
-    assert ask(node, COUNT_STEPS)["gaps"] == []
+    assert run_sql(node, COUNT_STEPS)["gaps"] == []
 
 
 @check
@@ -226,7 +229,7 @@ def unrecorded_execution(node, client, id):
 def recordings(node, client, stored):
     ids, fork = stored["ids"], stored["fork"]
     client.resume(fork)
-    assert see_through(client, fork).final_output == client.get(ids["loop"]).final_output
+    assert drive_to_completion(client, fork).final_output == client.get(ids["loop"]).final_output
     for id in (*ids.values(), fork):
         state = client.at(id).raw
         assert (state["exact_until"], state["last_event"]) == (None, state["events"])

@@ -15,16 +15,16 @@ from collections.abc import Callable
 from dataclasses import asdict
 from urllib.request import Request, urlopen
 
-from tests.features.analytics.hands import QUICK, rows
-from tests.features.templates.to_be_used import greeting, values_of, written
-from tests.marked import Person, flow, step
-from tests.node_process import NodeProcess
-from tests.planted import FAULTS, plant
-from tests.releases_rig import FAILS, giving
-from tests.ssh_keys import Key
+from tests.features.analytics.node_helpers import QUICK, rows
+from tests.features.templates.example_templates import greeting, values_of, written
 from tests.stored_data.samples import OPENED_AT
+from tests.support.nodes.node_process import NodeProcess
+from tests.support.rigs.classified_data import Person, flow, step
+from tests.support.rigs.releases_rig import FAILS, workflow_returning
+from tests.support.samples.planted_faults import FAULTS, plant_faults
+from tests.support.samples.wheels import make_wheel
+from tests.support.system.ssh_keys import Key
 from tests.waiting import eventually
-from tests.wheels import make_wheel
 from thaiyyal.client import Start, SyncClient
 from thaiyyal.errors import ApiError
 from thaiyyal.files import File
@@ -237,7 +237,7 @@ def failed_loop(node, client):
 @since(4)
 def schedules(node, client):
     """Store a schedule with one run. Its next time falls between writing and opening the sample."""
-    client.register_workflow(giving(4), workflow_id="daily")
+    client.register_workflow(workflow_returning(4), workflow_id="daily")
     node.request("PUT", "/v1/schedules/daily", {"workflow": "daily", "when": {"cron": "29 12 * * *"}})
     node.request("POST", "/v1/schedules/daily/run", {})
     return scheduled_outputs(client, "daily", 1)
@@ -258,7 +258,7 @@ def four_eyes(node, client):
         'unless { principal in Role::"admin" };'
     )
     ann.send("PUT", "/v1/access/rules", {"text": policy})
-    request = author.register("pay", giving(5))["request"]
+    request = author.register("pay", workflow_returning(5))["request"]
     return {"bob": tokens["bob"], "execution": id, "policy": policy, "request": request}
 
 
@@ -267,8 +267,8 @@ def forms_and_drafts(node, client):
     admin = Person(node)
     id = client.start(flow(step("boss", "approval", form={"limit": {"type": "number"}}, remind="24h"))).id
     wait_for_approval(client, id)
-    admin.send("PUT", "/v1/drafts/mine", {"workflow": giving(6)})
-    test_run = admin.post("/v1/trials", workflow=giving(6), step="a", wait_s=30)["id"]
+    admin.send("PUT", "/v1/drafts/mine", {"workflow": workflow_returning(6)})
+    test_run = admin.post("/v1/trials", workflow=workflow_returning(6), step="a", wait_s=30)["id"]
     return {"execution": id, "responses": _responses(admin, "/v1/drafts/mine", f"/v1/trials/{test_run}")}
 
 
@@ -278,7 +278,7 @@ def secrets_and_signatures(node, client):
     admin, key, file = (
         caller(node, token),
         Key(node.cwd / "cy"),
-        json.dumps(giving(7, workflow_id="signed")).encode(),
+        json.dumps(workflow_returning(7, workflow_id="signed")).encode(),
     )
     admin.send("PUT", "/v1/secrets/stored", {"value": "sesame"})
     policy = (
@@ -303,7 +303,9 @@ def secrets_and_signatures(node, client):
 def personal_data(node, client):
     token = _token(node, "clinic", "di")
     admin = caller(node, token)
-    admin.register("visit", giving(8, subject="inputs.email", inputs={"email": {"class": "personal"}}))
+    admin.register(
+        "visit", workflow_returning(8, subject="inputs.email", inputs={"email": {"class": "personal"}})
+    )
     ann, bob = (admin.run("visit", {"email": f"{name}@example.org"}) for name in ("ann", "bob"))
     admin.send("PUT", "/v1/data/holds/court", {"why": "a lawsuit", "subject": "ann@example.org"})
     admin.post("/v1/data/erasures", subject="bob@example.org", why="a request", now=True)
@@ -322,9 +324,9 @@ def access_review(node, client):
 
 @since(10)
 def canary_and_migration(node, client):
-    client.register_workflow(giving(1), workflow_id="gone")
+    client.register_workflow(workflow_returning(1), workflow_id="gone")
     client.delete_workflow("gone")
-    client.register_workflow(giving(1), workflow_id="tax")
+    client.register_workflow(workflow_returning(1), workflow_id="tax")
     client.register_workflow(FAILS, workflow_id="tax", hold=True)
     client.releases.set_label("tax@2", "staging")
     for _ in range(10):
@@ -342,7 +344,7 @@ def canary_and_migration(node, client):
 @since(1, before=10)
 def versions_without_labels(node, client):
     for number in (1, 2, 3, 4):
-        client.register_workflow(giving(number), workflow_id="order")
+        client.register_workflow(workflow_returning(number), workflow_id="order")
         id = client.run(workflow_id="order").id
     return id
 
@@ -368,7 +370,7 @@ def trusted_documents(node, client):
 
 @since(13, before=14)
 def usage_without_cost(node, client):
-    client.register_workflow(giving(13), workflow_id="unpriced")
+    client.register_workflow(workflow_returning(13), workflow_id="unpriced")
     client.run(workflow_id="unpriced")
     [usage] = client.usage(workflow="unpriced")["usage"]
     return [usage]
@@ -395,7 +397,7 @@ def cost(node, client):
 
 @since(15)
 def recordings(node, client):
-    ids = plant(client)
+    ids = plant_faults(client)
     middle = client.evaluate(ids["loop"], FAULTS["loop"].shows, first=True).at
     fork = client.fork(ids["loop"], at=middle, paused=True).id
     return {"ids": ids, "fork": fork, "faults": {name: asdict(fault) for name, fault in FAULTS.items()}}
@@ -417,7 +419,7 @@ def catalogue(node, client):
 
 @since(17)
 def breakpoints(node, client):
-    client.register_workflow(giving(17), workflow_id="paused")
+    client.register_workflow(workflow_returning(17), workflow_id="paused")
     urlopen(f"{node.address}/v1/executions/{client.run(workflow_id='paused').id}/bundle").read()
     point = client.breakpoints.add("paused", "a", for_s=7200).id
     id = client.start(workflow_id="paused").id

@@ -15,9 +15,9 @@ from typing import Any
 
 from benchmarks.history import source_of, versions
 from node.identity.master_keys import new_key_text
-from tests.node_process import ROOT, NodeProcess
-from tests.planted import serving
 from tests.stored_data import contents, samples
+from tests.support.nodes.node_process import ROOT, NodeProcess
+from tests.support.samples.planted_faults import running_services
 from tests.waiting import eventually
 
 HOST = "sample-host"
@@ -35,7 +35,7 @@ def generate(level: int, work: Path) -> None:
     )
     env = {"PYTHONPATH": f"{work}{os.pathsep}{source_of(version.commit)}", "LOGNAME": samples.USER}
     expected: dict[str, Any] = {"commit": version.commit}
-    with serving(work) as (_, options):
+    with running_services(work) as (_, options):
         options += samples.node_options(folder, level)
         if level >= 19:  # OpenSSL reads the real clock, so it would reject the certificate of a second node.
             options += ["--region", "eu", "--home", "eu", "--insecure"]

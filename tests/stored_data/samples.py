@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from tests.node_process import ROOT
+from tests.support.nodes.node_process import ROOT
 
 FOLDER = ROOT / "tests" / "data" / "releases"
 WRITTEN_AT = datetime(2020, 6, 10, 12, tzinfo=UTC).timestamp()

@@ -10,12 +10,12 @@ import pytest
 
 from benchmarks.history import versions
 from node.coordinator.state.feature_levels import LEVEL
-from tests import forks
-from tests.node_process import PatchedNode
-from tests.planted import serving
-from tests.releases_rig import giving
 from tests.stored_data import checks, samples
 from tests.stored_data.contents import CONTENTS, level_of
+from tests.support.nodes import fork_server
+from tests.support.nodes.node_process import PatchedNode
+from tests.support.rigs.releases_rig import workflow_returning
+from tests.support.samples.planted_faults import running_services
 from tests.waiting import DEADLINE_S, eventually
 
 pytestmark = pytest.mark.timeout(300)
@@ -37,7 +37,7 @@ COSTLY = {
 
 @contextmanager
 def opened(folder, level, *, data="data", now=samples.OPENED_AT):
-    with serving(folder) as (_, options):
+    with running_services(folder) as (_, options):
         options += samples.node_options(folder, level)
         node = PatchedNode(folder / data, *options, env={"LOGNAME": samples.USER})
         node.patch = samples.clock_code(now)
@@ -45,7 +45,7 @@ def opened(folder, level, *, data="data", now=samples.OPENED_AT):
             node.start()
             eventually(lambda: level_of(node) == LEVEL, what="the current feature level")
             with node.client() as client:
-                created = datetime.fromisoformat(client.start(giving(1)).raw["created_at"])
+                created = datetime.fromisoformat(client.start(workflow_returning(1)).raw["created_at"])
                 assert abs(created.timestamp() - now) < 600, "clock.py missed the cluster clock"
                 yield node, client
         finally:
@@ -81,7 +81,9 @@ def test_a_backup_is_restored(tmp_path, level):
     script = tmp_path / "restore.py"
     script.write_text(f"{samples.clock_code(samples.OPENED_AT)}from cli.main import main\nmain()\n")
     arguments = ["restore", str(tmp_path / expected["backup"]), "--data-dir", str(tmp_path / "restored")]
-    assert forks.start_script(script, arguments, env=os.environ, streams=(0, 1, 2)).wait(DEADLINE_S) == 0
+    assert (
+        fork_server.start_script(script, arguments, env=os.environ, streams=(0, 1, 2)).wait(DEADLINE_S) == 0
+    )
     with opened(tmp_path, level, data="restored") as (node, client):
         for token in client.access.tokens():  # The checks log in with the tokens of the backup.
             if token.suspended:

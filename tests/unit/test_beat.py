@@ -26,21 +26,21 @@ from tests.unit.coordinator.dispatch_rig import virtual
         (10.4, 0.2, 10.6),
     ],
 )
-def test_the_last_beat_within_a_time(now, within_s, due):
+def test_the_last_beat_within_the_interval_is_chosen(now, within_s, due):
     assert next_beat(SimpleNamespace(time=lambda: now, phase_s=0.25), within_s) == pytest.approx(due)
 
 
-def test_the_beats_of_a_nodes_loop_are_the_seconds_of_the_wall_clock():
+def test_beats_of_a_node_loop_align_with_whole_seconds_of_system_time():
     loop = EventLoop()
     try:
-        on_the_wall = next_beat(loop) - time.monotonic() + time.time()
+        unix_time = next_beat(loop) - time.monotonic() + time.time()
     finally:
         loop.close()
-    assert on_the_wall == pytest.approx(round(on_the_wall), abs=0.1)
+    assert unix_time == pytest.approx(round(unix_time), abs=0.1)
 
 
 @virtual
-async def test_a_wait_ends_with_its_beat_or_its_event():
+async def test_a_wait_ends_at_its_beat_or_when_its_event_is_set():
     loop, event = asyncio.get_running_loop(), asyncio.Event()
     await asyncio.sleep(0.3)
     await until_beat()

@@ -14,7 +14,7 @@ from node.build import ask_git
 ROOT = Path(__file__).parents[2]
 
 
-def test_a_checkout_tells_its_commit() -> None:
+def test_a_checkout_reports_its_commit() -> None:
     shown = json.loads(CliRunner().invoke(commands, ["version", "--json"]).output)
     head = subprocess.run(
         ["git", "-C", str(ROOT), "rev-parse", "HEAD"], capture_output=True, text=True, check=True
@@ -24,7 +24,7 @@ def test_a_checkout_tells_its_commit() -> None:
     assert short.startswith(f"thaiyyal-node {shown['version']} ({shown['commit'][:12]}")
 
 
-def test_a_repository_around_the_source_is_not_taken_for_its_own(tmp_path: Path) -> None:
+def test_an_enclosing_git_repository_is_ignored(tmp_path: Path) -> None:
     subprocess.run(["git", "init", "-q", str(tmp_path)], check=True)
     (tmp_path / "unpacked").mkdir()
     assert ask_git(tmp_path / "unpacked") == {}

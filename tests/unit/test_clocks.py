@@ -12,19 +12,19 @@ import pytest
 
 from node import clocks
 
-ASKED = "from node import clocks; print(clocks.elapsed(), clocks.awake())"
+PRINT_CLOCKS = "from node import clocks; print(clocks.elapsed(), clocks.awake())"
 
 
-def test_time_that_has_passed_has_the_time_in_it_that_the_machine_slept() -> None:
+def test_elapsed_time_includes_suspended_time() -> None:
     before = time.clock_gettime(time.CLOCK_BOOTTIME)
     assert before <= clocks.elapsed() <= time.clock_gettime(time.CLOCK_BOOTTIME)
     assert clocks.awake() <= clocks.elapsed() + 0.001
 
 
 @pytest.mark.skipif(os.geteuid() != 0 or shutil.which("unshare") is None, reason="needs root and unshare(1)")
-def test_a_machine_that_has_slept_for_a_day_is_a_day_further_on() -> None:
+def test_a_day_of_suspension_advances_only_the_elapsed_clock() -> None:
     """As a time namespace has it, in which only the clock that counts sleep is ahead."""
-    command = ["unshare", "--time", "--boottime", "86400", "--fork", sys.executable, "-c", ASKED]
+    command = ["unshare", "--time", "--boottime", "86400", "--fork", sys.executable, "-c", PRINT_CLOCKS]
     done = subprocess.run(command, capture_output=True, text=True, timeout=30)
     if done.returncode != 0:
         pytest.skip(f"no time namespace here: {done.stderr.strip()[:200]}")

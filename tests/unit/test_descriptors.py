@@ -11,7 +11,7 @@ import pytest
 from node.descriptors import open_memory, open_process
 
 
-def test_memory_is_an_empty_file_that_children_do_not_inherit() -> None:
+def test_a_memfd_is_an_empty_file_that_children_do_not_inherit() -> None:
     descriptor = open_memory("thaiyyal-test")
     try:
         assert not os.get_inheritable(descriptor)
@@ -23,7 +23,7 @@ def test_memory_is_an_empty_file_that_children_do_not_inherit() -> None:
         os.close(descriptor)
 
 
-def test_a_process_is_readable_once_it_has_ended() -> None:
+def test_a_pidfd_is_readable_once_the_process_has_exited() -> None:
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as process:
         descriptor = open_process(process.pid)
         try:
@@ -36,6 +36,6 @@ def test_a_process_is_readable_once_it_has_ended() -> None:
             os.close(descriptor)
 
 
-def test_what_the_kernel_refuses_is_an_error_with_its_reason() -> None:
+def test_a_kernel_error_is_raised_with_its_errno() -> None:
     with pytest.raises(ProcessLookupError):
         open_process(2**22 + 1)  # more than any pid

@@ -39,7 +39,7 @@ def reset_all(listener: socket.socket, has_reset: queue.Queue[None]) -> None:
             has_reset.put(None)
 
 
-def test_a_socket_whose_tls_was_reset_does_not_close_its_number_again() -> None:
+def test_a_socket_reset_during_tls_setup_does_not_close_its_descriptor_twice() -> None:
     has_reset: queue.Queue[None] = queue.Queue()
     with socket.create_server(("127.0.0.1", 0)) as listener:
         resetting = threading.Thread(target=reset_all, args=(listener, has_reset))

@@ -25,7 +25,7 @@ def test_a_file_is_bytes_that_know_their_type_and_name():
     assert repr(LOGO) == "File(4 bytes, 'image/png', 'logo.png')"
 
 
-def test_files_go_through_json():
+def test_files_round_trip_through_json():
     text = to_json({"files": [LOGO, b"\x00", bytearray(b"\x01")], "n": 10**30})
     found = from_json(text.encode())
     assert found == {"files": [b"\x89PNG", b"\x00", b"\x01"], "n": 10**30}
@@ -37,18 +37,18 @@ def test_files_go_through_json():
     "similar",
     [{"$bytes": "no!"}, {"$bytes": 5}, {"$bytes": "AA==", "type": 5}, {"$bytes": "AA==", "size": 1}],
 )
-def test_an_object_that_only_looks_like_a_file_stays_one(similar: Any):
+def test_an_object_that_only_resembles_a_file_is_unchanged(similar: Any):
     assert from_json(json.dumps(similar)) == similar
 
 
-def test_what_json_has_not_is_refused():
+def test_values_that_json_cannot_represent_are_rejected():
     with pytest.raises(ValueError, match="not JSON"):
         to_json(float("nan"))
     with pytest.raises(TypeError, check=transcribed("set")):
         to_json({1})
 
 
-def test_people_see_how_a_file_begins_and_programs_all_of_it():
+def test_a_file_is_truncated_in_text_output_and_complete_in_json():
     big = File(bytes(5000), "image/png", None)
     assert value_text({"logo": big}) == (
         '{"logo": {"$bytes": "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA… (4.9 KiB)", "type": "image/png"}}'

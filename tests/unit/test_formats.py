@@ -52,30 +52,30 @@ def golden(family: str, name: str) -> tuple[bytes, Any, Any]:
     return bytes.fromhex(entry["bytes"]), entry["is"], known[name][1]
 
 
-def assert_still_said(now: Any, then: Any, where: str) -> None:
+def assert_fields_preserved(now: Any, then: Any, where: str) -> None:
     """Everything that was said is said; there may be more fields."""
     if isinstance(then, dict):
         assert isinstance(now, dict), where
         for field, value in then.items():
             assert field in now, f"{where}.{field} is gone"
-            assert_still_said(now[field], value, f"{where}.{field}")
+            assert_fields_preserved(now[field], value, f"{where}.{field}")
     elif isinstance(then, list):
         if isinstance(now, dict):  # a tuple has become a struct: the same bytes, which may grow
             now = list(now.values())[: len(then)]
         assert isinstance(now, list), where
         assert len(now) == len(then), where
         for place, (a, b) in enumerate(zip(now, then, strict=True)):
-            assert_still_said(a, b, f"{where}[{place}]")
+            assert_fields_preserved(a, b, f"{where}[{place}]")
     else:
         assert now == then, where
 
 
-def test_everything_that_is_sent_or_stored_is_written_down():
+def test_every_wire_and_storage_type_has_golden_bytes():
     assert not list(formats.missing()), "run `python -m tests.formats` and commit what it writes"
     assert len(WRITTEN) > 100
 
 
-def test_no_array_is_sent_or_stored_unseen():
+def test_every_array_like_struct_is_covered():
     """An array's fields have no names: their order is the format."""
     for package in (gossip, node, raft):
         for module in pkgutil.walk_packages(package.__path__, package.__name__ + "."):
@@ -104,11 +104,11 @@ def test_bytes_of_every_version_are_read(family: str, name: str):
     data, then, reader = golden(family, name)
     found = msgspec.msgpack.decode(data, type=reader)
     assert recorded_name(type(found)) == name, "the tag stands for another kind now"
-    assert_still_said(told(found), then, name)
+    assert_fields_preserved(told(found), then, name)
 
 
 @pytest.mark.parametrize(("family", "name"), WRITTEN)
-def test_a_version_before_reads_what_is_written_now(family: str, name: str):
+def test_older_versions_can_read_the_current_encoding(family: str, name: str):
     """As far as it knows the fields: they are at the same places."""
     data, _, reader = golden(family, name)
     before = msgspec.msgpack.decode(data, strict=False)
@@ -149,10 +149,10 @@ def test_a_file_of_every_version_is_read(tmp_path: Path, name: str):
     assert name in written, "run `python -m tests.formats` and commit what it writes"
     entry = written[name]
     found = formats.FILES[name][1](tmp_path / name, bytes.fromhex(entry["bytes"]))
-    assert_still_said(json.loads(json.dumps(found)), entry["is"], name)
+    assert_fields_preserved(json.loads(json.dumps(found)), entry["is"], name)
 
 
-def test_what_a_recording_says_by_a_number_or_by_silence_keeps_its_meaning():
+def test_numeric_codes_and_omitted_defaults_in_recordings_are_stable():
     """No sample has these: rules leave their defaults out, and `Taken.about` is a plain number."""
     rules = msgspec.msgpack.decode(msgspec.msgpack.encode([15]), type=RecordedRules)
     then = (15, 200_000, 3, 100, 1_000_000, 28 << 20, 10_000, 8 << 20, 30 * 86_400)
@@ -190,12 +190,12 @@ def test_a_bundle_of_every_version_is_opened_shown_and_replayed(file: Path):
 UNKNOWN = msgspec.msgpack.encode([99, "from the future"])
 
 
-def test_an_unknown_message_of_the_log_is_counted_and_the_others_of_its_frame_are_read():
+def test_an_unknown_raft_message_is_counted_and_the_rest_of_its_frame_is_read():
     frame = msgspec.msgpack.encode([[99, "from the future"], [12, 5]])
     assert decode_known_messages(frame) == ([TimeoutNow(5)], 1)
 
 
-def test_an_unknown_message_of_gossip_is_counted_and_the_others_of_its_datagram_are_read():
+def test_an_unknown_gossip_message_is_counted_and_the_rest_of_its_datagram_is_read():
     known = msgspec.msgpack.decode(golden("gossip", "Ping")[0])
     messages, unknown = decode_datagram(msgspec.msgpack.encode([[99, "x"], known]))
     assert (len(messages), unknown) == (1, 1)
@@ -232,7 +232,7 @@ def test_an_unknown_message_between_leader_and_worker_is_counted_and_the_next_is
     assert (port.garbage_total, wire.heard) == (1, [beat])
 
 
-async def test_an_unknown_message_of_calls_is_counted():
+async def test_an_unknown_rpc_message_is_counted():
     wire = Wire()
     calls = PeerRpc(wire)  # type: ignore[arg-type]
     wire.on_frames("n2", [UNKNOWN])

@@ -62,23 +62,23 @@ def test_make_takes_the_first_python_that_is_fast_unless_one_is_named(
     assert done.stdout.startswith(f'if [ -z "{taken}" ]')
 
 
-def test_an_environment_that_could_not_be_made_is_made_anew_the_next_time(tmp_path: Path) -> None:
+def test_a_failed_virtualenv_is_recreated_on_the_next_run(tmp_path: Path) -> None:
     """As on Debian without python3-venv, where the folder is half there."""
     if shutil.which("make") is None:
         pytest.skip("make is not installed")
     python, target = tmp_path / "python", tmp_path / "venv" / "bin" / "python"
     command = ["make", f"VENV={tmp_path}/venv", f"PYTHON={python}", str(target)]
     half = 'for folder; do :; done; mkdir -p "$folder/bin" && touch "$folder/bin/python"'
-    for status, told in ((1, "apt-get install python3-venv"), (0, "")):
+    for status, hint in ((1, "apt-get install python3-venv"), (0, "")):
         python.write_text(f'#!/bin/sh\n[ "$1" = --version ] || {{ {half}; exit {status}; }}\n')
         python.chmod(0o755)
         done = subprocess.run(command, cwd=ROOT, env=ENVIRONMENT, capture_output=True, text=True)
         assert (done.returncode == 0, target.exists()) == (status == 0, status == 0), done.stderr
         assert "making" in done.stdout
-        assert told in done.stdout
+        assert hint in done.stdout
 
 
-def test_an_environment_whose_python_is_gone_is_made_anew(tmp_path: Path) -> None:
+def test_a_virtualenv_whose_python_is_missing_is_recreated(tmp_path: Path) -> None:
     """As after an upgrade of the system: what is installed in there is for the old one."""
     if shutil.which("make") is None:
         pytest.skip("make is not installed")

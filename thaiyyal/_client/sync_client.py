@@ -17,20 +17,12 @@ from thaiyyal._client.sub_apis import SubApiAlias, sync_sub_api
 from thaiyyal._transport.connection import DEFAULT_ADDRESS, RetrySettings
 from thaiyyal.api.approvals.change_requests import WhenHeld
 from thaiyyal.api.executions.forks import ForkFrom, ForkOptions, ForkPreview
-from thaiyyal.api.executions.starts import (
-    Payload,
-    Start,
-)
+from thaiyyal.api.executions.starts import Payload, Start
 from thaiyyal.api.executions.step_logs import StepLine, StepLines
 from thaiyyal.api.graphql.calls import GraphQLAnswer
 from thaiyyal.api.workflows.names import VersionPin
 from thaiyyal.errors import ApiError
-from thaiyyal.models import (
-    Event,
-    Execution,
-    Page,
-    Workflow,
-)
+from thaiyyal.models import Event, Execution, Page, Workflow
 
 if TYPE_CHECKING:
     from thaiyyal._transport.pending import PendingRequest

@@ -8,7 +8,7 @@ import signal
 from typing import Final
 
 from lab.faults.field import Field
-from lab.faults.processes import killed
+from lab.faults.processes import kill_and_restart
 
 JUMP_S_MAX: Final = 7200.0
 
@@ -87,11 +87,11 @@ async def corrupt(field: Field) -> None:
 
 async def power_one(field: Field) -> None:
     """The leader or any voter loses its power: what was not synced is gone."""
-    await killed(
+    await kill_and_restart(
         field, [field.rng.choice([await field.leader(), field.rng.choice(field.nodes.voters)])], "power loss"
     )
 
 
 async def power_all(field: Field) -> None:
     """Everybody loses power at the same moment."""
-    await killed(field, field.nodes.all, "power loss")
+    await kill_and_restart(field, field.nodes.all, "power loss")

@@ -112,7 +112,7 @@ class Field:
         """Ask one after the other of those that run, until one can say; they may be in trouble themselves."""
         found: list[Any] = []
 
-        def asked() -> bool:
+        def try_others() -> bool:
             for other in self.nodes.all:
                 if other is node or not other.runs or other.paused:
                     continue
@@ -123,7 +123,7 @@ class Field:
                 return True
             return False
 
-        wait_until(asked, HEALTHY_S, f"nobody answers {method} {path}", node)
+        wait_until(try_others, HEALTHY_S, f"nobody answers {method} {path}", node)
         return found[0]
 
     async def mend(self) -> None:

@@ -77,25 +77,25 @@ async def partition_workers(field: Field) -> None:
 
 async def slow_network(field: Field) -> None:
     """50 ms each way, with jitter."""
-    await _treated(field, "slow: 50 ± 50 ms", delay_s=0.05, jitter_s=0.05)
+    await _degrade(field, "slow: 50 ± 50 ms", delay_s=0.05, jitter_s=0.05)
 
 
 async def lossy_network(field: Field) -> None:
     """One frame in ten is lost, one in ten comes twice."""
-    await _treated(field, "lossy: 10 %, and 10 % twice", loss=0.1, duplicate=0.1, jitter_s=0.002)
+    await _degrade(field, "lossy: 10 %, and 10 % twice", loss=0.1, duplicate=0.1, jitter_s=0.002)
 
 
 async def reordered_network(field: Field) -> None:
     """Three frames in ten are overtaken by those of the next 10 ms."""
-    await _treated(field, "reordered: 30 %", reorder=0.3)
+    await _degrade(field, "reordered: 30 %", reorder=0.3)
 
 
 async def narrow_network(field: Field) -> None:
     """2 Mbit/s each way between any two hosts, and what does not fit is dropped."""
-    await _treated(field, "narrow: 2 Mbit/s", bytes_per_s=250_000)
+    await _degrade(field, "narrow: 2 Mbit/s", bytes_per_s=250_000)
 
 
-async def _treated(field: Field, what: str, **rule: float) -> None:
+async def _degrade(field: Field, what: str, **rule: float) -> None:
     field.note(what)
     field.network.treat(_pairs(field.network.hosts), **rule)
     await field.hold()

@@ -15,22 +15,22 @@ IDLE_S = 10.0
 
 async def kill_leader(field: Field) -> None:
     """kill -9, and a start some time later."""
-    await killed(field, [await field.leader()])
+    await kill_and_restart(field, [await field.leader()])
 
 
 async def kill_random(field: Field) -> None:
     """Any node."""
-    await killed(field, [field.rng.choice(field.nodes.all)])
+    await kill_and_restart(field, [field.rng.choice(field.nodes.all)])
 
 
 async def kill_worker(field: Field) -> None:
     """One that only runs tasks, where there is one."""
-    await killed(field, [field.rng.choice(field.nodes.workers or field.nodes.voters)])
+    await kill_and_restart(field, [field.rng.choice(field.nodes.workers or field.nodes.voters)])
 
 
 async def kill_all(field: Field) -> None:
     """Everybody at the same moment."""
-    await killed(field, field.nodes.all)
+    await kill_and_restart(field, field.nodes.all)
 
 
 async def kill_writing(field: Field) -> None:
@@ -45,7 +45,7 @@ async def kill_writing(field: Field) -> None:
         await field.restart(node)
 
 
-async def killed(field: Field, nodes: Sequence[Node], what: str = "kill -9") -> None:
+async def kill_and_restart(field: Field, nodes: Sequence[Node], what: str = "kill -9") -> None:
     """All of them at once. Power losses have disks that forget."""
     async with contextlib.AsyncExitStack() as alone:
         for node in nodes:

@@ -24,11 +24,7 @@ from node.language.v2.planner.layout import LayoutBuilder, PlanLayout
 from node.language.v2.planner.references import References
 from node.language.v2.planner.scopes import LOOP_DEPTH_MAX, find_scopes
 from node.language.v2.planner.shared_state import SharedStateOrder, context_names, fields_read
-from node.language.v2.planner.step_graph import (
-    ERROR_PORT,
-    ITEM,
-    StepGraph,
-)
+from node.language.v2.planner.step_graph import ERROR_PORT, ITEM, StepGraph
 from node.language.v2.steps.control import caught_error
 from node.language.values import Value
 

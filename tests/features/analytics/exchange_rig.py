@@ -18,20 +18,20 @@ from node.features.analytics.store.number_set import ExecutionNumberSet
 from node.features.analytics.store.part_writer import StagedPart, move_into_place
 
 REPAIRS = Path(__file__).with_name("repairs.xes")
-OTHERS = Path(__file__).resolve().parents[3] / "build/tools/pm4py/bin/python"
-needs_others = pytest.mark.skipif(
-    not (OTHERS.parents[1] / "ready").exists(),
+EXTERNAL_PYTHON = Path(__file__).resolve().parents[3] / "build/tools/pm4py/bin/python"
+needs_external_tools = pytest.mark.skipif(
+    not (EXTERNAL_PYTHON.parents[1] / "ready").exists(),
     reason="no PM4Py and polars: `make soak` makes build/tools/pm4py",
 )
 NASTY = '=cmd|<a b="c">&amp;\'\r\n\t\x00\x1b\x85\uffff ü😀,;'
 DAY_US = 86_400 * 10**6
-BEGIN_US = 20_000 * DAY_US
+START_US = 20_000 * DAY_US
 
 
-def asked_of_others(*tasks):
+def run_external_tools(*tasks):
     """See others.py."""
     done = subprocess.run(
-        [OTHERS, "-I", Path(__file__).with_name("others.py")],
+        [EXTERNAL_PYTHON, "-I", Path(__file__).with_name("others.py")],
         input=json.dumps(tasks, default=str),
         capture_output=True,
         text=True,
@@ -63,7 +63,7 @@ def shop():
     rows = RowBatch()
 
     def add(id, workflow, day, steps, kind="run", **more):
-        began = BEGIN_US + day * DAY_US
+        began = START_US + day * DAY_US
         ended = began + len(steps) * 10**6
         about = ("t", workflow, 1, kind)
         number = len(rows.executions) + 2**60

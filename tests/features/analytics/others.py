@@ -39,7 +39,7 @@ def polars(directory):
     )
     c, count = pl.col, pl.len()
     joined = steps.join(executions.select(execution_id="id", end="status"), on="execution_id")
-    questions = [
+    queries = [
         executions.select(count, c("id").n_unique(), c("number").sum()),
         executions.group_by("tenant", "workflow", "status").agg(count),
         executions.group_by("workflow").agg(c("duration_s").sum(), c("duration_s").median().alias("median")),
@@ -51,7 +51,7 @@ def polars(directory):
         executions.select(c("ended_at").min().dt.epoch("us"), c("accepted_at").max().dt.epoch("us")),
         waits.group_by("waited_for").agg(count, c("duration_s").sum()),
     ]
-    return [sorted(question.collect().rows()) for question in questions]
+    return [sorted(query.collect().rows()) for query in queries]
 
 
 if __name__ == "__main__":

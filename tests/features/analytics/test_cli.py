@@ -15,11 +15,11 @@ from urllib.request import urlopen
 import pytest
 
 from cli.main import main
-from tests import forks
-from tests.features.analytics.hands import QUICK, processes, rows
+from tests.features.analytics.node_helpers import QUICK, processes, rows
 from tests.features.masking import mask_numbers
-from tests.node_process import node
-from tests.terminal import copied, on_terminal
+from tests.support.nodes import fork_server
+from tests.support.nodes.node_process import node
+from tests.support.system.terminal import copied, on_terminal
 from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Result
 from tests.waiting import eventually
@@ -94,7 +94,7 @@ def checks(command, name):
     return [each for each in json.loads(command("doctor", "--json").out)["findings"] if each["check"] == name]
 
 
-def test_doctor_starts_no_process_where_there_are_no_goals(served, command):
+def test_doctor_starts_no_process_if_there_are_no_slos(served, command):
     before = processes(served, "reader")
     assert checks(command, "goals") == checks(command, "analytics") == []
     assert set(processes(served, "reader")) <= set(before)
@@ -137,7 +137,7 @@ def test_time_and_paths_name_the_step_and_fold_the_loop(analytics):
         ("compare order --periods 2019-11,2019-12", transcribed("2019-11-01", "2019-12-01")),
     ],
 )
-def test_an_empty_answer_says_what_to_try(analytics, arguments, hint):
+def test_an_empty_result_suggests_what_to_try(analytics, arguments, hint):
     status, out, err = analytics(*arguments.split())
     assert (status, out) == (0, "")
     assert err == hint
@@ -150,7 +150,7 @@ def test_anomalies_without_enough_history_point_to_a_comparison(analytics):
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])
-def test_a_query_is_read_as_people_save_it(analytics, tmp_path, encoding):
+def test_a_query_file_is_read_in_common_encodings(analytics, tmp_path, encoding):
     content = "-- Größe\r\nselect 'café', $n + 1;\r\n\r\n\x1a".encode(encoding)
     (tmp_path / "a query.SQL").write_bytes(content)
     for source in (["--file", str(tmp_path / "a query.SQL")], [str(tmp_path / "a query.SQL")], ["-"]):
@@ -158,7 +158,7 @@ def test_a_query_is_read_as_people_save_it(analytics, tmp_path, encoding):
 
 
 @pytest.mark.parametrize("comment", ["-- which ones", "--which", "----", "-- a=b"])
-def test_a_query_may_begin_with_a_comment_and_keeps_its_description(analytics, comment):
+def test_a_query_may_start_with_a_comment_and_retains_its_description(analytics, comment):
     sql = f"{comment}\nselect 1"
     assert analytics("sql", sql)[:2] == (0, "1\n")
     analytics("query", "put", "one", "select 2", "--about", "the first")
@@ -167,13 +167,13 @@ def test_a_query_may_begin_with_a_comment_and_keeps_its_description(analytics, c
     assert (kept["sql"], kept["about"]) == (sql, "the first")
 
 
-def test_a_period_may_begin_in_the_year_1(analytics):
+def test_a_period_may_start_in_the_year_1(analytics):
     assert analytics("time", "order", "--since", "0001-01-01")[0] == 0
     found = json.loads(analytics("time", "order", "--since", "0001-01-01", "--json").out)
     assert found["since"] == "0001-01-01T00:00:00.000Z"
 
 
-def test_cells_stay_text_in_each_form(analytics):
+def test_cells_stay_text_in_every_output_format(analytics):
     assert analytics("sql", ODD).out == '\t-5\t=1+1\t [2J[red]x é,"\t[1, 2]\t0.3333333333333333\n'
     text = '\x1b[2J[red]x\né,"'
     assert list(csv.reader(io.StringIO(analytics("sql", ODD, "--csv").out))) == [
@@ -184,8 +184,8 @@ def test_cells_stay_text_in_each_form(analytics):
     assert (json.loads(out)["rows"], err) == ([[None, -5, "=1+1", text, [1, 2], 1 / 3]], "")
 
 
-def test_on_a_narrow_terminal_no_cell_is_cut_and_none_paints_it(served):
-    command = [*forks.AS_SCRIPT, "analytics", "sql", ODD, "--node", served.address]
+def test_a_narrow_terminal_shows_whole_cells_without_escape_sequences(served):
+    command = [*fork_server.AS_SCRIPT, "analytics", "sql", ODD, "--node", served.address]
     status, screen = on_terminal(command, columns=30)
     assert (status, "\x1b[2J" in screen) == (0, False)
     assert copied(screen)[:2] == [
@@ -215,13 +215,13 @@ def test_on_a_narrow_terminal_no_cell_is_cut_and_none_paints_it(served):
         (["goal", "--node", "127.0.0.1:1", "delete", "order"], 2, transcribed("delete")),
     ],
 )
-def test_what_is_wrong_is_said_with_its_status(analytics, arguments, expected, text):
+def test_errors_have_a_message_and_an_exit_status(analytics, arguments, expected, text):
     status, out, err = analytics(*arguments)
     assert (status, out, "\x1b" in err) == (expected, "", False)
     assert err == text
 
 
-def test_tables_workflows_and_status_say_what_there_is(analytics):
+def test_the_tables_workflows_and_status_commands_list_the_available_data(analytics):
     assert [line.split("\t")[0] for line in analytics("tables").out.splitlines()] == [
         "executions",
         "steps",
@@ -234,7 +234,7 @@ def test_tables_workflows_and_status_say_what_there_is(analytics):
     assert int(voter.split("\t")[2]) >= 2 * SIDE
 
 
-def test_a_goal_that_burns_is_listed_and_doctor_names_it(analytics, command):
+def test_a_burning_slo_is_listed_and_doctor_reports_it(analytics, command):
     terms = ("--within", "500ms", "--share", "99,9 %", "--over", "4w", "--notify", "tell-the-team")
     goal = json.loads(analytics("goal", "put", "order", *terms, "--json").out)
     assert (goal["within_s"], goal["share"], goal["over_s"]) == (0.5, 0.999, 28 * 86400)
@@ -247,7 +247,7 @@ def test_a_goal_that_burns_is_listed_and_doctor_names_it(analytics, command):
     assert analytics("goal", "list").err == transcribed()
 
 
-def test_a_dashboard_runs_its_panels_and_one_that_is_refused_costs_no_other(analytics, tmp_path):
+def test_a_rejected_panel_does_not_affect_the_other_panels_of_a_dashboard(analytics, tmp_path):
     assert analytics("query", "put", "ends", "-", "--about", "How", given=BY_STATUS.encode()).status == 0
     assert analytics("query", "show", "ends").out == f"{BY_STATUS}\n"
     assert analytics("sql", "--saved", "ends").out == f"completed\t{2 * SIDE - 2}\nfailed\t2\n"
@@ -273,7 +273,7 @@ def test_a_dashboard_runs_its_panels_and_one_that_is_refused_costs_no_other(anal
     assert analytics("query", "list").err == transcribed()
 
 
-def test_the_client_has_lists_whole(served, orders, monkeypatch):
+def test_the_client_fetches_all_pages_of_a_list(served, orders, monkeypatch):
     monkeypatch.setattr("thaiyyal.api.analytics.queries._PAGE_SIZE", "1")
     with served.client() as client:
         for name in "ab":
@@ -286,7 +286,7 @@ def test_the_client_has_lists_whole(served, orders, monkeypatch):
             client.analytics.delete_goal(name)
 
 
-def test_a_query_that_has_ended_its_process_is_not_sent_again(served):
+def test_a_query_whose_process_died_is_not_retried(served):
     def is_running():
         with urlopen(served.address + "/metrics") as answer:
             return b"thaiyyal_analytics_queries_running 1" in answer.read()

@@ -11,7 +11,7 @@ from node.errors import TooLarge
 from node.features.analytics.exchange import limits
 from node.features.analytics.exchange.analytics_queries import ExportExecutions
 from node.features.analytics.schema import TABLES
-from tests.features.analytics.exchange_rig import BEGIN_US, DAY_US, NASTY, imported, shop
+from tests.features.analytics.exchange_rig import DAY_US, NASTY, START_US, imported, shop
 from tests.features.analytics.rig import tables_with
 
 XES = "{http://www.xes-standard.org/}"
@@ -36,7 +36,7 @@ def attributes(element):
 
 
 @pytest.mark.parametrize("table", TABLES, ids=lambda table: table.name)
-def test_parquet_has_the_rows_of_the_workflow_without_trials(tables, table):
+def test_parquet_has_the_rows_of_the_workflow_without_test_runs(tables, table):
     counts, _ = export(tables, "parquet", table=table.name)
     wanted = f"FROM {table.name} WHERE workflow = 'order' AND kind = 'run'"
     assert tables.rows(f"SELECT count(*) {wanted}") == [(counts["rows"],)]
@@ -44,7 +44,7 @@ def test_parquet_has_the_rows_of_the_workflow_without_trials(tables, table):
     assert tables.rows(as_text.format("FROM read_parquet('work/out')")) == tables.rows(as_text.format(wanted))
 
 
-def test_csv_keeps_texts_from_being_formulas_and_numbers_whole(tables):
+def test_csv_escapes_formulas_and_preserves_large_numbers(tables):
     with export(tables, "csv")[1].open(newline="") as file:
         first, _, last = csv.DictReader(file)
     assert (first["number"], first["ended_at"], first["parent"]) == (
@@ -59,8 +59,8 @@ def test_csv_keeps_texts_from_being_formulas_and_numbers_whole(tables):
 
 
 @pytest.mark.parametrize(("form", "what"), [("parquet", "rows"), ("csv", "rows"), ("xes", "cases")])
-def test_a_period_has_its_beginning_and_not_its_end(tables, form, what):
-    second, third = ((BEGIN_US + day * DAY_US) / 1e6 + 2 for day in (1, 2))
+def test_a_period_includes_its_start_and_excludes_its_end(tables, form, what):
+    second, third = ((START_US + day * DAY_US) / 1e6 + 2 for day in (1, 2))
     assert export(tables, form, since=second, until=third)[0][what] == 1
     assert export(tables, form, None)[0][what] == 9
     assert export(tables, form, "' OR true OR '")[0][what] == 0
@@ -134,7 +134,7 @@ def test_in_ocel_a_child_that_is_exported_too_is_one_object(tables):
     assert sorted(each["type"] for each in objects) == ["execution"] * 9 + ["parent"]
 
 
-def test_an_export_of_nothing_is_a_whole_file(tables):
+def test_an_empty_export_is_a_valid_file(tables):
     assert ElementTree.parse(export(tables, "xes", "none")[1]).getroot().tag == f"{XES}log"
     assert json.loads(export(tables, "ocel", "none")[1].read_bytes())["events"] == []
     assert export(tables, "csv", "none")[1].read_text().count("\n") == 1

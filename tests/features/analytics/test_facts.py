@@ -16,8 +16,8 @@ from node.language.versions.fingerprint import definition_fingerprint
 from node.language.versions.three_way_merge import merge_definitions
 from node.values.encryption import DataKey, TenantKeys
 from node.values.references import PayloadReference, fields_of, object_of
-from tests.level2_rig import level2
-from tests.marks_rig import step
+from tests.support.rigs.classification_rig import step
+from tests.support.rigs.language_v2_rig import level2
 from tests.transcripts import transcribed
 
 NODES = [
@@ -56,7 +56,7 @@ async def facts_of(facts, **inputs):
     return reader_of(workflow(facts))(await record_of(workflow(facts), **inputs))
 
 
-def said(payload):
+def validation_messages(payload):
     report = check_payload(json.dumps(payload))
     return [f"{each.path}: {each.message}" for each in report.problems], [
         f"{each.path}: {each.message}" for each in report.warnings if each.path.startswith("facts")
@@ -64,7 +64,7 @@ def said(payload):
 
 
 @pytest.mark.parametrize("padding", [0, 5000])
-async def test_facts_are_of_inputs_steps_and_output_and_numbers_are_figures_too(padding):
+async def test_facts_read_inputs_steps_and_output_and_numeric_ones_are_also_figures(padding):
     facts = {
         "land": "inputs.land",
         "twice": "node.double",
@@ -76,7 +76,7 @@ async def test_facts_are_of_inputs_steps_and_output_and_numbers_are_figures_too(
     assert found == EvaluatedFacts(texts, {"twice": 2.5, "total": 3.5})
 
 
-async def test_what_a_failed_execution_lacks_has_no_value_unless_the_fact_says_what_counts():
+async def test_a_fact_missing_from_a_failed_execution_has_no_value_unless_it_has_a_default():
     facts = {
         "a": "output.total",
         "b": "node.bill.total",
@@ -86,7 +86,7 @@ async def test_what_a_failed_execution_lacks_has_no_value_unless_the_fact_says_w
     assert await facts_of(facts, amount=60) == EvaluatedFacts({"c": "-1", "d": "none"}, {"c": -1.0})
 
 
-async def test_null_containers_errors_and_too_much_work_have_no_value_and_leave_the_others():
+async def test_null_container_failing_and_expensive_facts_have_no_value_and_affect_no_others():
     facts = {
         "null": "inputs.nothing",
         "array": "inputs.all",
@@ -107,7 +107,7 @@ async def test_a_text_has_200_bytes_at_most_and_shows_where_it_is_cut():
     assert found == EvaluatedFacts({"at": "a" * 200, **cut}, {})
 
 
-async def test_a_value_that_is_stored_apart_or_damaged_is_not_taken_for_one_that_is_missing():
+async def test_an_offloaded_or_corrupt_value_is_not_treated_as_missing():
     facts = {"big": "inputs.big ?? 'none'", "small": "inputs.small", "twice": "node.double ?? 7"}
     x = await record_of(workflow(facts))
     apart = PayloadReference(bytes(32), 100_000, 0xDB).encoded()
@@ -116,7 +116,7 @@ async def test_a_value_that_is_stored_apart_or_damaged_is_not_taken_for_one_that
     assert reader_of(workflow(facts))(x) == EvaluatedFacts({"small": "s"}, {})
 
 
-async def test_of_a_record_that_is_sealed_as_a_whole_not_even_what_is_missing_is_told():
+async def test_a_fully_encrypted_record_does_not_reveal_which_values_are_missing():
     payload = workflow(
         {"amount": "inputs.amount", "absent": "inputs.absent ?? 1", "skipped": "node.stop ?? 1"}
     )
@@ -127,10 +127,10 @@ async def test_of_a_record_that_is_sealed_as_a_whole_not_even_what_is_missing_is
     assert reader_of(payload)(x) == EvaluatedFacts({}, {}, ("amount", "absent", "skipped"))
 
 
-async def test_an_input_with_a_class_is_named_as_sealed_also_where_it_was_not_given():
+async def test_a_classified_input_is_reported_as_encrypted_even_if_it_was_not_given():
     facts = {"mail": "inputs.mail ?? 'none'", "all": "length(inputs)", "amount": "inputs.amount"}
-    marked = workflow(facts, inputs={"mail": {"class": "personal"}, "amount": {}})
-    found = reader_of(marked)(await record_of(workflow(facts), amount=1))
+    classified = workflow(facts, inputs={"mail": {"class": "personal"}, "amount": {}})
+    found = reader_of(classified)(await record_of(workflow(facts), amount=1))
     assert found == EvaluatedFacts({"amount": "1"}, {"amount": 1.0}, ("mail", "all"))
 
 
@@ -148,26 +148,26 @@ async def test_an_input_with_a_class_is_named_as_sealed_also_where_it_was_not_gi
         ("text(now()) + inputs.amount", transcribed()),
     ],
 )
-def test_a_wrong_fact_is_refused_with_its_place(text, problem):
-    [found], _ = said(workflow({"it": text}, inputs={"amount": {"type": "number"}}))
+def test_an_invalid_fact_is_rejected_with_its_path(text, problem):
+    [found], _ = validation_messages(workflow({"it": text}, inputs={"amount": {"type": "number"}}))
     assert found.startswith("facts.it: ")
     assert found == problem
 
 
 def test_a_workflow_has_twenty_facts_at_most_with_plain_names():
     many = {f"f{at}": "inputs.amount" for at in range(21)}
-    assert said(workflow(many))[0][0].startswith("facts: has 21 facts (limit: 20)")
-    assert said(workflow(dict(list(many.items())[:20]))) == ([], [])
-    assert said(workflow({"a b": "inputs.amount"}))[0][0] == transcribed("facts.a b")
+    assert validation_messages(workflow(many))[0][0].startswith("facts: has 21 facts (limit: 20)")
+    assert validation_messages(workflow(dict(list(many.items())[:20]))) == ([], [])
+    assert validation_messages(workflow({"a b": "inputs.amount"}))[0][0] == transcribed("facts.a b")
 
 
-def test_a_fact_that_reads_a_class_is_warned_of_unless_a_step_lets_go():
+def test_a_fact_that_reads_classified_data_gets_a_warning_unless_a_step_declassifies_it():
     inputs = {"amount": {"class": "payment"}, "land": {}}
     facts = {"a": "inputs.amount", "b": "node.double", "c": "output.total", "d": "inputs.land"}
-    problems, warnings = said(workflow(facts, inputs=inputs))
+    problems, warnings = validation_messages(workflow(facts, inputs=inputs))
     assert (problems, [each[:22] for each in warnings]) == ([], [f"facts.{n}: reads payment" for n in "abc"])
     free = workflow({"b": "node.double"}, inputs=inputs, nodes=[NODES[0] | {"class": "none"}], edges=[])
-    assert said(free) == ([], [])
+    assert validation_messages(free) == ([], [])
 
 
 @pytest.mark.parametrize(
@@ -179,12 +179,12 @@ def test_a_fact_that_reads_a_class_is_warned_of_unless_a_step_lets_go():
         {"facts": {"key": "secrets.KEY"}, "nodes": [step("one", "number", value=1)]},
     ],
 )
-def test_an_editors_key_and_level_1_stay_valid_and_name_no_facts(payload):
-    problems, [warning] = said(payload)
+def test_editor_metadata_and_language_version_1_stay_valid_and_define_no_facts(payload):
+    problems, [warning] = validation_messages(payload)
     assert (problems, warning, reader_of(payload)) == ([], transcribed(), None)
 
 
-async def test_wrong_facts_are_refused_when_they_are_sent_and_a_stored_version_goes_on(monkeypatch):
+async def test_invalid_facts_are_rejected_on_submission_but_a_stored_version_still_runs(monkeypatch):
     payload = workflow({"key": "secrets.KEY", "twice": "node.double"})
     async with level2() as node:
         with pytest.raises(RequestInvalid, match=r"facts\.key"):
@@ -210,7 +210,7 @@ def test_facts_follow_a_step_or_an_input_that_is_renamed():
     assert payload["facts"] == {"it": 'node["x-2"] + inputs.sum'}
 
 
-def test_other_facts_are_another_version_and_two_sides_are_merged_fact_by_fact():
+def test_changed_facts_make_a_new_version_and_are_merged_individually():
     base = workflow({"a": "inputs.a"})
     ours, theirs = (workflow({"a": "inputs.a", name: "node.bill"}) for name in "bc")
     assert definition_fingerprint(json.dumps(base)) != definition_fingerprint(json.dumps(ours))
@@ -229,5 +229,5 @@ def test_other_facts_are_another_version_and_two_sides_are_merged_fact_by_fact()
         ("2 * inputs.a", True),
     ],
 )
-def test_an_editors_prose_under_this_key_is_no_fact(text, is_meant):
+def test_free_text_from_an_editor_under_the_facts_key_is_not_a_fact(text, is_meant):
     assert looks_like_facts({"note": text}) == is_meant

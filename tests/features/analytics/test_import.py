@@ -15,12 +15,12 @@ from node.coordinator.state.tables import Rows
 from node.features.analytics.exchange import limits
 from node.features.analytics.exchange.state import IMPORTED_LOGS, ConvertedLog, PutImportedLog
 from node.features.analytics.store.parts import PartFile, TablePart
-from tests import login
-from tests.cluster_process import running_cluster
 from tests.features.analytics.exchange_rig import REPAIRS, send
-from tests.features.analytics.hands import processes, rows
-from tests.node_process import node as running
-from tests.node_process import run_cli
+from tests.features.analytics.node_helpers import processes, rows
+from tests.support.nodes import login
+from tests.support.nodes.cluster_process import running_cluster
+from tests.support.nodes.node_process import node as running
+from tests.support.nodes.node_process import run_cli
 from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal import SyncClient
@@ -67,7 +67,7 @@ def test_a_log_is_in_the_tables_from_its_import_until_it_is_replaced_or_deleted(
     eventually(lambda: not list(node.data_dir.glob("analytics/work/*")), what="nothing is left")
 
 
-def test_the_commands_import_and_export_and_leave_no_file_that_is_not_whole(node, tmp_path):
+def test_the_import_and_export_commands_leave_no_partial_file(node, tmp_path):
     assert run_cli("analytics", "import", str(REPAIRS), node=node).stderr == transcribed("log/repairs", 4, 17)
     assert "log/repairs" in run_cli("analytics", "logs", "list", node=node).stdout
     file = tmp_path / "again.xes"
@@ -106,11 +106,11 @@ def test_an_export_says_how_fresh_it_is_and_is_in_the_audit_log(node):
         ("GET", "files/0123456789abcdef.steps.parquet?day=2026-01-01"),
     ],
 )
-def test_what_is_asked_wrongly_is_refused(node, method, path):
+def test_invalid_requests_are_rejected(node, method, path):
     assert send(node, method, path)[0] == 400
 
 
-def test_logs_and_files_are_their_tenants_and_rules_hold_for_them(node):
+def test_logs_and_files_belong_to_their_tenant_and_policies_apply_to_them(node):
     admin, viewer = tokens(node, "acme", "admin", "viewer")
     assert put(node, "open", token=viewer)[0] == 403
     assert [put(node, name, token=admin)[0] for name in ("open", "wages")] == [200, 200]
@@ -132,7 +132,7 @@ def test_logs_and_files_are_their_tenants_and_rules_hold_for_them(node):
         assert (status, b"rules hide some of them" in answer) == (403, True)
 
 
-def test_an_import_that_needs_an_agreement_is_carried_out_when_it_is_given(node):
+def test_an_import_that_needs_approval_runs_once_it_is_approved(node):
     admin, author = tokens(node, "bank", "admin", "author")
     with SyncClient(node.address, token=admin) as bank:
         [agreeing] = [each.id for each in bank.access.tokens() if each.name == "bank-admin"]
@@ -146,7 +146,7 @@ def test_an_import_that_needs_an_agreement_is_carried_out_when_it_is_given(node)
     eventually(lambda: rows(node, FIRST.format("held"), token=author) == [["receive", 4]], what="rows")
 
 
-def test_uploads_that_never_end_take_their_tenants_places_only_until_their_clients_leave(node):
+def test_stalled_uploads_use_their_tenants_slots_only_until_their_clients_disconnect(node):
     address, [other] = urlsplit(node.address), tokens(node, "calm", "viewer")
     head = f"PUT /v1/analytics/logs/slow HTTP/1.1\r\nHost: {address.netloc}\r\nContent-Length: 99\r\n"
     head += f"Authorization: {login.headers(node.address)['Authorization']}\r\nExpect: 100-continue\r\n\r\n"
@@ -169,7 +169,7 @@ def test_uploads_that_never_end_take_their_tenants_places_only_until_their_clien
     assert [send(node, "HEAD", "export")[0] for _ in range(5)] == [200] * 5
 
 
-def test_a_tenant_has_so_many_logs_of_so_many_bytes_and_all_have_their_share_of_the_disk(monkeypatch):
+def test_logs_are_limited_by_count_and_size_per_tenant_and_by_total_disk_space(monkeypatch):
     monkeypatch.setattr(limits, "logs_of_tenant_max", 2)
     monkeypatch.setattr(limits, "log_bytes_of_tenant_max", 100)
     at = SimpleNamespace(state=SimpleNamespace(more={IMPORTED_LOGS.name: Rows()}), now=0.0)
@@ -190,7 +190,7 @@ def test_a_tenant_has_so_many_logs_of_so_many_bytes_and_all_have_their_share_of_
 
 
 @pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="four nodes: THAIYYAL_SOAK=1")
-def test_every_voter_has_the_logs_also_one_that_is_new_was_away_or_has_a_damaged_file(tmp_path):
+def test_every_voter_has_the_logs_even_if_it_is_new_was_down_or_has_a_corrupt_file(tmp_path):
     def has(node, wanted):
         select = "SELECT workflow, count(*) FROM steps GROUP BY 1 ORDER BY 1"
         eventually(

@@ -11,10 +11,10 @@ from urllib.request import urlopen
 import pytest
 
 from node.features.analytics import limits
-from tests import small_disk
-from tests.features.analytics.hands import QUICK, ask, processes, rows
-from tests.node_process import NodeProcess
-from tests.node_process import node as running
+from tests.features.analytics.node_helpers import QUICK, processes, rows, run_sql
+from tests.support.nodes.node_process import NodeProcess
+from tests.support.nodes.node_process import node as running
+from tests.support.system import small_disk
 from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal import SyncClient
@@ -40,29 +40,29 @@ def end_of(execution):
     return datetime.fromisoformat(execution.finished_at).timestamp()
 
 
-def has(node, workflow, executions):
+def wait_for_executions(node, workflow, executions):
     """A loaded machine may take longer than a query waits."""
     eventually(
         lambda: rows(node, COUNT.format(workflow)) == [[executions]], what=f"{executions} of {workflow}"
     )
 
 
-def test_an_answer_has_all_that_ended_before_the_time_that_it_names(node):
+def test_a_response_includes_every_execution_that_ended_before_complete_until(node):
     assert processes(node, "keeper") == processes(node, "reader") == []
     for turn in range(1, 4):
         last = run(node, "fresh")
         ended = node.request("GET", f"/v1/executions/{last.id}")["finished_at"]
-        answer = ask(node, COUNT.format("fresh"))
+        answer = run_sql(node, COUNT.format("fresh"))
         assert (answer["rows"] == [[turn]]) or answer["complete_until"] <= ended
-    has(node, "fresh", 3)
-    answer = ask(node, "SELECT DISTINCT step, type, node FROM steps WHERE workflow = 'fresh'")
+    wait_for_executions(node, "fresh", 3)
+    answer = run_sql(node, "SELECT DISTINCT step, type, node FROM steps WHERE workflow = 'fresh'")
     assert answer["complete_until"] >= ended
     assert (answer["rows"], answer["gaps"]) == ([["one", "expression", answer["node"]]], [])
-    [keeper] = processes(node, "keeper")
-    assert os.getpriority(os.PRIO_PROCESS, keeper) > os.getpriority(os.PRIO_PROCESS, node.pid)
+    [ingester] = processes(node, "keeper")
+    assert os.getpriority(os.PRIO_PROCESS, ingester) > os.getpriority(os.PRIO_PROCESS, node.pid)
 
 
-def test_a_caller_has_the_rows_of_its_tenant_and_of_the_workflows_that_rules_let_it_read(node):
+def test_a_caller_sees_only_rows_of_its_tenant_and_of_workflows_that_policies_allow(node):
     with node.client() as client:
         admin = client.access.create_token("boss", role="admin", tenant="acme").text
         viewer = client.access.create_token("reader", role="viewer", tenant="acme").text
@@ -73,11 +73,11 @@ def test_a_caller_has_the_rows_of_its_tenant_and_of_the_workflows_that_rules_let
         seen = "SELECT DISTINCT tenant, workflow FROM steps ORDER BY ALL"
         both = [["acme", "order"], ["acme", "salaries"]]
         eventually(lambda: rows(node, seen, token=viewer) == both, what="both")
-        assert ask(node, seen, token=viewer, all_tenants=True)["code"] == "forbidden"
+        assert run_sql(node, seen, token=viewer, all_tenants=True)["code"] == "forbidden"
         assert {tenant for tenant, _ in rows(node, seen)} == {"default"}
         assert {tenant for tenant, _ in rows(node, seen, all_tenants=True)} == {"acme", "default"}
         path = next(node.data_dir.glob("analytics/tables/default/*/*.steps.parquet"))
-        assert ask(node, f"FROM read_blob('{path}')", token=viewer)["code"] == "query_invalid"
+        assert run_sql(node, f"FROM read_blob('{path}')", token=viewer)["code"] == "query_invalid"
         acme.access.put_rules(
             '@id("pay") forbid (principal, action == Action::"executions:read", resource == Workflow::"salaries");'
         )
@@ -87,17 +87,17 @@ def test_a_caller_has_the_rows_of_its_tenant_and_of_the_workflows_that_rules_let
         assert both[1] not in rows(node, seen, all_tenants=True)
 
 
-def test_a_query_that_is_killed_or_takes_too_much_memory_costs_no_other(node):
+def test_a_query_that_is_killed_or_exceeds_its_memory_does_not_affect_others(node):
     with ThreadPoolExecutor() as threads:
         rows(node, "SELECT 1")
         [idle] = processes(node, "reader")
         os.kill(idle, signal.SIGSTOP)
-        doomed = threads.submit(ask, node, ENDLESS)
+        doomed = threads.submit(run_sql, node, ENDLESS)
         eventually(lambda: "thaiyyal_analytics_queries_running 1" in metrics(node), what="it runs")
         assert rows(node, "SELECT 2") == [[2]]
         os.kill(idle, signal.SIGKILL)
         assert (doomed.result()["status"], doomed.result()["detail"]) == (503, transcribed())
-    greedy = ask(node, "SELECT length(list(repeat('x', 5000) || range)) FROM range(1000000)")
+    greedy = run_sql(node, "SELECT length(list(repeat('x', 5000) || range)) FROM range(1000000)")
     assert (greedy["status"], greedy["detail"]) == (413, transcribed("512 MiB", "query_memory_bytes_max"))
     assert rows(node, "SELECT 3") == [[3]]
 
@@ -110,19 +110,19 @@ def metrics(node):
 @pytest.mark.skipif(not IS_SOAK, reason="30 s of a query: `make soak` runs it")
 def test_a_tenant_has_two_queries_at_a_time_and_each_has_thirty_seconds(node):
     with ThreadPoolExecutor() as threads:
-        answers = list(threads.map(lambda _: ask(node, ENDLESS), range(limits.queries_of_tenant_max + 1)))
+        answers = list(threads.map(lambda _: run_sql(node, ENDLESS), range(limits.queries_of_tenant_max + 1)))
     assert sorted(answer["status"] for answer in answers) == [413, 413, 429]
     assert all(
         "query_s_max" in each["detail"] or "queries_of_tenant_max" in each["detail"] for each in answers
     )
 
 
-def test_a_file_that_a_query_finds_damaged_is_made_again_and_named(node):
+def test_a_corrupt_file_found_by_a_query_is_rebuilt_and_reported(node):
     run(node, "rotten")
-    has(node, "rotten", 1)
+    wait_for_executions(node, "rotten", 1)
     newest = max(node.data_dir.glob("analytics/tables/default/*/*.executions.parquet"), key=os.path.getmtime)
     newest.write_bytes(bytes(newest.stat().st_size))
-    has(node, "rotten", 1)
+    wait_for_executions(node, "rotten", 1)
     [voter] = node.request("GET", "/v1/analytics/status")["voters"]
     assert [(each["file"], each["is_mended"]) for each in voter["damaged"]] == [
         (f"damaged/{newest.name}", True)
@@ -130,29 +130,29 @@ def test_a_file_that_a_query_finds_damaged_is_made_again_and_named(node):
     assert (voter["gaps"], voter["problem"]) == ([], None)
 
 
-def test_a_keeper_that_is_killed_is_followed_by_another(node):
+def test_a_killed_ingester_is_restarted(node):
     run(node, "before")
-    has(node, "before", 1)
+    wait_for_executions(node, "before", 1)
     os.kill(processes(node, "keeper")[0], signal.SIGKILL)
     run(node, "after")
-    has(node, "after", 1)
+    wait_for_executions(node, "after", 1)
     assert '"level":"error"' not in node.log_text().replace(" ", "")
 
 
-def test_a_keeper_that_stands_still_longer_than_the_history_lasts_loses_nothing_and_after_thrice_names_the_gap(
+def test_a_stalled_ingester_survives_one_retention_period_and_reports_a_gap_after_three(
     tmp_path,
 ):
     keep_s = 3
 
-    def stand_still(seconds):
+    def stall(seconds):
         """With one execution at its beginning, and others meanwhile: retention goes with their flushes."""
-        [keeper] = processes(node, "keeper")
-        os.kill(keeper, signal.SIGSTOP)
+        [ingester] = processes(node, "keeper")
+        os.kill(ingester, signal.SIGSTOP)
         first = run(node, f"at {seconds}")
         while end_of(run(node, "other")) - end_of(first) < seconds:
             eventually(flushed, timeout_s=10, what="a flush")
         eventually(flushed, timeout_s=10, what="a flush")
-        os.kill(keeper, signal.SIGCONT)
+        os.kill(ingester, signal.SIGCONT)
         return first
 
     def flushed():
@@ -160,12 +160,12 @@ def test_a_keeper_that_stands_still_longer_than_the_history_lasts_loses_nothing_
 
     with running(tmp_path / "data", "--slots", "1", "--limit", f"history_keep_s={keep_s}") as node:
         run(node, "first")
-        has(node, "first", 1)
-        stand_still(keep_s + 0.1)
-        has(node, f"at {keep_s + 0.1}", 1)
-        assert ask(node, "SELECT 1")["gaps"] == []
-        lost = stand_still(3 * keep_s)
-        answer = ask(node, COUNT.format(f"at {3 * keep_s}"))
+        wait_for_executions(node, "first", 1)
+        stall(keep_s + 0.1)
+        wait_for_executions(node, f"at {keep_s + 0.1}", 1)
+        assert run_sql(node, "SELECT 1")["gaps"] == []
+        lost = stall(3 * keep_s)
+        answer = run_sql(node, COUNT.format(f"at {3 * keep_s}"))
         assert answer["rows"] == [[0]]
         assert (answer["gaps"][0]["why"], answer["gaps"][0]["since"]) == ("not_taken", lost.finished_at)
 
@@ -178,13 +178,13 @@ def test_on_a_full_disk_queries_say_so_and_afterwards_nothing_is_missing():
         node.start()
         try:
             run(node, "kept")
-            has(node, "kept", 1)
+            wait_for_executions(node, "kept", 1)
             run(node, "kept")
             ballast = small_disk.fill(disk)
-            answer = ask(node, COUNT.format("kept"))
+            answer = run_sql(node, COUNT.format("kept"))
             assert answer.get("rows") in ([[1]], [[2]]) or answer["status"] in (503, 507)
             ballast.unlink()
-            has(node, "kept", 2)
+            wait_for_executions(node, "kept", 2)
             assert node.process.poll() is None
         finally:
             node.kill()

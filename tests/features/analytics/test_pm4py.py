@@ -15,7 +15,13 @@ import pytest
 from node.features.analytics.exchange.analytics_queries import ExportExecutions
 from node.features.analytics.insights.analytics_queries import FindPaths
 from node.features.analytics.insights.scope import InsightScope
-from tests.features.analytics.exchange_rig import REPAIRS, asked_of_others, imported, needs_others, shop
+from tests.features.analytics.exchange_rig import (
+    REPAIRS,
+    imported,
+    needs_external_tools,
+    run_external_tools,
+    shop,
+)
 from tests.features.analytics.rig import tables_with
 
 BPI_2012 = os.environ.get("THAIYYAL_BPI_2012")
@@ -39,7 +45,7 @@ def theirs(tmp_path_factory):
             (tables.work / "out").rename(name)
     tasks = {name: (export.format, folder / name) for name, export in EXPORTS.items()}
     tasks |= {log: ("xes", log) for log in LOGS}
-    answers = zip(tasks, asked_of_others(*tasks.values()), strict=True)
+    answers = zip(tasks, run_external_tools(*tasks.values()), strict=True)
     return {name: {**answer, "ours": counts.get(name)} for name, answer in answers}
 
 
@@ -54,15 +60,15 @@ def found_in(tmp_path, log):
     )
 
 
-@needs_others
+@needs_external_tools
 @pytest.mark.parametrize("name", EXPORTS)
-def test_pm4py_finds_in_an_export_as_many_cases_events_and_objects(theirs, name):
+def test_pm4py_counts_the_same_cases_events_and_objects_as_the_export(theirs, name):
     ours = theirs[name]["ours"]
     assert {what: theirs[name][what] for what in ours} == ours
     assert min(ours.values()) >= 3
 
 
-@needs_others
+@needs_external_tools
 def test_pm4py_finds_the_steps_in_their_order_and_the_objects_by_their_types(theirs):
     assert theirs["attempts.xes"]["variants"][:2] == [[["pay", "pay", "ship"], 1], [["pay", "ship"], 1]]
     assert theirs["order.json"]["by_type"] == {
@@ -75,7 +81,7 @@ def test_pm4py_finds_the_steps_in_their_order_and_the_objects_by_their_types(the
     assert theirs["order.json"]["between_objects"] == 11
 
 
-@needs_others
+@needs_external_tools
 @pytest.mark.parametrize("log", LOGS, ids=lambda log: log.name)
 def test_an_imported_log_has_the_variants_that_pm4py_finds(theirs, tmp_path, log):
     variants = sorted(each for each in theirs[log]["variants"] if each[0])

@@ -26,17 +26,17 @@ from node.worker.broker.access_broker import (
 )
 from node.worker.messages import SegmentKind, TaskFrame
 from node.worker.python_steps.user_steps import BUILTIN_NAMES
-from tests.cluster_process import running_cluster
 from tests.features.analytics.rig import tables_with
-from tests.level2_rig import level2, output
-from tests.marks_rig import options, person, register, run, step
-from tests.node_process import node, run_cli
-from tests.process.test_sealing import found_in_files
+from tests.process.privacy.test_encryption import found_in_files
+from tests.support.nodes.cluster_process import running_cluster
+from tests.support.nodes.node_process import node, run_cli
+from tests.support.rigs.classification_rig import options, person, register, run, step
+from tests.support.rigs.language_v2_rig import level2, output
 from tests.transcripts import transcribed
 from tests.waiting import eventually
 
 IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
-WHO = "xyzzy48211@example.org"
+EMAIL = "xyzzy48211@example.org"
 COUNT = "SELECT count(*) AS n FROM executions WHERE workflow = $name"
 
 
@@ -47,11 +47,11 @@ def served(tmp_path_factory):
         yield running
 
 
-def asking(**data):
+def query_workflow(**data):
     return {"language": 2, "nodes": [step("ask", "analytics", **data)]}
 
 
-def ended(request, workflow, **inputs):
+def run_inline(request, workflow, **inputs):
     return request("POST", "/v1/executions", {"workflow": workflow, "inputs": inputs, "wait_s": 30})
 
 
@@ -72,9 +72,12 @@ def facts_in_history(served, id):
     return eventually(read, what="its record")
 
 
-def test_the_example_of_the_catalogue_gives_what_it_says(served):
+def test_the_catalogue_example_returns_its_documented_result(served):
     example = ENTRIES["analytics"].example
-    assert ended(served.request, asking(**example.data))["final_output"]["rows"] == example.has["rows"]
+    assert (
+        run_inline(served.request, query_workflow(**example.data))["final_output"]["rows"]
+        == example.has["rows"]
+    )
 
 
 def test_a_step_gets_rows_with_facts_of_its_own_tenant_alone(served):
@@ -84,20 +87,20 @@ def test_a_step_gets_rows_with_facts_of_its_own_tenant_alone(served):
     for amount in (5, 7):
         run(served, "sale", amount=amount, to="TH", big="x" * 100_000)
     sql = "SELECT facts['to'] AS land, sum(figures['amount']) AS sum FROM executions WHERE workflow = $w GROUP BY 1;"
-    workflow = asking(sql=sql, params={"w": "{{ inputs.w }}"})
-    found = ended(served.request, workflow, w="sale")["final_output"]
+    workflow = query_workflow(sql=sql, params={"w": "{{ inputs.w }}"})
+    found = run_inline(served.request, workflow, w="sale")["final_output"]
     assert found.pop("complete_until")
     columns = [{"name": "land", "type": "VARCHAR"}, {"name": "sum", "type": "DOUBLE"}]
     assert found == {"rows": [{"land": "TH", "sum": 12}], "columns": columns, "gaps": []}
-    assert ended(served.request, workflow, w="x' OR '' = '")["final_output"]["rows"] == []
-    assert ended(person(served, "author", "other"), workflow, w="sale")["final_output"]["rows"] == []
+    assert run_inline(served.request, workflow, w="x' OR '' = '")["final_output"]["rows"] == []
+    assert run_inline(person(served, "author", "other"), workflow, w="sale")["final_output"]["rows"] == []
 
 
 def test_a_step_runs_a_saved_query_of_its_tenant(served):
     served.request("PUT", "/v1/analytics/queries/count", {"sql": COUNT})
-    workflow = asking(query="count", params={"name": "counted"})
-    assert ended(served.request, workflow)["final_output"]["rows"] == [{"n": 0}]
-    assert ended(person(served, "admin", "other"), workflow)["error"]["code"] == "not_found"
+    workflow = query_workflow(query="count", params={"name": "counted"})
+    assert run_inline(served.request, workflow)["final_output"]["rows"] == [{"n": 0}]
+    assert run_inline(person(served, "admin", "other"), workflow)["error"]["code"] == "not_found"
 
 
 @pytest.mark.parametrize(
@@ -108,28 +111,28 @@ def test_a_step_runs_a_saved_query_of_its_tenant(served):
         ("FROM range(10001)", TooLarge.code, transcribed("answer_rows_max")),
     ],
 )
-def test_a_wrong_query_is_not_tried_again(served, sql, code, text):
-    workflow = asking(sql=sql)
+def test_an_invalid_query_is_not_retried(served, sql, code, text):
+    workflow = query_workflow(sql=sql)
     workflow["nodes"][0]["policy"] = {"retry": {"max_attempts": 2, "initial_interval_s": 60, "jitter": 0}}
-    error = ended(served.request, workflow)["error"]
+    error = run_inline(served.request, workflow)["error"]
     assert (error["code"], error["message"].splitlines()[0]) == (code, text)
 
 
-def test_a_node_that_is_busy_or_away_is_worth_another_attempt():
+def test_overloaded_and_unavailable_errors_are_retryable():
     assert is_retryable_broker_error(Overloaded("busy", limit="queries_waiting_max"))
     assert is_retryable_broker_error(Unavailable("no voter"))
 
 
-def test_a_marked_parameter_is_in_no_file_and_in_no_error_that_everybody_reads(served):
+def test_a_classified_parameter_appears_in_no_file_and_in_no_error_shown_to_viewers(served):
     ask = step("ask", "analytics", sql="SELECT $who::INTEGER", params={"who": "{{ inputs.who }}"})
     register(served, "marked", ask, subject="inputs.who")
-    id = run(served, "marked", who=WHO)["id"]
-    assert WHO in served.request("GET", f"/v1/executions/{id}")["error"]["message"]
-    assert WHO not in json.dumps(person(served, "viewer")("GET", f"/v1/executions/{id}?steps=1"))
-    assert (found_in_files(served.data_dir, WHO), WHO in served.log_text()) == ([], False)
+    id = run(served, "marked", who=EMAIL)["id"]
+    assert EMAIL in served.request("GET", f"/v1/executions/{id}")["error"]["message"]
+    assert EMAIL not in json.dumps(person(served, "viewer")("GET", f"/v1/executions/{id}?steps=1"))
+    assert (found_in_files(served.data_dir, EMAIL), EMAIL in served.log_text()) == ([], False)
 
 
-def test_facts_of_marked_values_are_left_out_also_after_a_record_was_sealed_anew(served):
+def test_facts_of_classified_values_are_withheld_even_after_reencryption(served):
     steps = (
         step("card", "number", "payment", value=4),
         step("hello", "expression", expression="'hi ' + inputs.who"),
@@ -152,17 +155,19 @@ def test_facts_of_marked_values_are_left_out_also_after_a_record_was_sealed_anew
 
 
 @pytest.mark.skipif(not IS_SOAK, reason="another node")
-def test_where_all_values_are_sealed_there_are_no_facts_and_the_step_works(tmp_path):
-    with node(tmp_path / "n", *options(tmp_path), "--encrypt-payloads") as sealing:
-        workflow = asking(sql="SELECT $a AS a", params={"a": "{{ inputs.a }}"})
-        view = ended(sealing.request, workflow | {"facts": {"a": "inputs.a", "b": "inputs.b ?? 1"}}, a=2)
+def test_with_payload_encryption_there_are_no_facts_but_the_step_works(tmp_path):
+    with node(tmp_path / "n", *options(tmp_path), "--encrypt-payloads") as encrypting_node:
+        workflow = query_workflow(sql="SELECT $a AS a", params={"a": "{{ inputs.a }}"})
+        view = run_inline(
+            encrypting_node.request, workflow | {"facts": {"a": "inputs.a", "b": "inputs.b ?? 1"}}, a=2
+        )
         assert view["final_output"]["rows"] == [{"a": 2}]
-        assert facts_in_history(sealing, view["id"]) == EvaluatedFacts({}, {}, ("a", "b"))
+        assert facts_in_history(encrypting_node, view["id"]) == EvaluatedFacts({}, {}, ("a", "b"))
 
 
-def test_rules_that_hide_a_workflow_keep_the_step_from_its_author_and_its_starter(served):
+def test_policies_that_hide_a_workflow_deny_the_step_to_its_author_and_its_starter(served):
     admin, author, starter = (person(served, role, "ruled") for role in ("admin", "author", "operator"))
-    report = {"id": "report", "workflow": asking(sql="SELECT 1 AS one")}
+    report = {"id": "report", "workflow": query_workflow(sql="SELECT 1 AS one")}
     start = {"workflow_id": "report", "wait_s": 30}
     hiding = (
         'forbid (principal, action == Action::"executions:read", resource == Workflow::"salaries") '
@@ -177,16 +182,16 @@ def test_rules_that_hide_a_workflow_keep_the_step_from_its_author_and_its_starte
     permit = re.search(r"permit \(.*", error["message"])[0]
     admin("PUT", "/v1/access/rules", {"text": hiding + permit})
     assert starter("POST", "/v1/executions", start)["final_output"]["rows"] == [{"one": 1}]
-    assert ended(admin, report["workflow"])["error"]["code"] == "step_refused"
+    assert run_inline(admin, report["workflow"])["error"]["code"] == "step_refused"
     with pytest.raises(HTTPError) as refused:
-        author("POST", "/v1/workflows", report | {"workflow": asking(sql="FROM executions")})
+        author("POST", "/v1/workflows", report | {"workflow": query_workflow(sql="FROM executions")})
     detail = refused.value.read().decode()
     assert (refused.value.code, "salaries" in detail) == (403, False)
     assert json.loads(detail)["detail"] == transcribed()
     with pytest.raises(HTTPError, match="403") as refused:
-        ended(author, report["workflow"])
+        run_inline(author, report["workflow"])
     refused.value.close()
-    admin("POST", "/v1/workflows", report | {"workflow": asking(sql="SELECT 2")})
+    admin("POST", "/v1/workflows", report | {"workflow": query_workflow(sql="SELECT 2")})
 
 
 @pytest.mark.skipif(not IS_SOAK, reason="a cluster")
@@ -197,15 +202,15 @@ def test_a_step_on_a_node_without_a_history_is_answered_by_a_voter(tmp_path):
         worker.request("PUT", "/v1/analytics/queries/count", {"sql": COUNT})
         register(worker, "counted", step("one", "number", value=1))
         run(worker, "counted")
-        workflow = asking(query="count", params={"name": "counted"}) | {
+        workflow = query_workflow(query="count", params={"name": "counted"}) | {
             "policy": {"labels": {"at": "worker"}}
         }
-        view = ended(worker.request, workflow)
+        view = run_inline(worker.request, workflow)
         assert view["error"] is None
         assert view["final_output"]["rows"] == [{"n": 1}]
 
 
-async def test_the_door_gives_rows_to_analytics_steps_alone_and_nothing_else_to_them():
+async def test_the_access_broker_gives_rows_only_to_analytics_steps_and_nothing_else_to_them():
     kind = SegmentKind(True, "ask", "analytics", 2, 2, python_steps=("own",), analytics_steps=("ask",))
     visit = AccessSession(TaskFrame(None), ("x", 0, (), 1), kind)
     for name, what in (("own", "rows"), ("ask", "secret")):
@@ -214,7 +219,7 @@ async def test_the_door_gives_rows_to_analytics_steps_alone_and_nothing_else_to_
 
 
 def test_without_a_node_it_says_that_it_needs_one(tmp_path):
-    (tmp_path / "w.json").write_text(json.dumps(asking(sql="SELECT 1")))
+    (tmp_path / "w.json").write_text(json.dumps(query_workflow(sql="SELECT 1")))
     done = run_cli("run", "--local", str(tmp_path / "w.json"))
     assert (done.returncode, done.stdout) == (1, transcribed())
 
@@ -230,37 +235,37 @@ def test_without_a_node_it_says_that_it_needs_one(tmp_path):
         ({"sql": "SELECT $a", "params": {"a": "{{ secrets.KEY }}"}}, transcribed()),
     ],
 )
-def test_what_cannot_work_is_refused_before_it_runs(data, problem):
-    [found] = check_payload(json.dumps(asking(**data))).problems
+def test_an_invalid_step_is_rejected_by_validation(data, problem):
+    [found] = check_payload(json.dumps(query_workflow(**data))).problems
     assert found.message == problem
 
 
-async def test_it_waits_for_feature_level_13_and_a_loaded_type_of_its_name_stays_what_it_was():
+async def test_the_step_needs_feature_level_13_and_does_not_replace_a_custom_type_of_its_name():
     async with level2(level=12) as old:
         with pytest.raises((Conflict, Unavailable), match=r"`analytics`.*level 13"):
-            await old.start(asking(sql="SELECT 1"))
+            await old.start(query_workflow(sql="SELECT 1"))
     own = StepType("analytics", (), "write", lambda step, *_: dict(step.data), needs_data=False)
     async with level2(level=12, step_types={"analytics": own}) as old:
-        view = await old.run(asking(event="paid", sql="{{ inputs.a }}"), {"a": 1})
+        view = await old.run(query_workflow(event="paid", sql="{{ inputs.a }}"), {"a": 1})
     assert output(view) == {"event": "paid", "sql": 1}
     assert "analytics" not in BUILTIN_NAMES
 
 
-def test_with_node_labels_its_data_tells_it_from_a_python_step_of_those_nodes():
+def test_with_node_labels_the_data_distinguishes_the_step_from_a_python_step():
     def python_steps(**data):
-        payload = asking(**data) | {"policy": {"labels": {"at": "there"}}}
+        payload = query_workflow(**data) | {"policy": {"labels": {"at": "there"}}}
         return [each.name for each in language_compiler()(json.dumps(payload).encode()).python_steps]
 
     assert (python_steps(sql="SELECT 1"), python_steps(event="paid")) == ([], ["analytics"])
 
 
-def test_a_trial_of_the_editor_runs_the_query(served):
-    workflow = asking(sql="SELECT $a AS a", params={"a": 1})
+def test_a_test_run_in_the_editor_runs_the_query(served):
+    workflow = query_workflow(sql="SELECT $a AS a", params={"a": 1})
     started = served.request("POST", "/v1/trials", {"workflow": workflow, "step": "ask", "wait_s": 30})
     assert '"rows": [{"a": 1}]' in json.dumps(started)
 
 
-def test_parameters_are_values_of_their_kinds_and_the_statement_is_checked_all_the_same(tmp_path):
+def test_parameters_are_bound_with_their_types_and_the_statement_is_still_validated(tmp_path):
     params = {"T": "'); --", "n": 2, "f": 0.5, "b": True, "z": None, "all": ["a", "b"], "unused": 1}
     sql = "/* ; */ SELECT 'é;', $t, $f, $b, $z, 'b' IN $all, to_days($n) FROM range(9) LIMIT $n ; -- (the end"
     with tables_with(tmp_path, RowBatch()) as tables:

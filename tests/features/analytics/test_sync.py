@@ -11,10 +11,10 @@ from cli.analytics import directory_sync
 from cli.analytics.directory_sync import DirectorySyncOptions
 from cli.common.exits import Stop
 from node.features.analytics.schema import TABLES
-from tests.features.analytics.exchange_rig import REPAIRS, asked_of_others, needs_others, send
-from tests.features.analytics.hands import QUICK, rows
-from tests.node_process import ROOT, run_cli
-from tests.node_process import node as running
+from tests.features.analytics.exchange_rig import REPAIRS, needs_external_tools, run_external_tools, send
+from tests.features.analytics.node_helpers import QUICK, rows
+from tests.support.nodes.node_process import ROOT, run_cli
+from tests.support.nodes.node_process import node as running
 from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal._transport.connection import ClusterConnection
@@ -22,7 +22,7 @@ from thaiyyal.api.analytics.files import AnalyticsFiles
 from thaiyyal.client import Client, SyncClient
 
 SLOW = {"language": 2, "nodes": [{"id": "nap", "type": "delay", "data": {"duration": "20ms"}}]}
-QUESTIONS = [  # others.py has them in the words of polars
+QUERIES = [  # others.py has them in the words of polars
     "SELECT count(*), count(DISTINCT id), sum(number) FROM executions",
     "SELECT tenant, workflow, status, count(*) FROM executions GROUP BY ALL",
     "SELECT workflow, sum(duration_s), median(duration_s) FROM executions GROUP BY ALL",
@@ -84,7 +84,7 @@ async def check_copy(node, directory):
     assert [path.name for path in (directory / "_thaiyyal").iterdir()] == ["lock"]
 
 
-async def test_a_copy_gets_what_is_new_and_loses_what_is_valid_no_more_but_nothing_foreign(node, tmp_path):
+async def test_sync_adds_new_files_and_removes_obsolete_ones_but_not_foreign_ones(node, tmp_path):
     first = await sync(node, tmp_path)
     assert (first.fetched, (await sync(node, tmp_path)).fetched) == (len(first.manifest.files), 0)
     foreign = tmp_path / "steps/tenant=default/day=2011-10-01/0123456789abcdef.parquet"
@@ -95,7 +95,7 @@ async def test_a_copy_gets_what_is_new_and_loses_what_is_valid_no_more_but_nothi
     await check_copy(node, tmp_path)
 
 
-async def test_a_file_that_is_lost_or_changed_in_the_copy_comes_again(node, tmp_path):
+async def test_a_file_that_is_lost_or_changed_in_the_copy_is_downloaded_again(node, tmp_path):
     await sync(node, tmp_path)
     lost, changed, *_ = (tmp_path / path for path in listed(tmp_path))
     lost.unlink()
@@ -104,7 +104,7 @@ async def test_a_file_that_is_lost_or_changed_in_the_copy_comes_again(node, tmp_
     await check_copy(node, tmp_path)
 
 
-async def test_files_that_go_meanwhile_or_come_spoilt_are_asked_for_anew(node, tmp_path):
+async def test_files_that_disappear_or_arrive_corrupt_are_requested_again(node, tmp_path):
     troubles = ["goes", "spoilt"]
 
     class Troubled(AnalyticsFiles):
@@ -120,7 +120,7 @@ async def test_files_that_go_meanwhile_or_come_spoilt_are_asked_for_anew(node, t
 
 
 @pytest.mark.parametrize("changes", [0, 2, 3, 5])
-async def test_a_run_that_is_cut_off_leaves_a_valid_list_and_the_next_one_tidies_up(
+async def test_an_interrupted_sync_leaves_a_valid_list_and_the_next_one_cleans_up(
     node, tmp_path, monkeypatch, changes
 ):
     await sync(node, tmp_path)
@@ -146,14 +146,14 @@ async def test_a_run_that_is_cut_off_leaves_a_valid_list_and_the_next_one_tidies
     await check_copy(node, tmp_path)
 
 
-async def test_a_copy_whose_voter_has_left_goes_on_with_another(node, tmp_path):
+async def test_sync_continues_with_another_voter_if_its_voter_has_left(node, tmp_path):
     voter = (await sync(node, tmp_path)).manifest.node
     file = tmp_path / "_valid.json"
     file.write_text(file.read_text().replace(voter, "gone"))
     assert (await sync(node, tmp_path)).manifest.node == voter
 
 
-async def test_a_copy_is_not_given_up_for_something_else_or_for_less(node, tmp_path):
+async def test_a_copy_is_not_replaced_with_different_or_less_complete_data(node, tmp_path):
     class Behind(AnalyticsFiles):
         async def files(self, **options):
             gap = {"since": "", "until": "", "why": "copying", "text": "it copies"}
@@ -190,18 +190,18 @@ async def test_a_damaged_file_of_the_voter_does_not_get_into_the_copy(node, tmp_
     assert next(node.data_dir.rglob(name)).parent.name == "damaged"
 
 
-@needs_others
-def test_polars_answers_ten_questions_of_the_copy_as_the_node_does(node, tmp_path):
+@needs_external_tools
+def test_polars_gets_the_same_results_from_the_copy_as_the_node_for_ten_queries(node, tmp_path):
     count = "SELECT count(*) FROM executions"
     eventually(lambda: rows(node, count, all_tenants=True) == [[16]], what="rows")
     done = run_cli("analytics", "sync", str(tmp_path), "--all-tenants", node=node)
     assert done.returncode == 0, done.stderr
-    [answers] = asked_of_others(("polars", tmp_path))
-    for question, theirs in zip(QUESTIONS, answers, strict=True):
-        ours = sorted(rows(node, question, all_tenants=True))
-        assert ours, question
+    [answers] = run_external_tools(("polars", tmp_path))
+    for query, theirs in zip(QUERIES, answers, strict=True):
+        ours = sorted(rows(node, query, all_tenants=True))
+        assert ours, query
         close = [[pytest.approx(cell) if type(cell) is float else cell for cell in row] for row in ours]
-        assert theirs == close, question
+        assert theirs == close, query
 
 
 TYPES = {

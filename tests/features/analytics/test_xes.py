@@ -44,7 +44,7 @@ def log(*traces):
     return f"<log>{''.join(traces)}</log>"
 
 
-def test_a_path_has_every_event_and_a_step_is_one_carrying_out(tmp_path, monkeypatch):
+def test_a_path_has_every_event_and_a_step_is_one_activity_instance(tmp_path, monkeypatch):
     monkeypatch.setattr(xes_import, "_EVENTS_PER_BATCH", 8)
     with imported(tmp_path, TEXT) as (converted, tables):
         assert (converted.part.executions, converted.events, converted.notes) == (4, 17, {})
@@ -119,7 +119,7 @@ def test_times_are_read_as_tools_write_them(read, time):
     assert read(log(trace("c", event("a", time))))[0].executions[0].ended_at == 1577923200 * 10**6
 
 
-def test_what_is_missing_or_repeated_is_made_up_for_and_counted(read):
+def test_missing_or_repeated_values_are_replaced_and_counted(read):
     rows, notes = read(
         log(
             trace("c", event("a"), event("b", "2020-01-01T00:00:00"), event(None, "0001-01-01T00:00:00Z")),
@@ -146,7 +146,7 @@ def test_what_is_missing_or_repeated_is_made_up_for_and_counted(read):
     assert notes == {"untimed_events": 3, **dict.fromkeys(once, 1)}
 
 
-def test_the_kinds_of_time_are_those_of_the_critical_steps_and_add_up_whatever_the_events(read):
+def test_time_categories_follow_the_critical_steps_and_add_up_for_any_events(read):
     chance = random.Random(1)
     transitions = [None, "schedule", "assign", "start", "start", "suspend", "complete", "withdraw", "unknown"]
 
@@ -191,7 +191,7 @@ BAD = {
 
 
 @pytest.mark.parametrize(("content", "message"), BAD.values(), ids=BAD)
-def test_what_is_no_log_is_refused_with_its_cause(read, content, message):
+def test_input_that_is_not_a_log_is_rejected_with_the_reason(read, content, message):
     with pytest.raises(RequestInvalid, check=message):
         read(content)
 
@@ -213,7 +213,7 @@ def test_a_log_without_a_case_is_refused(tmp_path):
         ("events_of_case_max", 7),
     ],
 )
-def test_a_log_may_be_as_big_as_a_limit_says_and_no_bigger(read, monkeypatch, limit, needed):
+def test_a_log_may_reach_each_limit_but_not_exceed_it(read, monkeypatch, limit, needed):
     monkeypatch.setattr(limits, limit, needed)
     read(FORMS["gzip"])
     monkeypatch.setattr(limits, limit, needed - 1)

@@ -41,7 +41,7 @@ from raft.driver import Raft
 from raft.errors import SettingsInvalid
 from raft.files import DataDirectoryLocked, DirectoryLock
 from tests.features.masking import mask_numbers
-from tests.forward_rig import engine_of
+from tests.support.rigs.forwarding_rig import engine_of
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import chain, done, failed, waits
 from tests.unit.coordinator.rig import FakeWorkers, Plans, Rig, raise_level
@@ -117,7 +117,7 @@ async def backup(tmp_path: Path):
     return tmp_path / "file", ended, waiting, writing
 
 
-async def test_an_execution_that_is_retried_while_the_backup_is_made_is_in_it_as_it_was(tmp_path):
+async def test_an_execution_retried_during_a_backup_is_saved_in_its_earlier_state(tmp_path):
     async with node(tmp_path / "a") as rig:
         failures = [1]
 
@@ -145,7 +145,7 @@ async def test_an_execution_that_is_retried_while_the_backup_is_made_is_in_it_as
         assert (await rig.engine.get(id)).status == "failed"
 
 
-async def test_everything_of_the_backup_is_there_after_a_restore(tmp_path, backup):
+async def test_a_restore_brings_back_everything_in_the_backup(tmp_path, backup):
     file, ended, waiting, writing = backup
     summary = restore_backup(file, tmp_path / "b")
     assert (summary.executions_live, summary.executions_ended, summary.workflows) == (2, 5, 1)
@@ -164,7 +164,7 @@ async def test_everything_of_the_backup_is_there_after_a_restore(tmp_path, backu
         assert rig.engine.replica.state.now > summary.header.cluster_time
 
 
-async def test_dead_letters_are_there_after_a_restore_and_their_numbers_go_on(tmp_path):
+async def test_dead_letters_survive_a_restore_and_their_numbering_continues(tmp_path):
     async with node(tmp_path / "a") as rig:
         for number in range(1, 4):
             await rig.engine.start([rig.request("dead")])
@@ -184,7 +184,7 @@ async def test_dead_letters_are_there_after_a_restore_and_their_numbers_go_on(tm
         ] == ["dl-4", "dl-2"]
 
 
-async def test_a_held_write_is_not_in_doubt_after_a_restore_and_goes_on_when_its_breakpoint_ends(tmp_path):
+async def test_a_write_paused_at_a_breakpoint_is_not_in_doubt_after_a_restore_and_resumes(tmp_path):
     async with node(tmp_path / "a") as rig:
         await raise_level(rig.engine, BREAKPOINTS_LEVEL)
         await rig.engine.propose(
@@ -212,7 +212,7 @@ async def test_a_restored_cluster_has_no_members_tokens_or_id_of_the_old_one(tmp
     assert len(bytes.fromhex(restored)) == 8, "as long as the ids of nodes that founded or joined"
 
 
-async def test_the_old_clusters_nodes_are_paid_for_up_to_the_backup_and_no_longer(tmp_path):
+async def test_the_nodes_of_the_old_cluster_are_billed_only_up_to_the_backup(tmp_path):
     prices = Prices("EUR", (NodePrice({}, "3600", {"cpu": "1"}),), ())
     budget = ("default", "", "month")
 
@@ -260,7 +260,7 @@ async def test_a_write_that_ran_in_the_backup_is_lost_before_the_node_leads(tmp_
     assert len(seen) == 2, "the lost write is in the log itself, and the record of the restore"
 
 
-async def test_a_restored_cluster_lets_its_tables_know_unless_an_older_release_may_open_it(tmp_path):
+async def test_a_restore_notifies_the_tables_unless_an_older_release_may_open_the_log(tmp_path):
     async with node(tmp_path / "a") as rig:
         assert restart_commands(rig.engine.state) == []
         await raise_level(rig.engine, 4)
@@ -339,7 +339,7 @@ async def test_a_second_backup_at_the_same_time_is_refused(tmp_path):
         verify_backup(tmp_path / "file")
 
 
-async def test_a_reader_that_leaves_lets_go_of_the_stores(tmp_path):
+async def test_an_abandoned_backup_releases_the_stores(tmp_path):
     async with node(tmp_path / "a") as rig:
         await rig.run("two")
         pieces = write_backup(rig.engine)
@@ -353,7 +353,7 @@ async def test_a_reader_that_leaves_lets_go_of_the_stores(tmp_path):
         assert busy == 0
 
 
-async def test_every_byte_counts(tmp_path, backup):
+async def test_any_corrupted_byte_is_detected(tmp_path, backup):
     data = backup[0].read_bytes()
     chance = random.Random(4)
     places = {0, 20, len(data) - 1, *chance.sample(range(len(data)), 60)}
@@ -381,7 +381,7 @@ async def test_the_summary_names_what_is_in_the_file(backup):
 
 
 @pytest.mark.parametrize("content", ["a file", "live.db"])
-async def test_a_directory_with_something_in_it_is_refused_and_left_alone(tmp_path, backup, content):
+async def test_a_non_empty_directory_is_rejected_and_left_unchanged(tmp_path, backup, content):
     target = tmp_path / "b"
     target.mkdir()
     (target / content).write_text("mine")
@@ -398,9 +398,7 @@ async def test_a_directory_in_use_is_refused(tmp_path, backup):
 
 
 @pytest.mark.parametrize("stage", ["install_live", "install_history", "begin_from_state", "_sync_all"])
-async def test_a_restore_that_ends_in_the_middle_leaves_what_no_node_starts_on(
-    tmp_path, backup, stage, monkeypatch
-):
+async def test_no_node_starts_on_an_interrupted_restore(tmp_path, backup, stage, monkeypatch):
     def killed(*arguments, **named):
         raise KeyboardInterrupt
 
@@ -430,7 +428,7 @@ async def test_a_restore_onto_a_full_disk_fails_with_an_error_and_no_node_starts
             pass
 
 
-def test_a_copy_has_everything_but_who_the_nodes_are():
+def test_a_backup_omits_only_the_tables_that_are_tied_to_the_old_cluster():
     left_out = {table.name for table in schema().tables if not table.is_copied}
     of_files = {"analytics_logs"}  # which no backup has
     of_regions = {"drained_regions", "home_region", "drills"}  # which are where the members stand

@@ -33,7 +33,7 @@ def unpacked(file: Path, magic: bytes = BACKUP_MAGIC) -> bytes:
         return encode(list(BackupDecoder(source, "", magic).frames()))
 
 
-async def mark(rig: Rig) -> None:
+async def add_classification_key(rig: Rig) -> None:
     await rig.run("two")
     state = rig.engine.state
     state.vault.put(("default", "classes", "key"), b"sealed", state.now, state.limits.vault, instead_of=b"")
@@ -55,7 +55,7 @@ async def back_up(rig: Rig, file: Path) -> Path:
 async def two(tmp_path: Path) -> tuple[Path, Path]:
     """Backups of before and after something has happened to each row."""
     async with node(tmp_path / "a") as rig:
-        await mark(rig)
+        await add_classification_key(rig)
         rows = rig.engine.state.key_rows
         for id in (STAYS, ERASED, EXPIRED, FORGOTTEN, BATCH):
             rows.add(id, row_of(id, users=int(id in (STAYS, ERASED))))
@@ -72,7 +72,7 @@ async def two(tmp_path: Path) -> tuple[Path, Path]:
         return first, await back_up(rig, tmp_path / "second")
 
 
-async def test_newer_keys_open_all_but_what_went_since(two, tmp_path):
+async def test_newer_keys_decrypt_everything_except_data_removed_since_the_backup(two, tmp_path):
     first, second = two
     assert b"SECRET" not in unpacked(first) + unpacked(second)
     found = restore_backup(first, tmp_path / "b", key_file_path(second))
@@ -99,7 +99,7 @@ async def test_newer_keys_open_all_but_what_went_since(two, tmp_path):
     assert find_newer_key_file(verify_backup(third).header, [tmp_path]) is None
 
 
-async def test_older_keys_bring_back_nothing_that_the_backup_knows_as_erased(two, tmp_path):
+async def test_older_keys_do_not_restore_data_that_the_backup_records_as_erased(two, tmp_path):
     first, second = two
     assert restore_backup(second, tmp_path / "b", key_file_path(first)).opened == KeyCoverage(
         whole=3, without_key=1
@@ -111,7 +111,7 @@ async def test_older_keys_bring_back_nothing_that_the_backup_knows_as_erased(two
         assert rows.ids_for_subject(row_of(ERASED).subjects) == []
 
 
-async def test_without_keys_all_stays_closed(two, tmp_path):
+async def test_without_keys_nothing_can_be_decrypted(two, tmp_path):
     assert restore_backup(two[0], tmp_path / "b").opened == KeyCoverage(without_key=6, live_closed=2)
     assert b"SECRET" not in (tmp_path / "b" / "live.db").read_bytes()
 
@@ -120,7 +120,7 @@ async def test_keys_that_do_not_fit_are_refused_before_anything_is_written(two, 
     first, second = two
     async with node(tmp_path / "c") as rig:
         assert not key_file_path(await back_up(rig, tmp_path / "unmarked")).exists()
-        await mark(rig)
+        await add_classification_key(rig)
         other = await back_up(rig, tmp_path / "other")
     (tmp_path / "cut").write_bytes(key_file_path(second).read_bytes()[:-1])
     for file, keys in (
@@ -135,7 +135,7 @@ async def test_keys_that_do_not_fit_are_refused_before_anything_is_written(two, 
     assert not (tmp_path / "b").exists()
 
 
-async def test_both_files_say_the_same_moment(two):
+async def test_the_backup_and_its_key_file_have_the_same_header(two):
     header = verify_backup(two[0]).header
     assert verify_keys(key_file_path(two[0])).header == header
     assert min(header.cluster_time, header.applied_term) > 0
@@ -143,7 +143,7 @@ async def test_both_files_say_the_same_moment(two):
 
 @pytest.mark.parametrize("keys", [b"", b"the keys"])
 @pytest.mark.parametrize("size", [1, 7, 100])
-def test_the_answer_is_taken_apart_however_it_is_cut(keys, size):
+def test_the_response_is_split_correctly_for_any_chunk_size(keys, size):
     whole = (keys and key_file_prefix(len(keys))) + keys + b"THAIYYAL-BACKUP\n"
     taken = bytearray()
     splitter = BackupSplitter(taken.extend)

@@ -16,7 +16,7 @@ from node.features.backup.payloads import FOLDER
 from node.features.backup.restore import restore_backup
 from node.features.backup.writer import write_backup
 from node.values.references import CHUNK_BYTES, manifest_of
-from tests.payload_rig import PayloadNode, three_voters, value
+from tests.support.rigs.payload_rig import PayloadNode, three_voters, value
 from tests.transcripts import transcribed
 from tests.waiting import until
 
@@ -63,7 +63,7 @@ async def test_a_node_that_lacks_a_payload_makes_no_backup(tmp_path: Path) -> No
             await back_up(leader.coordinator, tmp_path / "backup")
 
 
-async def test_a_payload_that_ends_while_the_backup_is_written_does_not_stop_it(tmp_path: Path) -> None:
+async def test_a_payload_that_expires_during_a_backup_does_not_stop_it(tmp_path: Path) -> None:
     async with three_voters(tmp_path) as rig:
         leader = await rig.leader()
         assert leader.coordinator is not None

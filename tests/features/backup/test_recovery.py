@@ -47,7 +47,7 @@ async def lost_cluster(directory: Path) -> dict[str, str]:
     return ids
 
 
-async def test_everything_in_its_log_is_kept_and_writes_that_ran_elsewhere_are_in_doubt(tmp_path):
+async def test_recovery_retains_the_whole_log_and_writes_that_ran_elsewhere_are_in_doubt(tmp_path):
     ids = await lost_cluster(tmp_path)
     report = await asyncio.to_thread(recover_single, tmp_path)
     assert report.other_voters == ("x", "y")
@@ -75,7 +75,7 @@ async def test_its_keys_are_moved_aside_and_none_are_left(tmp_path):
     assert not (tmp_path / "security").exists()
 
 
-async def test_the_keys_go_before_the_log_changes(tmp_path, monkeypatch):
+async def test_the_keys_are_moved_before_the_log_changes(tmp_path, monkeypatch):
     """Killed between the two it is in neither cluster, and is asked again."""
     await lost_cluster(tmp_path)
 
@@ -91,7 +91,7 @@ async def test_the_keys_go_before_the_log_changes(tmp_path, monkeypatch):
     assert report.other_voters == ("x", "y")
 
 
-async def test_a_look_changes_nothing(tmp_path):
+async def test_inspection_changes_nothing(tmp_path):
     await lost_cluster(tmp_path)
     first = await asyncio.to_thread(inspect_voter, tmp_path)
     assert await asyncio.to_thread(inspect_voter, tmp_path) == first
@@ -100,7 +100,7 @@ async def test_a_look_changes_nothing(tmp_path):
     assert mask_numbers(first.text()) == transcribed("x, y")
 
 
-async def test_what_is_refused(tmp_path):
+async def test_recovery_rejects_unsuitable_directories(tmp_path):
     with pytest.raises(RecoverRefused, check=transcribed()):
         recover_single(tmp_path)
     assert list(tmp_path.iterdir()) == []

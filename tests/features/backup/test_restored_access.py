@@ -27,8 +27,8 @@ from node.features.executions.step_logs.backup import LINES
 from node.features.executions.step_logs.lines import StepLogReadRequest
 from node.features.executions.step_logs.store import StepLogSettings, StepLogStore
 from raft.storage_api import Config
-from tests.embedded_node import embedded_node, run_cli
 from tests.features.backup.test_backup import back_up, node
+from tests.support.nodes.embedded_node import embedded_node, run_cli
 from tests.unit.coordinator.rig import Rig, raise_level
 from tests.unit.raft.test_offline import add_config
 from tests.waiting import eventually
@@ -87,7 +87,7 @@ async def test_tokens_and_grants_are_suspended_unless_they_are_kept(
         assert not SESSIONS.of(rig.engine.state), "the logout of a session may have been lost"
 
 
-async def test_only_a_permanent_admin_with_the_same_reach_confirms(tmp_path):
+async def test_only_a_permanent_admin_with_the_same_scope_can_confirm(tmp_path):
     async with node(tmp_path / "a") as rig:
         await give_access(rig, LEVEL_0_23)
         await back_up(rig.engine, tmp_path / "file")

@@ -12,7 +12,7 @@ from yarl import URL
 from node.coordinator.engine import ReplicaFreshness
 from node.features.console.files import STATIC, read_files
 from node.features.console.sources import RECORD, WEB, sources_hash
-from tests.api_server import Served
+from tests.support.nodes.api_server import Served
 from tests.waiting import until
 
 # What the first load may weigh on its way to a browser, what the editor and other pages fetch when they are
@@ -29,7 +29,7 @@ def test_the_build_is_of_these_sources() -> None:
     assert RECORD.read_text().strip() == sources_hash(), "run: cd web && npm ci && npm run build"
 
 
-def test_everything_that_the_page_names_is_there_and_small_enough() -> None:
+def test_all_referenced_assets_exist_and_are_within_the_size_limits() -> None:
     files = read_files()
     named = set(re.findall(r'(?:src|href)="/assets/([^"]+)"', files[""].content.decode()))
     assert named <= set(files)
@@ -41,7 +41,7 @@ def test_everything_that_the_page_names_is_there_and_small_enough() -> None:
     assert 0 < api_page <= API_PAGE_BYTES_MAX
 
 
-def test_nothing_is_asked_of_other_hosts() -> None:
+def test_nothing_is_loaded_from_other_hosts() -> None:
     page = (STATIC / "index.html").read_text()
     styles = "".join(path.read_text() for path in (STATIC / "assets").glob("*.css"))
     assert not re.search(r'(src|href)="(https?:)?//', page)
@@ -61,7 +61,7 @@ async def test_browsers_get_the_page_and_others_the_description_of_the_api(serve
         assert '<div id="root">' in await answer.text()
 
 
-async def test_assets_are_kept_for_ever_and_the_page_is_asked_for_again(served: Served) -> None:
+async def test_assets_are_cached_forever_and_the_page_is_revalidated(served: Served) -> None:
     name = next(name for name in read_files() if name.endswith(".js"))
     async with served.http.get(f"/assets/{name}") as answer:
         assert "immutable" in answer.headers["Cache-Control"]
@@ -73,7 +73,7 @@ async def test_assets_are_kept_for_ever_and_the_page_is_asked_for_again(served: 
         assert await answer.read() == b""
 
 
-async def test_what_a_client_has_is_known_by_any_form_of_its_tag(served: Served) -> None:
+async def test_if_none_match_accepts_every_form_of_the_etag(served: Served) -> None:
     name = next(name for name in read_files() if name.endswith(".css"))
     tags = {}
     for encoding in ("identity", "gzip"):
@@ -115,13 +115,13 @@ async def test_a_client_that_takes_no_gzip_gets_none(served: Served) -> None:
 
 
 @pytest.mark.parametrize("name", ["..%2findex.html", "%2e%2e", "SOURCES", "", "..%2f..%2ffiles.py", "%00"])
-async def test_only_files_of_the_build_can_be_named(served: Served, name: str) -> None:
+async def test_only_files_of_the_build_are_served(served: Served, name: str) -> None:
     url = URL(f"{served.address}/assets/{name}", encoded=True)  # else the client tidies it up
     async with served.http.get(url) as answer:
         assert answer.status == 404
 
 
-async def test_the_page_is_told_when_the_state_has_changed(served: Served) -> None:
+async def test_the_page_is_notified_of_state_changes(served: Served) -> None:
     served.engine.freshness = Mock(return_value=ReplicaFreshness(applied_index=7, age_s=0.0))
     async with served.http.get("/v1/changes") as answer:
         assert (await answer.content.readline()).startswith(b"retry:")
@@ -131,7 +131,7 @@ async def test_the_page_is_told_when_the_state_has_changed(served: Served) -> No
         assert await answer.content.readline() == b'{"applied_index":9}\n'
 
 
-async def test_definitions_and_statistics_answer_what_the_document_says(served: Served) -> None:
+async def test_definition_and_statistics_responses_match_the_openapi_document(served: Served) -> None:
     started = {"workflow": {"workflow_id": "w", "nodes": []}, "inputs": {"n": 3}}
     execution = served.tenant.request("POST", "/v1/executions", {**started, "wait_s": 60})
     async with served.http.get(f"/v1/executions/{execution['id']}/definition") as answer:

@@ -32,7 +32,7 @@ def daily(first: str, *amounts: int) -> dict[int, int]:
         ("2027-11-30T12:00:00", "2027-11-01", "2027-12-01"),
     ],
 )
-def test_a_month_is_one_of_the_calendar(now, first, following):
+def test_a_monthly_period_is_a_calendar_month(now, first, following):
     days = period_days("month", at(now))
     assert (days.start * DAY_S, days.stop * DAY_S) == (at(f"{first}T00:00"), at(f"{following}T00:00"))
 
@@ -44,7 +44,7 @@ def test_thresholds_are_reached_to_the_last_digit():
     assert status_of(BudgetTerms("0.000000001", warn=0.5), 0) == ("free", 0)
 
 
-def test_a_month_goes_on_as_the_last_week_has():
+def test_a_monthly_forecast_extrapolates_the_last_week():
     spent = daily("2027-01-01", 300, 0, *[10] * 7, 5)
     forecast = forecast_of("month", BudgetTerms("425"), spent, at("2027-01-10T12:00"))
     assert (int(forecast.per_day), int(forecast.at_end)) == (
@@ -56,14 +56,14 @@ def test_a_month_goes_on_as_the_last_week_has():
         assert not forecast_of("month", BudgetTerms(amount), spent, at("2027-01-10T12:00")).used_up_at
 
 
-def test_the_days_before_a_month_give_its_pace_and_none_of_its_costs():
+def test_days_before_the_month_count_towards_its_rate_but_not_its_cost():
     forecast = forecast_of(
         "month", BudgetTerms("100"), daily("2026-12-29", 10, 10, 10), at("2027-01-01T00:00")
     )
     assert forecast.used_up_at == pytest.approx(at("2027-01-11T00:00"), abs=1)
 
 
-def test_too_little_gives_no_forecast():
+def test_too_little_data_gives_no_forecast():
     spent = daily("2027-01-09", 10, 10)
     assert forecast_of("month", BudgetTerms("100"), spent, at("2027-01-10T23:00")) is None
     assert forecast_of("day", BudgetTerms("100"), spent, at("2027-01-10T02:59")) is None

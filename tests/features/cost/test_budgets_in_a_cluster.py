@@ -20,7 +20,7 @@ from node.features.cost.budgets.queries import DeleteBudgetMutation, GetBudget, 
 from node.features.cost.budgets.state import RecordBudgetNotification, ReleaseBlockedExecutions
 from node.features.cost.prices.state import SetPrices
 from node.language.messages import Usage
-from tests.features.schedules.rig import TOLD, WORK, scheduled
+from tests.features.triggers.rig import TOLD, WORK, scheduled
 from tests.transcripts import transcribed
 from tests.unit.coordinator.dispatch_rig import virtual
 from tests.unit.coordinator.rig import echo
@@ -76,7 +76,7 @@ async def elect(c, id):
     await c.cluster.until(lambda: c.cluster.coordinator.is_leading)
 
 
-def held(c):
+def blocked_ids(c):
     return [x.id for x in c.cluster.coordinator.state.executions.values() if x.gate == Gate.BUDGET]
 
 
@@ -92,7 +92,7 @@ def logged(c, kind=object):
 
 
 @virtual
-async def test_it_warns_holds_and_is_raised_while_leaders_change_and_each_threshold_is_told_once(tmp_path):
+async def test_a_budget_warns_blocks_and_is_raised_across_elections_and_alerts_once_per_threshold(tmp_path):
     async with budgeted(tmp_path, voters=3) as c:
         await put(c, amount="1.00", warn=0.8, notify="told")
         await spend(c, 2)
@@ -101,7 +101,7 @@ async def test_it_warns_holds_and_is_raised_while_leaders_change_and_each_thresh
         waiting = [view.id for view in await start(c, 3)]
         await elect(c, "v3")
         await asyncio.sleep(3 * CHECK_EVERY_S)
-        assert held(c) == waiting
+        assert blocked_ids(c) == waiting
         assert [(each["what"], each["spent"]) for each in c.told()] == [
             ("warned", "0.800000000"),
             ("used_up", "1.200000000"),
@@ -113,12 +113,12 @@ async def test_it_warns_holds_and_is_raised_while_leaders_change_and_each_thresh
         assert c.watching["v3"].metric_values()["budget_held"] == 3
         raised = await put(c, amount="10")
         assert (raised.budget.status, raised.budget.terms) == ("free", BudgetTerms("10", "hold", 0.8, "told"))
-        await c.cluster.until(lambda: not held(c), within_s=0.5)
+        await c.cluster.until(lambda: not blocked_ids(c), within_s=0.5)
         assert [(await c.cluster.ended(id)).status for id in waiting] == ["completed"] * 3
 
 
 @virtual
-async def test_a_leader_that_falls_between_the_start_of_notify_and_its_record_leaves_one_execution(tmp_path):
+async def test_a_leader_lost_between_starting_an_alert_and_recording_it_leaves_one_execution(tmp_path):
     async with budgeted(tmp_path, voters=3) as c:
         first = c.cluster.coordinator
 
@@ -139,7 +139,7 @@ async def test_a_leader_that_falls_between_the_start_of_notify_and_its_record_le
 
 
 @virtual
-async def test_a_corrected_price_a_new_day_and_a_removal_each_let_go(tmp_path):
+async def test_a_corrected_price_a_new_day_and_a_removal_each_release_executions(tmp_path):
     async with budgeted(tmp_path) as c:
         leader = c.cluster.coordinator
 
@@ -150,7 +150,7 @@ async def test_a_corrected_price_a_new_day_and_a_removal_each_let_go(tmp_path):
         for frees in (lambda: set_price(c, "0.20"), next_day, lambda: c.ask(DeleteBudgetMutation(KEY))):
             await spend(c, 5 if c.ended else 3)
             [view] = await start(c)
-            assert held(c) == [view.id]
+            assert blocked_ids(c) == [view.id]
             await frees()
             await c.cluster.ended(view.id, within_s=CHECK_EVERY_S + 1)
             await asyncio.sleep(CHECK_EVERY_S + 1)
@@ -158,7 +158,7 @@ async def test_a_corrected_price_a_new_day_and_a_removal_each_let_go(tmp_path):
 
 
 @virtual
-async def test_many_go_on_in_portions_the_urgent_and_the_oldest_first(tmp_path, monkeypatch):
+async def test_executions_are_released_in_batches_by_priority_and_then_by_age(tmp_path, monkeypatch):
     monkeypatch.setattr(monitor, "RELEASES_PER_COMMAND", 4)
     async with budgeted(tmp_path) as c:
         await put(c, amount="0.40")
@@ -166,14 +166,14 @@ async def test_many_go_on_in_portions_the_urgent_and_the_oldest_first(tmp_path, 
         usual, urgent = await start(c, 9), await start(c, 2, priority=7)
         await put(c, amount="100")
         late = await start(c, 1)
-        await c.cluster.until(lambda: not held(c), within_s=0.5)
+        await c.cluster.until(lambda: not blocked_ids(c), within_s=0.5)
         portions = [each.ids for each in logged(c, ReleaseBlockedExecutions)]
         assert [id for ids in portions for id in ids] == [view.id for view in (*urgent, *usual, *late)]
         assert max(map(len, portions)) == 4
 
 
 @virtual
-async def test_where_clients_are_refused_the_runs_of_a_schedule_wait_and_none_is_lost(tmp_path):
+async def test_scheduled_runs_wait_and_are_not_lost_while_clients_are_rejected(tmp_path):
     async with budgeted(tmp_path) as c:
         await put(c, amount="0.40", then="refuse")
         await spend(c, 1)
@@ -192,7 +192,7 @@ async def test_where_clients_are_refused_the_runs_of_a_schedule_wait_and_none_is
 
 
 @virtual
-async def test_nothing_enters_the_log_while_nothing_changes_and_without_prices_nothing_is_stopped(tmp_path):
+async def test_an_idle_budget_writes_no_log_entries_and_blocks_nothing_without_prices(tmp_path):
     async with budgeted(tmp_path, price="") as c:
 
         async def rests():

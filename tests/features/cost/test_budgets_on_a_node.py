@@ -14,10 +14,10 @@ import pytest
 
 from cli.common.read_options import open_client
 from cli.doctor.cluster_checks import examine, gather
-from tests.cluster_process import running_cluster
-from tests.decisions_rig import ask, deciding
-from tests.embedded_node import embedded_node, run_cli
-from tests.features.analytics.test_goals_and_saved_on_a_node import Person, workflow
+from tests.features.analytics.test_slo_and_saved_query_api import Person, workflow
+from tests.support.nodes.cluster_process import running_cluster
+from tests.support.nodes.embedded_node import embedded_node, run_cli
+from tests.support.rigs.approvals_rig import approvals_node, request_as
 from tests.transcripts import transcribed
 from tests.waiting import eventually, until
 
@@ -57,7 +57,7 @@ def cost(served, line, status=0):
     return done.stdout + done.stderr
 
 
-def test_the_commands_set_change_list_and_remove_and_a_raise_lets_go(served):
+def test_the_commands_manage_budgets_and_raising_one_releases_executions(served):
     ann = Person(served, "shop")
     ann.register(order=BUYS, tell=workflow("inputs.text"))
     ann.do("POST", "/v1/executions", {"workflow_id": "order", "wait_s": 20})
@@ -88,7 +88,7 @@ def test_the_commands_set_change_list_and_remove_and_a_raise_lets_go(served):
     assert [each["id"] for each in ann.do("GET", BUDGETS)["items"]] == ["shop:month"]
 
 
-def test_a_tenant_that_has_run_nothing_may_be_misspelt(served, monkeypatch):
+def test_a_tenant_that_has_run_nothing_gets_a_spelling_warning(served, monkeypatch):
     ann = Person(served, "lab")
     ann.do("POST", "/v1/executions", {"workflow": workflow("1"), "wait_s": 20})
     assert cost(served, "budgets lba") == transcribed("lba")
@@ -107,7 +107,7 @@ def test_a_workflow_to_notify_is_looked_for_in_the_budgets_tenant(served):
     ] == transcribed("notify", "far")
 
 
-def test_who_runs_a_workflow_is_told_that_a_budget_holds_it(served):
+def test_the_run_command_reports_that_a_budget_blocks_the_execution(served):
     served.request("POST", "/v1/workflows", {"id": "dear", "workflow": BUYS})
     served.request("POST", "/v1/executions", {"workflow_id": "dear", "wait_s": 20})
     served.request("PUT", f"{BUDGETS}/default:day:dear", {"amount": "0.1"})
@@ -120,7 +120,7 @@ def test_who_runs_a_workflow_is_told_that_a_budget_holds_it(served):
 
 
 @pytest.mark.slow
-async def test_a_budget_that_holds_a_template_test_run_is_named_by_the_command_and_by_doctor(
+async def test_the_command_and_doctor_name_a_budget_that_blocks_a_template_test_run(
     served, monkeypatch, capsys
 ):
     monkeypatch.setattr("cli.ui.wait_notices.DELAY_S", 0.0)
@@ -128,7 +128,7 @@ async def test_a_budget_that_holds_a_template_test_run_is_named_by_the_command_a
     async with open_client([served.address]) as client:
         await client.run(BUYS)
         await asyncio.to_thread(served.request, "PUT", f"{BUDGETS}/thrifty:day", {"amount": "0.1"})
-        trial = asyncio.create_task(client.templates.trial("payment"))
+        template_run = asyncio.create_task(client.templates.trial("payment"))
         await until(lambda: "thrifty:day" in capsys.readouterr().err)
         findings = examine(await gather([served.address]))
         assert [(each.check, each.verdict) for each in findings if "thrifty:day" in each.text] == [
@@ -137,10 +137,10 @@ async def test_a_budget_that_holds_a_template_test_run_is_named_by_the_command_a
         [blocker] = [each for each in (await client.blockers())["blockers"] if each["tenant"] == "thrifty"]
         assert (blocker["code"], blocker["waiting"]) == ("budget", 1)
         await asyncio.to_thread(served.request, "DELETE", f"{BUDGETS}/thrifty:day")
-        assert (await trial)["passed"]
+        assert (await template_run)["passed"]
 
 
-def test_a_refusal_is_a_429_with_the_limit_and_when_to_come_back(served):
+def test_a_rejection_is_a_429_with_the_limit_and_retry_after(served):
     served.request("POST", "/v1/workflows", {"id": "order", "workflow": BUYS})
     served.request("POST", "/v1/executions", {"workflow_id": "order", "wait_s": 20})
     served.request("PUT", f"{BUDGETS}/default:month:order", {"amount": "0.1", "then": "refuse"})
@@ -152,7 +152,7 @@ def test_a_refusal_is_a_429_with_the_limit_and_when_to_come_back(served):
     assert served.request("GET", f"{BUDGETS}/default:month:order")["spent"] == "0.400000000"
 
 
-def test_a_tenant_sees_its_own_as_far_as_rules_let_it_and_lifts_none(served):
+def test_a_tenant_sees_its_own_budgets_as_policies_allow_and_cannot_lift_them(served):
     admin, stranger = Person(served, "walls", "admin"), Person(served, "others", "admin")
     admin.register(order=BUYS, wages=BUYS)
     ids = ["walls:day", "walls:day:order", "walls:day:wages"]
@@ -194,23 +194,29 @@ def test_bad_input_is_refused_and_named(served, id, body, said):
     assert problem["detail"] == transcribed()
 
 
-async def test_whoever_agrees_to_a_change_sees_what_it_replaces(tmp_path):
+async def test_an_approver_sees_what_a_change_replaces(tmp_path):
     path = f"{BUDGETS}/shop:day"
     rule = '@id("two") @agree("1 of role:admin") forbid (principal, action == Action::"cluster:admin", resource);'
-    async with deciding(tmp_path) as it:
-        assert (await ask(it, "ada admins-everywhere", "PUT", path, {"amount": "1", "warn": 0.5}))[0] == 200
-        assert (await ask(it, "ada admins-everywhere", "PUT", "/v1/cluster/rules", {"text": rule}))[0] == 200
-        status, held = await ask(it, "ada admins-everywhere", "PUT", path, {"amount": "2"})
+    async with approvals_node(tmp_path) as it:
+        assert (await request_as(it, "ada admins-everywhere", "PUT", path, {"amount": "1", "warn": 0.5}))[
+            0
+        ] == 200
+        assert (await request_as(it, "ada admins-everywhere", "PUT", "/v1/cluster/rules", {"text": rule}))[
+            0
+        ] == 200
+        status, held = await request_as(it, "ada admins-everywhere", "PUT", path, {"amount": "2"})
         assert status == 202, held
         request = f"/v1/decisions/{held['request']}"
-        assert (await ask(it, "bob admins-everywhere", "GET", request))[1]["before"] == {"amount": "1"}
-        assert (await ask(it, "bob admins-everywhere", "POST", f"{request}/agree"))[1]["status"] == "done"
-        _, budget = await ask(it, "ada admins-everywhere", "GET", path)
+        assert (await request_as(it, "bob admins-everywhere", "GET", request))[1]["before"] == {"amount": "1"}
+        assert (await request_as(it, "bob admins-everywhere", "POST", f"{request}/agree"))[1][
+            "status"
+        ] == "done"
+        _, budget = await request_as(it, "ada admins-everywhere", "GET", path)
         assert (budget["amount"], budget["warn"]) == ("2", 0.5)
 
 
 @pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="three nodes: `make soak` runs it")
-def test_a_budget_of_one_holds_finishes_and_lets_go_through_a_change_of_leader(tmp_path):
+def test_a_budget_blocks_and_releases_executions_across_a_leader_change(tmp_path):
     with running_cluster(tmp_path, options=("--slots", "1", *LOAD)) as cluster:
         first = cluster.leader()
         first.request("PUT", "/v1/cost/prices", PRICES)
@@ -224,7 +230,7 @@ def test_a_budget_of_one_holds_finishes_and_lets_go_through_a_change_of_leader(t
         def statuses(via, ids, wait_s=0):
             return [via.request("GET", f"/v1/executions/{id}?wait_s={wait_s}")["status"] for id in ids]
 
-        under_way = start(first, "slow")
+        in_progress = start(first, "slow")
         for _ in range(3):
             start(first, "order", wait_s=20)
         eventually(
@@ -234,8 +240,8 @@ def test_a_budget_of_one_holds_finishes_and_lets_go_through_a_change_of_leader(t
         first.kill()
         second = cluster.leader()
         held.append(start(second, "order"))
-        second.request("POST", f"/v1/executions/{under_way}/signals/go", {})
-        assert statuses(second, [under_way], 25) == ["completed"]
+        second.request("POST", f"/v1/executions/{in_progress}/signals/go", {})
+        assert statuses(second, [in_progress], 25) == ["completed"]
         assert statuses(second, held, 3) == ["queued"] * 4
         [follower] = [each for each in cluster.alive() if each is not second]
         assert "default:month  free" in cost(follower, "budget default --month 10")

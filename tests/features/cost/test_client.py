@@ -9,7 +9,7 @@ from decimal import Decimal
 
 import pytest
 
-from tests.embedded_node import EmbeddedNode, embedded_node
+from tests.support.nodes.embedded_node import EmbeddedNode, embedded_node
 from tests.transcripts import transcribed
 from thaiyyal import ApiError, SyncClient
 from thaiyyal.api.cost import as_json
@@ -47,7 +47,7 @@ def test_prices_come_back_as_decimals_and_can_be_set_as_they_came(served, client
     assert client.cost.set_prices(found) == found
 
 
-def test_a_float_is_no_money(client):
+def test_floats_are_rejected_as_money(client):
     with pytest.raises(ApiError, match="per_hour"):
         client.cost.set_prices({"currency": "EUR", "nodes": [{"per_hour": 0.1}]})
     with pytest.raises(ApiError, match="amount"):
@@ -65,7 +65,7 @@ def test_the_lines_of_a_report_add_up_exactly_and_the_export_has_them(client):
     assert b",order," in b"".join(pieces)
 
 
-def test_a_budget_keeps_what_is_not_given_and_loses_what_is_none(client):
+def test_a_budget_update_retains_omitted_fields_and_clears_those_set_to_none(client):
     put = client.cost.put_budget
     put("default", "month", Decimal("1E+6"), workflow="order", warn=0.5, except_priority=9)
     changed = put("default", "month", workflow="order", warn=None)
@@ -77,7 +77,7 @@ def test_a_budget_keeps_what_is_not_given_and_loses_what_is_none(client):
     assert client.cost.budgets() == ()
 
 
-def test_budgets_come_whole_whatever_their_pages(client, monkeypatch):
+def test_the_client_fetches_all_pages_of_budgets(client, monkeypatch):
     monkeypatch.setattr("thaiyyal.api.cost._PAGE_SIZE", "2")
     for tenant in "abc":
         client.cost.put_budget(tenant, "day", 5)
@@ -90,7 +90,7 @@ def test_sizes_are_those_of_steps_or_of_nodes(client):
     assert [kind["nodes"] for kind in client.cost.node_sizes()["kinds"]] == [1]
 
 
-def test_the_audit_log_has_prices_and_budgets_as_matters_of_the_cluster(served, client):
+def test_prices_and_budgets_are_audited_at_cluster_level(served, client):
     client.cost.put_budget("audited", "day", 5)
     client.cost.delete_budget("audited", "day")
     for action in ("setPrices", "putBudget", "deleteBudget"):

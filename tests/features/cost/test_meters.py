@@ -12,11 +12,11 @@ import pytest
 from node.coordinator.state.cost.usage import encode_usage
 from node.coordinator.state.executions.journal import measured_usage
 from node.language.messages import AttemptOccupancy, Usage
-from tests.embedded_node import run_cli
 from tests.features.cost import metering_steps
-from tests.process import test_hosts
+from tests.process.workers import test_package_hosts
+from tests.support.nodes.embedded_node import run_cli
+from tests.support.rigs.sandbox_rig import needs_sandbox
 from tests.transcripts import Transcribed, transcribed
-from tests.walls import needs_walls
 from thaiyyal import StepFailed
 from thaiyyal.testing import Context
 
@@ -47,7 +47,7 @@ def test_amounts_are_summed_by_name() -> None:
     ],
     ids=lambda each: None if callable(each) else str(each)[:20],
 )
-def test_what_is_out_of_bounds_fails_for_good_and_adds_nothing(
+def test_an_invalid_meter_fails_without_retry_and_adds_nothing(
     name: Any, amount: Any, said: Transcribed
 ) -> None:
     ctx, eight = Context(), {f"m{at}": 1.0 for at in range(8)}
@@ -65,9 +65,9 @@ def test_a_lost_attempt_shows_no_usage() -> None:
         assert measured_usage(encode_usage(shown)) == shown
 
 
-@pytest.mark.parametrize("has_walls", [False, pytest.param(True, marks=needs_walls)])
+@pytest.mark.parametrize("has_walls", [False, pytest.param(True, marks=needs_sandbox)])
 async def test_the_step_of_a_package_meters_however_it_ends(tmp_path: Path, has_walls: bool) -> None:
-    async with test_hosts.running(tmp_path, source=Path(metering_steps.__file__).read_text()) as rig:
+    async with test_package_hosts.running(tmp_path, source=Path(metering_steps.__file__).read_text()) as rig:
         if has_walls:
             await rig.pool.sandboxes.probe()
             rig.rules = 'permit (principal, action == Action::"connect", resource == Host::"echo.test:7");'
@@ -83,7 +83,7 @@ async def test_the_step_of_a_package_meters_however_it_ends(tmp_path: Path, has_
 
 
 @pytest.mark.parametrize("level", [1, 2])
-def test_a_local_run_tells_the_sums(tmp_path: Path, level: int) -> None:
+def test_a_local_run_prints_the_totals(tmp_path: Path, level: int) -> None:
     nodes = [
         {"id": id, "type": "t.buy", "data": {"bought": {f"{id}{at}": 1 for at in range(5)} | {"all": 1.5}}}
         for id in "ab"

@@ -10,14 +10,14 @@ from hypothesis import strategies as st
 from node.errors import RequestInvalid
 from node.features.cost.money import round_preserving_sum
 from node.features.cost.pricing import Bill, price_usage
-from tests.features.cost.priced_rig import DAY, bill_of, prices, up, used
+from tests.features.cost.pricing_rig import DAY, bill_of, prices, up, used
 from tests.transcripts import transcribed
 
 ONE_AN_HOUR = prices({"per_hour": "1", "parts": {"cpu": "0.6", "memory": "0.4"}})
 SPOT = {"class": "spot"}
 
 
-def paid(bill):
+def amounts_by_workflow(bill):
     """By workflow; idle has none."""
     assert sum(line.billionths for line in bill.lines) == bill.nodes_billionths + bill.meters_billionths
     sums = Counter()
@@ -28,12 +28,16 @@ def paid(bill):
 
 def test_each_part_of_a_price_is_split_by_what_was_occupied_and_the_rest_is_idle():
     usage = used("sized", cpu=1, memory=4) | used("slots", slots=1)
-    assert paid(bill_of(ONE_AN_HOUR, usage, up())) == {"sized": "0.35", "slots": "0.25", "idle": "0.4"}
+    assert amounts_by_workflow(bill_of(ONE_AN_HOUR, usage, up())) == {
+        "sized": "0.35",
+        "slots": "0.25",
+        "idle": "0.4",
+    }
 
 
-def test_more_than_there_is_scales_all_down_and_leaves_no_idle():
+def test_usage_above_capacity_is_scaled_down_and_leaves_no_idle_cost():
     usage = used("a", slots=4) | used("b", cpu=4, memory=8) | used("c", slots=4)
-    assert paid(bill_of(ONE_AN_HOUR, usage, up())) == {
+    assert amounts_by_workflow(bill_of(ONE_AN_HOUR, usage, up())) == {
         "a": "0.333333333",
         "b": "0.333333333",
         "c": "0.333333334",
@@ -43,19 +47,26 @@ def test_more_than_there_is_scales_all_down_and_leaves_no_idle():
 def test_slots_take_no_share_of_a_countable_part():
     with_gpu = prices({"per_hour": "1", "parts": {"cpu": "0.2", "gpu": "0.8"}})
     usage = used("slots", slots=2) | used("train", cpu=1, memory=1, gpu=1)
-    assert paid(bill_of(with_gpu, usage, up(gpu=2))) == {"slots": "0.1", "train": "0.45", "idle": "0.45"}
+    assert amounts_by_workflow(bill_of(with_gpu, usage, up(gpu=2))) == {
+        "slots": "0.1",
+        "train": "0.45",
+        "idle": "0.45",
+    }
 
 
 def test_nodes_of_one_kind_are_one_pool_and_other_kinds_and_days_are_not():
     listed = prices({"per_hour": "1"}, {"per_hour": "3", "labels": {"zone": "b"}})
     nodes = up(labels=SPOT) | up(labels=SPOT | {"zone": "b"}) | up(10) | up(labels=SPOT, day=DAY + 1)
-    assert paid(bill_of(listed, used("a", kind="spot", slots=4), nodes)) == {"a": "2", "idle": "13"}
-    assert paid(bill_of(listed, {}, nodes, range(DAY + 1, DAY + 2))) == {"idle": "1"}
+    assert amounts_by_workflow(bill_of(listed, used("a", kind="spot", slots=4), nodes)) == {
+        "a": "2",
+        "idle": "13",
+    }
+    assert amounts_by_workflow(bill_of(listed, {}, nodes, range(DAY + 1, DAY + 2))) == {"idle": "1"}
 
 
 def test_lost_attempts_are_lines_of_their_own():
     bill = bill_of(ONE_AN_HOUR, used("a", slots=3, lost={"slots": 1}), up())
-    assert paid(bill) == {"a": "0.75", "idle": "0.25"}
+    assert amounts_by_workflow(bill) == {"a": "0.75", "idle": "0.25"}
     assert sum(line.amount for line in bill.lines if line.is_lost) == Decimal("0.25")
 
 
@@ -70,7 +81,7 @@ def test_lost_attempts_are_lines_of_their_own():
         ({"zone": "a"}, DAY, 4),
     ],
 )
-def test_of_the_rows_that_have_begun_the_one_with_the_most_labels_counts(labels, day, cost):
+def test_the_valid_price_row_with_the_most_labels_applies(labels, day, cost):
     listed = prices(
         {"per_hour": "1"},
         {"per_hour": "2", "labels": SPOT},
@@ -81,7 +92,7 @@ def test_of_the_rows_that_have_begun_the_one_with_the_most_labels_counts(labels,
     assert bill_of(listed, {}, up(labels=labels, day=day)).nodes_cost == cost
 
 
-def test_meters_cost_their_units_and_what_has_no_price_is_named():
+def test_meters_are_priced_per_unit_and_unpriced_items_are_listed():
     listed = prices(meters=[{"name": "tokens", "price": "3", "per": 1_000_000}])
     bill = bill_of(listed, used("a", slots=1, meters={"tokens": 1834.0, "sms": 2.0}), up(2))
     assert (bill.meters_cost, bill.nodes_cost) == (Decimal("0.005502"), 0)
@@ -108,12 +119,12 @@ def test_lines_add_up_exactly_are_not_negative_and_depend_on_no_order(rows, hour
         more = {"lost": {"cpu": cpu / 3}, "meters": {"m": units}}
         usage |= used(f"w{place}", day=DAY + day, kind=kind, slots=slot, cpu=cpu, gpu=gpu, **more)
     bill, other = bill_of(listed, usage, nodes), bill_of(listed, dict(reversed(usage.items())), nodes)
-    paid(bill)
+    amounts_by_workflow(bill)
     assert all(line.billionths >= 0 for line in bill.lines)
     assert sorted(map(repr, bill.lines)) == sorted(map(repr, other.lines))
 
 
-def test_many_rows_come_in_small_portions_and_add_up_although_they_change_meanwhile():
+def test_many_rows_are_priced_in_small_batches_and_add_up_despite_concurrent_changes():
     usage, bill = {}, Bill()
     for number in range(3000):
         usage |= used(f"w{number}", slots=0.001)
@@ -123,7 +134,7 @@ def test_many_rows_come_in_small_portions_and_add_up_although_they_change_meanwh
         usage.popitem()
         next(iter(usage.values())).occupied[""]["slots"] += 100
         usage[DAY, "shop", f"w{2900 - place}"].occupied[""]["slots"] += 100
-    assert len(paid(bill)) > 2900
+    assert len(amounts_by_workflow(bill)) > 2900
 
 
 @given(st.lists(st.integers(0, 10**12), max_size=30), st.integers(0, 9))
@@ -148,7 +159,7 @@ def test_rounded_amounts_add_up_to_the_rounded_sum_and_none_is_off_by_a_whole_un
         ({"per_hour": "1", "labels": SPOT}, transcribed("nodes[0]")),
     ],
 )
-def test_a_bad_row_is_refused_with_its_place(row, says):
+def test_an_invalid_row_is_rejected_with_its_position(row, says):
     with pytest.raises(RequestInvalid, match=r"^nodes\[1\]", check=says):
         prices({"per_hour": "1000000", "labels": SPOT}, row)
 

@@ -16,8 +16,8 @@ from urllib.request import Request, urlopen
 import jsonschema
 import pytest
 
-from tests.embedded_node import embedded_node, run_cli
 from tests.features.cost import metering_steps
+from tests.support.nodes.embedded_node import embedded_node, run_cli
 from tests.transcripts import transcribed
 from tests.waiting import eventually
 
@@ -26,7 +26,7 @@ pytestmark = pytest.mark.timeout(120)
 ROOT = Path(__file__).resolve().parents[3]
 EXAMPLE = ROOT / "examples/prices.toml"
 VALIDATOR = ROOT / "build/tools/focus"
-ALL_WAYS = ("workflow", "tenant", "day", "day,workflow", "tag:team", "step", "execution")
+GROUPINGS = ("workflow", "tenant", "day", "day,workflow", "tag:team", "step", "execution")
 DRAFT_NAMES = {
     "Provider": "ProviderName",
     "Publisher": "PublisherName",
@@ -101,9 +101,9 @@ def within_a_minute(served, ask):
             return before, found
 
 
-def test_every_way_of_summing_has_the_same_total_to_the_last_digit(served):
+def test_every_grouping_has_exactly_the_same_total(served):
     first, reports = within_a_minute(
-        served, lambda: [served.request("GET", f"/v1/cost?by={by}") for by in ALL_WAYS]
+        served, lambda: [served.request("GET", f"/v1/cost?by={by}") for by in GROUPINGS]
     )
     components = served.request("GET", "/v1/openapi.json")["components"]
     for found in reports:
@@ -122,7 +122,7 @@ def test_every_way_of_summing_has_the_same_total_to_the_last_digit(served):
     assert first["unpriced"] == {"nodes": [], "classes": [], "meters": [{"name": "stamps", "units": 2}]}
 
 
-def test_a_tenant_sees_its_own_lines_as_far_as_its_rules_let_it_and_neither_idle_nor_prices(served):
+def test_a_tenant_sees_its_own_lines_as_policies_allow_but_no_idle_cost_or_prices(served):
     admin, viewer = Person(served, "shop", "admin"), Person(served, "shop", "viewer")
     found = viewer.ask("/v1/cost")
     assert [line["workflow_id"] for line in found["lines"]] == ["wages", "order"]
@@ -148,7 +148,7 @@ def test_a_tenant_sees_its_own_lines_as_far_as_its_rules_let_it_and_neither_idle
         admin.ask("/v1/access/rules", {"text": ""}, "PUT")
 
 
-def test_whoever_works_in_one_tenant_gets_no_lines_of_the_others(served, monkeypatch):
+def test_selecting_a_tenant_hides_the_lines_of_other_tenants(served, monkeypatch):
     monkeypatch.setenv("THAIYYAL_TENANT", "shop")
     shown = run_cli("cost", "--by", "tenant", node=served)
     assert [line.split()[0] for line in shown.stdout.splitlines()] == ["shop", "total"]
@@ -162,7 +162,7 @@ def test_a_tag_that_no_execution_has_is_named(served):
     assert "'team'" not in run_cli("cost", "--by", "tag:team", node=served).stderr
 
 
-def test_a_corrected_price_corrects_the_past_and_what_is_shown_can_be_set_again(served, tmp_path):
+def test_a_corrected_price_applies_retroactively_and_shown_prices_can_be_set_again(served, tmp_path):
     text = (
         'currency = "usd"\n[[nodes]]\nper_hour = 1\nlabels = { preemptible = true, "ü b" = "\\u001b\\"😀" }\n'
         'valid_from = "2026-12-01"\n[[meters]]\nname = "llm_tokens"\nprice = 0.10\nper = 1e3\nvalid_from = 2020-01-01'
@@ -231,7 +231,7 @@ def test_the_export_adds_up_to_the_report_and_its_names_stay_text(served):
         served.request("GET", "/v1/cost/export?last=90d")
 
 
-def test_the_standard_format_has_the_names_of_the_specification_and_the_default_keeps_the_released_ones(
+def test_the_standard_format_uses_the_specified_names_and_the_default_the_released_ones(
     served,
 ):
     standard = rows_in(run_cli("cost", "export", "--format", "focus-1.0", node=served).stdout)

@@ -20,8 +20,8 @@ from node.language.plan import Plan, compile_plan
 from node.language.policies.policy import parse_policy
 from node.language.policies.resources import GIB, MIB
 from node.language.policies.schema import policy_schema
-from tests.described_packages import acme, querying
-from tests.level2_rig import level2
+from tests.support.rigs.language_v2_rig import level2
+from tests.support.samples.package_descriptions import acme, querying
 from tests.transcripts import Transcribed, transcribed
 
 NUMBER = {"type": "number", "data": {"value": 1}}
@@ -39,7 +39,7 @@ def chain(*steps: dict[str, Any], level: int = 2) -> dict[str, Any]:
     }
 
 
-def asking(resources: Any, step: dict[str, Any] = NUMBER, **policy: Any) -> dict[str, Any]:
+def with_resources(resources: Any, step: dict[str, Any] = NUMBER, **policy: Any) -> dict[str, Any]:
     return {**step, "policy": {"resources": resources, **policy}}
 
 
@@ -68,7 +68,7 @@ def refusal(*steps: dict[str, Any], level: int = 2) -> str:
         ),
     ],
 )
-def test_what_is_left_out_has_its_default_and_the_schema_agrees(
+def test_omitted_fields_get_defaults_and_match_the_schema(
     written: Any, size: ResourceSize, most: int
 ) -> None:
     assert parse_policy({"resources": written}).resources == Resources(size, most)
@@ -102,16 +102,16 @@ def test_what_is_left_out_has_its_default_and_the_schema_agrees(
         ({"num_cores": 2}, transcribed("cpu")),
     ],
 )
-def test_bad_sizes_and_slips_are_refused_with_their_place(
+def test_invalid_sizes_and_typos_are_rejected_with_their_path(
     written: Any, said: Transcribed, level: int
 ) -> None:
-    text = refusal(asking(written), level=level)
+    text = refusal(with_resources(written), level=level)
     assert text.startswith("nodes[0].policy")
     assert text == said
 
 
-def test_resources_do_not_go_with_hedge() -> None:
-    assert refusal(asking({}, hedge=True)) == transcribed()
+def test_resources_cannot_be_combined_with_hedge() -> None:
+    assert refusal(with_resources({}, hedge=True)) == transcribed()
 
 
 @pytest.mark.parametrize(
@@ -126,45 +126,47 @@ def test_resources_do_not_go_with_hedge() -> None:
         ({"type": "retry"}, 2, transcribed()),
     ],
 )
-def test_steps_that_do_no_work_take_none(step: dict[str, Any], level: int, said: Transcribed) -> None:
-    assert refusal(NUMBER, asking({}, step, effect="pure"), level=level) == said
+def test_steps_that_do_no_work_cannot_declare_resources(
+    step: dict[str, Any], level: int, said: Transcribed
+) -> None:
+    assert refusal(NUMBER, with_resources({}, step, effect="pure"), level=level) == said
 
 
 @pytest.mark.parametrize("level", [1, 2])
 @pytest.mark.parametrize("before", [SHOW, DELAY])
 @pytest.mark.parametrize("step", [SHOW, GET])
 def test_a_step_with_resources_is_a_segment_to_itself(level: int, before: Any, step: Any) -> None:
-    plan = plan_of(NUMBER, before, asking({"cpu": 2}, step), SHOW, GET, level=level)
+    plan = plan_of(NUMBER, before, with_resources({"cpu": 2}, step), SHOW, GET, level=level)
     sized = [each for each in plan.segments if each.policy and each.policy.resources]
     assert [each.steps for each in sized] == [(2,)]
 
 
-def test_at_level_1_an_effect_with_another_policy_still_goes_with_the_steps_before_it() -> None:
+def test_in_language_version_1_an_effect_with_another_policy_shares_its_segment() -> None:
     plan = plan_of(NUMBER, {**GET, "policy": {"timeout_s": 5}}, level=1)
     assert [each.steps for each in plan.segments] == [(0, 1)]
 
 
 def test_a_guard_adds_its_retries_to_the_resources() -> None:
-    policy = plan_of(asking({"cpu": 2}, GET), {"type": "retry"}).segments[0].policy
+    policy = plan_of(with_resources({"cpu": 2}, GET), {"type": "retry"}).segments[0].policy
     assert policy is not None
     assert policy.retry is not None
     assert policy.resources == Resources(ResourceSize(2000, 2 * GIB), 2 * GIB)
 
 
-def test_other_resources_are_a_change_for_executions_that_move() -> None:
-    old, same, more = (plan_of(asking({"memory": each})) for each in ("1GiB", "1024MiB", "2GiB"))
+def test_different_resources_count_as_a_changed_step_in_a_migration() -> None:
+    old, same, more = (plan_of(with_resources({"memory": each})) for each in ("1GiB", "1024MiB", "2GiB"))
     assert (diff_plans(old, same).changed, diff_plans(old, more).changed) == ([], ["s0"])
 
 
 def test_memory_max_of_a_write_is_warned_of() -> None:
     grows = {"memory_max": "8GiB"}
-    assert lint_workflow(plan_of(asking(grows, GET))) == []
-    [found] = lint_workflow(plan_of(asking(grows, GET, effect="write")))
+    assert lint_workflow(plan_of(with_resources(grows, GET))) == []
+    [found] = lint_workflow(plan_of(with_resources(grows, GET, effect="write")))
     assert found.path == "nodes[0].policy.resources.memory_max"
 
 
 @pytest.mark.parametrize("level", [1, 2])
-def test_the_step_of_a_package_takes_none(level: int) -> None:
+def test_a_package_step_cannot_declare_resources(level: int) -> None:
     flow = querying() | {"language": level}
     flow["nodes"][0]["policy"] = {"resources": {}}
     with pytest.raises(LoadError, check=transcribed()):
@@ -173,7 +175,7 @@ def test_the_step_of_a_package_takes_none(level: int) -> None:
 
 @pytest.mark.parametrize("level", [1, 2])
 async def test_below_feature_level_14_it_is_neither_started_nor_registered(level: int) -> None:
-    flow = chain(asking({}), level=level)
+    flow = chain(with_resources({}), level=level)
     async with level2(level=13) as it:
         for attempt in (it.start(flow), it.register("sized", flow)):
             with pytest.raises((Conflict, Unavailable), check=transcribed("14")):
@@ -181,7 +183,7 @@ async def test_below_feature_level_14_it_is_neither_started_nor_registered(level
         assert not it.engine.state.definitions
 
 
-ROOMS = [
+CAPACITIES = [
     MemberResources(None, {}, ResourceSize(8000, 8 * GIB)),
     MemberResources(["default"], {"zone": "a"}, ResourceSize(2000, 4 * GIB, (("gpu", 1),))),
     MemberResources(None, {"preemptible": "true"}, ResourceSize(16_000, 6 * GIB)),
@@ -203,19 +205,21 @@ ROOMS = [
         ({"cpu": 8, "memory": "8GiB"}, {"labels": {"prefer:zone": "a"}}, "", ""),
     ],
 )
-def test_a_step_that_no_member_could_take_is_told(
+def test_a_step_that_fits_no_node_is_reported(
     written: Any, policy: Any, place: str, said: Transcribed | str
 ) -> None:
-    found = list(find_oversized_steps(plan_of(NUMBER, asking(written, SHOW, **policy)).control(), ROOMS))
+    found = list(
+        find_oversized_steps(plan_of(NUMBER, with_resources(written, SHOW, **policy)).control(), CAPACITIES)
+    )
     assert found == ([("s1", place, said)] if place else [])
 
 
-def test_nothing_is_said_while_a_live_member_has_not_told_what_it_has() -> None:
-    plan = plan_of(asking({"memory": "12GiB"})).control()
+def test_there_is_no_warning_until_every_live_node_has_reported_its_capacity() -> None:
+    plan = plan_of(with_resources({"memory": "12GiB"})).control()
 
     def said(*, slots: int, up: bool) -> int:
         silent = ClusterMember("n", "", "", "worker", "", slots, None, {}, up=up)
-        return len(list(find_oversized_steps(plan, [*ROOMS, *member_resources_of([silent])])))
+        return len(list(find_oversized_steps(plan, [*CAPACITIES, *member_resources_of([silent])])))
 
     assert (said(slots=1, up=True), said(slots=1, up=False), said(slots=0, up=True)) == (0, 1, 1)
 

@@ -13,9 +13,9 @@ from node.coordinator.state.executions.deadletters import number_of
 from node.features.dead_letters.queries import ChangeDeadLetter, ChangeDeadLetterChunk, ListDeadLetters
 from node.features.dead_letters.views import DeadLetterFilter
 from node.language.codec import decode, encode
-from tests.api_server import Served
-from tests.dead_letters import ERROR_CODE, add_letters, letter_ids, shop_loop
-from tests.features.executions.test_api import get, post
+from tests.features.executions.lifecycle.test_api import get, post
+from tests.support.nodes.api_server import Served
+from tests.support.samples.dead_letters import ERROR_CODE, add_dead_letters, dead_letter_ids, shop_loop
 from tests.transcripts import transcribed
 
 
@@ -28,8 +28,8 @@ async def check(served: Served, method: str, path: str, status: int, document: A
     jsonschema.validate(document, {**content["schema"], "components": whole["components"]})
 
 
-async def test_a_list_has_what_is_known_of_each_letter(served: Served) -> None:
-    ids = add_letters(served.tenant, 1) + add_letters(
+async def test_the_list_has_the_details_of_each_dead_letter(served: Served) -> None:
+    ids = add_dead_letters(served.tenant, 1) + add_dead_letters(
         served.tenant, 1, shop_loop(policy={"on_exhausted": "pause"})
     )
     status, page = await get(served, "/v1/dead-letters")
@@ -74,15 +74,15 @@ async def test_wrong_queries_are_refused(served: Served, query: str) -> None:
 
 
 async def test_groups(served: Served) -> None:
-    add_letters(served.tenant, 2)
+    add_dead_letters(served.tenant, 2)
     status, answer = await get(served, "/v1/dead-letters:groups?queue=default")
     assert status == 200
     assert (answer["groups"][0]["count"], answer["dead_letters"], answer["groups_total"]) == (2, 2, 1)
     await check(served, "get", "/v1/dead-letters:groups", 200, answer)
 
 
-async def test_one_with_what_its_step_gets(served: Served) -> None:
-    ids = add_letters(served.tenant, 1, shop_loop())
+async def test_a_dead_letter_can_be_fetched_with_the_inputs_of_its_step(served: Served) -> None:
+    ids = add_dead_letters(served.tenant, 1, shop_loop())
     assert "inputs" not in (await get(served, f"/v1/dead-letters/{ids[0]}"))[1]
     status, one = await get(served, f"/v1/dead-letters/{ids[0]}?inputs=1")
     assert status == 200
@@ -93,7 +93,7 @@ async def test_one_with_what_its_step_gets(served: Served) -> None:
 
 
 async def test_a_redrive_with_and_without_an_edited_input(served: Served) -> None:
-    ids = add_letters(served.tenant, 2) + add_letters(served.tenant, 1, shop_loop())
+    ids = add_dead_letters(served.tenant, 2) + add_dead_letters(served.tenant, 1, shop_loop())
     status, execution = await post(served, f"/v1/dead-letters/{ids[0]}/redrive", None)
     assert (status, execution["finished_at"]) == (202, None)
     await check(served, "post", "/v1/dead-letters/{id}/redrive", 202, execution)
@@ -112,13 +112,13 @@ async def test_a_redrive_with_and_without_an_edited_input(served: Served) -> Non
 
 
 async def test_a_null_is_an_edited_input_too(served: Served) -> None:
-    ids = add_letters(served.tenant, 1)
+    ids = add_dead_letters(served.tenant, 1)
     await post(served, f"/v1/dead-letters/{ids[0]}/redrive", {"input": None})
     assert decode(served.engine.received(ChangeDeadLetter)[0].value) is None
 
 
 async def test_a_resolve_needs_its_value(served: Served) -> None:
-    ids = add_letters(served.tenant, 1)
+    ids = add_dead_letters(served.tenant, 1)
     status, problem = await post(served, f"/v1/dead-letters/{ids[0]}/resolve", {})
     assert (status, problem["code"]) == (400, "missing_field")
     status, execution = await post(served, f"/v1/dead-letters/{ids[0]}/resolve", {"value": [1]})
@@ -127,29 +127,29 @@ async def test_a_resolve_needs_its_value(served: Served) -> None:
 
 
 async def test_a_purge_ends_the_execution(served: Served) -> None:
-    ids = add_letters(served.tenant, 1)
+    ids = add_dead_letters(served.tenant, 1)
     status, execution = await post(served, f"/v1/dead-letters/{ids[0]}/purge", None)
     assert (status, execution["status"]) == (200, "failed")
     assert execution["error"]["code"] == ERROR_CODE
 
 
-async def test_many_need_a_filter_or_the_word_all(served: Served) -> None:
-    add_letters(served.tenant, 2)
+async def test_a_bulk_action_needs_a_filter_or_all(served: Served) -> None:
+    add_dead_letters(served.tenant, 2)
     for body in (None, {}, {"up_to": "dl-5"}):
         status, problem = await post(served, "/v1/dead-letters:purge", body)
         assert (status, problem["code"]) == (400, "missing_field")
-    assert len(letter_ids(served.tenant)) == 2
+    assert len(dead_letter_ids(served.tenant)) == 2
     status, answer = await post(served, "/v1/dead-letters:purge", {"all": True})
     assert (status, answer["matched"], answer["done"]) == (200, 2, 2)
     await check(served, "post", "/v1/dead-letters:purge", 200, answer)
 
 
 async def test_a_dry_run_says_how_many_and_shows_some(served: Served) -> None:
-    ids = add_letters(served.tenant, 8)
+    ids = add_dead_letters(served.tenant, 8)
     status, answer = await post(served, "/v1/dead-letters:redrive", {"queue": "default", "dry_run": True})
     assert (status, answer["matched"], answer["done"], answer["up_to"]) == (200, 8, 0, ids[-1])
     assert len(answer["sample"]) == 5
-    assert len(letter_ids(served.tenant)) == 8
+    assert len(dead_letter_ids(served.tenant)) == 8
     await post(served, "/v1/dead-letters:redrive", {"queue": "default", "up_to": answer["up_to"]})
     [change] = served.engine.received(ChangeDeadLetterChunk)
     assert (change.action, change.filter) == (
@@ -159,7 +159,7 @@ async def test_a_dry_run_says_how_many_and_shows_some(served: Served) -> None:
 
 
 async def test_an_export_is_one_object_per_line_over_all_pages(served: Served) -> None:
-    ids = add_letters(served.tenant, 501)
+    ids = add_dead_letters(served.tenant, 501)
     async with served.http.get("/v1/dead-letters:export?queue=default") as response:
         assert response.status == 200
         assert response.content_type == "application/x-ndjson"

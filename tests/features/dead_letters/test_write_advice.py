@@ -5,9 +5,9 @@ from dataclasses import dataclass
 
 import pytest
 
-from tests.embedded_node import EmbeddedNode, embedded_node, run_cli
-from tests.ledger import Behaviour, Ledger, ledger
-from tests.marked import flow, node_options, step
+from tests.support.nodes.embedded_node import EmbeddedNode, embedded_node, run_cli
+from tests.support.rigs.classified_data import flow, node_options, step
+from tests.support.servers.ledger import Behaviour, Ledger, ledger
 from tests.waiting import eventually
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal.client import SyncClient
@@ -80,24 +80,27 @@ def test_why_and_retry_name_the_in_doubt_write_of_a_child(shop):
 
 @pytest.mark.parametrize(("status", "is_in_doubt"), [(504, True), (402, False)])
 def test_a_dead_letter_shows_its_keys_and_an_edit_warns_if_it_is_in_doubt(shop, status, is_in_doubt):
-    letter = shop.letter(shop.order(f"letter{status}", status, DEAD_LETTER))
-    key = f"{letter.execution_id}:pay"
-    [write] = shop.client.dead_letters.get(letter.id).writes
-    assert (letter.in_doubt, write.retry_key) == (is_in_doubt, key if is_in_doubt else f"{key}:r1")
+    dead_letter = shop.letter(shop.order(f"letter{status}", status, DEAD_LETTER))
+    key = f"{dead_letter.execution_id}:pay"
+    [write] = shop.client.dead_letters.get(dead_letter.id).writes
+    assert (dead_letter.in_doubt, write.retry_key) == (is_in_doubt, key if is_in_doubt else f"{key}:r1")
     assert (
-        letter.id in shop.cli("dead-letters", "list", "--execution", letter.execution_id).stderr
+        dead_letter.id in shop.cli("dead-letters", "list", "--execution", dead_letter.execution_id).stderr
     ) == is_in_doubt
-    shown = shop.cli("dead-letters", "show", letter.id)
-    assert (f"{write.retry_key}\n" in shown.stdout, f"resolve {letter.id}" in shown.stderr) == (True, True)
-    assert f"resolve {letter.id}" in shop.cli("why", letter.execution_id).stdout
-    assert bool(shop.cli("dead-letters", "redrive", letter.id, "--input", "{}").stderr) == is_in_doubt
+    shown = shop.cli("dead-letters", "show", dead_letter.id)
+    assert (f"{write.retry_key}\n" in shown.stdout, f"resolve {dead_letter.id}" in shown.stderr) == (
+        True,
+        True,
+    )
+    assert f"resolve {dead_letter.id}" in shop.cli("why", dead_letter.execution_id).stdout
+    assert bool(shop.cli("dead-letters", "redrive", dead_letter.id, "--input", "{}").stderr) == is_in_doubt
 
 
 def test_an_edit_that_replaces_a_child_warns_although_its_write_has_succeeded(shop):
     child = flow(shop.pay("replaced", 200), step("bad", "expression", expression="1 / 0"), edges="pay>bad")
-    letter = shop.letter(shop.parent("replaced", child, DEAD_LETTER))
-    assert not letter.in_doubt
-    assert "call" in shop.cli("dead-letters", "redrive", letter.id, "--input", "{}").stderr
+    dead_letter = shop.letter(shop.parent("replaced", child, DEAD_LETTER))
+    assert not dead_letter.in_doubt
+    assert "call" in shop.cli("dead-letters", "redrive", dead_letter.id, "--input", "{}").stderr
 
 
 def test_a_fork_warns_about_the_write_that_terminate_interrupted_in_a_child(shop):
@@ -148,10 +151,15 @@ def test_the_commands_work_without_the_fields_that_release_0_22_lacks(shop, monk
     async def old_call(self, *arguments, **options):
         return stripped(await call(self, *arguments, **options))
 
-    letter = shop.letter(shop.order("old", 504, DEAD_LETTER))
-    id = letter.execution_id
+    dead_letter = shop.letter(shop.order("old", 504, DEAD_LETTER))
+    id = dead_letter.execution_id
     monkeypatch.setattr(ClusterConnection, "call", old_call)
-    for words in (("why", id), ("get", id), ("dead-letters", "list"), ("dead-letters", "show", letter.id)):
+    for words in (
+        ("why", id),
+        ("get", id),
+        ("dead-letters", "list"),
+        ("dead-letters", "show", dead_letter.id),
+    ):
         shop.cli(*words)
     assert "pay" in shop.cli("fork", id, "price", "--paused").stderr
     assert shop.cli("terminate", id).stderr == ""

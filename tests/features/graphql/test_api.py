@@ -15,8 +15,8 @@ import aiohttp
 import pytest
 
 from node.features.graphql.cursors import cursor_of
-from tests.features.graphql.hands import PATIENCE_S, QUICK, SIGNALLED, Hands, process_of
-from tests.node_process import NodeProcess, node
+from tests.features.graphql.raw_client import QUICK, SIGNALLED, TIMEOUT_S, RawGraphQLClient, resolver_pid
+from tests.support.nodes.node_process import NodeProcess, node
 from tests.transcripts import Transcribed, transcribed
 from tests.waiting import until
 
@@ -49,9 +49,9 @@ def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
 
 
 @pytest.fixture
-async def me(running: NodeProcess) -> AsyncIterator[Hands]:
+async def me(running: NodeProcess) -> AsyncIterator[RawGraphQLClient]:
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)) as http:
-        yield Hands(http, running)
+        yield RawGraphQLClient(http, running)
 
 
 def ids_in(told: list[dict], kind: str = "executions") -> list[str]:
@@ -65,14 +65,18 @@ def has(id: str, status: str = "COMPLETED"):
 # ---- HTTP -------------------------------------------------------------------------------------------------------
 
 
-async def test_the_process_is_started_by_the_first_request_and_has_no_credentials(me: Hands) -> None:
+async def test_the_process_is_started_by_the_first_request_and_has_no_credentials(
+    me: RawGraphQLClient,
+) -> None:
     await me.ask("{ __typename }")
-    with open(f"/proc/{process_of(me.node)}/cmdline", "rb") as arguments:
+    with open(f"/proc/{resolver_pid(me.node)}/cmdline", "rb") as arguments:
         assert b"tnl1-" not in arguments.read()
     assert await me.metric("thaiyyal_graphql_process_starts_total") == 1
 
 
-async def test_a_key_in_the_header_is_one_for_each_mutation_as_in_a_batch(me: Hands) -> None:
+async def test_the_idempotency_header_gives_each_mutation_its_own_key_as_in_a_batch(
+    me: RawGraphQLClient,
+) -> None:
     own = 'startExecution(workflowId: "quick", idempotencyKey: "own") { id deduplicated }'
     body = {"query": f"mutation {{ a: {START} b: {START} c: {own} }}"}
     first, again = [(await me.post(body, **{"Idempotency-Key": '"my key"'}))[1]["data"] for _ in range(2)]
@@ -84,7 +88,7 @@ async def test_a_key_in_the_header_is_one_for_each_mutation_as_in_a_batch(me: Ha
     assert by_http["id"] == first["b"]["id"]
 
 
-async def test_get_runs_queries_and_no_mutation(me: Hands) -> None:
+async def test_get_runs_queries_and_no_mutation(me: RawGraphQLClient) -> None:
     asked = {"query": "query($id: ID!) { workflow(id: $id) { id } }", "variables": '{"id": "quick"}'}
     async with me.http.get(me.url, params=asked, headers=me.headers) as response:
         assert (await response.json())["data"] == {"workflow": {"id": "quick"}}
@@ -108,20 +112,20 @@ async def test_get_runs_queries_and_no_mutation(me: Hands) -> None:
         ({"documentId": "sha256:00"}, 200, transcribed("documents put")),
     ],
 )
-async def test_what_is_wrong_with_a_request_is_told_with_what_to_do(
-    me: Hands, body, status: int, words: Transcribed
+async def test_an_invalid_request_gets_an_error_with_advice(
+    me: RawGraphQLClient, body, status: int, words: Transcribed
 ) -> None:
     response, answer = await me.post(body)
     assert response.status == status
     assert json.dumps(answer, ensure_ascii=False) == words
 
 
-async def test_an_error_has_the_id_of_its_request(me: Hands) -> None:
+async def test_an_error_has_the_id_of_its_request(me: RawGraphQLClient) -> None:
     response, answer = await me.post({"query": '{ execution(id: "none") { id } }'})
     assert answer["errors"][0]["extensions"]["request_id"] == response.headers["X-Request-Id"]
 
 
-async def test_each_further_mutation_counts_towards_the_rate_of_a_token(me: Hands) -> None:
+async def test_each_further_mutation_counts_towards_the_rate_of_a_token(me: RawGraphQLClient) -> None:
     slow = await me.as_role("operator", requests_per_s_max=0.01)
     _, answer = await slow.post({"query": f"mutation {{ a: {START} b: {START} }}"})
     assert answer["data"]["a"]["id"]
@@ -130,7 +134,7 @@ async def test_each_further_mutation_counts_towards_the_rate_of_a_token(me: Hand
     assert error["extensions"]["retry_after_s"] > 0
 
 
-async def test_a_field_that_waits_holds_no_other_back(me: Hands) -> None:
+async def test_a_waiting_field_does_not_block_others(me: RawGraphQLClient) -> None:
     id = await me.start("signalled")
     asking = asyncio.create_task(
         me.ask(f'{{ execution(id: "{id}", waitS: 20) {{ status }} cluster {{ voters }} }}')
@@ -139,7 +143,7 @@ async def test_a_field_that_waits_holds_no_other_back(me: Hands) -> None:
     assert await asking == {"execution": {"status": "COMPLETED"}, "cluster": {"voters": 1}}
 
 
-async def test_one_caller_has_so_many_queries_at_once_and_others_go_on(me: Hands) -> None:
+async def test_concurrent_queries_are_limited_per_caller(me: RawGraphQLClient) -> None:
     viewer, id = await me.as_role("viewer"), await me.start("signalled")
     body = {"query": f'{{ execution(id: "{id}", waitS: 20) {{ status }} }}'}
     asking = [asyncio.create_task(viewer.post(body)) for _ in range(65)]
@@ -149,7 +153,7 @@ async def test_one_caller_has_so_many_queries_at_once_and_others_go_on(me: Hands
     assert sorted(response.status for response, _ in await asyncio.gather(*asking)) == [200] * 64 + [429]
 
 
-async def test_no_page_of_another_site_asks_by_get_and_no_header_is_a_fault(me: Hands) -> None:
+async def test_cross_site_get_requests_and_invalid_headers_are_rejected(me: RawGraphQLClient) -> None:
     for page in ({"Origin": "https://elsewhere.example"}, {"Sec-Fetch-Site": "cross-site"}):
         async with me.http.get(
             me.url, params={"query": "{ __typename }"}, headers=me.headers | page
@@ -164,7 +168,7 @@ async def test_no_page_of_another_site_asks_by_get_and_no_header_is_a_fault(me: 
         assert (await stream.next())["errors"][0]["extensions"]["code"] == "invalid_value"
 
 
-async def test_an_answer_that_is_given_up_behind_a_mutation_says_that_it_has_run(me: Hands) -> None:
+async def test_a_response_aborted_after_a_mutation_says_that_the_mutation_ran(me: RawGraphQLClient) -> None:
     me.node.request(
         "POST", "/v1/workflows", {"id": "big", "workflow": {**QUICK, "description": "x" * 1_200_000}}
     )
@@ -178,7 +182,9 @@ async def test_an_answer_that_is_given_up_behind_a_mutation_says_that_it_has_run
 # ---- changes ----------------------------------------------------------------------------------------------------
 
 
-async def test_nothing_falls_between_a_query_and_the_subscription_after_its_cursor(me: Hands) -> None:
+async def test_no_change_is_missed_between_a_query_and_a_subscription_from_its_cursor(
+    me: RawGraphQLClient,
+) -> None:
     await me.start("quick", 5)
     cursor, between = await me.cursor(), await me.start("quick", 5)
     async with me.stream(CHANGES % "executions { id status }", after=cursor, of="quick") as stream:
@@ -198,7 +204,7 @@ async def test_nothing_falls_between_a_query_and_the_subscription_after_its_curs
         assert ids_in(await stream.until(bool)) == [last_one]
 
 
-async def test_a_subscriber_is_told_of_what_is_selected_and_of_its_own_tenant_alone(me: Hands) -> None:
+async def test_a_subscriber_receives_only_selected_changes_of_its_own_tenant(me: RawGraphQLClient) -> None:
     other = await me.as_role("author", "other")
     async with me.stream(CHANGES % "workflows { id version } workflowsGone") as stream:
         await stream.until(bool)
@@ -213,17 +219,17 @@ async def test_a_subscriber_is_told_of_what_is_selected_and_of_its_own_tenant_al
         assert (message["workflows"], message["workflowsGone"]) == ([], ["mine"])
 
 
-async def test_dead_letters_come_and_go(me: Hands) -> None:
+async def test_added_and_removed_dead_letters_are_reported(me: RawGraphQLClient) -> None:
     async with me.stream(CHANGES % "deadLetters { id execution { id } } deadLettersGone") as stream:
         await stream.until(bool)
         id = await me.start("fails")
-        [[letter]] = [each["deadLetters"] for each in await stream.until(bool)]
-        assert letter["execution"] == {"id": id}
+        [[dead_letter]] = [each["deadLetters"] for each in await stream.until(bool)]
+        assert dead_letter["execution"] == {"id": id}
         await me.ask(f'mutation {{ terminateExecution(id: "{id}") {{ id }} }}')
-        assert [each["deadLettersGone"] for each in await stream.until(bool)] == [[letter["id"]]]
+        assert [each["deadLettersGone"] for each in await stream.until(bool)] == [[dead_letter["id"]]]
 
 
-async def test_what_the_log_does_not_have_is_looked_at_again(me: Hands) -> None:
+async def test_state_that_is_not_in_the_log_is_polled(me: RawGraphQLClient) -> None:
     """A step is handed out without an entry."""
     lasts = {"id": "long", "type": "lasts", "data": {"seconds": 20}, "policy": {"queue": "later"}}
     await me.register("lasts", {"language": 2, "nodes": [lasts], "edges": []})
@@ -240,8 +246,8 @@ async def test_what_the_log_does_not_have_is_looked_at_again(me: Hands) -> None:
         await stream.until(has(id, "TERMINATED"))
 
 
-async def test_queues_that_are_not_for_the_subscriber_are_forbidden_once_and_the_rest_goes_on(
-    me: Hands,
+async def test_a_forbidden_queues_field_is_reported_once_and_the_subscription_continues(
+    me: RawGraphQLClient,
 ) -> None:
     viewer, guest = await me.as_role("viewer"), await me.as_role("guest")
     async with viewer.stream(CHANGES % "executions { id status } queues { name }", of="quick") as stream:
@@ -255,7 +261,7 @@ async def test_queues_that_are_not_for_the_subscriber_are_forbidden_once_and_the
         assert (refused["errors"][0]["extensions"]["code"], stream.ending) == ("forbidden", "complete")
 
 
-async def test_rules_say_of_which_workflows_a_subscriber_hears(me: Hands) -> None:
+async def test_policies_decide_which_workflows_a_subscriber_sees(me: RawGraphQLClient) -> None:
     admin = await me.as_role("admin", "ruled")
     guest = await me.as_role("guest", "ruled")
     rule = '@id("open") permit(principal, action == Action::"executions:read", resource == Workflow::"open");'
@@ -275,7 +281,9 @@ async def test_rules_say_of_which_workflows_a_subscriber_hears(me: Hands) -> Non
         assert not any(each["workflowsGone"] or each["deadLettersGone"] for each in told)
 
 
-async def test_a_cursor_out_of_reach_is_missed_once_and_a_wrong_one_refused(me: Hands) -> None:
+async def test_an_unavailable_cursor_reports_missed_once_and_an_invalid_one_is_rejected(
+    me: RawGraphQLClient,
+) -> None:
     cluster_id = (await me.ask("{ cluster { clusterId } }"))["cluster"]["clusterId"]
     for cursor in (cursor_of("a restored one", 1), cursor_of(cluster_id, 1 << 40)):
         async with me.stream(CHANGES % "executions { id status }", after=cursor, of="quick") as stream:
@@ -285,7 +293,9 @@ async def test_a_cursor_out_of_reach_is_missed_once_and_a_wrong_one_refused(me: 
         assert (await stream.next())["errors"][0]["message"] == transcribed()
 
 
-async def test_equal_subscriptions_are_resolved_once_whatever_their_cursors_and_tokens(me: Hands) -> None:
+async def test_equal_subscriptions_are_resolved_once_whatever_their_cursors_and_tokens(
+    me: RawGraphQLClient,
+) -> None:
     async with contextlib.AsyncExitStack() as stack:
         streams = []
         for _ in range(8):
@@ -301,7 +311,7 @@ async def test_equal_subscriptions_are_resolved_once_whatever_their_cursors_and_
         assert await me.metric("thaiyyal_graphql_subscriptions") == 8
 
 
-async def test_a_long_way_back_comes_in_messages_that_keep_to_the_cost(me: Hands) -> None:
+async def test_a_long_backlog_arrives_in_messages_within_the_cost_limit(me: RawGraphQLClient) -> None:
     cursor, started = await me.cursor(), set()
     for _ in range(5):
         batch = {"executions": [{"workflow_id": "quick"}] * 50, "wait_s": 20}
@@ -316,12 +326,12 @@ async def test_a_long_way_back_comes_in_messages_that_keep_to_the_cost(me: Hands
     assert max(len(each["executions"]) for each in told) <= 150
 
 
-async def test_a_message_that_is_too_big_comes_in_smaller_ones(me: Hands) -> None:
+async def test_a_message_that_is_too_big_comes_in_smaller_ones(me: RawGraphQLClient) -> None:
     await me.register("heavy", {**QUICK, "description": "x" * 1_000_000})
     cursor = await me.cursor()
     started = {await me.start("heavy", 5) for _ in range(40)}  # one by one: no message ends inside an entry
     text, told = CHANGES % "executions { id workflow { definition } }", []
-    async with me.socket(max_msg_size=0) as socket, asyncio.timeout(PATIENCE_S):
+    async with me.socket(max_msg_size=0) as socket, asyncio.timeout(TIMEOUT_S):
         asked = {"query": text, "variables": {"after": cursor, "of": "heavy"}}
         await socket.send_json({"type": "subscribe", "id": "1", "payload": asked})
         while set(ids_in(told)) != started:
@@ -330,7 +340,7 @@ async def test_a_message_that_is_too_big_comes_in_smaller_ones(me: Hands) -> Non
     assert not any(each["missed"] for each in told)
 
 
-async def test_a_revoked_token_ends_its_streams_on_both_transports(me: Hands) -> None:
+async def test_a_revoked_token_ends_its_streams_on_both_transports(me: RawGraphQLClient) -> None:
     viewer, id = await me.as_role("viewer"), await me.start("signalled")
     events = f'subscription {{ events(execution: "{id}") {{ seq }} }}'
     async with viewer.stream(CHANGES % "") as one, viewer.stream(events) as other, viewer.socket() as socket:
@@ -347,8 +357,8 @@ async def test_a_revoked_token_ends_its_streams_on_both_transports(me: Hands) ->
 # ---- events and lines -------------------------------------------------------------------------------------------
 
 
-async def test_events_and_lines_come_without_gaps_go_on_behind_a_cursor_and_end_with_the_execution(
-    me: Hands,
+async def test_events_and_logs_have_no_gaps_resume_after_a_cursor_and_end_with_the_execution(
+    me: RawGraphQLClient,
 ) -> None:
     id = await me.start("signalled")
     events = f'subscription {{ events(execution: "{id}", after: 1) {{ seq type }} }}'
@@ -380,7 +390,7 @@ INIT = {"type": "connection_init"}
 FOLLOW = {"type": "subscribe", "id": "1", "payload": {"query": "subscription { changes { cursor } }"}}
 
 
-async def test_a_page_of_another_origin_opens_no_websocket(me: Hands) -> None:
+async def test_a_page_of_another_origin_opens_no_websocket(me: RawGraphQLClient) -> None:
     with pytest.raises(aiohttp.WSServerHandshakeError) as refused:
         async with me.socket(origin="https://elsewhere.example"):
             pass
@@ -403,10 +413,10 @@ async def test_a_page_of_another_origin_opens_no_websocket(me: Hands) -> None:
         (True, [FOLLOW | {"payload": {"query": 5}}], 4400),
     ],
 )
-async def test_who_does_not_keep_to_the_protocol_is_told_by_its_code(
-    me: Hands, logs_in, messages, code
+async def test_a_protocol_violation_closes_the_socket_with_its_code(
+    me: RawGraphQLClient, logs_in, messages, code
 ) -> None:
-    async with me.socket(logs_in=logs_in) as socket, asyncio.timeout(PATIENCE_S):
+    async with me.socket(logs_in=logs_in) as socket, asyncio.timeout(TIMEOUT_S):
         for message in messages:
             await socket.send_json(message)
         async for _ in socket:
@@ -414,8 +424,8 @@ async def test_who_does_not_keep_to_the_protocol_is_told_by_its_code(
     assert socket.close_code == code
 
 
-async def test_operations_of_a_socket_run_side_by_side_and_end_one_by_one(me: Hands) -> None:
-    async with me.socket() as socket, asyncio.timeout(PATIENCE_S):
+async def test_operations_on_a_socket_run_concurrently_and_end_independently(me: RawGraphQLClient) -> None:
+    async with me.socket() as socket, asyncio.timeout(TIMEOUT_S):
         await socket.send_json(FOLLOW)
         assert (await socket.receive_json())["type"] == "next"
         await socket.send_json({"type": "subscribe", "id": "2", "payload": {"query": "{ nothing }"}})
@@ -434,12 +444,14 @@ async def test_operations_of_a_socket_run_side_by_side_and_end_one_by_one(me: Ha
         await until(has_ended, every_s=0.02)
 
 
-async def test_operations_that_are_given_up_while_the_reader_pauses_take_no_other_along(me: Hands) -> None:
+async def test_cancelling_operations_while_the_reader_is_paused_does_not_affect_others(
+    me: RawGraphQLClient,
+) -> None:
     big = {"query": "{ a: openApi b: openApi c: openApi d: openApi e: openApi f: openApi g: openApi }"}
     await me.register("long", {**QUICK, "description": "x" * 300_000})  # a short message waits for no reader
     follow = {"query": CHANGES % "executions { id status } a: executions { workflow { definition } }"}
     follow["variables"] = {"of": "long"}
-    async with me.socket(max_msg_size=0) as socket, asyncio.timeout(PATIENCE_S):
+    async with me.socket(max_msg_size=0) as socket, asyncio.timeout(TIMEOUT_S):
         await socket.send_json({"type": "subscribe", "id": "follow", "payload": follow})
         await socket.receive_json()
         socket._conn.transport.pause_reading()
@@ -461,8 +473,8 @@ async def test_operations_that_are_given_up_while_the_reader_pauses_take_no_othe
 
 
 @pytest.mark.parametrize("is_behind", [False, True])
-async def test_a_socket_that_is_closed_leaves_no_mutation_open_that_has_begun(
-    me: Hands, is_behind: bool
+async def test_closing_a_socket_leaves_no_started_mutation_open(
+    me: RawGraphQLClient, is_behind: bool
 ) -> None:
     waits = 'mutation { startExecution(workflowId: "signalled", waitS: 20) { id } }'
     async with (
@@ -493,35 +505,39 @@ async def test_a_socket_that_is_closed_leaves_no_mutation_open_that_has_begun(
 # ---- trusted documents ------------------------------------------------------------------------------------------
 
 
-async def test_a_token_for_documents_runs_those_of_its_tenant_and_asks_nothing_else(me: Hands) -> None:
+async def test_a_documents_only_token_runs_only_the_trusted_documents_of_its_tenant(
+    me: RawGraphQLClient,
+) -> None:
     text = "query Who { whoAmI { role } }\nsubscription Wall { changes { cursor } }\n"
     id = me.node.request("POST", "/v1/access/documents", {"text": text, "name": "wall.graphql"})["id"]
     assert id == "sha256:" + hashlib.sha256(text.encode()).hexdigest()
-    wall, other = await me.as_role("viewer", documents_only=True), await me.as_role("viewer", "other")
+    wallboard, other = await me.as_role("viewer", documents_only=True), await me.as_role("viewer", "other")
     persisted = {"extensions": {"persistedQuery": {"version": 1, "sha256Hash": id[7:]}}}
     for named in ({"documentId": id}, {"query": text}, persisted):
-        assert (await wall.post(named | {"operationName": "Who"}))[1]["data"] == {
+        assert (await wallboard.post(named | {"operationName": "Who"}))[1]["data"] == {
             "whoAmI": {"role": "VIEWER"}
         }
     response, answer = await other.post({"documentId": id}, Accept="application/graphql-response+json")
     assert (response.status, answer["errors"][0]["extensions"]["code"]) == (404, "document_unknown")
     untrusted = {"query": "{ whoAmI { role } }"}
     statuses = [
-        (await wall.post(body))[0].status
+        (await wallboard.post(body))[0].status
         for body in (untrusted, untrusted | persisted, untrusted | {"documentId": id})
     ]
     assert statuses == [403, 403, 400]
-    async with wall.socket() as socket:
+    async with wallboard.socket() as socket:
         await socket.send_json({"type": "subscribe", "id": "1", "payload": untrusted})
         assert (await socket.receive_json())["payload"][0]["extensions"]["code"] == "forbidden"
     for path, methods in me.node.request("GET", "/v1/openapi.json")["paths"].items():
         for method, entry in methods.items():
             if entry["x-permission"] != "open" and path != "/v1/graphql":
-                async with me.http.request(method, me.node.address + path, headers=wall.headers) as response:
+                async with me.http.request(
+                    method, me.node.address + path, headers=wallboard.headers
+                ) as response:
                     assert (response.status, b"trusted documents" in await response.read()) == (403, True), (
                         path
                     )
-    async with wall.stream({"documentId": id, "operationName": "Wall"}) as stream:
+    async with wallboard.stream({"documentId": id, "operationName": "Wall"}) as stream:
         await stream.next()
         me.node.request("DELETE", f"/v1/access/documents/{id}")
         await stream.rest()
@@ -531,18 +547,20 @@ async def test_a_token_for_documents_runs_those_of_its_tenant_and_asks_nothing_e
 # ---- the process ------------------------------------------------------------------------------------------------
 
 
-async def test_when_the_process_dies_queries_get_a_503_and_subscriptions_go_on(me: Hands) -> None:
+async def test_when_the_process_dies_queries_get_a_503_and_subscriptions_continue(
+    me: RawGraphQLClient,
+) -> None:
     id = await me.start("signalled")
     async with me.stream(CHANGES % "executions { id status }", of="quick") as stream:
         await stream.until(bool)
-        pid, jobs = process_of(me.node), await me.metric("thaiyyal_graphql_jobs_total")
+        pid, jobs = resolver_pid(me.node), await me.metric("thaiyyal_graphql_jobs_total")
         waits = 'startExecution(workflowId: "signalled", waitS: 1.5) { id }'
         changing = asyncio.create_task(me.post({"query": f"mutation {{ a: {START} b: {waits} }}"}))
         done = await stream.until(lambda message: message["executions"])
         os.kill(pid, signal.SIGSTOP)
         asking = asyncio.create_task(me.post({"query": f'{{ execution(id: "{id}") {{ id }} }}'}))
         meanwhile = me.node.request("POST", "/v1/executions", {"workflow_id": "quick", "wait_s": 5})["id"]
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + TIMEOUT_S
         while await me.metric("thaiyyal_graphql_jobs_total") < jobs + len(done) + 3:
             assert time.monotonic() < deadline
         os.kill(pid, signal.SIGKILL)
@@ -554,4 +572,4 @@ async def test_when_the_process_dies_queries_get_a_503_and_subscriptions_go_on(m
         )
         assert of_mutations["code"] == "outcome_unknown"
         assert not any(each["missed"] for each in await stream.until(has(meanwhile)))
-    assert process_of(me.node) not in (None, pid)
+    assert resolver_pid(me.node) not in (None, pid)

@@ -15,7 +15,7 @@ from node.errors import Unavailable
 from node.features.graphql import background
 from node.features.graphql.background import GraphqlResolverService
 from node.features.graphql.resolver.messages import GraphqlJob
-from tests.features.graphql.hands import process_of
+from tests.features.graphql.raw_client import resolver_pid
 from tests.transcripts import transcribed
 from tests.unit.graphql.schema_file import openapi
 from tests.waiting import until
@@ -28,7 +28,7 @@ async def resolvers() -> AsyncIterator[GraphqlResolverService]:
     part = GraphqlResolverService("cluster")
     yield part
     await part.close()
-    assert process_of(HERE) is None
+    assert resolver_pid(HERE) is None
 
 
 async def ask(part: GraphqlResolverService, document: bytes = b"") -> bytes:
@@ -39,10 +39,10 @@ async def ask(part: GraphqlResolverService, document: bytes = b"") -> bytes:
 
 
 async def wait_gone() -> None:
-    await until(lambda: process_of(HERE) is None)
+    await until(lambda: resolver_pid(HERE) is None)
 
 
-async def test_requests_share_one_process_which_is_ended_when_it_is_idle_or_silent(
+async def test_requests_share_one_process_which_is_stopped_when_idle_or_unresponsive(
     resolvers, monkeypatch
 ) -> None:
     assert await asyncio.gather(ask(resolvers), ask(resolvers)) == [b'{"__typename":"Query"}'] * 2
@@ -53,14 +53,14 @@ async def test_requests_share_one_process_which_is_ended_when_it_is_idle_or_sile
     watching.cancel()
 
     assert await ask(resolvers)
-    os.kill(process_of(HERE), signal.SIGSTOP)
+    os.kill(resolver_pid(HERE), signal.SIGSTOP)
     monkeypatch.setattr(background, "UNRESPONSIVE_S_MAX", 0.05)
     with pytest.raises(Unavailable, check=transcribed()):
         await ask(resolvers)
     await wait_gone()
 
 
-async def test_a_process_that_does_not_start_is_told_as_that(resolvers, monkeypatch, capfd) -> None:
+async def test_a_process_that_fails_to_start_is_reported(resolvers, monkeypatch, capfd) -> None:
     monkeypatch.setattr(background, "_PAUSE_S", 0.0)
     with pytest.raises(Unavailable, check=transcribed()):
         await ask(resolvers, b"{}")

@@ -16,9 +16,9 @@ import pytest
 
 from cli.graphql.document_files import read_document
 from cli.main import main
-from tests import forks
-from tests.embedded_node import EmbeddedNode, embedded_node
-from tests.node_process import ROOT
+from tests.support.nodes import fork_server
+from tests.support.nodes.embedded_node import EmbeddedNode, embedded_node
+from tests.support.nodes.node_process import ROOT
 from tests.transcripts import Transcribed, transcribed
 
 ECHO = {
@@ -87,7 +87,9 @@ def test_variables_operation_and_key_reach_the_mutation(command: Command) -> Non
     assert "by --operation: Other, Start" in command("graphql", document).err
 
 
-def test_errors_have_their_place_what_to_do_and_a_status_by_how_much_has_failed(command: Command) -> None:
+def test_errors_have_a_location_advice_and_an_exit_status_for_partial_or_total_failure(
+    command: Command,
+) -> None:
     part = command("graphql", '{ __typename\n  a: workflow(id: "x") { id } b: workflow(id: "y") { id } }')
     first, second, advice = part.err.splitlines()
     assert (part.status, part.data) == (1, {"__typename": "Query", "a": None, "b": None})
@@ -121,7 +123,7 @@ def test_wrong_arguments_are_named(command: Command, arguments: tuple[str, ...],
     assert (ran.status, ran.out, ran.err) == (2, "", cause)
 
 
-def test_the_schema_is_printed_as_a_file_has_it(command: Command) -> None:
+def test_the_schema_is_printed_as_sdl(command: Command) -> None:
     ran = command("graphql", "--schema")
     assert (ran.status, "\ntype Subscription {\n" in ran.out) == (0, True)
 
@@ -146,10 +148,16 @@ def test_a_subscription_prints_a_line_for_each_message_until_it_completes(
 def test_a_subscription_prints_at_once_and_ends_quietly_by_ctrl_c(
     running: EmbeddedNode, tmp_path: Path
 ) -> None:
-    words = [*forks.AS_SCRIPT, "graphql", "subscription { changes { missed } }", "--node", running.address]
+    words = [
+        *fork_server.AS_SCRIPT,
+        "graphql",
+        "subscription { changes { missed } }",
+        "--node",
+        running.address,
+    ]
     read, write = os.pipe()
     with open(read) as out, (tmp_path / "err").open("w") as err:
-        process = forks.start(words, cwd=ROOT, env=os.environ, streams=(0, write, err.fileno()))
+        process = fork_server.start(words, cwd=ROOT, env=os.environ, streams=(0, write, err.fileno()))
         os.close(write)
         try:
             assert json.loads(out.readline())["data"] == {"changes": {"missed": False}}
@@ -161,7 +169,7 @@ def test_a_subscription_prints_at_once_and_ends_quietly_by_ctrl_c(
     assert (tmp_path / "err").read_text().strip() == ""
 
 
-def test_a_token_for_documents_runs_the_file_that_was_put_however_it_is_saved(
+def test_a_documents_only_token_runs_a_stored_file_in_any_encoding(
     command: Command, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     Path("windows.graphql").write_bytes(f"{TEXT}\n".replace("\n", "\r\n").encode("utf-16"))
@@ -185,7 +193,7 @@ def test_a_token_for_documents_runs_the_file_that_was_put_however_it_is_saved(
     assert command("access", "documents", "delete", ID[:20]).status == 2
 
 
-def test_no_file_is_kept_when_one_has_a_problem(command: Command) -> None:
+def test_no_file_is_stored_if_one_is_invalid(command: Command) -> None:
     Path("good.graphql").write_text("query Good { __typename }\n")
     Path("typo.graphql").write_text("\n{\n  workflw\n}\n")
     Path("empty.graphql").write_text(" \n")
@@ -216,7 +224,7 @@ def test_no_file_is_kept_when_one_has_a_problem(command: Command) -> None:
     ],
     ids=["mark", "two marks", "UTF-16", "Windows-1252", "CR", "blank lines"],
 )
-def test_what_systems_and_editors_add_makes_no_other_id(tmp_path: Path, content: bytes) -> None:
+def test_encoding_and_editor_artifacts_do_not_change_a_document_id(tmp_path: Path, content: bytes) -> None:
     (tmp_path / "a.graphql").write_bytes(content)
     file = read_document(str(tmp_path / "a.graphql"))
     assert (file.id, file.is_as_saved) == (ID, False)
@@ -228,7 +236,7 @@ def test_the_id_of_a_plain_file_is_the_hash_of_its_bytes(tmp_path: Path, text: s
     assert read_document(str(tmp_path / "a.graphql")).id[7:] == hashlib.sha256(text.encode()).hexdigest()
 
 
-def test_a_mutation_that_others_have_to_agree_to_names_its_request(
+def test_a_mutation_that_needs_approval_names_its_change_request(
     command: Command, running: EmbeddedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     rule = """@id("starts") @agree("1 of role:admin")

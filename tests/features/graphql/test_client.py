@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from tests.embedded_node import EmbeddedNode, embedded_node
+from tests.support.nodes.embedded_node import EmbeddedNode, embedded_node
 from tests.transcripts import transcribed
 from thaiyyal import ApiError, Client, GraphQLError, SyncClient, Unreachable, WaitsForAgreement
 from thaiyyal.api.graphql.calls import IDEMPOTENT_MUTATIONS
@@ -58,17 +58,17 @@ def test_a_mutation_under_one_key_starts_one_execution(client: SyncClient) -> No
     assert client.get(first.data["startExecution"]["id"], inputs=True).raw["inputs"] == {"logo": b"\x89PNG"}
 
 
-def test_a_key_in_the_document_goes_before_the_clients_own(client: SyncClient) -> None:
+def test_a_key_in_the_document_overrides_the_clients_own(client: SyncClient) -> None:
     document = 'mutation { startExecution(workflowId: "order", idempotencyKey: "order 17") { id } }'
     assert client.graphql(document).data == client.graphql(document).data
 
 
-def test_the_mutations_that_are_repeated_are_those_of_the_schema(client: SyncClient) -> None:
+def test_all_retryable_mutations_exist_in_the_schema(client: SyncClient) -> None:
     fields = client.graphql('{ __type(name: "Mutation") { fields { name } } }').data["__type"]["fields"]
     assert IDEMPOTENT_MUTATIONS - {one["name"] for one in fields} == set()
 
 
-def test_the_rest_of_an_answer_is_returned_with_the_error_of_a_part(client: SyncClient) -> None:
+def test_partial_data_is_returned_with_its_errors(client: SyncClient) -> None:
     answer = client.graphql('{ workflow(id: "order") { id }\n  gone: workflow(id: "nope") { id } }')
     (error,) = answer.errors
     assert answer.data == {"workflow": {"id": "order"}, "gone": None}
@@ -78,7 +78,7 @@ def test_the_rest_of_an_answer_is_returned_with_the_error_of_a_part(client: Sync
         answer.whole()
 
 
-def test_an_answer_of_which_nothing_is_there_is_raised(client: SyncClient) -> None:
+def test_a_response_without_any_data_raises_an_error(client: SyncClient) -> None:
     with pytest.raises(GraphQLError, match="document_invalid") as caught:
         client.graphql("{ nope neither }")
     assert [error.locations for error in caught.value.answer.errors] == [((1, 3),), ((1, 8),)]
@@ -88,9 +88,7 @@ def test_an_answer_of_which_nothing_is_there_is_raised(client: SyncClient) -> No
         list(client.subscribe(EVENTS, {"id": "0001a20518b3b313b5a6c84083"}))
 
 
-def test_a_token_for_documents_runs_those_that_are_kept_and_nothing_else(
-    running: EmbeddedNode, client: SyncClient
-) -> None:
+def test_a_documents_only_token_runs_only_stored_documents(running: EmbeddedNode, client: SyncClient) -> None:
     text = '{ workflow(id: "order") { id } }\n'
     assert client.access.put_document(text, dry_run=True).id not in {
         one.id for one in client.access.documents()
@@ -119,7 +117,7 @@ def test_a_mutation_is_never_sent_as_a_stream(client: SyncClient) -> None:
         next(client.subscribe(document_id=client.access.put_document(START).id))
 
 
-async def test_a_subscription_goes_on_at_another_address_without_a_gap_or_a_repeat(
+async def test_a_subscription_resumes_at_another_address_without_gaps_or_duplicates(
     running: EmbeddedNode,
 ) -> None:
     async with Client(running.address) as direct:
@@ -253,7 +251,7 @@ HALF = failed("unavailable", data={"a": None, "b": 2})
         ("mutation { ...more } fragment more on Mutation { createApiToken { id } }", LOST, False),
     ],
 )
-async def test_a_document_is_sent_again_only_where_that_does_nothing_twice(
+async def test_a_document_is_retried_only_if_that_is_idempotent(
     document: str, first: Any, is_repeated: bool
 ) -> None:
     async with scripted(first, DONE) as (client, script):
@@ -263,7 +261,7 @@ async def test_a_document_is_sent_again_only_where_that_does_nothing_twice(
     assert len(set(script.headers("Idempotency-Key")) - {None}) == 1
 
 
-async def test_a_field_that_stays_unavailable_is_asked_for_elsewhere_and_leaves_the_rest() -> None:
+async def test_an_unavailable_field_is_retried_elsewhere_and_the_other_data_is_returned() -> None:
     async with scripted(HALF, HALF, HALF) as (client, script):
         answer = await client.graphql("{ a b }")
     assert (answer.data["b"], answer.errors[0].code) == (2, "unavailable")
@@ -286,7 +284,7 @@ async def test_a_trusted_document_is_sent_again_when_the_node_says_that_it_only_
                 await client.graphql(document_id="d")
 
 
-async def test_a_mutation_that_waits_for_others_is_raised_as_any_such_call() -> None:
+async def test_a_mutation_that_needs_approval_raises_the_usual_error() -> None:
     held = failed("waits_for_agreement", request="rq-7", waits_for=["1 of finance"], send_again=True)
     async with scripted(held) as (client, _):
         with pytest.raises(WaitsForAgreement) as caught:
@@ -298,7 +296,7 @@ async def test_a_mutation_that_waits_for_others_is_raised_as_any_such_call() -> 
     )
 
 
-async def test_a_stream_that_ends_early_is_asked_for_again_behind_its_last_whole_message() -> None:
+async def test_a_broken_stream_resumes_after_its_last_complete_message() -> None:
     big = {"data": {"a": "x" * 5_000_000}}
     streams = (
         event("1") + event("2")[:-9],
@@ -312,13 +310,13 @@ async def test_a_stream_that_ends_early_is_asked_for_again_behind_its_last_whole
     assert script.headers("Host")[0] != script.headers("Host")[1]
 
 
-async def test_a_subscription_that_no_node_keeps_up_is_given_up() -> None:
+async def test_a_subscription_fails_when_its_attempts_are_exhausted() -> None:
     async with scripted(b"", retry=RetrySettings(attempts_max=1)) as (client, _):
         with pytest.raises(Unreachable, check=transcribed()):
             await anext(client.subscribe(CHANGES))
 
 
-async def test_what_cannot_be_right_is_not_sent() -> None:
+async def test_invalid_arguments_are_rejected_before_sending() -> None:
     async with scripted({"status": "ok"}) as (client, script):
         for arguments, cause in (
             ({}, transcribed()),

@@ -17,7 +17,7 @@ def at() -> SimpleNamespace:
     return SimpleNamespace(state=State([DOCUMENTS]), now=5.0)
 
 
-def test_a_document_that_is_put_again_stays_whose_it_was_and_takes_a_new_name(at) -> None:
+def test_storing_a_document_again_retains_its_creator_and_updates_its_name(at) -> None:
     PutDocument("t", "{ a }", "a.graphql", "ann").apply(at)
     at.now = 9.0
     assert PutDocument("t", "{ a }", "", "bo").apply(at) == state.TrustedDocument(
@@ -31,7 +31,7 @@ def test_a_document_that_is_put_again_stays_whose_it_was_and_takes_a_new_name(at
 @pytest.mark.parametrize(
     ("limit", "fit", "size"), [("documents_max", 1000, 8), ("documents_bytes_max", 128, 64 * 1024)]
 )
-def test_a_tenant_has_so_many_and_the_others_as_many_as_before(at, limit: str, fit: int, size: int) -> None:
+def test_documents_are_limited_per_tenant(at, limit: str, fit: int, size: int) -> None:
     def put(tenant: str, number: int) -> None:
         PutDocument(tenant, str(number).ljust(size), "", "ann").apply(at)
 

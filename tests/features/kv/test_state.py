@@ -20,7 +20,7 @@ from node.features.kv.queries import DeleteKvMutation, GetKv, PutKvMutation
 from node.features.kv.state import CHANGES, VALUES, KvEntry, KvName
 from node.features.kv.state import DeleteKv as DeleteValue
 from node.features.kv.state import PutKv as PutValue
-from tests.forward_rig import engine_of
+from tests.support.rigs.forwarding_rig import engine_of
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine
 from tests.unit.coordinator.rig import running
@@ -36,7 +36,7 @@ def delete(key: str = "a", if_revision: int | None = None, operation: str = "") 
     return DeleteValue("shop", key, if_revision, operation or f"op{next(OPERATIONS)}")
 
 
-def test_a_revision_is_never_that_of_another_value():
+def test_revisions_are_never_reused():
     machine = Machine()
     first = machine.do(put()).answers[-1]
     machine.do(delete())
@@ -51,7 +51,7 @@ def test_a_revision_is_never_that_of_another_value():
     assert VALUES.of(machine.state).get(("other", "a")) is None
 
 
-def test_bounds_refuse_and_change_nothing():
+def test_a_write_over_a_limit_is_rejected_and_changes_nothing():
     machine = Machine()
     few = KvLimits(keys_per_tenant_max=1, key_chars_max=3, value_bytes_max=4, bytes_per_tenant_max=154)
     machine.state.limits = replace(machine.state.limits, kv=few)
@@ -76,7 +76,7 @@ def test_bounds_refuse_and_change_nothing():
         )
     )
 )
-def test_it_is_a_dictionary_by_tenant(changes: list[tuple[str, str, bytes | None]]):
+def test_the_store_behaves_like_one_dictionary_per_tenant(changes: list[tuple[str, str, bytes | None]]):
     machine, known = Machine(), dict[KvName, bytes]()
     for number, (tenant, key, value) in enumerate(changes):
         if value is not None:
@@ -122,7 +122,7 @@ def test_values_and_the_last_revision_come_back_from_the_store_and_a_snapshot(tm
     other.close()
 
 
-def test_a_repetition_changes_nothing_whatever_has_come_between(tmp_path: Path):
+def test_a_repeated_operation_changes_nothing_even_after_other_writes(tmp_path: Path):
     machine = Machine()
     store = LiveStore(tmp_path / "live.db", tables=schema().tables)
     first = machine.do(put(value=b"old", operation="x")).answers[-1]
@@ -139,7 +139,7 @@ def test_a_repetition_changes_nothing_whatever_has_come_between(tmp_path: Path):
         assert kept.value == b"newest"
 
 
-def test_only_so_many_changes_are_known_by_their_requests(tmp_path: Path):
+def test_the_number_of_remembered_operations_is_limited(tmp_path: Path):
     machine = Machine()
     machine.state.limits = replace(machine.state.limits, kv=KvLimits(operations_kept=2))
     store = LiveStore(tmp_path / "live.db", tables=schema().tables)
@@ -151,7 +151,7 @@ def test_only_so_many_changes_are_known_by_their_requests(tmp_path: Path):
     store.close()
 
 
-async def test_the_leader_answers_what_is_there_and_what_was_asked(tmp_path: Path):
+async def test_the_leader_handles_put_get_and_delete(tmp_path: Path):
     async with running(tmp_path, {}) as rig:
         ask = engine_of(rig.engine).call_leader
         first = await ask(PutKvMutation("t", "k", b"\x01", 0))

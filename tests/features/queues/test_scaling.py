@@ -11,7 +11,7 @@ from node.coordinator.leader.scheduling.pool_demand import MemberCapacity, PoolD
 from node.coordinator.operations import QueueDemand
 from node.features.queues.queries import GetPoolDemand, GetQueueDemand
 from node.language.messages import ResourceSize
-from tests.api_server import Served
+from tests.support.nodes.api_server import Served
 
 
 def report_load(served: Served) -> None:
@@ -44,7 +44,7 @@ async def test_a_scaler_finds_one_number_for_its_queue(served: Served) -> None:
     assert answer["queues"]["gpu"]["workers_desired"] == 4, "(7 / 0.7 - 2 of the voters) / 2 of each worker"
 
 
-async def test_a_worker_to_come_may_have_other_slots(served: Served) -> None:
+async def test_new_workers_can_have_a_different_slot_count(served: Served) -> None:
     report_load(served)
     _, answer = await ask(served, "slots_per_worker=8")
     assert answer["total"]["workers_desired"] == 1
@@ -87,7 +87,7 @@ async def test_work_and_nodes_have_their_sizes_by_name(served: Served) -> None:
 @pytest.mark.parametrize(
     ("query", "place"), [("queue=", "queue"), ("slots_per_worker=0", "slots_per_worker"), ("of=a", "of")]
 )
-async def test_a_bad_question_is_told_what_is_bad(served: Served, query: str, place: str) -> None:
+async def test_an_invalid_query_names_the_invalid_parameter(served: Served, query: str, place: str) -> None:
     status, problem = await ask(served, query)
     assert status == 400
     assert place in str(problem)

@@ -49,10 +49,10 @@ NOTICED_S = 1.5
 """Until a silent link is taken for lost."""
 
 
-class Hush:
+class FakeSilence:
     """`SimulatedPartition` of one node."""
 
-    def __init__(self, world: World, id: str) -> None:
+    def __init__(self, world: DrillCluster, id: str) -> None:
         self.world = world
         self.id = id
         self.reason = ""
@@ -82,7 +82,7 @@ class Hush:
         return await self.world.listeners[id].handle_message(word)
 
 
-class World(Cluster):
+class DrillCluster(Cluster):
     """`election_s`: how long it takes until another leads."""
 
     def __init__(self, directory: Path, seed: int) -> None:
@@ -93,7 +93,7 @@ class World(Cluster):
         self.hard_of_hearing: set[str] = set()  # no word of a drill reaches them
         self.behind: set[str] = set()  # voters that do not keep up with the log
         self.hanging: list[str] = []  # one word to each of these never arrives, and nobody says so
-        self.hushes = {id: Hush(self, id) for id in SITES}
+        self.hushes = {id: FakeSilence(self, id) for id in SITES}
         self.listeners: dict[str, DrillParticipant] = {}
         self.sends = ""  # what the leader has sent itself
         self.stays = {PLANS["long"].hash, PLANS["read"].hash}  # tasks of these do not end by themselves
@@ -257,9 +257,9 @@ class World(Cluster):
 
 
 @contextlib.asynccontextmanager
-async def world_of(directory: Path, seed: int = 1) -> AsyncIterator[World]:
+async def drill_cluster(directory: Path, seed: int = 1) -> AsyncIterator[DrillCluster]:
     """2-2-1 and a worker at home; eu1 leads."""
-    world = World(directory, seed)
+    world = DrillCluster(directory, seed)
     for id in SITES:
         (directory / id).mkdir(parents=True)
         if id in VOTERS:

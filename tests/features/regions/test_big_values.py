@@ -10,14 +10,14 @@ import pytest
 
 from node.cluster.payloads import wire
 from node.cluster.payloads.placement import copies_outside, is_worth_waiting
-from tests.features.regions.near_rig import NearRig, spread
-from tests.payload_rig import value
+from tests.features.regions.region_local_rig import RegionLocalRig, spread
+from tests.support.rigs.payload_rig import value
 from tests.waiting import until
 
 CHUNKS = 3
 
 
-def crossings(rig: NearRig) -> dict[tuple[str, str], int]:
+def crossings(rig: RegionLocalRig) -> dict[tuple[str, str], int]:
     """Chunks that were fetched, by (into which region, from which)."""
     found: dict[tuple[str, str], int] = {}
     for (by, at, method), count in rig.answered.items():
@@ -58,7 +58,7 @@ async def test_during_a_replacement_a_value_waits_for_copies_that_outlast_it(tmp
         assert sum(method == wire.PUT and at[0] != "a" for _, at, method in rig.answered) >= 3
 
 
-async def test_a_replica_tells_of_a_value_that_it_lacks_while_it_still_counts_as_complete(
+async def test_a_replica_reports_a_missing_payload_while_it_still_counts_as_complete(
     tmp_path: Path,
 ) -> None:
     async with spread(tmp_path, ("a1", "a2", "b1")) as rig:
@@ -73,7 +73,7 @@ async def test_a_replica_tells_of_a_value_that_it_lacks_while_it_still_counts_as
 
 
 @pytest.mark.parametrize("layout", ["abw", "aabbw", "aabbww", "aaabbww", "aabbbww", "aaabb"])
-def test_when_the_waiting_ends_no_loss_of_a_region_takes_all_copies_whoever_leaves(layout: str) -> None:
+def test_acknowledged_copies_survive_the_loss_of_any_region_and_any_departing_voter(layout: str) -> None:
     regions = {f"{region}{number}": region for number, region in enumerate(layout)}
     leaving = {3: 0, 5: 1, 6: 1, 7: 2}[len(layout)]
     for count in range(len(layout) // 2 + 1, len(layout) + 1):

@@ -17,11 +17,11 @@ from urllib.request import urlopen
 import pytest
 
 from node.sites import MAY_BE_CUT_OFF
-from tests.cluster_process import Cluster, running_cluster
-from tests.embedded_node import run_cli
 from tests.features.masking import mask_user
-from tests.forks import AS_SCRIPT
-from tests.node_process import NodeProcess
+from tests.support.nodes.cluster_process import Cluster, running_cluster
+from tests.support.nodes.embedded_node import run_cli
+from tests.support.nodes.fork_server import AS_SCRIPT
+from tests.support.nodes.node_process import NodeProcess
 from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.api.regions import RegionsOverview
@@ -59,7 +59,7 @@ def until(node: NodeProcess, holds: Any) -> RegionsOverview:
     return eventually(lambda: holds(found := view(node)) and found, what="the view", every_s=0.2)
 
 
-def test_a_node_without_a_region_says_how_to_begin_and_has_no_word_of_regions_elsewhere(
+def test_a_node_without_a_region_shows_a_setup_hint_and_otherwise_omits_regions(
     tmp_path: Path,
 ) -> None:
     with running_cluster(tmp_path, voters=1, options=("--slots", "1")) as cluster:
@@ -109,7 +109,7 @@ def test_tasks_are_counted_for_the_region_in_which_they_run(cluster: Cluster) ->
     assert [each.name for each in found.regions if each.tasks_per_s] == ["us"]
 
 
-def test_what_is_no_region_and_no_time_of_a_drill_is_refused(cluster: Cluster) -> None:
+def test_invalid_regions_and_drill_durations_are_rejected(cluster: Cluster) -> None:
     with cluster.client() as client:
         for call, code, says in (
             (lambda: client.regions.drain("Eu/West"), "invalid_value", transcribed()),
@@ -122,7 +122,7 @@ def test_what_is_no_region_and_no_time_of_a_drill_is_refused(cluster: Cluster) -
             assert refused.value.code == code
 
 
-def test_a_drain_is_waited_for_shown_and_taken_back(cluster: Cluster) -> None:
+def test_a_drain_can_be_awaited_shown_and_cancelled(cluster: Cluster) -> None:
     node = cluster.nodes["eu"]
     drained = json.loads(run_cli("regions", "drain", "eu", "--wait", "--json", node=node).stdout)
     assert (drained["drained"], drained["leads"]) == (True, False)
@@ -131,7 +131,7 @@ def test_a_drain_is_waited_for_shown_and_taken_back(cluster: Cluster) -> None:
     assert not any(each.drain for each in view(node).regions)
 
 
-def test_a_drill_is_asked_about_first_and_ended_from_another_region(cluster: Cluster) -> None:
+def test_a_drill_needs_confirmation_and_can_be_ended_from_another_region(cluster: Cluster) -> None:
     node = cluster.nodes["us"]
     until(node, lambda found: found.survives_any_loss)
     unasked = run_cli("regions", "drill", "ap", "--for", "10m", node=node)
@@ -148,7 +148,9 @@ def test_a_drill_is_asked_about_first_and_ended_from_another_region(cluster: Clu
 
 
 @pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="a drill lasts its time")
-def test_the_command_outlasts_the_silence_of_its_node_and_ctrl_c_says_what_goes_on(cluster: Cluster) -> None:
+def test_the_command_survives_its_node_going_silent_and_ctrl_c_says_the_drill_continues(
+    cluster: Cluster,
+) -> None:
     node = cluster.leader()
     region = until(node, lambda found: found.survives_any_loss).answered_in
     words = ("regions", "drill", region, "--for", "30s", "--yes", "--node", node.address)

@@ -18,7 +18,7 @@ from node.features.regions.queries import (
     StopDrillMutation,
     region_operations,
 )
-from tests.features.regions.drill_rig import PLANS, SITES, world_of
+from tests.features.regions.drill_rig import PLANS, SITES, drill_cluster
 from tests.transcripts import transcribed
 from tests.unit.coordinator.dispatch_rig import virtual
 from tests.unit.coordinator.plans import done
@@ -32,7 +32,7 @@ def detail(world) -> str:
 
 @virtual
 async def test_the_leaders_region_falls_silent_and_returns_and_no_write_is_in_doubt(tmp_path):
-    async with world_of(tmp_path) as world, world.paying():
+    async with drill_cluster(tmp_path) as world, world.paying():
         world.election_s = 6.0  # longer than any lease
         await world.drill("eu", 20)
         await world.when(lambda: world.row.took_over)
@@ -47,8 +47,8 @@ async def test_the_leaders_region_falls_silent_and_returns_and_no_write_is_in_do
 
 
 @virtual
-async def test_without_the_leader_there_is_no_pause_no_write_elsewhere_waits_and_reads_are_repeated(tmp_path):
-    async with world_of(tmp_path) as world, world.paying():
+async def test_a_drill_of_a_follower_region_pauses_nothing_elsewhere_and_repeats_reads(tmp_path):
+    async with drill_cluster(tmp_path) as world, world.paying():
         await world.start("read")
         await world.drill("us")
         drill = await world.report()
@@ -57,8 +57,8 @@ async def test_without_the_leader_there_is_no_pause_no_write_elsewhere_waits_and
 
 
 @virtual
-async def test_a_silent_node_starts_no_task_that_it_was_given_ahead(tmp_path):
-    async with world_of(tmp_path) as world:
+async def test_a_silent_node_starts_no_prefetched_task(tmp_path):
+    async with drill_cluster(tmp_path) as world:
         id = await world.start("read")
         await world.until(lambda: world.where(id))
         pool = world.all()[world.where(id)[0]].pool
@@ -72,8 +72,8 @@ async def test_a_silent_node_starts_no_task_that_it_was_given_ahead(tmp_path):
 
 @pytest.mark.parametrize(("region", "patience_s"), [("us", prepare_s_max), ("eu", hold_s_max)])
 @virtual
-async def test_a_write_that_does_not_end_has_it_called_off_and_is_named(tmp_path, region, patience_s):
-    async with world_of(tmp_path) as world:
+async def test_a_write_that_does_not_end_cancels_the_drill_and_is_named(tmp_path, region, patience_s):
+    async with drill_cluster(tmp_path) as world:
         id = await world.start("long")
         await world.drill(region)
         await asyncio.sleep(2)
@@ -87,8 +87,8 @@ async def test_a_write_that_does_not_end_has_it_called_off_and_is_named(tmp_path
 
 
 @virtual
-async def test_it_waits_for_a_write_and_for_what_the_leader_has_sent_itself(tmp_path):
-    async with world_of(tmp_path) as world:
+async def test_a_drill_waits_for_running_writes_and_the_leaders_own_sends(tmp_path):
+    async with drill_cluster(tmp_path) as world:
         id, world.sends = await world.start("long"), "the audit stream siem"
         await world.drill("eu")
         await asyncio.sleep(5)
@@ -102,8 +102,8 @@ async def test_it_waits_for_a_write_and_for_what_the_leader_has_sent_itself(tmp_
 
 @pytest.mark.parametrize("region", ["eu", "us"])
 @virtual
-async def test_it_ends_early_when_a_voter_elsewhere_dies_and_nothing_can_be_committed(tmp_path, region):
-    async with world_of(tmp_path) as world:
+async def test_a_drill_ends_early_when_a_voter_elsewhere_dies_and_quorum_is_lost(tmp_path, region):
+    async with drill_cluster(tmp_path) as world:
         await world.drill(region, 600)
         await world.when(lambda: world.row.tasks_repeated is not None)
         world.kill("ap1")
@@ -113,8 +113,8 @@ async def test_it_ends_early_when_a_voter_elsewhere_dies_and_nothing_can_be_comm
 
 
 @virtual
-async def test_the_silent_speak_again_by_themselves_when_the_leader_dies_and_stay_so(tmp_path):
-    async with world_of(tmp_path) as world:
+async def test_silent_nodes_resume_automatically_and_for_good_when_the_leader_dies(tmp_path):
+    async with drill_cluster(tmp_path) as world:
         await world.drill("us", 600)
         await world.when(lambda: world.row.tasks_repeated is not None)
         world.kill("eu1")
@@ -126,8 +126,8 @@ async def test_the_silent_speak_again_by_themselves_when_the_leader_dies_and_sta
 
 
 @virtual
-async def test_a_leader_that_comes_after_its_time_does_not_call_a_broken_silence_completed(tmp_path):
-    async with world_of(tmp_path) as world:
+async def test_a_late_leader_does_not_report_an_interrupted_drill_as_completed(tmp_path):
+    async with drill_cluster(tmp_path) as world:
         await world.drill("us")
         await world.when(lambda: world.row.tasks_repeated is not None)
         world.election_s = math.inf
@@ -140,8 +140,8 @@ async def test_a_leader_that_comes_after_its_time_does_not_call_a_broken_silence
 
 
 @virtual
-async def test_no_write_is_held_for_a_leader_from_before_that_has_not_caught_up(tmp_path):
-    async with world_of(tmp_path) as world:
+async def test_writes_are_not_paused_for_a_former_leader_that_has_not_caught_up(tmp_path):
+    async with drill_cluster(tmp_path) as world:
         await world.drill("eu")
         await world.when(lambda: world.row.took_over)
         world.behind = {"eu1"}
@@ -154,7 +154,7 @@ async def test_no_write_is_held_for_a_leader_from_before_that_has_not_caught_up(
 
 @virtual
 async def test_a_node_that_restarts_falls_silent_again_and_one_that_stays_down_is_named(tmp_path):
-    async with world_of(tmp_path) as world:
+    async with drill_cluster(tmp_path) as world:
         await world.drill("eu", 30)
         await world.when(lambda: world.row.took_over)
         world.kill("eu2")
@@ -171,8 +171,8 @@ async def test_a_node_that_restarts_falls_silent_again_and_one_that_stays_down_i
 
 
 @virtual
-async def test_a_node_that_takes_no_word_has_it_called_off_or_ended_early(tmp_path):
-    async with world_of(tmp_path) as world:
+async def test_an_unresponsive_node_cancels_the_drill_or_ends_it_early(tmp_path):
+    async with drill_cluster(tmp_path) as world:
         world.hard_of_hearing = {"us2"}
         await world.drill("us")
         assert (await world.report()).reason == transcribed("60 s", "us2")
@@ -191,8 +191,8 @@ async def test_a_node_that_takes_no_word_has_it_called_off_or_ended_early(tmp_pa
 
 
 @virtual
-async def test_two_words_that_hang_on_their_way_do_not_end_it(tmp_path):
-    async with world_of(tmp_path) as world:
+async def test_two_hanging_messages_do_not_end_the_drill(tmp_path):
+    async with drill_cluster(tmp_path) as world:
         await world.drill("us", 20)
         await world.when(lambda: world.row.tasks_repeated is not None)
         world.hanging = ["us1", "us1"]
@@ -200,8 +200,8 @@ async def test_two_words_that_hang_on_their_way_do_not_end_it(tmp_path):
 
 
 @virtual
-async def test_a_person_ends_it_in_any_phase_and_a_repetition_of_that_is_no_error(tmp_path):
-    async with world_of(tmp_path) as world, world.paying():
+async def test_a_drill_can_be_stopped_in_any_phase_and_stopping_is_idempotent(tmp_path):
+    async with drill_cluster(tmp_path) as world, world.paying():
         await world.drill("eu", 600)
         await world.when(lambda: world.row.writes == "ending")
         assert (await StopDrillMutation("eu").execute(world.coordinator, False)).phase == "ended"
@@ -216,8 +216,8 @@ async def test_a_person_ends_it_in_any_phase_and_a_repetition_of_that_is_no_erro
 
 
 @virtual
-async def test_it_is_refused_at_once_with_the_reason(tmp_path):
-    async with world_of(tmp_path) as world:
+async def test_an_invalid_drill_is_rejected_immediately_with_the_reason(tmp_path):
+    async with drill_cluster(tmp_path) as world:
         for for_s in (9.9, 3601, -1, math.nan, math.inf):
             with pytest.raises(RequestInvalid, check=transcribed("10 s", "60 min")):
                 await world.drill("eu", for_s)
@@ -236,8 +236,8 @@ async def test_it_is_refused_at_once_with_the_reason(tmp_path):
 
 
 @virtual
-async def test_a_drain_tells_how_far_it_is(tmp_path):
-    async with world_of(tmp_path) as world:
+async def test_a_drain_reports_its_progress(tmp_path):
+    async with drill_cluster(tmp_path) as world:
         id = await world.start("long")
         await world.until(lambda: world.where(id))
         await DrainRegionMutation("us").execute(world.coordinator, False)
@@ -257,8 +257,8 @@ async def test_a_drain_tells_how_far_it_is(tmp_path):
 
 @pytest.mark.parametrize("seed", range(180 if os.environ.get("THAIYYAL_SOAK") else 6))
 @virtual
-async def test_whoever_dies_at_whatever_moment_the_drill_ends_with_a_reason_and_all_speak(tmp_path, seed):
-    async with world_of(tmp_path, seed) as world:
+async def test_after_any_node_failure_the_drill_ends_with_a_reason_and_all_nodes_resume(tmp_path, seed):
+    async with drill_cluster(tmp_path, seed) as world:
         rng = world.rng
         world.election_s = rng.uniform(1.0, 4.0)
         await world.start("write")

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from tests.regions_rig import Node, Rig, regions
+from tests.support.rigs.regions_rig import Node, Rig, regions
 from thaiyyal.client import ApiError, RetrySettings, SyncClient
 
 from lab.nodes import wait_until  # isort: skip
@@ -32,7 +32,7 @@ ECHO = one_step("expression", expression="inputs")
 WAITS = one_step("wait_signal", name="go")
 
 
-class Answer(NamedTuple):
+class Response(NamedTuple):
     status: int
     headers: Message
     body: Any
@@ -42,7 +42,7 @@ class Answer(NamedTuple):
         return "X-Applied-Index" in self.headers and "X-Age-Seconds" in self.headers
 
 
-def send(node: Node, token: str, request: str, body: Any = None, **headers: str) -> Answer:
+def send(node: Node, token: str, request: str, body: Any = None, **headers: str) -> Response:
     method, path = request.split()
     named = {name.replace("_", "-"): value for name, value in headers.items()}
     if token:
@@ -56,7 +56,7 @@ def send(node: Node, token: str, request: str, body: Any = None, **headers: str)
     with answer:
         content = answer.read()
     is_json = "json" in answer.headers.get("Content-Type", "")
-    return Answer(answer.status, answer.headers, json.loads(content) if is_json else content.decode())
+    return Response(answer.status, answer.headers, json.loads(content) if is_json else content.decode())
 
 
 class World(NamedTuple):
@@ -65,7 +65,7 @@ class World(NamedTuple):
     worker: Node
     """In the short run the voter."""
 
-    def ask(self, node: Node, request: str, body: Any = None, **headers: str) -> Answer:
+    def ask(self, node: Node, request: str, body: Any = None, **headers: str) -> Response:
         return send(node, self.rig.token, request, body, **headers)
 
     def until(self, condition: Callable[[], bool]) -> None:
@@ -80,13 +80,13 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
     directory: Path = tmp_path_factory.mktemp("nearest")
     (key := directory / "master.key").write_text(base64.b64encode(os.urandom(32)).decode())
     key.chmod(0o600)
-    sealed = ("--slots", "1", "--encrypt-payloads", "--master-key-file", str(key))
+    encryption = ("--slots", "1", "--encrypt-payloads", "--master-key-file", str(key))
     how = {"workers": ("us-east",)} if IS_SOAK else {"voters": (1, 1, 1), "round_trips_ms": (20, 30, 40)}
-    with regions(directory / "nodes", step_options=sealed, **how) as rig:
+    with regions(directory / "nodes", step_options=encryption, **how) as rig:
         yield World(rig, rig.node("us-east"), rig.node("us-east", -1))
 
 
-def test_reads_are_answered_in_their_region_and_show_what_was_just_done_there(world: World) -> None:
+def test_reads_are_served_in_their_region_and_see_its_latest_writes(world: World) -> None:
     leader = world.rig.leader()
     for node in dict.fromkeys((world.voter, world.worker, leader)):
         for version in (1, 2):
@@ -114,7 +114,7 @@ def test_reads_are_answered_in_their_region_and_show_what_was_just_done_there(wo
     assert world.ask(world.worker, "GET /v1/workflows", X_Thaiyyal_Consistency="weak").status == 400
 
 
-def test_a_region_that_is_cut_off_reads_refuses_changes_and_its_client_goes_elsewhere(world: World) -> None:
+def test_a_cut_off_region_serves_reads_and_rejects_writes_and_its_client_fails_over(world: World) -> None:
     rig, voter, worker = world
     eu = rig.node("eu-west")
     reader = world.ask(eu, "POST /v1/access/tokens", {"name": "r", "role": "viewer"}).body["text"]
@@ -124,14 +124,14 @@ def test_a_region_that_is_cut_off_reads_refuses_changes_and_its_client_goes_else
     big = {"text": "x" * 100_000}
     with world.client(eu) as client:
         ended, waiting = client.run(ECHO, inputs=big), client.start(WAITS)
-        marked = client.run(
+        classified = client.run(
             ECHO | {"inputs": {"card": {"type": "string", "class": "payment"}}}, inputs={"card": "4242"}
         )
         first = client.start(ECHO, idempotency_key="answer lost", tags={"of": "lost"})
     world.until(lambda: world.ask(worker, f"GET /v1/executions/{first.id}").is_near)
     world.until(lambda: voter.ask("GET", "/v1/status")["payloads"]["missing"] == 0)
 
-    assert world.ask(worker, f"GET /v1/executions/{marked.id}").body["final_output"] == {"card": "4242"}
+    assert world.ask(worker, f"GET /v1/executions/{classified.id}").body["final_output"] == {"card": "4242"}
 
     seen: list[str] = []
 
@@ -170,7 +170,7 @@ def test_a_region_that_is_cut_off_reads_refuses_changes_and_its_client_goes_else
                 assert send(node, reader, f"GET /v1/{path}").status == 200, path
             query = {"query": f'{{ execution(id: "{ended.id}") {{ status }} }}'}
             assert send(node, reader, "POST /v1/graphql", query, Content_Type="application/json").body["data"]
-            masked = send(node, reader, f"GET /v1/executions/{marked.id}")
+            masked = send(node, reader, f"GET /v1/executions/{classified.id}")
             assert (masked.status, "4242" in json.dumps(masked.body["final_output"])) == (200, False)
             assert world.ask(node, "GET /v1/kv/k?consistency=stale").is_near
             for request, body in (
@@ -179,7 +179,7 @@ def test_a_region_that_is_cut_off_reads_refuses_changes_and_its_client_goes_else
                 ("POST /v1/executions:batch", {"executions": [{"workflow": ECHO}]}),
                 ("PUT /v1/kv/k", {"value": 1}),
                 ("GET /v1/kv/k", None),
-                (f"GET /v1/executions/{marked.id}", None),  # that it was seen cannot be recorded
+                (f"GET /v1/executions/{classified.id}", None),  # that it was seen cannot be recorded
                 ("GET /v1/access/tokens", None),
                 (f"GET /v1/executions/{ended.id}?consistency=strong", None),
                 (f"GET /v1/executions/{started.id}", None),
@@ -226,7 +226,7 @@ def test_a_region_that_is_cut_off_reads_refuses_changes_and_its_client_goes_else
 
 
 @pytest.mark.skipif(not IS_SOAK, reason="it takes a minute")
-def test_when_the_leaders_region_is_cut_off_it_alone_refuses_and_a_drill_is_the_same(world: World) -> None:
+def test_only_the_cut_off_leader_region_rejects_writes_in_a_partition_or_a_drill(world: World) -> None:
     rig = world.rig
     lost = rig.leader()
     region = "us-east" if lost.region == "eu-west" else "eu-west"

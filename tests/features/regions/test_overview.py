@@ -74,7 +74,7 @@ def answer(
     return json.loads(msgspec.json.encode(document | {"answered_in": here}))
 
 
-class Answers:
+class ScriptedConnection:
     """A connection that answers, or raises, what it was given; the last one for ever."""
 
     def __init__(self, *answers: Any) -> None:
@@ -88,7 +88,7 @@ class Answers:
 
 
 async def view(*given: Any, **named: Any) -> RegionsOverview:
-    return await RegionCalls(Answers(answer(*given, **named))).view()
+    return await RegionCalls(ScriptedConnection(answer(*given, **named))).view()
 
 
 async def test_the_table_has_a_row_and_a_column_for_each_region() -> None:
@@ -117,7 +117,7 @@ async def test_seven_regions_fit_80_columns_with_their_whole_names(chars: int, h
     assert all(name in line and line.count("234") == 6 for name, line in zip(names, table[10:], strict=True))
 
 
-async def test_nodes_that_name_no_region_are_no_region_until_another_names_one() -> None:
+async def test_nodes_without_a_region_are_listed_only_once_another_node_has_one() -> None:
     alone = [RegionNode("a", Site(), True, True)]
     assert (await view(alone, RegionObservations("a"), None)).regions == ()
     mixed = await view([*alone, RegionNode("b", Site("eu"), True, True)], RegionObservations("a"), None)
@@ -129,7 +129,7 @@ async def test_nodes_that_name_no_region_are_no_region_until_another_names_one()
     assert mixed.verdict == transcribed("eu")
 
 
-async def test_a_region_that_is_cut_off_says_what_it_sees_and_judges_nothing() -> None:
+async def test_a_cut_off_region_reports_what_it_sees_without_a_survival_verdict() -> None:
     found = await view(down("eu-west", "ap-south"), RegionObservations(), None, here="us-east")
     assert (found.survives_any_loss, found.commit_ms, lines.remarks(found)) == (None, None, [])
     assert found.verdict == (transcribed("us-east", "eu-west", "ap-south"))
@@ -142,7 +142,7 @@ async def test_a_drained_region_that_is_stopped_is_not_called_lost() -> None:
     assert "\n".join(lines.remarks(found)) == transcribed("us-east")
 
 
-async def test_nobody_is_told_how_to_end_a_drill_that_is_ending() -> None:
+async def test_a_drill_that_is_ending_shows_no_hint_on_how_to_end_it() -> None:
     found = await view(seen=changed(SEEN, drills=[drill("returning")]))
     assert lines.remarks(found) == [transcribed("us-east")]
 
@@ -150,7 +150,7 @@ async def test_nobody_is_told_how_to_end_a_drill_that_is_ending() -> None:
 # ---- doctor -------------------------------------------------------------------------------------------------------
 
 
-async def told(
+async def doctor_warnings(
     stands: Sequence[RegionNode] = STANDS,
     seen: RegionObservations = SEEN,
     outlook: ResilienceReport = WELL,
@@ -177,45 +177,47 @@ async def told(
     return {each.check: each for each in findings if each.verdict in ("warn", "fail")}
 
 
-async def test_doctor_finds_nothing_in_three_regions_that_are_well() -> None:
-    assert await told() == {}
+async def test_doctor_finds_nothing_in_three_healthy_regions() -> None:
+    assert await doctor_warnings() == {}
 
 
 async def test_doctor_names_a_lost_region_once_and_says_what_is_missing() -> None:
-    found = await told(down("us-east"), SEEN, WITHOUT_US)
+    found = await doctor_warnings(down("us-east"), SEEN, WITHOUT_US)
     assert found.keys() == {"losses survived", "regions", "lost region"}
     assert found["lost region"].text == transcribed("us-east", "4")
     assert found["regions"].what_to_do == transcribed("us0", "us1")
     stands = [each._replace(is_up=False) if each.id == "eu3" else each for each in down("us-east")]
-    assert (await told(stands, SEEN, WITHOUT_US))["nodes"].text == transcribed("eu3")
+    assert (await doctor_warnings(stands, SEEN, WITHOUT_US))["nodes"].text == transcribed("eu3")
 
 
-async def test_doctor_tells_a_drill_as_one_unless_another_voter_is_down_too() -> None:
+async def test_doctor_reports_only_the_drill_unless_another_voter_is_down_too() -> None:
     seen = changed(SEEN, drills=[drill("silent")])
-    found = await told(down("us-east"), seen, WITHOUT_US)
+    found = await doctor_warnings(down("us-east"), seen, WITHOUT_US)
     assert found.keys() == {"drill"}
     assert found["drill"].what_to_do == transcribed("us-east --end")
-    assert {"regions", "lost region"} <= (await told(down("us-east", "ap-south"), seen, WITHOUT_US)).keys()
+    assert {"regions", "lost region"} <= (
+        await doctor_warnings(down("us-east", "ap-south"), seen, WITHOUT_US)
+    ).keys()
 
 
 @pytest.mark.parametrize("region", ["us-east", "mars"])
 async def test_doctor_names_the_drill_for_which_tasks_wait(region: str) -> None:
     engine = {"waiting_reasons": [{"waiting": 3, "workers_fitting": 0, "region": region}]}
     seen = changed(SEEN, drills=[drill("silent")])
-    found = (await told(down("us-east"), seen, WITHOUT_US, engine=engine))["queues"]
+    found = (await doctor_warnings(down("us-east"), seen, WITHOUT_US, engine=engine))["queues"]
     assert found.text == transcribed(region, "us-east")
     assert found.what_to_do == transcribed("us-east --end")
 
 
 async def test_doctor_without_a_leader_warns_of_a_second_cluster_before_it_names_a_recovery() -> None:
-    found = await told(down("us-east", "ap-south"), RegionObservations())
+    found = await doctor_warnings(down("us-east", "ap-south"), RegionObservations())
     assert found["leader"].what_to_do.startswith(MAY_BE_CUT_OFF)
     alike = [each._replace(site=Site()) for each in down("us-east", "ap-south")]
-    assert (await told(alike, RegionObservations()))["leader"].what_to_do == transcribed()
+    assert (await doctor_warnings(alike, RegionObservations()))["leader"].what_to_do == transcribed()
 
 
 async def test_doctor_at_a_silent_node_does_not_advise_a_recovery() -> None:
-    found = await told(down("eu-west", "ap-south"), RegionObservations(is_silent=True))
+    found = await doctor_warnings(down("eu-west", "ap-south"), RegionObservations(is_silent=True))
     assert found.keys() == {"regions"}
     assert found["regions"].text == transcribed()
 
@@ -227,17 +229,21 @@ async def test_doctor_warns_of_a_drain_that_is_old_or_holds_steps(
     hours: int, waiting: int, says: Any
 ) -> None:
     drain = RegionDrainView("us-east", True, NOW - hours * 3600, "ann", True, False, 0, waiting)
-    found = await told(seen=changed(SEEN, drains=[drain]))
+    found = await doctor_warnings(seen=changed(SEEN, drains=[drain]))
     assert found["drain"].text == says if says else found == {}
 
 
 async def test_doctor_warns_of_nodes_without_a_region_and_of_all_that_is_wrong_with_home() -> None:
-    assert (await told([*STANDS, RegionNode("x", Site(), True, False)]))["no region"].text == transcribed("x")
-    assert (await told(outlook=changed(WELL, warnings=["they disagree"])))["home"].text == "they disagree"
+    assert (await doctor_warnings([*STANDS, RegionNode("x", Site(), True, False)]))[
+        "no region"
+    ].text == transcribed("x")
+    assert (await doctor_warnings(outlook=changed(WELL, warnings=["they disagree"])))[
+        "home"
+    ].text == "they disagree"
     away = changed(SEEN, leader_id="us0")
-    assert (await told(seen=away))["home"].text == transcribed("us-east", "eu-west")
+    assert (await doctor_warnings(seen=away))["home"].text == transcribed("us-east", "eu-west")
     drain = RegionDrainView("eu-west", True, NOW)
-    assert await told(seen=changed(away, drains=[drain])) == {}
+    assert await doctor_warnings(seen=changed(away, drains=[drain])) == {}
 
 
 # ---- following a drill --------------------------------------------------------------------------------------------
@@ -247,12 +253,12 @@ def with_drill(phase: str, detail: str = "", *, leader_id: str | None = "eu0") -
     return answer(seen=changed(SEEN, leader_id=leader_id, drills=[drill(phase, detail)]))
 
 
-async def test_a_drill_is_followed_through_the_silence_of_the_node_that_is_asked(
+async def test_a_drill_is_followed_while_the_contacted_node_is_silent(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(client_regions, "_POLL_S", 0.0)
     calls = RegionCalls(
-        Answers(
+        ScriptedConnection(
             with_drill("preparing"),
             with_drill("silent", "2 s"),
             with_drill("preparing", leader_id=None),
@@ -271,12 +277,12 @@ async def test_following_ends_when_no_leader_is_heard_long_after_the_drill(
 ) -> None:
     monkeypatch.setattr(client_regions, "_POLL_S", 0.0)
     monkeypatch.setattr(client_regions, "_leader_silence_s_max", -11.0)
-    calls = RegionCalls(Answers(with_drill("silent", leader_id=None)))
+    calls = RegionCalls(ScriptedConnection(with_drill("silent", leader_id=None)))
     with pytest.raises(Unreachable, check=transcribed()):
         [each async for each in calls.follow((await calls.view()).drills[0])]
 
 
-def test_a_call_that_waits_for_agreement_is_void_once_its_region_was_drained_or_drilled() -> None:
+def test_a_pending_change_request_is_void_once_its_region_is_drained_or_drilled() -> None:
     state, request = State(), SimpleNamespace(row=("regions", "us-east"), thing="cluster")
     versions = [version_of(state, "default", request)]
     state.regions.put_drained("eu-west", RegionDrain(NOW))

@@ -28,7 +28,7 @@ from node.language.policies.schema import policy_schema, workflow_policy_schema
 from node.language.steps.registry import LEVEL1
 from node.language.versions.difference import diff_definitions
 from node.worker.capabilities import WorkerCapabilities
-from tests.level2_rig import level2
+from tests.support.rigs.language_v2_rig import level2
 from tests.transcripts import Transcribed, transcribed
 
 EAST, BOTH = {"region": "us-east"}, {"prefer": ["us-east", "eu-west"]}
@@ -85,10 +85,10 @@ def test_a_step_and_a_whole_workflow_take_either_and_the_schema_agrees(written: 
         (EAST | BOTH, transcribed("policy.prefer")),
     ],
 )
-def test_what_is_no_region_or_no_list_of_them_is_refused(written: Any, said: Transcribed, level: int) -> None:
-    for drawn in (flow(written, level=level), flow(None, whole=written)):
+def test_an_invalid_region_or_region_list_is_rejected(written: Any, said: Transcribed, level: int) -> None:
+    for workflow in (flow(written, level=level), flow(None, whole=written)):
         with pytest.raises(LoadError) as raised:
-            plan_of(drawn)
+            plan_of(workflow)
         assert raised.value.problems[0].message == said
     assert len(written) == 2 or not jsonschema.Draft202012Validator(policy_schema()).is_valid(written)
 
@@ -107,32 +107,32 @@ def test_a_step_overrules_what_its_workflow_prefers_and_not_what_it_requires() -
 
 @pytest.mark.parametrize("level", [None, 1])
 @pytest.mark.parametrize("own", [EAST, BOTH, {"region": "Sales, North"}, {"prefer": 5}])
-def test_level_1_passes_over_those_of_a_workflow_whatever_they_are_and_warns(own: Any, level: Any) -> None:
-    drawn = flow({"region": "eu-west"}, None, whole=own, level=level)
-    stored = load(json.dumps(drawn)).canonical
-    assert places(plan_of(drawn)) == places(plan_of(stored)) == [{"region": "eu-west"}, {}]
-    warned = [each for each in lint_workflow(plan_of(drawn)) if each.path.startswith("policy.")]
+def test_language_version_1_ignores_workflow_regions_with_a_warning(own: Any, level: Any) -> None:
+    workflow = flow({"region": "eu-west"}, None, whole=own, level=level)
+    stored = load(json.dumps(workflow)).canonical
+    assert places(plan_of(workflow)) == places(plan_of(stored)) == [{"region": "eu-west"}, {}]
+    warned = [each for each in lint_workflow(plan_of(workflow)) if each.path.startswith("policy.")]
     assert [(each.path, each.message) for each in warned] == [
         (f"policy.{name}", transcribed()) for name in own
     ]
-    trial = derive_test_run(
-        ResolutionContext(workflow=EditorWorkflow(drawn, {}), now=datetime.now), "s1", "step"
+    derived = derive_test_run(
+        ResolutionContext(workflow=EditorWorkflow(workflow, {}), now=datetime.now), "s1", "step"
     ).definition
-    assert places(plan_of(trial))[-1] == {}
+    assert places(plan_of(derived))[-1] == {}
 
 
 @pytest.mark.parametrize("own", [EAST, {"prefer": "speed"}])
-async def test_such_a_workflow_runs_without_regions_and_below_their_level(own: Any) -> None:
+async def test_a_workflow_with_ignored_regions_runs_below_the_regions_feature_level(own: Any) -> None:
     async with level2(level=18) as it:
         assert (await it.run(flow(None, whole=own, level=1))).status == "completed"
 
 
 def test_the_region_of_a_workflow_does_not_cut_its_python_steps_apart_as_node_labels_do() -> None:
     def segments(whole: Any) -> int:
-        drawn = flow(None, None, whole=whole)
-        drawn["nodes"][0] |= {"type": "task", "data": {"step": "own"}}
+        workflow = flow(None, None, whole=whole)
+        workflow["nodes"][0] |= {"type": "task", "data": {"step": "own"}}
         registry = {**LEVEL1, "own": placeholder_step_type("own", "pure")}
-        return len(compile_plan(load(json.dumps(drawn), registry=registry, for_others=True)).segments)
+        return len(compile_plan(load(json.dumps(workflow), registry=registry, for_others=True)).segments)
 
     assert [segments(whole) for whole in (None, EAST, {"labels": {"code": "1"}})] == [1, 1, 2]
 
@@ -147,13 +147,13 @@ def test_an_execution_may_move_to_a_version_that_runs_a_step_elsewhere() -> None
 
 
 @LEVELS
-def test_a_trial_runs_where_its_step_would(level: int) -> None:
-    for drawn in (flow(EAST, level=level), flow(None, whole=EAST)):
-        trial = derive_test_run(
-            ResolutionContext(workflow=EditorWorkflow(drawn, {}), now=datetime.now), "s0", "step"
+def test_a_test_run_uses_the_region_of_its_step(level: int) -> None:
+    for workflow in (flow(EAST, level=level), flow(None, whole=EAST)):
+        derived = derive_test_run(
+            ResolutionContext(workflow=EditorWorkflow(workflow, {}), now=datetime.now), "s0", "step"
         ).definition
-        assert REGION not in json.dumps(trial)
-        assert places(plan_of(trial))[-1] == EAST
+        assert REGION not in json.dumps(derived)
+        assert places(plan_of(derived))[-1] == EAST
 
 
 def test_a_patch_of_the_optimiser_leaves_the_region() -> None:
@@ -162,7 +162,7 @@ def test_a_patch_of_the_optimiser_leaves_the_region() -> None:
 
 
 @pytest.mark.parametrize("drawn", [flow(EAST), flow(None, whole=BOTH)])
-async def test_below_feature_level_19_it_is_neither_started_nor_registered(drawn: Any) -> None:
+async def test_a_workflow_with_regions_cannot_start_or_register_below_feature_level_19(drawn: Any) -> None:
     async with level2(level=18) as it:
         for attempt in (it.start(drawn), it.register("placed", drawn)):
             with pytest.raises((Conflict, Unavailable), check=transcribed(19)):
@@ -182,14 +182,14 @@ def checked(drawn: Any, *, rests: bool = False) -> ObstacleChecker:
     return ObstacleChecker(plan_of(drawn), situation, names_nodes=True)
 
 
-def test_a_check_before_the_start_names_the_regions_that_there_are() -> None:
+def test_the_preflight_check_lists_the_known_regions() -> None:
     assert checked(flow(EAST, BOTH)).obstacles == checked(flow(None, whole=EAST)).obstacles == []
     slip = {"region": "us-est"}
-    for drawn, path in (
+    for workflow, path in (
         (flow(slip), "nodes[0].policy.region"),
         (flow(None, {}, whole=slip), "policy.region"),
     ):
-        [found] = checked(drawn).obstacles
+        [found] = checked(workflow).obstacles
         assert (found.code, found.path) == ("no_region", path)
         assert found.message == transcribed("us-est", "eu-west, us-east")
         assert found.advice == transcribed("us-east")

@@ -21,8 +21,8 @@ from node.features.backup.state import ResumeAfterRestore
 from node.features.regions import state as r
 from node.sites import Site
 from tests.transcripts import transcribed
+from tests.unit.coordinator.cluster.test_members import HASH, answer, member, token
 from tests.unit.coordinator.plans import Machine
-from tests.unit.coordinator.test_members import HASH, answer, member, token
 
 ANN = Caller("ann", "default", "admin", "token")
 
@@ -62,7 +62,7 @@ def refused(machine: Machine, command: c.Command) -> str:
     return f"{found.code}: {found.message}"
 
 
-def test_a_region_is_drained_since_the_first_time_also_for_nodes_that_join_later():
+def test_a_drain_is_idempotent_and_covers_nodes_that_join_later():
     machine = spread()
     assert answer(machine, drain("eu")) == RegionDrain(1000.0, "ann")
     assert answer(machine, r.DrainRegion("eu", True, "bob"), after=5) == RegionDrain(1000.0, "ann")
@@ -83,14 +83,14 @@ def test_undrain_leaves_the_drain_of_a_member_and_works_for_a_region_without_mem
     assert machine.state.membership.members["eu1"].draining
 
 
-def test_of_two_drains_at_once_the_second_is_refused_as_a_witness_does_not_lead():
+def test_the_second_of_two_drains_is_rejected_because_a_witness_cannot_lead():
     machine = spread()
     first, second = machine.do(drain("eu"), drain("us")).answers
     assert isinstance(first, RegionDrain)
     assert second.message == (transcribed("us", "eu"))
 
 
-def test_the_last_region_that_runs_tasks_is_not_drained_and_those_that_are_down_do_not_count():
+def test_the_last_live_region_that_runs_tasks_cannot_be_drained():
     machine = spread()
     machine.do(c.PauseMember("us1", True, "ann", ""))
     assert refused(machine, drain("eu")) == transcribed()
@@ -118,7 +118,7 @@ def test_in_a_drill_nothing_is_drained_and_no_drill_leaves_only_drained_regions(
     assert refused(machine, drill("eu")) == transcribed("eu")
 
 
-def test_a_drill_keeps_writes_from_its_region_and_from_all_while_the_leader_changes():
+def test_a_drill_blocks_writes_in_its_region_and_everywhere_while_the_leader_changes():
     machine = spread()
     regions = machine.state.regions
 
@@ -137,7 +137,7 @@ def test_a_drill_keeps_writes_from_its_region_and_from_all_while_the_leader_chan
     assert after(r.EndDrill(1, ())) == (True, True, False)
 
 
-def test_a_step_of_a_drill_that_a_person_has_ended_meanwhile_changes_nothing():
+def test_commands_for_a_stopped_drill_change_nothing():
     machine = spread()
     machine.do(drill("eu"), r.StopDrill("eu", "ann"), drill("eu"))
     assert refused(machine, r.IsolateRegion(1)) == transcribed("1")
@@ -153,7 +153,7 @@ def test_only_the_last_drills_are_kept():
     assert list(machine.state.regions.drills) == list(range(3, drills_kept_max + 3))
 
 
-def test_what_people_ask_for_is_in_the_audit_log_of_the_cluster():
+def test_drains_and_drills_are_recorded_in_the_cluster_audit_log():
     machine = spread()
     fx = machine.do(drain("eu"), drain("eu", False), drill("eu"), r.StopDrill("eu", "ann"), by=ANN)
     records = [record_of(row.record) for row in fx.audited]

@@ -15,7 +15,7 @@ from node.features.regions.drills.participant import DrillParticipant
 from node.features.regions.drills.protocol import DrillMessage, DrillResponse, IsolationLease
 from node.peers import TrafficClass
 from tests.transcripts import transcribed
-from tests.unit.links.rig import ends, mesh
+from tests.unit.peers.rig import ends, mesh
 from tests.waiting import until
 
 
@@ -23,7 +23,7 @@ def silent(left_s: float = 60.0, *, number: int = 1, term: int = 1) -> DrillMess
     return DrillMessage(number, "eu", term, "be_silent", left_s, 4.0, ("a",))
 
 
-def test_it_speaks_again_when_the_word_stays_away_and_no_later_word_changes_that():
+def test_silence_ends_for_good_when_drill_messages_stop():
     quiet = IsolationLease()
     quiet.receive(silent(), 0.0)
     quiet.receive(silent(57), 3.0)
@@ -35,7 +35,7 @@ def test_it_speaks_again_when_the_word_stays_away_and_no_later_word_changes_that
     assert quiet.is_silent
 
 
-def test_it_ends_at_its_time_by_the_own_clock_whatever_later_words_say():
+def test_silence_ends_by_the_local_clock_whatever_later_messages_say():
     quiet = IsolationLease()
     for now in range(10):
         quiet.receive(silent(10), float(now))
@@ -44,7 +44,7 @@ def test_it_ends_at_its_time_by_the_own_clock_whatever_later_words_say():
     assert (quiet.is_silent, quiet.why_not) == (False, "time")
 
 
-def test_a_word_that_was_overtaken_makes_nobody_silent():
+def test_a_stale_message_does_not_silence_a_node():
     quiet = IsolationLease()
     quiet.receive(DrillMessage(2, "eu", 1, "speak"), 0.0)
     quiet.receive(silent(number=2), 0.1)
@@ -52,7 +52,7 @@ def test_a_word_that_was_overtaken_makes_nobody_silent():
     assert not quiet.is_silent
 
 
-async def test_links_to_others_go_unanswered_until_they_time_out_and_those_inside_stay():
+async def test_connections_to_other_regions_time_out_and_those_inside_the_region_stay():
     async with ends("a", "b", "far") as (a, b, far):
         for end, peer in ((a, "b"), (a, "far"), (far, "a")):
             end.mesh.want(peer, TrafficClass.TASK)
@@ -75,7 +75,7 @@ async def test_links_to_others_go_unanswered_until_they_time_out_and_those_insid
         await until(lambda: far.mesh.send("a", TrafficClass.TASK, b"again") and a.frames)
 
 
-async def test_a_link_that_the_other_side_has_not_given_up_yet_is_made_anew():
+async def test_a_connection_that_the_peer_still_holds_is_reestablished():
     async with ends("a", "far") as (a, far):
         a.mesh.want("far", TrafficClass.TASK)
         await until(lambda: a.heard and far.heard)
@@ -85,7 +85,7 @@ async def test_a_link_that_the_other_side_has_not_given_up_yet_is_made_anew():
         assert [heard[0] for heard in far.heard] == ["up", "down", "up"], "frames may have been lost between"
 
 
-async def test_a_dial_waits_at_a_silent_node_and_comes_through_when_that_speaks_again():
+async def test_a_dial_to_a_silent_node_completes_when_the_silence_ends():
     async with ends("a", "far", tls=True) as (a, far):
         a.mesh.restrict_to({"a"}, "is silent")
         far.mesh.want("a", TrafficClass.TASK)
@@ -96,7 +96,7 @@ async def test_a_dial_waits_at_a_silent_node_and_comes_through_when_that_speaks_
         assert far.status("a").dials == 1
 
 
-async def test_gossip_takes_a_silent_member_for_dead_and_has_it_back_at_once():
+async def test_gossip_declares_a_silent_member_dead_and_restores_it_immediately():
     settings = GossipSettings(
         probe_period_s=0.05, probe_timeout_s=0.02, gossip_period_s=0.01, rejoin_period_s=600.0
     )
@@ -116,7 +116,7 @@ async def test_gossip_takes_a_silent_member_for_dead_and_has_it_back_at_once():
         await until(lambda: both_are(State.ALIVE))
 
 
-async def test_a_silent_node_takes_the_word_of_voters_only_and_none_that_makes_no_sense():
+async def test_a_silent_node_accepts_only_valid_messages_from_voters():
     meshes = [mesh("a", tls=True), mesh("leader", tls=True), mesh("worker", tls=True, role="worker")]
     gossip = SimpleNamespace(keep_among=lambda ids: None, get=lambda id: None)
     a, leader, worker = (SimulatedPartition(each, gossip) for each in meshes)

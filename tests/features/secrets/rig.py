@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from tests.door_rig import one_step
-from tests.node_process import NodeProcess
+from tests.support.nodes.node_process import NodeProcess
+from tests.support.rigs.access_broker_rig import one_step
 from tests.waiting import eventually
 
 STEPS = "tests.features.secrets.steps"

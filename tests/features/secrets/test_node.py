@@ -11,9 +11,9 @@ import pytest
 from click.testing import CliRunner
 
 from cli.main import commands
-from tests.door_rig import door_node, one_step, put_rules, run
-from tests.embedded_node import run_cli
 from tests.features.secrets.rig import STEPS, ended, hurried, link, outlast_limits, start, waits
+from tests.support.nodes.embedded_node import run_cli
+from tests.support.rigs.access_broker_rig import access_broker_node, one_step, put_rules, run
 from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.client import ApiError
@@ -62,7 +62,7 @@ def served(folder):
             "--http-clients",
             str(folder / "clients.json"),
         ]
-        with door_node(
+        with access_broker_node(
             folder, STEPS, *options, "--slots", "1", "--allow-http", "--allow-localhost"
         ) as running:
             link(running, "db", "file:db")
@@ -83,14 +83,14 @@ def read(served, text):
     return found["error"] or found["final_output"][::-1]
 
 
-def test_templates_and_ctx_read_a_linked_secret_and_each_long_field_is_taken_out(served):
+def test_templates_and_ctx_read_a_linked_secret_and_long_fields_are_redacted(served):
     assert read(served, "{{ secrets.db.password }}:{{ secrets.db.port }}") == "of-the-database:5432"
     found = run(served, "shower", one_step("read", "show", name="db"))["final_output"]
     assert found["secret"] == {"host": "[secret db.host]", "password": "[secret db.password]", "port": "5432"}
     assert "of-the-database" not in served.log_text()
 
 
-def test_of_two_steps_in_one_task_each_reads_what_the_store_gives_to_it(served):
+def test_two_steps_in_one_task_each_get_their_own_value_from_the_store(served):
     data = {"text": "{{ secrets.flaky }}"}
     steps = [{"id": id, "type": "joined", "data": data} for id in "ab"]
     steps.append({"id": "c", "type": "http", "data": {"client": "bank", "url": "/"}})
@@ -102,7 +102,7 @@ def test_of_two_steps_in_one_task_each_reads_what_the_store_gives_to_it(served):
 
 
 @pytest.mark.parametrize("value", ["[" * 200 + "]" * 200, str(2**64 - 1), "1e308"], ids=range(3))
-def test_a_field_that_is_hardly_a_value_costs_no_runner(served, folder, request, value):
+def test_a_malformed_field_does_not_crash_the_runner(served, folder, request, value):
     name = f"odd{request.node.callspec.id}"
     (folder / "files/default" / name).write_text(f'{{"a": "of-the-file", "b": {value}}}')
     link(served, "odd", f"file:{name}#*")
@@ -117,7 +117,7 @@ def test_a_secret_is_set_from_a_file_as_windows_saves_it(served):
         assert read(served, "{{ secrets.saved }}") == f"pä {encoding}"
 
 
-def test_one_name_is_one_secret_whether_it_is_kept_or_linked(served):
+def test_stored_and_linked_secrets_share_one_namespace(served):
     def places():
         return [each["place"] for each in client.secrets() if each["name"] == "both"]
 
@@ -147,9 +147,7 @@ def test_a_check_knows_links_and_finds_a_store_that_a_node_lacks(served):
     assert read(served, "{{ secrets.lost }}")["code"] == "store_unknown"
 
 
-def test_of_a_client_that_is_chosen_as_the_step_runs_only_its_own_secrets_are_judged_and_fetched(
-    served, away
-):
+def test_a_dynamically_chosen_client_authorizes_and_fetches_only_its_own_secrets(served, away):
     rule = 'permit (principal == Step::"caller/call", action == Action::"secret", resource == Secret::"db");'
     put_rules(served, rule)
     try:
@@ -171,7 +169,7 @@ def test_of_a_client_that_is_chosen_as_the_step_runs_only_its_own_secrets_are_ju
         put_rules(served, "")
 
 
-def test_tasks_wait_beyond_their_limits_for_a_store_and_keep_no_other_from_running(served, folder, away):
+def test_tasks_wait_for_a_store_beyond_their_limits_without_blocking_others(served, folder, away):
     waiting = {
         "template": hurried("backwards", text="{{ secrets.flaky }}"),
         "awaits": hurried("awaits", name="flaky"),
@@ -199,13 +197,13 @@ def test_tasks_wait_beyond_their_limits_for_a_store_and_keep_no_other_from_runni
     assert "worker.runner_lost" not in served.log_text()
 
 
-def test_a_write_that_cannot_wait_on_the_event_loop_is_not_repeated_and_is_told_the_way(served, away):
+def test_a_write_that_cannot_wait_on_the_event_loop_fails_with_a_hint_and_is_not_repeated(served, away):
     error = run(served, "writer", one_step("read", "computes_and_writes", start="fla"))["error"]
     assert error["code"] == "store_unavailable"
     assert error["message"] == transcribed("ctx.asecret")
 
 
-def test_a_cancel_ends_a_step_that_waits_and_a_secret_that_is_set_meanwhile_lets_one_go_on(served, away):
+def test_a_waiting_step_can_be_cancelled_or_unblocked_by_setting_the_secret(served, away):
     link(served, "moved", "command:moved")
     cancelled = start(served, "cancelled", one_step("read", "show", name="moved"))
     held = start(served, "held", one_step("read", "backwards", text="{{ secrets.moved }}"))

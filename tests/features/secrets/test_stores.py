@@ -58,18 +58,22 @@ class Node:
 
     async def read(self, place, tenant="shop", step="a"):
         """The secret, or `CODE: TEXT`, or `waits: TEXT`."""
-        self.place, visit, told = place, self.visit(tenant), asyncio.Future()
+        self.place, visit, wait_reason = place, self.visit(tenant), asyncio.Future()
 
         def on_wait(_):
             is_only_slow = visit.waits_for and not self.part._outage_reason(tenant, "it")
-            if not told.done() and not is_only_slow:
-                told.set_result(visit.waits_for)
+            if not wait_reason.done() and not is_only_slow:
+                wait_reason.set_result(visit.waits_for)
 
         visit.on_wait = on_wait
         work = visit.run(self.door.handle_request(visit, step, "secret", "it"))
         try:
-            await asyncio.wait([work, told], return_when=asyncio.FIRST_COMPLETED)
-            return f"waits: {told.result()}" if told.done() and told.result() else await work
+            await asyncio.wait([work, wait_reason], return_when=asyncio.FIRST_COMPLETED)
+            return (
+                f"waits: {wait_reason.result()}"
+                if wait_reason.done() and wait_reason.result()
+                else await work
+            )
         except ThaiyyalError as error:
             return f"{error.code}: {error.message}"
         finally:
@@ -108,7 +112,7 @@ class Node:
         ),
     ],
 )
-def test_a_place_that_could_lead_elsewhere_is_refused(text):
+def test_a_location_that_could_escape_its_store_is_rejected(text):
     with pytest.raises(RequestInvalid) as refused:
         parse_secret_location(text)
     assert "hunter2" not in refused.value.message
@@ -117,7 +121,7 @@ def test_a_place_that_could_lead_elsewhere_is_refused(text):
 @pytest.mark.parametrize(
     "text", ["file:.dockerconfigjson#*", "vault:kv/auth/db#pass-word", "aws:arn:aws:x:1:a/b-C"]
 )
-def test_other_places_stay_as_they_are_written(text):
+def test_valid_locations_are_preserved_as_written(text):
     assert str(parse_secret_location(text)) == text
 
 
@@ -144,7 +148,7 @@ def test_other_places_stay_as_they_are_written(text):
         ({"file": {"folder": ""}}, transcribed()),
     ],
 )
-def test_a_file_of_stores_that_is_wrong_says_where_and_why(tmp_path, stores, words):
+def test_an_invalid_stores_file_is_reported_with_the_location_and_reason(tmp_path, stores, words):
     with pytest.raises(SecretStoresInvalid) as refused:
         declared(tmp_path, stores)
     assert str(refused.value) == words
@@ -158,13 +162,13 @@ def test_a_file_of_stores_that_is_wrong_says_where_and_why(tmp_path, stores, wor
         ('{"file": {"folder": "\\ud800"}}', transcribed()),
     ],
 )
-def test_a_file_of_stores_is_not_half_read(tmp_path, text, words):
+def test_a_stores_file_is_never_partially_read(tmp_path, text, words):
     (tmp_path / "stores.json").write_text(text)
     with pytest.raises(SecretStoresInvalid, check=words):
         read_stores(tmp_path / "stores.json", {})
 
 
-def test_folders_of_stores_are_named_for_walls_to_hide(tmp_path):
+def test_store_folders_are_listed_for_the_sandbox_to_hide(tmp_path):
     stores = {"file": {"folder": {"env": "HERE"}}, "command": {"run": ["true"], "hidden": ["keys"]}}
     found = declared(tmp_path, stores, HERE="/run/credentials/{tenant}/x")
     assert list(hidden_store_paths(found.values())) == ["/run/credentials", str(tmp_path / "keys")]
@@ -184,7 +188,7 @@ def files(tmp_path):
     return Node(tmp_path, {"file": {"folder": "all/{tenant}"}}, own=[str(tmp_path / "all/shop/master.key")])
 
 
-async def test_a_folder_gives_fields_and_a_file_a_text_through_the_links_of_kubernetes(files):
+async def test_a_folder_gives_fields_and_a_file_gives_text_through_kubernetes_symlinks(files):
     assert await files.read("file:db") == {"password": "first", "user": "refunds"}
     assert await files.read("file:db/password") == await files.read("file:db#password") == "first"
 
@@ -201,7 +205,7 @@ async def test_no_link_reaches_another_tenants_files_or_the_nodes_own(files, tmp
         assert (await files.read(f"file:{path}")).startswith("secret_denied"), path
 
 
-async def test_a_store_that_does_not_tell_tenants_apart_is_the_default_tenants(files, tmp_path):
+async def test_a_store_without_tenant_separation_serves_only_the_default_tenant(files, tmp_path):
     node = Node(tmp_path, {"file": {"folder": "all/bank"}, "command": {"run": ["echo"]}})
     for place, text in (("file:key", "of the bank"), ("command:key", "key")):
         assert await node.read(place, "default") == text
@@ -240,7 +244,7 @@ async def test_a_file_is_read_as_people_save_it(files, tmp_path, data, field, fo
     ],
     ids=range(8),
 )
-async def test_a_file_that_is_no_secret_fails_with_the_cause(files, tmp_path, data, field, words):
+async def test_an_unusable_file_fails_with_the_cause(files, tmp_path, data, field, words):
     path = tmp_path / "all/shop/one"
     os.mkfifo(path) if data is None else path.write_bytes(data)
     found = await files.read(f"file:one{field}")
@@ -257,9 +261,7 @@ def program(folder, script, **more):
     return Node(folder, {"command": {"run": ["sh", "-c", script, "sh", "{tenant}/{path}"], **more}})
 
 
-async def test_a_program_gets_the_steps_name_and_its_token_only_where_the_operator_says(
-    tmp_path, monkeypatch
-):
+async def test_a_command_gets_the_step_name_and_a_token_only_if_configured(tmp_path, monkeypatch):
     monkeypatch.setenv("THAIYYAL_MASTER_KEY", "the node's")
     script = 'echo "$1 $THAIYYAL_SECRET_TENANT $THAIYYAL_SECRET_STEP <$(cat)$THAIYYAL_MASTER_KEY>"'
     assert await program(tmp_path, script).read("command:db") == "shop/db shop refund/a <>"
@@ -267,7 +269,7 @@ async def test_a_program_gets_the_steps_name_and_its_token_only_where_the_operat
     assert found.endswith("<token-for-thaiyyal:store:command>")
 
 
-async def test_the_arguments_of_a_program_count_from_the_folder_of_the_file(tmp_path):
+async def test_command_arguments_are_relative_to_the_folder_of_the_stores_file(tmp_path):
     (tmp_path / "fetch.sh").write_text('echo "of $1"')
     node = Node(tmp_path, {"command": {"run": ["sh", "fetch.sh", "{tenant}/{path}"]}})
     assert await node.read("command:db") == "of shop/db"
@@ -290,7 +292,7 @@ async def test_no_token_is_asked_for_an_attempt_that_is_over(tmp_path):
     assert task.cancelled()
 
 
-async def test_a_fixed_secret_is_remembered_for_each_step_name_for_a_minute(tmp_path, monkeypatch):
+async def test_a_static_secret_is_cached_per_step_for_a_minute(tmp_path, monkeypatch):
     node = program(tmp_path, "echo $$")
     first = await node.read("command:db")
     assert await node.read("command:db") == first
@@ -309,7 +311,7 @@ async def test_a_fixed_secret_is_remembered_for_each_step_name_for_a_minute(tmp_
         ("sleep 1 & echo beside-an-agent", transcribed("beside-an-agent")),
     ],
 )
-async def test_a_program_denies_or_lets_wait_in_its_own_words(tmp_path, script, found):
+async def test_a_command_can_deny_or_delay_with_its_own_message(tmp_path, script, found):
     assert await program(tmp_path, script, token=True).read("command:db") == found
 
 
@@ -319,7 +321,7 @@ async def test_a_program_that_hangs_is_ended_and_waited_for(tmp_path):
 
 
 @contextmanager
-def like_vault(asked, *, tls=None, leads_to=""):
+def fake_vault(asked, *, tls=None, leads_to=""):
     """Its address. It lets everybody in, and has the engine `sys/` at every path."""
 
     class Handler(BaseHTTPRequestHandler):
@@ -349,10 +351,10 @@ def like_vault(asked, *, tls=None, leads_to=""):
             server.shutdown()
 
 
-async def test_each_request_names_the_namespace_and_no_other_name_leads_to_vaults_own_paths(tmp_path):
+async def test_every_request_names_the_namespace_and_vault_system_paths_are_unreachable(tmp_path):
     """Only Vault's paid edition has namespaces."""
     asked = []
-    with like_vault(asked) as address:
+    with fake_vault(asked) as address:
         node = Node(tmp_path, {"eu": {"kind": "vault", "address": address, "namespace": "eu"}})
         for path in ("sys/mounts", "team/sys/mounts"):
             assert await node.read(f"eu:{path}") == transcribed()
@@ -368,8 +370,8 @@ async def test_a_standby_is_followed_to_its_leader_but_not_out_of_tls(tmp_path, 
     tls, asked = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), []
     tls.load_cert_chain(tmp_path / "own.pem")
     with (
-        like_vault(asked, tls=tls if has_tls else None) as leader,
-        like_vault([], tls=tls, leads_to=leader) as standby,
+        fake_vault(asked, tls=tls if has_tls else None) as leader,
+        fake_vault([], tls=tls, leads_to=leader) as standby,
     ):
         found = await Node(tmp_path, {"vault": {"address": standby, "ca_file": "ca.crt"}}).read("vault:a/b")
     assert bool(asked) == has_tls

@@ -12,15 +12,15 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import psycopg
 import pytest
 
-from tests.cluster_process import Cluster
-from tests.door_rig import one_step, put_rules, run
 from tests.features.secrets.rig import STEPS, ended, hurried, link, outlast_limits, start, waits
-from tests.node_process import node
-from tests.postgres import POSTGRES, postgres
+from tests.support.nodes.cluster_process import Cluster
+from tests.support.nodes.node_process import node
+from tests.support.rigs.access_broker_rig import one_step, put_rules, run
+from tests.support.rigs.sandbox_rig import NO_SANDBOX_REASON, SANDBOX_POLICY
+from tests.support.servers.postgres import POSTGRES, postgres
+from tests.support.servers.vault_server import VAULT, vault
 from tests.transcripts import transcribed
-from tests.vault_server import VAULT, vault
 from tests.waiting import eventually
-from tests.walls import WALLED, WHY_NO_WALLS
 
 pytestmark = pytest.mark.skipif(VAULT is None or POSTGRES is None, reason="needs vault and postgres")
 
@@ -107,7 +107,7 @@ def leases(store):
     return (store.root.list("sys/leases/lookup/database/creds/refunds") or {}).get("data", {}).get("keys", [])
 
 
-def test_vault_lets_refund_in_by_its_token_and_gives_payroll_an_error(served):
+def test_vault_accepts_the_token_of_refund_and_denies_payroll(served):
     link(served, "api", "vault:secret/shop/api")
     workflow = one_step("read", "show", name="api")
     found = run(served, "refund", workflow)["final_output"]
@@ -130,7 +130,7 @@ def test_vault_lets_refund_in_by_its_token_and_gives_payroll_an_error(served):
         ("ssh/public_key", "secret_unusable"),
     ],
 )
-def test_both_versions_of_kv_are_read_and_what_is_not_given_fails_at_once(served, place, outcome):
+def test_both_kv_versions_are_read_and_a_missing_or_denied_secret_fails_immediately(served, place, outcome):
     link(served, "one", f"vault:{place}")
     found = run(served, "refund", one_step("read", "backwards", text="{{ secrets.one }}"))
     assert (found["error"]["code"] if found["error"] else found["final_output"][::-1]) == outcome
@@ -164,7 +164,7 @@ def test_each_attempt_has_a_login_that_works_while_it_runs_and_is_gone_after_it(
         assert text.encode() not in kept
 
 
-def test_two_links_to_fields_of_one_path_give_a_step_those_of_one_login(served):
+def test_two_links_to_one_path_give_a_step_fields_of_the_same_login(served):
     link(served, "user", "vault:database/creds/refunds#username")
     text = "{{ secrets.user }} {{ secrets.refund_db.username }}"
     first, second = run(served, "refund", one_step("read", "backwards", text=text))["final_output"].split()
@@ -219,7 +219,7 @@ def test_after_kill_9_of_the_node_vault_ends_the_login_by_its_ttl(served, databa
 
 
 @pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="a cluster: THAIYYAL_SOAK=1")
-def test_a_worker_follows_links_tells_each_leader_of_its_wait_and_gives_back_at_its_stop(
+def test_a_worker_reads_links_reports_waits_to_each_leader_and_revokes_leases_on_stop(
     store, database, tmp_path
 ):
     declared = {"address": store.address, "ca_file": str(store.ca_file), "auth_path": "far", "lease_s": 3600}
@@ -239,7 +239,7 @@ def test_a_worker_follows_links_tells_each_leader_of_its_wait_and_gives_back_at_
         store.root.write_data("auth/far/role/batch", data=role)
 
         link(worker, "mail", "vault:old/mail#password")
-        put_rules(voter, "" if WHY_NO_WALLS else WALLED)
+        put_rules(voter, "" if NO_SANDBOX_REASON else SANDBOX_POLICY)
         with store.sealed():
             id = start(voter, "mailer", hurried("show", name="mail"))
             assert waits(voter, id, "sealed")["detail"] == {"worker": cluster.ids["w0"]}

@@ -17,7 +17,7 @@ from urllib.parse import unquote
 import pytest
 
 from cli.templates.catalogue_folders import write_catalogue_index
-from tests.ssh_keys import Key
+from tests.support.system.ssh_keys import Key
 
 WHEEL = "packages/acme-1.0.0-py3-none-any.whl"
 GREETING = {"language": "2", "nodes": [{"id": "hello", "type": "text_input", "data": {"text": "hello"}}]}
@@ -42,7 +42,7 @@ def files_of(
     }
 
 
-class Keeper:
+class CatalogueFolder:
     """A folder with two templates and a wheel, sealed as number 1."""
 
     def __init__(self, folder: Path, key: Key) -> None:

@@ -54,7 +54,7 @@ def collected(machine: Machine) -> list[str]:
     return [each.hex() for each in machine.state.payloads.expired(machine.state.now + YEAR)]
 
 
-def test_the_payloads_of_the_state_in_use_are_held_and_no_others():
+def test_only_the_payloads_of_the_current_edition_are_retained():
     machine = Machine()
     assert not add(machine, "shop", "team")
     first, second = stored(machine, 1), stored(machine, 2)
@@ -65,7 +65,7 @@ def test_the_payloads_of_the_state_in_use_are_held_and_no_others():
     assert sorted(collected(machine)) == sorted([first.head, second.head])
 
 
-def test_a_state_that_is_read_from_the_disk_holds_them_too():
+def test_state_loaded_from_disk_also_retains_the_payloads():
     machine = Machine()
     add(machine, "shop", "team")
     again = schema().state()
@@ -77,7 +77,7 @@ def test_a_state_that_is_read_from_the_disk_holds_them_too():
     assert not list(again.payloads.expired(machine.state.now + YEAR))
 
 
-def test_a_slower_node_brings_back_neither_an_older_state_nor_a_removed_catalogue():
+def test_a_slow_node_restores_neither_an_older_edition_nor_a_removed_catalogue():
     machine = Machine()
     add(machine, "shop", "team")
     machine.do(RenewCatalogue("shop", "team", "r", stored(machine, 3)))
@@ -94,7 +94,7 @@ def test_a_catalogue_cannot_hold_the_payloads_of_another_tenant():
     assert refusal(machine, AddCatalogue("shop", "team", row)) == transcribed()
 
 
-def test_a_name_means_one_catalogue_to_each_tenant_and_each_has_fifty():
+def test_catalogue_names_are_unique_per_tenant_and_limited_to_fifty():
     machine = Machine()
     assert [add(machine, owner, "team") for owner in ("shop", "shop", "bank")] == ["", "", ""]
     assert add(machine, "shop", "team", "another") == transcribed("shop", "team")
@@ -106,7 +106,7 @@ def test_a_name_means_one_catalogue_to_each_tenant_and_each_has_fifty():
     assert not add(machine, "bank", "one-more")
 
 
-def test_owners_take_turns_at_the_looks_of_the_leader():
+def test_the_leader_refreshes_catalogues_fairly_across_owners():
     source, taken = replace(SOURCE, kind="git", every_s=60), stored(Machine(), 1)
     looks = [("slow", "a", 1), ("slow", "b", 2), ("slow", "c", 990), ("shop", "d", 500), ("bank", "e", 999)]
     rows = [

@@ -17,10 +17,10 @@ from urllib.request import Request, urlopen
 import pytest
 
 from node.identity.master_keys import new_key_text
-from tests.cluster_process import running_cluster
-from tests.embedded_node import EmbeddedNode, embedded_node, run_cli
-from tests.features.templates.catalogue_rig import WHEEL, Keeper, files_of, serving
-from tests.ssh_keys import Key, ssh_keygen
+from tests.features.templates.catalogue_rig import WHEEL, CatalogueFolder, files_of, serving
+from tests.support.nodes.cluster_process import running_cluster
+from tests.support.nodes.embedded_node import EmbeddedNode, embedded_node, run_cli
+from tests.support.system.ssh_keys import Key, ssh_keygen
 from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal.client import SyncClient
@@ -40,8 +40,8 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EmbeddedNode]:
 
 
 @pytest.fixture
-def keeper(tmp_path: Path) -> Keeper:
-    return Keeper(tmp_path / "flows", Key(tmp_path / "team"))
+def keeper(tmp_path: Path) -> CatalogueFolder:
+    return CatalogueFolder(tmp_path / "flows", Key(tmp_path / "team"))
 
 
 def token_of(served: EmbeddedNode, tenant: str, role: str = "author") -> str:
@@ -62,7 +62,7 @@ def gallery(at: EmbeddedNode, catalogue: str) -> Any:
     return [at.request("GET", f"/v1/templates/{catalogue}/{each['name']}") for each in cards]
 
 
-def test_ssh_keygen_verifies_what_the_command_has_sealed(keeper: Keeper, tmp_path: Path):
+def test_ssh_keygen_verifies_a_catalogue_that_the_command_signed(keeper: CatalogueFolder, tmp_path: Path):
     done = run_cli(
         "catalogues", "seal", str(keeper.folder), "--sign", str(keeper.key.path), "--expires", "30d"
     )
@@ -76,7 +76,7 @@ def test_ssh_keygen_verifies_what_the_command_has_sealed(keeper: Keeper, tmp_pat
     assert said.startswith(b'Good "thaiyyal-catalogue" signature')
 
 
-def test_sealing_writes_nothing_where_a_link_is_found_or_signing_fails(keeper: Keeper):
+def test_nothing_is_written_if_a_symlink_is_found_or_signing_fails(keeper: CatalogueFolder):
     before = keeper.files()
     done = run_cli(
         "catalogues", "seal", str(keeper.folder), "--sign", str(keeper.folder / "weekly/README.md")
@@ -89,7 +89,7 @@ def test_sealing_writes_nothing_where_a_link_is_found_or_signing_fails(keeper: K
 
 
 def test_each_refusal_is_shown_in_the_list_and_the_gallery_stays(
-    served: EmbeddedNode, keeper: Keeper, tmp_path: Path
+    served: EmbeddedNode, keeper: CatalogueFolder, tmp_path: Path
 ):
     folder, first = str(keeper.folder), keeper.files()
     keeper.write(files_of("page", readme="<script>alert(1)</script>"))
@@ -139,7 +139,7 @@ def test_each_refusal_is_shown_in_the_list_and_the_gallery_stays(
 
 
 def test_a_node_fetches_with_a_connection_and_only_where_http_steps_may_go(
-    served: EmbeddedNode, keeper: Keeper, tmp_path: Path
+    served: EmbeddedNode, keeper: CatalogueFolder, tmp_path: Path
 ):
     keeper.commit()
     with serving(tmp_path) as server, serving(tmp_path) as other, served.client() as client:
@@ -188,8 +188,8 @@ def test_a_node_fetches_with_a_connection_and_only_where_http_steps_may_go(
         ("flows", {"files": {"a/b": b""}, "ref": "v1"}),
     ],
 )
-def test_a_source_that_cannot_be_is_refused_before_anything_is_fetched(
-    served: EmbeddedNode, keeper: Keeper, source: str, given: dict[str, Any]
+def test_an_invalid_source_is_rejected_before_anything_is_fetched(
+    served: EmbeddedNode, keeper: CatalogueFolder, source: str, given: dict[str, Any]
 ):
     source = source.replace("example.com", served.address.removeprefix("http://"))
     with served.client() as client, pytest.raises(ApiError, check=transcribed()):
@@ -220,8 +220,8 @@ def test_a_tenant_sees_its_own_catalogues_and_the_clusters_and_changes_only_its_
                 call()
 
 
-def test_the_rules_of_a_tenant_say_where_its_catalogues_come_from(
-    served: EmbeddedNode, keeper: Keeper, tmp_path: Path
+def test_egress_policies_of_a_tenant_restrict_its_catalogue_sources(
+    served: EmbeddedNode, keeper: CatalogueFolder, tmp_path: Path
 ):
     with serving(tmp_path) as server, SyncClient(served.address, tenant="ruled") as client:
         client.connections.set("web", {"base_url": server.url}, type="http")
@@ -234,7 +234,9 @@ def test_the_rules_of_a_tenant_say_where_its_catalogues_come_from(
         assert client.catalogues.add("yes", **given).templates == 2
 
 
-def test_a_server_that_never_answers_keeps_only_its_own_tenant_waiting(served: EmbeddedNode, keeper: Keeper):
+def test_a_server_that_never_answers_keeps_only_its_own_tenant_waiting(
+    served: EmbeddedNode, keeper: CatalogueFolder
+):
     def add(name: str) -> str:
         given = {"name": name, "source": f"http://{place}/", "key": keeper.key.public, "connection": "web"}
         request = Request(f"{served.address}/v1/catalogues", json.dumps(given).encode(), as_slow)
@@ -258,7 +260,9 @@ def test_a_server_that_never_answers_keeps_only_its_own_tenant_waiting(served: E
 
 
 @in_the_soak
-def test_a_restored_backup_has_the_gallery_and_still_holds_its_payloads(keeper: Keeper, tmp_path: Path):
+def test_a_restored_backup_has_the_gallery_and_still_holds_its_payloads(
+    keeper: CatalogueFolder, tmp_path: Path
+):
     with embedded_node(tmp_path / "old") as old, old.client() as client:
         client.catalogues.add("team", "flows", files=keeper.files(), key=keeper.key.public)
         before = gallery(old, "team")
@@ -270,7 +274,7 @@ def test_a_restored_backup_has_the_gallery_and_still_holds_its_payloads(keeper: 
 
 @in_the_soak
 def test_every_node_shows_the_same_gallery_when_the_source_is_gone_and_the_leader_killed(
-    keeper: Keeper, tmp_path: Path
+    keeper: CatalogueFolder, tmp_path: Path
 ):
     keeper.commit()
     options = ("--slots", "1", "--allow-http", "--allow-localhost")

@@ -27,7 +27,7 @@ from node.features.templates.format.requirements import (
 )
 from node.features.templates.format.template import Template, TemplateInvalid
 from packages import build
-from tests.features.templates.to_be_used import chain, greeting, setting, template_of, values_of
+from tests.features.templates.example_templates import chain, greeting, set_step, template_of, values_of
 from tests.transcripts import Transcribed, transcribed
 
 
@@ -38,7 +38,7 @@ def having(workflow: dict[str, Any] | None = None, **parameters: Any) -> Templat
 
 
 @pytest.mark.parametrize("at", ["when", "when.postgres.rows", "when.postgres.rows.where", "concurrency"])
-def test_what_has_code_or_a_key_of_a_schedule_in_it_is_run(at: str) -> None:
+def test_schedule_fields_with_code_or_a_key_count_as_executable(at: str) -> None:
     folder = greeting()
     schedule = {"when": {"postgres.rows": {"where": "true"}}, "concurrency": {"max": 1}}
     folder["template.json"] |= {"schedule": schedule, "parameters": {"x": {"at": f"schedule.{at}"}}}
@@ -47,9 +47,9 @@ def test_what_has_code_or_a_key_of_a_schedule_in_it_is_run(at: str) -> None:
 
 
 @pytest.mark.timeout(60)
-def test_as_many_places_as_may_be_are_found_among_many_steps_and_keys() -> None:
+def test_the_maximum_number_of_locations_is_resolved_in_a_large_workflow() -> None:
     steps = [{"id": f"s{number}"} for number in range(10_000)]
-    workflow = {"nodes": [*steps, setting("a.b", **{f"k.{number}": 0 for number in range(10_000)})]}
+    workflow = {"nodes": [*steps, set_step("a.b", **{f"k.{number}": 0 for number in range(10_000)})]}
     places = [f"a.b.values.k.{number}" for number in range(10_000)]
     template = having(workflow, **{f"p{each}": {"at": places[each::100]} for each in range(100)})
     assert (
@@ -71,7 +71,7 @@ def test_a_schema_that_breaks_its_validator_is_named_as_the_cause(schema: dict[s
         validate_answers(parameters_of(having(x={"at": "inputs.who", **schema})), {"x": "a"})
 
 
-def test_an_answer_goes_to_all_its_places_and_the_template_stays_as_it_is() -> None:
+def test_a_value_fills_all_its_locations_and_leaves_the_template_unchanged() -> None:
     template = having(x={"at": ["words.values.word", "inputs.who", "schedule.when.cron"]})
     workflow, schedule = fill_template(template, {"x": "new"})
     assert values_of(workflow, "words")["word"] == workflow["inputs"]["who"]["default"] == "new"
@@ -100,7 +100,7 @@ def test_an_answer_with_braces_stays_text(at: str, answer: str) -> None:
         ({"type": "task", "data": {"step": "postgres.query", "args": {"sql": "select 1"}}}, "s.args.sql"),
     ],
 )
-def test_a_place_that_is_run_takes_an_answer_only_where_the_template_says_so(step: Any, at: str) -> None:
+def test_an_executable_location_accepts_a_value_only_with_the_code_format(step: Any, at: str) -> None:
     workflow = chain({"id": "s", **step})
     with pytest.raises(TemplateInvalid, check=transcribed()):
         parameters_of(having(workflow, x={"at": at}))
@@ -141,7 +141,7 @@ def test_a_wrong_parameter_is_refused_with_its_name(parameter: Any, says: Transc
         ({"type": "number"}, "NaN", "NaN"),
     ],
 )
-def test_what_is_typed_is_read_by_its_schema(schema: Any, typed: str, value: Any) -> None:
+def test_typed_input_is_parsed_by_its_schema(schema: Any, typed: str, value: Any) -> None:
     [parameter] = parameters_of(having(x={"at": "words.values.word", **schema}))
     assert repr(parse_answer(parameter, typed)) == repr(value)
 
@@ -160,14 +160,14 @@ def test_the_value_of_a_required_parameter_is_only_an_example() -> None:
     assert missing_parameters(parameters, {"x": ""}) == []
 
 
-def test_needs_are_read_from_steps_and_trigger_without_any_package() -> None:
+def test_requirements_are_read_from_steps_and_trigger_without_any_package() -> None:
     workflow = chain(
         {"id": "send", "type": "mail.send", "data": {"connection": "post", "text": "secrets.not_one"}},
         {"id": "own", "type": "task", "data": {"step": "weigh"}},
         {"id": "far", "type": "acme.do", "data": {"connection": "a"}},
         {"id": "get", "type": "http", "data": {"client": "shop", "headers": {"k": "{{ secrets.key }}"}}},
         {"id": "child", "type": "sub_workflow", "data": {"workflow_id": "other@2"}},
-        setting("end"),
+        set_step("end"),
         packages={"Acme_Steps": "2.0"},
     )
     assert workflow_requirements(
@@ -192,13 +192,15 @@ def test_every_package_of_the_project_is_known_by_its_steps() -> None:
 
 
 @pytest.mark.parametrize("name", build.names())
-def test_a_wheel_from_the_sources_that_come_along_has_what_hatchling_builds(
+def test_a_wheel_built_from_the_bundled_sources_matches_the_hatchling_build(
     name: str, tmp_path: Path
 ) -> None:
     def contents(wheel: Path) -> tuple[Any, ...]:
         with zipfile.ZipFile(wheel) as archive:
-            told = ("METADATA", "WHEEL", "RECORD")
-            files = {each: archive.read(each) for each in archive.namelist() if not each.endswith(told)}
+            metadata_files = ("METADATA", "WHEEL", "RECORD")
+            files = {
+                each: archive.read(each) for each in archive.namelist() if not each.endswith(metadata_files)
+            }
         return read_wheel(wheel, sha256="", payload="").wheel.file, files
 
     ours = build_bundled_wheel(f"thaiyyal-{name}", tmp_path)

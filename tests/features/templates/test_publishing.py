@@ -15,12 +15,12 @@ import pytest
 
 from node.features.templates.format.publishing.draft import TemplateDraft, next_version
 from node.identity.master_keys import new_key_text
-from tests.embedded_node import embedded_node
 from tests.features.templates.catalogue_rig import serving
-from tests.features.templates.test_checking import TOKEN, write
-from tests.features.templates.test_using import Here
-from tests.features.templates.to_be_used import chain, setting
-from tests.ssh_keys import Key
+from tests.features.templates.example_templates import chain, set_step
+from tests.features.templates.test_check_command import TOKEN, write
+from tests.features.templates.test_instantiation import TemplateNode
+from tests.support.nodes.embedded_node import embedded_node
+from tests.support.system.ssh_keys import Key
 from tests.transcripts import Transcribed, transcribed
 from thaiyyal import SyncClient
 from thaiyyal.client import ApiError
@@ -28,7 +28,7 @@ from thaiyyal.client import ApiError
 PLAIN = "correct horse battery"  # no pattern takes it for a secret
 
 
-class Desk(Here):
+class PublishingNode(TemplateNode):
     """A node, a service with two items, and a key."""
 
     service: str
@@ -43,14 +43,14 @@ class Desk(Here):
 
 
 @pytest.fixture(scope="module")
-def desk(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Desk]:
+def desk(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PublishingNode]:
     home = tmp_path_factory.mktemp("publishing")
     write(home, {"stock/a": b"3", "stock/b": b"4", "master.key": new_key_text(os.urandom(32)).encode()})
     (home / "master.key").chmod(0o600)
     with serving(home) as server:
         options = ("--master-key-file", str(home / "master.key"), "--allow-http", "--allow-localhost")
         with embedded_node(home / "data", *options) as process, process.client() as client:
-            found = Desk(process, client, home)
+            found = PublishingNode(process, client, home)
             found.service, found.key = server.url, Key(home / "key")
             client.set_secret("PHRASE", PLAIN)
             yield found
@@ -66,10 +66,10 @@ def stock(service: str) -> dict[str, Any]:
         "nodes": [
             {"id": "each", "type": "for_each", "data": {"items": "{{ inputs.items }}"}},
             {"id": "get", "type": "http", "data": {"url": service + "/files/stock/{{ item }}"}},
-            setting("none", missing="{{ input.error.code }}"),
+            set_step("none", missing="{{ input.error.code }}"),
             {"id": "go", "type": "wait_signal", "data": {"name": "go"}},
             {"id": "count", "type": "sub_workflow", "data": call},
-            setting(
+            set_step(
                 "told", to="ann@acme-works.de", twice="{{ input.value.twice }}", by="{{ node.go.payload }}"
             ),
         ],
@@ -99,15 +99,15 @@ def saved(folder: Path, workflow: Any, sample: Any = None) -> str:
     )
 
 
-def test_what_has_run_is_published_signed_added_and_used_by_another_tenant(
-    desk: Desk, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_a_workflow_is_published_signed_added_and_used_by_another_tenant(
+    desk: PublishingNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def run(client: SyncClient, id: str, items: list[str]) -> Any:
         started = client.start(workflow_id=id, inputs={"items": items})
         client.signal(started.id, "go", "bo")
         return client.get(started.id, wait_s=60)
 
-    desk.client.register_workflow(chain(setting("twice", twice="{{ inputs.n * 2 }}")), workflow_id="Count")
+    desk.client.register_workflow(chain(set_step("twice", twice="{{ inputs.n * 2 }}")), workflow_id="Count")
     desk.client.register_workflow(stock(desk.service), workflow_id="stock")
     whole, gap = run(desk.client, "stock", ["a"]), run(desk.client, "stock", ["a", "x", "b"])
     flows = tmp_path / "flows"
@@ -168,29 +168,29 @@ def test_what_has_run_is_published_signed_added_and_used_by_another_tenant(
         ("ask ann@acme-works.de first", transcribed()),
     ],
 )
-def test_a_secret_an_inner_address_or_a_mail_address_is_refused_with_its_place(
-    desk: Desk, tmp_path: Path, value: str, what: Transcribed
+def test_a_secret_internal_address_or_email_address_is_rejected_with_its_location(
+    desk: PublishingNode, tmp_path: Path, value: str, what: Transcribed
 ) -> None:
-    said = desk.says(saved(tmp_path, chain(setting("note", text=value))) + " --vault", 1)
-    assert "flows/flow/workflow.json:9: note.values.text: " in said
-    assert said == what
-    assert value not in said
+    output = desk.says(saved(tmp_path, chain(set_step("note", text=value))) + " --vault", 1)
+    assert "flows/flow/workflow.json:9: note.values.text: " in output
+    assert output == what
+    assert value not in output
     assert not (tmp_path / "flows").exists()
 
 
-def test_a_value_of_an_execution_is_refused_until_another_is_put_in_its_place(
-    desk: Desk, tmp_path: Path
+def test_a_sensitive_value_of_an_execution_is_rejected_until_it_is_replaced(
+    desk: PublishingNode, tmp_path: Path
 ) -> None:
-    id = desk.ran("greet", chain(setting("hi", to="{{ inputs.to }}")), to="ann@acme-works.de", word=PLAIN)
+    id = desk.ran("greet", chain(set_step("hi", to="{{ inputs.to }}")), to="ann@acme-works.de", word=PLAIN)
     publish = f"templates publish greet --to {tmp_path} --licence MIT --execution {id} --yes"
-    said = desk.says(publish, 1)
-    assert said == transcribed("inputs.to", "inputs.word", "PHRASE")
-    assert PLAIN not in said
+    output = desk.says(publish, 1)
+    assert output == transcribed("inputs.to", "inputs.word", "PHRASE")
+    assert PLAIN not in output
     desk.says(f"{publish} --set inputs.word=hello --replace acme-works.de example.com")
     assert read(tmp_path / "greet/samples/completed.json")["expect"] == {"to": "ann@example.com"}
 
 
-def test_an_answer_a_failure_and_a_schedule_come_along(desk: Desk, tmp_path: Path) -> None:
+def test_an_approval_a_failure_and_a_schedule_are_included(desk: PublishingNode, tmp_path: Path) -> None:
     workflow = chain(
         {"id": "ok", "type": "approval", "data": {"title": "Pay?"}},
         {"id": "no", "type": "fail", "data": {"code": "refused", "message": "not now"}},
@@ -215,41 +215,45 @@ def test_an_answer_a_failure_and_a_schedule_come_along(desk: Desk, tmp_path: Pat
     )
 
 
-def test_marked_values_stay_out_even_for_who_may_see_them(desk: Desk, tmp_path: Path) -> None:
-    workflow = chain(setting("pay", to="{{ inputs.iban }}"))
-    unmarked = desk.ran("pay", workflow, iban="DE-7788", n=1)
-    marked = desk.ran("pay", workflow | {"inputs": {"iban": {"class": "payment"}}}, iban="DE-7788", n=2)
-    assert desk.client.get(marked).final_output == {"to": "DE-7788"}
-    assert "7788" not in repr(desk.client.templates.sample_from(marked))
-    publish = (
-        f"templates publish pay --to {tmp_path} --licence MIT --execution {marked} --execution old={unmarked}"
-    )
-    said = desk.says(f"{publish} --yes", 1)
-    assert re.search(r"--set completed:inputs\.iban=VALUE .*\[payment\]", said)
-    assert "--set old:inputs.iban=VALUE" in said
-    said += desk.says(f"{publish} --yes --set inputs.iban=XX-1")
-    assert "7788" not in said + repr(contents(tmp_path).values())
+def test_classified_values_are_omitted_even_for_an_authorized_reader(
+    desk: PublishingNode, tmp_path: Path
+) -> None:
+    workflow = chain(set_step("pay", to="{{ inputs.iban }}"))
+    unclassified = desk.ran("pay", workflow, iban="DE-7788", n=1)
+    classified = desk.ran("pay", workflow | {"inputs": {"iban": {"class": "payment"}}}, iban="DE-7788", n=2)
+    assert desk.client.get(classified).final_output == {"to": "DE-7788"}
+    assert "7788" not in repr(desk.client.templates.sample_from(classified))
+    publish = f"templates publish pay --to {tmp_path} --licence MIT --execution {classified} --execution old={unclassified}"
+    output = desk.says(f"{publish} --yes", 1)
+    assert re.search(r"--set completed:inputs\.iban=VALUE .*\[payment\]", output)
+    assert "--set old:inputs.iban=VALUE" in output
+    output += desk.says(f"{publish} --yes --set inputs.iban=XX-1")
+    assert "7788" not in output + repr(contents(tmp_path).values())
 
 
-def test_the_marks_of_a_file_count_for_an_execution_that_had_none(desk: Desk, tmp_path: Path) -> None:
-    workflow = chain(setting("pay", to="{{ inputs.iban }}"))
+def test_the_classification_in_a_file_applies_to_an_unclassified_execution(
+    desk: PublishingNode, tmp_path: Path
+) -> None:
+    workflow = chain(set_step("pay", to="{{ inputs.iban }}"))
     id = desk.ran("open", workflow, iban="DE-7788")
     write(tmp_path, {"pay.json": json.dumps(workflow | {"inputs": {"iban": {"class": "payment"}}}).encode()})
-    said = desk.says(
+    output = desk.says(
         f"templates publish {tmp_path}/pay.json --to {tmp_path}/flows --licence MIT --execution {id} --yes", 1
     )
-    assert re.search(r"--set completed:inputs\.iban=VALUE .*\[payment\]", said)
-    assert "7788" not in said
+    assert re.search(r"--set completed:inputs\.iban=VALUE .*\[payment\]", output)
+    assert "7788" not in output
 
 
-def test_a_sample_of_before_that_fails_is_told_how_to_be_replaced(desk: Desk, tmp_path: Path) -> None:
-    desk.says(saved(tmp_path, chain(setting("note", n=1)), {"expect": {"n": 1}}))
+def test_an_outdated_sample_fails_with_a_hint_on_replacing_it(desk: PublishingNode, tmp_path: Path) -> None:
+    desk.says(saved(tmp_path, chain(set_step("note", n=1)), {"expect": {"n": 1}}))
     assert "--execution NAME=ID" in desk.says(
-        saved(tmp_path, chain(setting("note", n=2)), {"expect": {"n": 1}}), 1
+        saved(tmp_path, chain(set_step("note", n=2)), {"expect": {"n": 1}}), 1
     )
 
 
-def test_the_vault_confirms_only_whole_values_and_only_to_who_may_set_them(desk: Desk) -> None:
+def test_the_vault_confirms_only_whole_values_and_only_to_callers_who_may_set_them(
+    desk: PublishingNode,
+) -> None:
     fields = {"base_url": "https://example.com", "token": "staple and more"}
     desk.client.connections.set("crm", fields, type="http")
     found = desk.client.templates.find_secrets([PLAIN[:-1], f"a {PLAIN}", "staple and more"])["found"]
@@ -260,7 +264,7 @@ def test_the_vault_confirms_only_whole_values_and_only_to_who_may_set_them(desk:
         assert refusal.value.status == 403
 
 
-def test_a_rule_that_keeps_somebody_from_a_secret_keeps_them_from_guessing_it(desk: Desk) -> None:
+def test_a_policy_that_denies_a_secret_also_prevents_guessing_it(desk: PublishingNode) -> None:
     rule = (
         '@id("not-that") forbid (principal, action == Action::"workflows:write", resource == Secret::"KEPT");'
     )
@@ -272,7 +276,7 @@ def test_a_rule_that_keeps_somebody_from_a_secret_keeps_them_from_guessing_it(de
     assert ([each["name"] for each in answer["found"]], answer["passed_over"]) == (["OPEN"], 1)
 
 
-def test_a_short_secret_is_confirmed_only_to_an_admin(desk: Desk) -> None:
+def test_a_short_secret_is_confirmed_only_to_an_admin(desk: PublishingNode) -> None:
     guesses = [" ".join(map(str, range(482_000, 483_000))), "Bearer sunshine12", PLAIN]
     with SyncClient(desk.process.address, token=desk.token("admin", "short")) as client:
         for name, value in {"PIN": "482913", "HEADER": guesses[1], "LONG": PLAIN}.items():
@@ -288,20 +292,20 @@ def test_a_short_secret_is_confirmed_only_to_an_admin(desk: Desk) -> None:
 
 
 def test_another_workflow_of_the_same_name_replaces_a_template_only_by_name(
-    desk: Desk, tmp_path: Path
+    desk: PublishingNode, tmp_path: Path
 ) -> None:
-    desk.says(saved(tmp_path, chain(setting("first", n=1))) + f" --sign {desk.key.path}")
+    desk.says(saved(tmp_path, chain(set_step("first", n=1))) + f" --sign {desk.key.path}")
     before = contents(tmp_path / "flows")
-    publish = saved(tmp_path, chain(setting("second", n=2)))
+    publish = saved(tmp_path, chain(set_step("second", n=2)))
     assert desk.says(publish, 1) == transcribed("flow")
-    told = desk.says(f"{publish} --name flow --dry-run")
-    assert told == transcribed(tmp_path, "/flows/flow/workflow.json")
+    output = desk.says(f"{publish} --name flow --dry-run")
+    assert output == transcribed(tmp_path, "/flows/flow/workflow.json")
     assert contents(tmp_path / "flows") == before
     desk.says(f"{publish} --name flow")
     assert read(tmp_path / "flows/flow/workflow.json")["nodes"][0]["id"] == "second"
 
 
-def test_at_a_terminal_a_person_renames_declines_and_agrees(desk: Desk, tmp_path: Path) -> None:
+def test_the_prompts_let_a_user_rename_decline_and_confirm(desk: PublishingNode, tmp_path: Path) -> None:
     fields = {"connection": "prod-eu", "bucket": "acme-books", "key": "2026/ledger.csv"}
     publish = saved(tmp_path, chain({"id": "get", "type": "s3.get", "data": fields}), {"results": {"get": 1}})
     desk.talks(publish, ("[s3]", "storage"), ("[bucket]", "-"), ("[file]", ""), ("Write this", "y"))
@@ -313,8 +317,8 @@ def test_at_a_terminal_a_person_renames_declines_and_agrees(desk: Desk, tmp_path
     assert list(read(tmp_path / "flows/flow/template.json")["parameters"]) == ["storage", "file"]
 
 
-def test_the_folder_is_as_it_was_when_signing_fails(desk: Desk, tmp_path: Path) -> None:
-    publish = saved(tmp_path, chain(setting("note", text="Acme 10.2.0.1")))
+def test_the_folder_is_as_it_was_when_signing_fails(desk: PublishingNode, tmp_path: Path) -> None:
+    publish = saved(tmp_path, chain(set_step("note", text="Acme 10.2.0.1")))
     publish += f" --allow 10.2.0.1 {shlex.quote('a version')}"
     assert desk.says(publish) == transcribed("(a version)")
     before = contents(tmp_path)
@@ -324,7 +328,7 @@ def test_the_folder_is_as_it_was_when_signing_fails(desk: Desk, tmp_path: Path) 
     assert not (tmp_path / "flows/other").exists()
 
 
-def test_one_value_is_one_parameter_and_code_is_none() -> None:
+def test_equal_values_share_a_parameter_and_code_never_becomes_one() -> None:
     steps = [
         {"id": "a", "type": "postgres.query", "data": {"connection": "live", "sql": "https://x.corp"}},
         {"id": "b", "type": "postgres.query", "data": {"connection": "live"}, "policy": {"queue": "dmz"}},

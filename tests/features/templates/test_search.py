@@ -59,7 +59,7 @@ def names(text: str = "", **more: Any) -> list[str]:
 @pytest.mark.parametrize(
     "text", ["new rows spreadsheet", "NEW row to the sheets", "new rows spreads", "exc", "sql"]
 )
-def test_plurals_synonyms_and_beginnings_find_it(text: str):
+def test_plurals_synonyms_and_prefixes_match(text: str):
     assert names(text) == ["weekly"]
     assert not page(text)["partial"]
 
@@ -72,7 +72,7 @@ def test_the_title_counts_for_more_than_the_description_and_withdrawn_ones_come_
     assert names("order") == ["weekly", "caller", "archive"]
 
 
-def test_where_none_has_all_words_those_with_the_most_are_shown_and_that_is_said():
+def test_without_a_full_match_the_best_matches_are_shown_as_partial():
     assert names("new excel zebra") == ["weekly", "staff"]
     assert page("new excel zebra")["partial"]
     assert (page("zebra")["total"], page("zebra")["partial"]) == (0, False)
@@ -111,7 +111,7 @@ def test_a_template_is_ready_with_its_packages_and_connections_and_those_of_what
     )
 
 
-def test_every_built_in_template_is_taken_and_a_spreadsheet_finds_the_one_about_excel():
+def test_all_built_in_templates_load_and_spreadsheet_finds_the_excel_template():
     built_in = opened("built-in", built_in_files())
     assert built_in.manifest.contents.left_out == {}
     assert (

@@ -12,11 +12,11 @@ from node.features.templates.format.origin import OriginInvalid, instantiate_tem
 from node.features.templates.format.parameters import AnswersInvalid
 from node.features.templates.instantiation.verdicts import MergeVerdict, check_merged_workflow
 from node.language.versions.layout import as_json
-from tests.features.templates.to_be_used import (
+from tests.features.templates.example_templates import (
     Folder,
     chain,
     greeting,
-    setting,
+    set_step,
     step_of,
     template_of,
     values_of,
@@ -39,7 +39,7 @@ def edges(workflow: Any) -> set[str]:
     return {f"{each['source']}>{each['target']}" for each in workflow["edges"]}
 
 
-def test_changes_that_do_not_touch_are_combined_and_answers_stay() -> None:
+def test_independent_changes_are_merged_and_parameter_values_stay() -> None:
     mine, now = made(word="Hi"), greeting()
     values_of(mine, "words")["unit"] = "t"
     values_of(now["workflow.json"], "words").update(word="Good day", mark="?")
@@ -52,7 +52,7 @@ def test_changes_that_do_not_touch_are_combined_and_answers_stay() -> None:
 
 
 @pytest.mark.parametrize(("side", "mark"), [(None, "."), ("mine", "."), ("template", "?")])
-def test_where_both_have_changed_a_field_a_person_chooses(side: str | None, mark: str) -> None:
+def test_the_user_resolves_a_field_that_both_sides_changed(side: str | None, mark: str) -> None:
     mine, now = made(), greeting()
     values_of(mine, "words").update(mark=".", unit="t")
     values_of(now["workflow.json"], "words")["mark"] = "?"
@@ -62,15 +62,13 @@ def test_where_both_have_changed_a_field_a_person_chooses(side: str | None, mark
 
 
 def three(**middle: Any) -> Folder:
-    steps = [setting("a"), *([setting("b", **middle)] if middle else []), setting("c")]
+    steps = [set_step("a"), *([set_step("b", **middle)] if middle else []), set_step("c")]
     return {"workflow.json": chain(*steps), "template.json": {"title": "Three"}}
 
 
 @pytest.mark.parametrize("side", ["mine", "template"])
 @pytest.mark.parametrize("remover", ["mine", "template"])
-def test_a_step_that_one_removes_and_the_other_changes_goes_or_stays_with_its_edges(
-    remover: str, side: str
-) -> None:
+def test_a_step_in_a_remove_and_edit_conflict_is_resolved_with_its_edges(remover: str, side: str) -> None:
     own, now = (three(), three(x=2)) if remover == "mine" else (three(x=2), three())
     found, workflow = update(made(three(x=1)) | own["workflow.json"], now, {"*": side})
     assert [each.key for each in found.conflicts] == ["b"]
@@ -85,7 +83,7 @@ def test_a_choice_for_no_conflict_is_refused() -> None:
         update(made(), greeting(), {"words": "mine"})
 
 
-def test_new_parameters_are_told_and_the_answer_to_a_vanished_one_stays() -> None:
+def test_new_parameters_are_reported_and_the_value_of_a_removed_one_stays() -> None:
     now = greeting()
     parameters = now["template.json"]["parameters"]
     del parameters["word"]
@@ -119,7 +117,7 @@ def verdict(mine: Any, now: Folder, **results: Any) -> MergeVerdict:
     return check_merged_workflow(template_of(now), found.plain, workflow, results)["ann"]
 
 
-def test_what_answers_change_in_a_result_passes_and_what_a_person_breaks_does_not() -> None:
+def test_samples_tolerate_parameter_values_but_not_breaking_edits() -> None:
     mine = made(word="Hi")
     assert verdict(mine, greeting()).passed
     values_of(mine, "words")["mark"] = "."
@@ -132,7 +130,7 @@ def test_a_template_that_fails_its_own_sample_does_not_pass() -> None:
     assert not verdict(made(word="Hi"), now).passed
 
 
-def test_an_own_step_with_an_effect_is_named_until_it_has_a_result() -> None:
+def test_an_added_step_with_an_effect_is_reported_until_it_has_a_mock_result() -> None:
     mine = made()
     mine["nodes"].append(
         {"id": "tell", "type": "http", "data": {"url": "https://example.com", "method": "POST"}}

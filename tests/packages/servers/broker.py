@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from tests.packages.servers.certificates import certificates
-from tests.postgres import lasting_port
+from tests.support.servers.postgres import non_ephemeral_port
 from tests.waiting import wait_for_process
 
 READY_TIMEOUT_S = 240.0
@@ -91,5 +91,5 @@ def _kill(process: subprocess.Popen[bytes]) -> None:
 def _free_ports(count: int) -> list[int]:
     found: set[int] = set()
     while len(found) < count:
-        found.add(lasting_port())
+        found.add(non_ephemeral_port())
     return list(found)

@@ -24,13 +24,13 @@ ACCOUNT = pwd.getpwnam("nobody") if os.geteuid() == 0 else pwd.getpwuid(os.geteu
 
 
 def free_ports(count: int) -> list[int]:
-    with ExitStack() as held:
+    with ExitStack() as stack:
         return [
-            held.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)
+            stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)
         ]
 
 
-def handed_over(folder: Path) -> dict[str, Any]:
+def chown_to_account(folder: Path) -> dict[str, Any]:
     """Gives the folder to ACCOUNT, and says how to run a program as that."""
     if os.geteuid() != 0:
         return {}

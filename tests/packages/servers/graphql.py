@@ -10,7 +10,7 @@ import jwt
 import psycopg
 
 from tests.packages.servers.daemons import TOOLS, daemon, free_ports
-from tests.postgres import postgres
+from tests.support.servers.postgres import postgres
 
 POSTGRAPHILE = TOOLS / "graphql/node_modules/postgraphile/cli.js"
 _SECRET = "signs-the-tokens-of-the-test-and-no-others"

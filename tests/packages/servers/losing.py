@@ -10,7 +10,7 @@ from typing import Literal
 
 
 @dataclass
-class Losing:
+class LossyProxy:
     """The answer to the first request that has `word` is lost. `then` that connection is cut, all are refused from
     then on, or it hangs."""
 
@@ -21,26 +21,26 @@ class Losing:
 
 
 @asynccontextmanager
-async def losing(
+async def lossy_proxy(
     port: int, word: bytes, then: Literal["cut", "refuse", "hang"] = "cut"
-) -> AsyncIterator[Losing]:
-    way, running = Losing(word, then), []
+) -> AsyncIterator[LossyProxy]:
+    proxy, running = LossyProxy(word, then), []
 
     async def carry(source: asyncio.StreamReader, to: asyncio.StreamWriter, seen: list[object]) -> None:
         with closing(to), suppress(OSError):
             while data := await source.read(1 << 16):
                 if seen and seen[0] is not source:
-                    way.lost.set()
-                    if way.then == "hang":
+                    proxy.lost.set()
+                    if proxy.then == "hang":
                         continue
                     return
-                if word in data and not way.lost.is_set():
+                if word in data and not proxy.lost.is_set():
                     seen.append(source)
                 to.write(data)
 
     async def serve(asked: asyncio.StreamReader, back: asyncio.StreamWriter) -> None:
         with closing(back):
-            if way.then != "refuse" or not way.lost.is_set():
+            if proxy.then != "refuse" or not proxy.lost.is_set():
                 answered, on = await asyncio.open_connection("127.0.0.1", port)
                 seen: list[object] = []
                 with closing(on):
@@ -49,9 +49,9 @@ async def losing(
     server = await asyncio.start_server(
         lambda *ends: running.append(asyncio.create_task(serve(*ends))), "127.0.0.1", 0
     )
-    way.port = server.sockets[0].getsockname()[1]
+    proxy.port = server.sockets[0].getsockname()[1]
     try:
-        yield way
+        yield proxy
     finally:
         server.close()
         for task in running:

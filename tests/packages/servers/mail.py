@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from tests.packages.servers.certificates import certificates
-from tests.packages.servers.daemons import ACCOUNT, DEBIAN, daemon, free_ports, handed_over
+from tests.packages.servers.daemons import ACCOUNT, DEBIAN, chown_to_account, daemon, free_ports
 
 MAILPIT = shutil.which("mailpit")
 DOVECOT = DEBIAN / "usr/sbin/dovecot"
@@ -88,7 +88,7 @@ def dovecot() -> Iterator[Dovecot]:
             "DOVECOT_HOSTDOMAIN": "localhost",
         }
         env["DOVECOT_PRESERVE_ENVS"] = " ".join(env)
-        with daemon(command, ports, cwd=folder, env=env, **handed_over(folder)):
+        with daemon(command, ports, cwd=folder, env=env, **chown_to_account(folder)):
             fields = {"host": "127.0.0.1", "port": port, "user": USER, "password": PASSWORD, "ca": made.ca}
             yield Dovecot(fields, plain_port, folder / "mail")
 

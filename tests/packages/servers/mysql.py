@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.packages.servers.certificates import certificates
-from tests.postgres import lasting_port
+from tests.support.servers.postgres import non_ephemeral_port
 from tests.waiting import wait_for_process
 
 MARIADB = shutil.which("mariadbd") or shutil.which("mariadbd", path="/usr/sbin")
@@ -24,7 +24,7 @@ class Mariadb:
     database = "shop"
 
     def __init__(self, folder: Path) -> None:
-        self.port = lasting_port()
+        self.port = non_ephemeral_port()
         made = certificates(("127.0.0.1",))
         made.write(folder)
         self.ca, self._folder = made.ca, folder

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.packages.servers.daemons import DEBIAN, daemon, free_ports, handed_over
-from tests.postgres import Postgres
+from tests.packages.servers.daemons import DEBIAN, chown_to_account, daemon, free_ports
+from tests.support.servers.postgres import Postgres
 
 PGBOUNCER = DEBIAN / "usr/sbin/pgbouncer"
 
@@ -35,5 +35,5 @@ def pgbouncer(server: Postgres, pool_mode: str) -> Iterator[int]:
             f"auth_type = scram-sha-256\nauth_file = users\npool_mode = {pool_mode}\nserver_round_robin = 1\n"
         )
         command = [folder / "pgbouncer", "settings.ini"]
-        with daemon(command, [port], cwd=folder, env={"LD_LIBRARY_PATH": name}, **handed_over(folder)):
+        with daemon(command, [port], cwd=folder, env={"LD_LIBRARY_PATH": name}, **chown_to_account(folder)):
             yield port

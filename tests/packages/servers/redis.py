@@ -20,8 +20,8 @@ class Valkey(Broker):
     def _prepare(self) -> list[str]:
         tls = [f"tls-port {self.tls_port}", "tls-cert-file certificate.pem", "tls-key-file key.pem"]
         user = f"user {self.user} on >{self.password} ~* &* +@all"
-        kept = ["appendonly yes", "appendfsync no", "repl-diskless-sync-delay 0"]
-        return self._configured(*tls, "tls-auth-clients no", user, *kept)
+        persistence = ["appendonly yes", "appendfsync no", "repl-diskless-sync-delay 0"]
+        return self._configured(*tls, "tls-auth-clients no", user, *persistence)
 
     def _configured(self, *lines: str) -> list[str]:
         file = self.folder / "valkey.conf"

@@ -13,7 +13,7 @@ from aiohttp import web
 
 
 @dataclass
-class Scripted:
+class ScriptedServer:
     status: int | None  # None: it hangs up
     body: Any
     headers: dict[str, str] = field(default_factory=dict)
@@ -43,8 +43,8 @@ class Scripted:
 @asynccontextmanager
 async def scripted(
     status: int | None = 200, body: Any = "ok", tls: ssl.SSLContext | None = None
-) -> AsyncIterator[Scripted]:
-    script = Scripted(status, body)
+) -> AsyncIterator[ScriptedServer]:
+    script = ScriptedServer(status, body)
     runner = web.ServerRunner(web.Server(script.answer))
     await runner.setup()
     try:

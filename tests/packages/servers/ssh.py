@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import asyncssh
 import bcrypt
 
-from tests.packages.servers.daemons import ACCOUNT, DEBIAN, daemon, free_ports, handed_over
+from tests.packages.servers.daemons import ACCOUNT, DEBIAN, chown_to_account, daemon, free_ports
 
 SSHD = DEBIAN / "usr/sbin/sshd"
 
@@ -62,7 +62,11 @@ def openssh(sftp_options: str = "") -> Iterator[OpenSsh]:
             "NSS_WRAPPER_GROUP": f"{folder}/group",
         }
         with daemon(
-            [folder / "sshd", "-Def", folder / "config"], [port], env=env, cwd=folder, **handed_over(folder)
+            [folder / "sshd", "-Def", folder / "config"],
+            [port],
+            env=env,
+            cwd=folder,
+            **chown_to_account(folder),
         ):
             fields = {"host": "127.0.0.1", "port": port, "user": "ada", "password": password}
             yield OpenSsh(

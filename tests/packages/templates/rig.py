@@ -30,19 +30,23 @@ from node.features.templates.format.requirements import (
     workflow_requirements,
 )
 from node.identity.master_keys import new_key_text
-from tests.built_in import built_in
-from tests.cluster_process import running_cluster
-from tests.packages.folders import wheels_of
 from tests.packages.templates.servers import Servers
 from tests.packages.templates.shapes import difference, values_of
-from tests.s3_store import ACCESS_KEY, SECRET_KEY, signed
+from tests.packages.wheel_folders import wheels_of
+from tests.support.nodes.cluster_process import running_cluster
+from tests.support.samples.built_in_templates import built_in
+from tests.support.servers.s3_store import ACCESS_KEY, SECRET_KEY, presigned_url
 from tests.waiting import eventually
 from thaiyyal import WaitTimeout
 from thaiyyal.client import Execution, SyncClient
 
 WAIT_S = 90.0
 _SQL = re.compile(r"```sql\n(.*?)```", re.DOTALL)
-_OF_PEOPLE = ("approval", "wait_signal", "cache")  # whose entries in a sample are not what a server gives
+_UNCHECKED_STEP_TYPES = (
+    "approval",
+    "wait_signal",
+    "cache",
+)  # whose entries in a sample are not what a server gives
 
 
 class Rig:
@@ -104,7 +108,7 @@ def _needs(name: str) -> WorkflowRequirements:
     return workflow_requirements(built_in(name).workflow, built_in(name).about.schedule)
 
 
-class Used:
+class DeployedTemplate:
     """One template on the node. Each parameter that names a connection gets one of its own, `TEMPLATE-PARAMETER`.
 
     | type | leads to |
@@ -132,7 +136,7 @@ class Used:
         for adding in self.rig.add(needs.packages):
             adding.result()
         for child in needs.workflows:
-            Used(self.rig, child).use()
+            DeployedTemplate(self.rig, child).use()
         parameters = parameters_of(self.template)
         for each in parameters:
             if each.connection and each.name not in self._connections:
@@ -279,7 +283,7 @@ class Used:
         wrong = []
         for name, sample in self.template.samples.items():
             for step, entry in sample.get("results", {}).items():
-                if types[step] in _OF_PEOPLE:
+                if types[step] in _UNCHECKED_STEP_TYPES:
                     continue
                 if step not in ended:
                     wrong.append(f"{name}: no run has completed the step {step}")
@@ -320,7 +324,7 @@ class Used:
                 login = self._login(name)
                 return {"database": login.pop("dbname"), **login, "tls": "off"}
             case "s3":
-                urlopen(Request(signed("PUT", self.servers["s3"], name), method="PUT")).close()
+                urlopen(Request(presigned_url("PUT", self.servers["s3"], name), method="PUT")).close()
                 return {
                     "url": self.servers["s3"],
                     "bucket": name,

@@ -18,8 +18,8 @@ from tests.packages.servers.graphql import POSTGRAPHILE, postgraphile
 from tests.packages.servers.llm import LLAMA, llama
 from tests.packages.servers.redis import VALKEY, Valkey
 from tests.packages.servers.ssh import SSHD, openssh
-from tests.postgres import POSTGRES, postgres
-from tests.s3_store import WEED, s3_store
+from tests.support.servers.postgres import POSTGRES, postgres
+from tests.support.servers.s3_store import WEED, s3_store
 
 _CRM = """
 create table contacts (

@@ -10,15 +10,15 @@ _FREE = ("headers", "metadata")  # objects whose keys are data
 
 def values_of(entry: Any, depth: int) -> Iterator[Any]:
     """The results in an entry of a sample, for a step within `depth` loops. Failures are none."""
-    marked = entry if isinstance(entry, dict) else {}
+    directives = entry if isinstance(entry, dict) else {}
     if depth and entry is not None:
-        for each in [marked["$each"]] if marked else entry:
+        for each in [directives["$each"]] if directives else entry:
             yield from values_of(each, depth - 1)
-    elif "$attempts" in marked:
-        for each in marked["$attempts"]:
+    elif "$attempts" in directives:
+        for each in directives["$attempts"]:
             yield from values_of(each, 0)
-    elif entry is not None and not marked.keys() & {"$error", "$timeout"}:
-        yield marked.get("$value", entry)
+    elif entry is not None and not directives.keys() & {"$error", "$timeout"}:
+        yield directives.get("$value", entry)
 
 
 def difference(sampled: Any, real: Any, place: str = "result") -> str:

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.built_in import NAMES
-from tests.packages.templates.rig import Used, running_rig
+from tests.packages.templates.rig import DeployedTemplate, running_rig
 from tests.packages.templates.runs import all_runs
 from tests.packages.templates.shapes import difference, values_of
+from tests.support.samples.built_in_templates import NAMES
 
 RUNS = all_runs()
 
@@ -29,7 +29,7 @@ def test_every_template_has_a_run():
 
 @pytest.mark.parametrize("name", [name for name in NAMES if name in RUNS])
 def test_it_works(rig, name):
-    used = Used(rig, name)
+    used = DeployedTemplate(rig, name)
     for run in RUNS[name]:
         run(used)
     used.close()
@@ -51,7 +51,7 @@ def test_it_works(rig, name):
         ([1], [], "result is empty, and so does not show what its elements are"),
     ],
 )
-def test_a_sample_of_another_shape_is_told(sampled, real, told):
+def test_a_sample_with_a_different_shape_is_reported(sampled, real, told):
     assert difference(sampled, real) == told
 
 

@@ -10,8 +10,8 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from tests.ledger import Behaviour
 from tests.process.order_scenario.workflows import FEE
+from tests.support.servers.ledger import Behaviour
 from tests.waiting import eventually
 from thaiyyal.client import SyncClient
 

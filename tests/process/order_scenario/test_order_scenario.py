@@ -4,13 +4,13 @@ from datetime import UTC, datetime
 
 import pytest
 
-from tests.cluster_process import Cluster, running_cluster
-from tests.ledger import Behaviour, ledger
-from tests.marked import node_options
-from tests.node_process import run_cli
 from tests.process.order_scenario import workflows
 from tests.process.order_scenario.shop import Shop
 from tests.process.order_scenario.workflows import FEE, SHIPPING
+from tests.support.nodes.cluster_process import Cluster, running_cluster
+from tests.support.nodes.node_process import run_cli
+from tests.support.rigs.classified_data import node_options
+from tests.support.servers.ledger import Behaviour, ledger
 from tests.waiting import eventually
 from thaiyyal import ApiError
 

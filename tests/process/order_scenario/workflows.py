@@ -2,7 +2,7 @@
 
 from decimal import Decimal
 
-from tests.marked import flow, step
+from tests.support.rigs.classified_data import flow, step
 
 SHIPPING = 5
 APPROVAL_THRESHOLD = 1000

@@ -237,7 +237,7 @@ EXAMPLES = 40 if os.environ.get("THAIYYAL_SOAK") else 15  # each takes a second 
 @example(voters=3, first=3, events=[("drain", "c", 2), ("drain", "a", 0), ("drain", "b", 0)])
 @example(voters=5, first=5, events=[("drain", "e", 2), *[("drain", name, 0) for name in "abcd"]])
 @given(voters=st.sampled_from([1, 3, 3, 5]), first=st.sampled_from([1, 2, 3, 3, 4, 5, 6, 7]), events=story)
-def test_it_stays_above_quorum_and_comes_to_rest_where_it_should(
+def test_the_cluster_keeps_its_quorum_and_converges_to_the_expected_voters(
     round_: int, voters: int, first: int, events: list[tuple[str, str, int]]
 ) -> None:
     live_through(voters, first, events)
@@ -285,9 +285,7 @@ def live_through(voters: int, first: int, events: list[tuple[str, str, int]]) ->
     downs=st.lists(st.tuples(st.integers(1, 9), st.integers(1, 25)), min_size=10, max_size=10),
     name=st.sampled_from("bcd"),
 )
-def test_a_node_that_comes_and_goes_does_not_make_the_votes_come_and_go(
-    downs: list[tuple[int, int]], name: str
-) -> None:
+def test_a_flapping_node_does_not_change_the_voters(downs: list[tuple[int, int]], name: str) -> None:
     """Restarts shorter than `replace_after_s`: the voters stay as they are, whoever restarts."""
     world = World(3)
     for other in "bcd":

@@ -68,7 +68,7 @@ PLANS: Final = (
 )
 
 
-class Anything:
+class CommandGenerator:
     """Commands that may fit: names and times from small sets, so that they meet."""
 
     def __init__(self, rng: Random) -> None:
@@ -210,8 +210,8 @@ def contents(state: State) -> list[Any]:
 
 @given(st.randoms(use_true_random=False))
 @settings(max_examples=examples(40), deadline=None)
-def test_a_flush_that_began_at_any_moment_gives_the_state_of_that_moment(rng: Random) -> None:
-    world = Anything(rng)
+def test_a_flush_stores_the_state_as_it_was_when_the_flush_started(rng: Random) -> None:
+    world = CommandGenerator(rng)
     ended: list[FinishedExecution] = []
     accepted = 0
     with tempfile.TemporaryDirectory(dir="/dev/shm" if Path("/dev/shm").exists() else None) as directory:

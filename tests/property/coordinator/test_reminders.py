@@ -43,7 +43,7 @@ def plans(draw):
     return replace(make_plan(segments), step_types=tuple(types))
 
 
-class Asking(Driver):
+class ApprovalDriver(Driver):
     """Its approvals ask, and are reminded of and talked about more often than anything else happens."""
 
     def __init__(self, plan, script: bytes) -> None:
@@ -109,7 +109,7 @@ class Asking(Driver):
 @given(plans(), st.binary(min_size=100, max_size=400))
 @settings(max_examples=examples(100), deadline=None)
 def test_whatever_reminders_do_every_execution_ends_and_replicas_agree(plan, script):
-    driver = Asking(plan, script)
+    driver = ApprovalDriver(plan, script)
     driver.start()
     while driver.script:
         driver.act()

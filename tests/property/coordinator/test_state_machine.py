@@ -300,7 +300,7 @@ class Driver:
             self.machine.do(c.TimerFired(*key), after=wait + 0.001)
 
 
-def test_a_keyed_signal_that_comes_during_a_flush_is_not_taken_for_one_that_the_store_has():
+def test_a_keyed_signal_that_arrives_during_a_flush_is_not_part_of_that_flush():
     plan = make_plan([Seg(effect="wait"), Seg(effect="pure")], name="two")
     machine = Machine(plan)
     machine.do(start(plan, "x"))
@@ -354,7 +354,7 @@ def test_replaying_the_log_gives_an_equal_state(plan, script):
     plans(), st.binary(min_size=20, max_size=300), st.lists(st.integers(0, 60), max_size=4), st.integers(0, 5)
 )
 @settings(max_examples=examples(60), deadline=None)
-def test_what_the_store_holds_and_the_tail_of_the_log_give_an_equal_state(plan, script, flushes, slice_size):
+def test_the_store_plus_the_tail_of_the_log_give_an_equal_state(plan, script, flushes, slice_size):
     """Flushes begin at some entries and are encoded in slices while further entries are applied."""
     driver = Driver(plan, script)
     driver.start()

@@ -67,7 +67,7 @@ def valid(rng: random.Random) -> list[object]:
     ]
 
 
-def beliefs(gossip: Gossip) -> object:
+def member_view(gossip: Gossip) -> object:
     return list(gossip.members())
 
 
@@ -77,20 +77,20 @@ def dropped(gossip: Gossip) -> int:
 
 async def test_random_bytes_change_nothing_and_are_counted(member: Gossip) -> None:
     rng = random.Random(1)
-    before, sent = beliefs(member), member.stats().sent
+    before, sent = member_view(member), member.stats().sent
     for _ in range(PACKETS):
         member.on_datagram(rng.randbytes(rng.choice([0, 1, 2, 22, 39, 40, 300, 1_400, 1_401])), SOURCE)
-    assert beliefs(member) == before
+    assert member_view(member) == before
     assert member.stats().sent == sent, "not even an answer"
     assert member.stats().received == dropped(member) == PACKETS
 
 
 async def test_mutated_packets_change_nothing_and_are_counted(member: Gossip) -> None:
     rng = random.Random(2)
-    before, sent = beliefs(member), member.stats().sent
-    sealer = stranger()
+    before, sent = member_view(member), member.stats().sent
+    cipher = stranger()
     for _ in range(PACKETS):
-        packet = bytearray(sealer.encrypt(encode_datagram(valid(rng))))  # type: ignore[arg-type]
+        packet = bytearray(cipher.encrypt(encode_datagram(valid(rng))))  # type: ignore[arg-type]
         match rng.randrange(4):
             case 0:
                 packet[rng.randrange(len(packet))] ^= 1 << rng.randrange(8)
@@ -102,7 +102,7 @@ async def test_mutated_packets_change_nothing_and_are_counted(member: Gossip) ->
                 start = rng.randrange(len(packet))
                 packet[start : start + 20] = rng.randbytes(21)
         member.on_datagram(bytes(packet), SOURCE)
-    assert beliefs(member) == before
+    assert member_view(member) == before
     assert member.stats().sent == sent
     assert dropped(member) == PACKETS
 
@@ -112,37 +112,37 @@ async def test_foreign_clusters_change_nothing_and_are_counted_apart(
     member: Gossip, key: bytes, cluster: str, reason: str
 ) -> None:
     rng = random.Random(3)
-    before = beliefs(member)
-    sealer = stranger(key, cluster)
+    before = member_view(member)
+    cipher = stranger(key, cluster)
     for _ in range(100):
-        member.on_datagram(sealer.encrypt(encode_datagram(valid(rng))), SOURCE)  # type: ignore[arg-type]
-    assert beliefs(member) == before
+        member.on_datagram(cipher.encrypt(encode_datagram(valid(rng))), SOURCE)  # type: ignore[arg-type]
+    assert member_view(member) == before
     assert member.stats().dropped[reason] == 100
 
 
 async def test_replays_change_nothing_and_are_counted(member: Gossip) -> None:
     packet = stranger().encrypt(encode_datagram([Alive(NodeId("n2"), 3, SOURCE, b"", 1)]))
     member.on_datagram(packet, SOURCE)
-    before = beliefs(member)
+    before = member_view(member)
     for _ in range(100):
         member.on_datagram(packet, SOURCE)
-    assert beliefs(member) == before
+    assert member_view(member) == before
     assert member.stats().dropped["replayed"] == 100
 
 
-async def test_strangers_on_the_stream_get_no_answer(member: Gossip) -> None:
+async def test_stream_connections_without_the_key_get_no_response(member: Gossip) -> None:
     rng = random.Random(4)
-    before = beliefs(member)
-    for sealed in (False, True):
+    before = member_view(member)
+    for is_encrypted in (False, True):
         body = rng.randbytes(200)
-        if sealed:
+        if is_encrypted:
             body = stranger(b"x" * 32).encrypt(body)
         reader, writer = await asyncio.open_connection(*member.address)
         writer.write(len(body).to_bytes(4, "big") + body)
         assert await reader.read() == b""
         writer.close()
         await writer.wait_closed()
-    assert beliefs(member) == before
+    assert member_view(member) == before
     assert dropped(member) == 2
 
 
@@ -154,21 +154,21 @@ async def test_a_stream_that_announces_too_much_is_closed(member: Gossip) -> Non
     await writer.wait_closed()
 
 
-async def test_sealed_nonsense_is_malformed_and_changes_nothing(member: Gossip) -> None:
+async def test_encrypted_nonsense_is_malformed_and_changes_nothing(member: Gossip) -> None:
     rng = random.Random(5)
-    before = beliefs(member)
-    sealer = stranger()
+    before = member_view(member)
+    cipher = stranger()
     for _ in range(PACKETS):
         plain = msgspec.msgpack.encode(_nonsense(rng, 3)) if rng.random() < 0.5 else rng.randbytes(30)
-        member.on_datagram(sealer.encrypt(plain), SOURCE)
-    assert beliefs(member) == before
+        member.on_datagram(cipher.encrypt(plain), SOURCE)
+    assert member_view(member) == before
 
 
-async def test_sealed_claims_of_a_faulty_member_never_raise(member: Gossip) -> None:
+async def test_encrypted_claims_of_a_faulty_member_never_raise(member: Gossip) -> None:
     rng = random.Random(6)
-    sealer = stranger()
+    cipher = stranger()
     for _ in range(PACKETS):
-        member.on_datagram(sealer.encrypt(encode_datagram(valid(rng))), SOURCE)  # type: ignore[arg-type]
+        member.on_datagram(cipher.encrypt(encode_datagram(valid(rng))), SOURCE)  # type: ignore[arg-type]
     assert member.status().phase == "member"
     member._running().check_invariants()
     me = member.get("n1")

@@ -309,7 +309,7 @@ claims: st.SearchStrategy[Update] = st.one_of(
 
 
 @given(heard=st.lists(claims, max_size=8), order=st.randoms(use_true_random=False), again=st.booleans())
-def test_what_is_believed_does_not_depend_on_the_order_of_hearing(
+def test_the_membership_view_does_not_depend_on_the_order_of_updates(
     heard: list[Update], order: random.Random, again: bool
 ) -> None:
     """Views are joins of a semilattice: that is why they converge."""
@@ -342,7 +342,7 @@ updates_of_anyone = st.one_of(
     acts=st.lists(st.one_of(updates_of_anyone, st.integers(0, 700)), max_size=60),
     limit=st.integers(1, 5),
 )
-def test_the_queue_is_the_naive_one(acts: list[Update | int], limit: int) -> None:
+def test_the_broadcast_queue_matches_a_naive_model(acts: list[Update | int], limit: int) -> None:
     """Against a list that is sorted anew for each packet."""
     queue = BroadcastQueue(10)
     naive: list[tuple[int, int, Update]] = []

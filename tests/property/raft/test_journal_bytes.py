@@ -24,14 +24,14 @@ def entry(index: int, term: int, size: int) -> Entry:
     return Entry(index, term, index % 3, bytes(rng.randrange(1, 256) for _ in range(size)))
 
 
-def opened(disk: SimulatedDisk) -> FileJournal:
+def open_journal(disk: SimulatedDisk) -> FileJournal:
     return FileJournal.open("/j", files=disk, settings=SETTINGS)
 
 
-def written(batches: list[list[Entry]]) -> tuple[SimulatedDisk, list[int]]:
+def write_journal(batches: list[list[Entry]]) -> tuple[SimulatedDisk, list[int]]:
     """A journal with these batches, one sync each; and where each entry's frame ends."""
     disk = SimulatedDisk()
-    journal = opened(disk)
+    journal = open_journal(disk)
     journal.set_term_vote(2, "n2")
     ends = []
     for batch in batches:
@@ -52,7 +52,7 @@ def with_content(content: bytes) -> SimulatedDisk:
     return disk
 
 
-def found(journal: FileJournal) -> list[Entry]:
+def read_entries(journal: FileJournal) -> list[Entry]:
     if journal.last_index == 0:
         return []
     return journal.entries(1, journal.last_index, 1 << 30)
@@ -68,38 +68,38 @@ ALL = [held for batch in BATCHES for held in batch]
 
 @pytest.mark.parametrize("short_file", [False, True], ids=["zeros behind the cut", "file ends at the cut"])
 def test_a_cut_at_every_byte_of_the_last_frames_leaves_the_exact_prefix(short_file: bool) -> None:
-    disk, ends = written(BATCHES)
+    disk, ends = write_journal(BATCHES)
     whole = bytes(disk.content(SEGMENT))
     for cut in range(HEAD_BYTES, ends[-1] + 1):
         content = whole[:cut] if short_file else whole[:cut].ljust(len(whole), b"\0")
         torn = with_content(content)
-        journal = opened(torn)
+        journal = open_journal(torn)
         survivors = [held for held, end in zip(ALL, ends, strict=True) if end <= cut]
-        assert found(journal) == survivors, cut
+        assert read_entries(journal) == survivors, cut
         # It goes on from there, and what was torn never comes back.
         following = entry(len(survivors) + 1, 3, 5)
         journal.append([following])
         journal.sync()
         journal.close()
-        journal = opened(torn)
-        assert found(journal) == [*survivors, following], cut
+        journal = open_journal(torn)
+        assert read_entries(journal) == [*survivors, following], cut
         journal.close()
 
 
-def test_every_flipped_bit_within_what_was_acknowledged_is_damage() -> None:
-    disk, ends = written(BATCHES)
+def test_every_flipped_bit_in_acknowledged_data_is_damage() -> None:
+    disk, ends = write_journal(BATCHES)
     whole = bytes(disk.content(SEGMENT))
     for position in range(ends[-1]):
         for bit in range(8):
             content = bytearray(whole)
             content[position] ^= 1 << bit
             with pytest.raises(JournalDamaged, match=SEGMENT):
-                opened(with_content(content))
+                open_journal(with_content(content))
 
 
 def test_every_wrong_byte_is_damage_or_loses_at_most_the_last_frame() -> None:
     """Overwriting the end of the last frame with a 0 looks just like a write that was cut short."""
-    disk, ends = written(BATCHES)
+    disk, ends = write_journal(BATCHES)
     whole = bytes(disk.content(SEGMENT))
     rng = random.Random(5)
     torn_look_alikes = 0
@@ -108,23 +108,23 @@ def test_every_wrong_byte_is_damage_or_loses_at_most_the_last_frame() -> None:
             content = bytearray(whole)
             content[position] = value
             try:
-                journal = opened(with_content(content))
+                journal = open_journal(with_content(content))
             except JournalDamaged:
                 continue
-            assert found(journal) == ALL[:-1]
+            assert read_entries(journal) == ALL[:-1]
             torn_look_alikes += 1
             journal.close()
     assert torn_look_alikes <= 2
 
 
-def test_flipped_bits_behind_the_end_change_nothing() -> None:
-    disk, ends = written(BATCHES)
+def test_flipped_bits_after_the_end_change_nothing() -> None:
+    disk, ends = write_journal(BATCHES)
     whole = bytes(disk.content(SEGMENT))
     for position in [*range(ends[-1], ends[-1] + 700), len(whole) - 1]:
         content = bytearray(whole)
         content[position] ^= 1 << (position % 8)
-        journal = opened(with_content(content))
-        assert found(journal) == ALL
+        journal = open_journal(with_content(content))
+        assert read_entries(journal) == ALL
         assert journal.stats().torn_bytes > 0
         journal.close()
 
@@ -132,7 +132,7 @@ def test_flipped_bits_behind_the_end_change_nothing() -> None:
 def test_any_set_of_lost_sectors_of_an_unsynced_batch_leaves_a_prefix() -> None:
     synced = [entry(1, 2, 100)]
     batch = [entry(2, 2, 300), entry(3, 2, 900), entry(4, 2, 20), entry(5, 2, 20), entry(6, 2, 1200)]
-    disk, ends = written([synced, batch])
+    disk, ends = write_journal([synced, batch])
     whole = bytes(disk.content(SEGMENT))
     first_lost = ends[0]
     sectors = range(first_lost // 512, (ends[-1] - 1) // 512 + 1)
@@ -143,31 +143,31 @@ def test_any_set_of_lost_sectors_of_an_unsynced_batch_leaves_a_prefix() -> None:
             for sector in lost:
                 start = max(sector * 512, first_lost)
                 content[start : (sector + 1) * 512] = bytes((sector + 1) * 512 - start)
-            journal = opened(with_content(content))
+            journal = open_journal(with_content(content))
             survivors = [
                 held
                 for held, end in zip(synced + batch, ends, strict=True)
                 if end <= max(min(lost) * 512, first_lost)
             ]
-            assert found(journal) == survivors
+            assert read_entries(journal) == survivors
             journal.close()
 
 
-def test_a_lost_sector_of_what_a_later_frame_says_was_synced_is_damage() -> None:
-    disk, ends = written([[entry(1, 2, 2000)], [entry(2, 2, 10)]])
+def test_a_lost_sector_is_damage_if_a_later_frame_proves_that_it_was_synced() -> None:
+    disk, ends = write_journal([[entry(1, 2, 2000)], [entry(2, 2, 10)]])
     content = bytearray(disk.content(SEGMENT))
     content[1024:1536] = bytes(512)
     with pytest.raises(JournalDamaged, check=transcribed(ends[0])):
-        opened(with_content(content))
+        open_journal(with_content(content))
 
 
 def test_a_payload_that_holds_journal_frames_is_not_mistaken_for_them() -> None:
     """Else a user could make a torn write look like damage."""
-    disk, ends = written(BATCHES)
+    disk, ends = write_journal(BATCHES)
     embedded = bytes(disk.content(SEGMENT))[HEAD_BYTES : ends[2]]
     outer = SimulatedDisk()
     outer.salt()  # another salt than the embedded one's
-    journal = opened(outer)
+    journal = open_journal(outer)
     journal.append([entry(1, 1, 10)])
     journal.sync()
     start = journal._offset
@@ -176,14 +176,14 @@ def test_a_payload_that_holds_journal_frames_is_not_mistaken_for_them() -> None:
     journal.close()
     whole = bytes(outer.content(SEGMENT))
     for cut in range(start, len(whole[:start]) + len(embedded)):
-        journal = opened(with_content(whole[:cut].ljust(len(whole), b"\0")))
-        assert found(journal) == [entry(1, 1, 10)]
+        journal = open_journal(with_content(whole[:cut].ljust(len(whole), b"\0")))
+        assert read_entries(journal) == [entry(1, 1, 10)]
         journal.close()
 
 
 def test_a_segment_before_the_last_must_be_whole() -> None:
     disk = SimulatedDisk()
-    journal = opened(disk)
+    journal = open_journal(disk)
     for index in range(1, 40):
         journal.append([entry(index, 1, 400)])
         journal.sync()
@@ -196,13 +196,13 @@ def test_a_segment_before_the_last_must_be_whole() -> None:
         for position in range(0, used, 13):
             disk.content(name)[position] ^= 16
             with pytest.raises(JournalDamaged):
-                opened(disk)
+                open_journal(disk)
             disk.kill()
             disk.content(name)[:] = whole
         for cut in range(HEAD_BYTES, used, 29):
             disk.content(name)[cut:] = bytes(len(whole) - cut)
             with pytest.raises(JournalDamaged):
-                opened(disk)
+                open_journal(disk)
             disk.kill()
             disk.content(name)[:] = whole
-    opened(disk).close()
+    open_journal(disk).close()

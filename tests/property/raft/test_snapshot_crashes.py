@@ -14,7 +14,7 @@ from tests.property.raft.simulated_disk import SimulatedCrash, SimulatedDisk
 CONFIG = Config(voters={"n1": "a"})
 
 
-def opened(disk: SimulatedDisk) -> FileSnapshotStore:
+def open_store(disk: SimulatedDisk) -> FileSnapshotStore:
     return FileSnapshotStore.open("/s", files=disk, retained_max=1)
 
 
@@ -28,14 +28,14 @@ def source_with(index: int) -> tuple[FileSnapshotStore, SnapshotMeta]:
 
 
 def _write(disk: SimulatedDisk, done: list[int]) -> None:
-    store = opened(disk)
+    store = open_store(disk)
     for index in (10, 20, 30, 40):
         store.write(index, 1, CONFIG, chunks_of(index))
         done.append(index)
 
 
 def _receive(disk: SimulatedDisk, done: list[int]) -> None:
-    store = opened(disk)
+    store = open_store(disk)
     for index in (10, 20, 30, 40):
         source, meta = source_with(index)
         receiver = store.receive(meta)
@@ -58,7 +58,7 @@ def test_a_crash_at_every_change_leaves_whole_snapshots_and_the_newest_finished_
             with pytest.raises(SimulatedCrash):
                 script(disk, done)
             _crash(disk, how, seed)
-            store = opened(disk)
+            store = open_store(disk)
             latest = store.latest()
             newest_done = max(done, default=0)
             assert (0 if latest is None else latest.index) in (newest_done, newest_done + 10)
@@ -76,7 +76,7 @@ def test_a_crash_at_every_change_leaves_whole_snapshots_and_the_newest_finished_
             except SnapshotDamaged:
                 pytest.fail("a resumed snapshot did not come out whole")
             _crash(disk, "bytes", seed)
-            assert opened(disk).latest() == meta
+            assert open_store(disk).latest() == meta
 
 
 def _crash(disk: SimulatedDisk, how: str, seed: int) -> None:

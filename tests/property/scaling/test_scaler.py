@@ -13,7 +13,7 @@ from node.worker.autoscaling.scaler import (
     ScalingLimits,
 )
 
-WAVERS = 9 / 7 - 1e-6  # highest to lowest load of what must not move a number twice
+FLUCTUATION_RATIO = 9 / 7 - 1e-6  # highest to lowest load of what must not move a number twice
 
 
 @st.composite
@@ -51,11 +51,11 @@ def test_the_number_stays_within_its_bounds_and_moves_towards_the_load(scaler, c
             assert load <= SHRINK_UTILIZATION * capacity.of(before - 1) + 1e-6
 
 
-wavering = st.lists(st.tuples(steps_s, st.floats(1, WAVERS)), max_size=200)
+fluctuating_loads = st.lists(st.tuples(steps_s, st.floats(1, FLUCTUATION_RATIO)), max_size=200)
 
 
-@given(scalers(), capacities, st.floats(0.01, 50), wavering)
-def test_a_load_that_wavers_moves_the_number_once_at_the_most(scaler, capacity, lowest, looks):
+@given(scalers(), capacities, st.floats(0.01, 50), fluctuating_loads)
+def test_a_fluctuating_load_changes_the_number_at_most_once(scaler, capacity, lowest, looks):
     now, changes = 0.0, 0
     for step_s, factor in looks:
         now += step_s

@@ -21,13 +21,13 @@ from collections import Counter
 from pathlib import Path
 
 from tests.sim.coordinator import payment_world
-from tests.sim.coordinator.asking_world import AskingWorld
+from tests.sim.coordinator.approval_world import ApprovalWorld
 from tests.sim.coordinator.cluster_mutants import MUTANTS
 from tests.sim.coordinator.cluster_world import ClusterWorld, simulate
-from tests.sim.coordinator.crowded_world import CrowdedWorld
+from tests.sim.coordinator.contention_world import ContentionWorld
+from tests.sim.coordinator.multi_region_world import MultiRegionWorld
 from tests.sim.coordinator.priced_world import PricedWorld
 from tests.sim.coordinator.scheduled_world import ScheduledWorld
-from tests.sim.coordinator.spread_world import SpreadWorld
 
 
 def main() -> int:
@@ -47,9 +47,9 @@ def main() -> int:
         "--mutant", choices=mutants, metavar="NAME", help="break a rule of cluster_mutants.py"
     )
     options = parser.parse_args()
-    kind = ScheduledWorld if options.schedules else AskingWorld if options.questions else ClusterWorld
-    kind = PricedWorld if options.prices else CrowdedWorld if options.crowds else kind
-    kind = SpreadWorld if options.regions else kind
+    kind = ScheduledWorld if options.schedules else ApprovalWorld if options.questions else ClusterWorld
+    kind = PricedWorld if options.prices else ContentionWorld if options.crowds else kind
+    kind = MultiRegionWorld if options.regions else kind
     if not options.mutant:
         return play(options, kind)
     mutant = mutants[options.mutant]

@@ -27,9 +27,9 @@ from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.state import executions_without_next_step
 from node.language.messages import SegmentResult
 from node.worker.messages import TaskFrame, TaskKey
-from tests.sim.coordinator.processes import Process
 from tests.sim.coordinator.recording_checks import Recordings
-from tests.sim.coordinator.workflows import right_wall
+from tests.sim.coordinator.runtime.processes import Process
+from tests.sim.coordinator.workflows import true_time
 from tests.unit.coordinator.plans import image
 
 if TYPE_CHECKING:
@@ -170,7 +170,7 @@ class Checks:
             if early > lag and not (self.wall_is_wrong and self.wall_taken_at >= since):
                 world.wrong(f"{place}: a timer of {seconds} s was over after {now - since:.4f} s")
         if task.resume is not None and place in self.dates:
-            early = self.dates.pop(place) - right_wall()
+            early = self.dates.pop(place) - true_time()
             if early > EARLY_S and len(self.were_ahead) < 2:
                 world.wrong(f"{place}: a date came {early:.4f} s early by the clocks of {self.were_ahead}")
         if frame.effect != "write":

@@ -86,7 +86,7 @@ def mutant(
 
 
 @mutant()
-def a_new_leader_asks_nobody() -> Patches:
+def a_new_leader_skips_worker_reports() -> Patches:
     """What was running when it took office is handed out again at once."""
     return [(RemoteWorkers, "_begin_takeover", lambda self: TakeOver((), provable=True))]
 
@@ -102,7 +102,7 @@ def a_new_leader_does_not_wait_for_all() -> Patches:
 
 
 @mutant()
-def a_restarted_worker_proves_what_it_does_not_know() -> Patches:
+def a_restarted_worker_is_trusted() -> Patches:
     """Its report is taken as if it had been there all the time."""
     real = TakeOver.record_report
 
@@ -113,7 +113,7 @@ def a_restarted_worker_proves_what_it_does_not_know() -> Patches:
 
 
 @mutant()
-def reports_tell_nothing_of_what_has_ended() -> Patches:
+def reports_omit_outcomes() -> Patches:
     """A worker's report leaves out the outcomes that it owes."""
     real = RemoteWorkers.on_message
 
@@ -135,7 +135,7 @@ def reports_tell_nothing_of_what_has_ended() -> Patches:
 
 
 @mutant()
-def strangers_are_adopted_by_nobody() -> Patches:
+def running_tasks_are_not_adopted() -> Patches:
     """What a worker says to run is not taken from what waits."""
     return [(Leader, "_adopt", lambda self, worker_id, key, *, runs: True)]
 
@@ -295,7 +295,7 @@ def writes_are_handed_out_before_their_grant() -> Patches:
 
 
 @mutant(first=15)
-def what_never_arrived_is_forgotten() -> Patches:
+def undelivered_tasks_are_forgotten() -> Patches:
     """Tasks that were on a link when it broke are not handed out again."""
 
     def missing(self: Leader, worker_id: str, has: Any) -> None:
@@ -318,7 +318,7 @@ def writes_are_hedged() -> Patches:
 
 
 @mutant()
-def a_hedged_attempt_is_thought_to_have_another_worker_for_ever() -> Patches:
+def a_lost_hedged_attempt_is_not_retried() -> Patches:
     """When it is lost, nothing follows: the other one is waited for, which has failed before."""
     real = ReportHandler.handle_loss
 
@@ -429,7 +429,7 @@ def dates_go_by_the_leaders_own_clock() -> Patches:
 
 
 @mutant(first=11, kind=ScheduledWorld)
-def starts_do_not_look_at_the_mark() -> Patches:
+def starts_ignore_the_schedule_position() -> Patches:
     """A due time that somebody else has decided starts again."""
     real = ScheduleRows.claim
 
@@ -444,7 +444,7 @@ def starts_do_not_look_at_the_mark() -> Patches:
 
 
 @mutant(first=16, kind=ScheduledWorld)
-def decisions_do_not_look_at_the_mark() -> Patches:
+def decisions_ignore_the_schedule_position() -> Patches:
     """What has started, or was skipped, may be skipped or missed again."""
     real = AdvanceSchedule.apply
 
@@ -471,7 +471,7 @@ def a_start_that_is_refused_is_given_up() -> Patches:
 
 
 @mutant()
-def replicas_draw_their_own_chance() -> Patches:
+def replicas_draw_their_own_jitter() -> Patches:
     """Backoff with jitter that is not in the command."""
     rng = random.Random(1)
     return [(Transition, "draw", lambda self: rng.random())]

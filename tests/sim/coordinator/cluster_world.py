@@ -57,10 +57,10 @@ from raft.journal import FileJournal, JournalSettings
 from raft.snapshots import FileSnapshotStore
 from tests.property.raft.simulated_disk import SimulatedDisk
 from tests.sim.coordinator.checks import Checks
-from tests.sim.coordinator.processes import Process, ProcessLoop, run
-from tests.sim.coordinator.sim_mesh import Link, SimMesh, SimNet
-from tests.sim.coordinator.sim_pool import SimPool
-from tests.sim.coordinator.workflows import Workflows, right_wall
+from tests.sim.coordinator.runtime.processes import Process, ProcessLoop, run
+from tests.sim.coordinator.runtime.sim_mesh import Link, SimMesh, SimNet
+from tests.sim.coordinator.runtime.sim_pool import SimPool
+from tests.sim.coordinator.workflows import Workflows, true_time
 from tests.sim.raft.drivers import VirtualWorker
 
 TRACE = 200
@@ -115,7 +115,7 @@ class NodeClock:
         return asyncio.get_running_loop().time()
 
     def wall(self) -> float:
-        return right_wall() + self.ahead_s
+        return true_time() + self.ahead_s
 
 
 class SimNode:
@@ -373,9 +373,9 @@ class ClusterWorld:
             name: SimNode(self, name, "voter" if name in self.voters else "worker") for name in self.names
         }
         self.ended_at = 0.0
-        walls = random.Random(f"{seed}/walls")
+        clock_rng = random.Random(f"{seed}/walls")
         for name in self.voters:
-            self.nodes[name].clock.ahead_s = walls.choice([0.0, 0.0, 7200.0, -7200.0])
+            self.nodes[name].clock.ahead_s = clock_rng.choice([0.0, 0.0, 7200.0, -7200.0])
         self.checks.wall_is_wrong = any(self.nodes[name].clock.ahead_s for name in self.voters)
         self.checks.were_ahead.update(name for name in self.voters if self.nodes[name].clock.ahead_s > 0.0)
         self._context_tasks: set[asyncio.Task[Any]] = set()

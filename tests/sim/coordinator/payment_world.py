@@ -49,9 +49,9 @@ from node.language.steps.base import HttpFailed, HttpResponse, Services, Setting
 from node.language.steps.registry import LEVEL1
 from node.worker.messages import AttemptLoss, TaskOutcome
 from node.worker.task_errors import error_result
-from tests.sim.coordinator import virtual
 from tests.sim.coordinator.payment_workflows import ROOT, Workflows
 from tests.sim.coordinator.recording_checks import Recordings
+from tests.sim.coordinator.runtime import virtual_loop
 from tests.sim.coordinator.world import SimWorker, World, encode, play, restarted
 from tests.unit.coordinator.plans import stopped
 from tests.unit.coordinator.rig import raise_level
@@ -376,7 +376,7 @@ def simulate(seed, *, checks_recordings=False):
         watching = world.recordings.watching() if world.recordings is not None else contextlib.nullcontext()
         try:
             with watching, mock.patch.object(asyncio, "to_thread", _without_thread):
-                virtual.run(main(world))
+                virtual_loop.run(main(world))
         finally:
             logging.getLogger("node.features").removeHandler(errors)
     return world

@@ -15,7 +15,7 @@ from node.coordinator.run.recordings import recorded_events as m
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.state import encode_execution
 from node.coordinator.state.tables import encode
-from tests.replaying import check_states, differing
+from tests.support.rigs.replay_checks import check_states, differing_fields
 
 
 class Recordings:
@@ -62,7 +62,7 @@ class Recordings:
     def _note_state(self, x):
         encoded = encode_execution(x)
         known = self.states.setdefault(x.recording, {}).setdefault((x.moves, x.told), encoded)
-        assert known == encoded, f"{x.id} has changed without a move: {differing(encoded, known)}"
+        assert known == encoded, f"{x.id} has changed without a move: {differing_fields(encoded, known)}"
 
     async def check(self, name, stores):
         """When all has ended, and this voter's history is whole."""

@@ -19,7 +19,7 @@ from node.features.triggers.recurrence.scheduled_times import ScheduledTime, nex
 from node.features.triggers.recurrence.watermarks import Watermark, watermark_at
 from node.features.triggers.rows import ScheduleLogEntry
 from node.features.triggers.state import AdvanceSchedule, PutScheduleCommand
-from tests.sim.coordinator.workflows import right_wall
+from tests.sim.coordinator.workflows import true_time
 
 if TYPE_CHECKING:
     from tests.sim.coordinator.cluster_world import SimNode
@@ -57,7 +57,7 @@ class ScheduleChecks:
 
     def _shown(self) -> float:
         """The latest moment that two of three clocks can have shown."""
-        return right_wall() + sorted(self._ahead.values())[1]
+        return true_time() + sorted(self._ahead.values())[1]
 
     def watch(self, coordinator: Coordinator) -> None:
         """Look at what this replica applies from now on."""

@@ -29,9 +29,9 @@ from node.features.triggers.background import ScheduleService
 from node.features.triggers.queries import CalendarView, PauseSchedule, PutCalendar, PutSchedule, ScheduleView
 from node.features.triggers.rows import BACKFILLS, SCHEDULE_PROGRESS
 from tests.sim.coordinator.cluster_world import CALM_S, FAULTS, ClusterWorld, SimNode
-from tests.sim.coordinator.processes import Process
+from tests.sim.coordinator.runtime.processes import Process
 from tests.sim.coordinator.schedule_checks import ScheduleChecks
-from tests.sim.coordinator.workflows import right_wall
+from tests.sim.coordinator.workflows import true_time
 
 WORKFLOWS: Final = ("write", "writes", "loop", "timer", "p0")
 """Those that schedules start; what waits for a signal is left to clients."""
@@ -117,7 +117,7 @@ class ScheduledWorld(ClusterWorld):
 
     def _times(self) -> list[str]:
         """One in most minutes, to the second."""
-        first = int(right_wall()) // 60 * 60
+        first = int(true_time()) // 60 * 60
         chosen = [
             first + minute * 60 + self.chance.randrange(60)
             for minute in range(1, int(TYPED_S) // 60)
@@ -142,8 +142,8 @@ class ScheduledWorld(ClusterWorld):
                 raise OutcomeUnknown("nobody knows")
             return answers
 
-        keeper = ScheduleService(coordinator, engine.call_leader, start)
-        process.spawn(self._keep(process, keeper), "schedules")
+        scheduler = ScheduleService(coordinator, engine.call_leader, start)
+        process.spawn(self._keep(process, scheduler), "schedules")
 
     async def _keep(self, process: Process, keeper: ScheduleService) -> None:
         try:
@@ -200,7 +200,7 @@ class ScheduledWorld(ClusterWorld):
 
     async def _backfill(self, name: str) -> None:
         """Of the last minutes; what is due in them may be due now, too."""
-        last = right_wall()
+        last = true_time()
         question = PlanBackfill("default", name, last - 400.0, last, self.chance.choice([1, 3]), True)
         while not isinstance(plan := await self._ask(question), BackfillView):
             await asyncio.sleep(0.1)
@@ -230,7 +230,7 @@ class ScheduledWorld(ClusterWorld):
         if known is None:
             await asyncio.sleep(0.1)
             return
-        now = known.consensus_wall_time() if leader is not None else right_wall()
+        now = known.consensus_wall_time() if leader is not None else true_time()
         starts = [
             place.start for place in SCHEDULE_PROGRESS.of(known.replica.state).values() if place.start > now
         ]
@@ -285,7 +285,7 @@ class ScheduledWorld(ClusterWorld):
             lambda: all(asker.done() for asker in self._askers), CALM_S, "everybody is answered"
         )
         await self._until(self._decided, DECIDED_S, "all that was due is decided")
-        self.schedules.settled_at = right_wall()
+        self.schedules.settled_at = true_time()
         for name in self.definitions:
             await self._pause(name, pause=True)
 
@@ -295,7 +295,7 @@ class ScheduledWorld(ClusterWorld):
             return False
         places = SCHEDULE_PROGRESS.of(leader.coordinator.replica.state).values()
         backfills = BACKFILLS.of(leader.coordinator.replica.state).values()
-        return all(not place.start or place.start > right_wall() for place in places) and all(
+        return all(not place.start or place.start > true_time() for place in places) and all(
             backfill.status == "done" for backfill in backfills
         )
 

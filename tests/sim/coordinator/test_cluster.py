@@ -16,7 +16,7 @@ from tests.seeds import fresh_seed
 from tests.sim.coordinator.cluster_world import ClusterWorld, simulate
 
 BLOCK = 8
-FOUND = [22, 59, 68, 111, 257, 288]
+REGRESSION_SEEDS = [22, 59, 68, 111, 257, 288]
 """Seeds that found something once; as the world grows they play something else."""
 FRESH = int(os.environ.get("CLUSTER_SIM_FRESH", "16"))
 
@@ -28,7 +28,7 @@ def play(seed: int) -> ClusterWorld:
 
 
 @pytest.mark.parametrize("block", range(6))
-def test_recorded_seeds_keep_every_promise(block: int) -> None:
+def test_every_guarantee_holds_for_fixed_seeds(block: int) -> None:
     worlds = [play(seed) for seed in range(block * BLOCK, (block + 1) * BLOCK)]
     assert sum(sum(world.faults.values()) for world in worlds) > 40
     assert sum(len(world.checks.acked) for world in worlds) > 30
@@ -36,12 +36,12 @@ def test_recorded_seeds_keep_every_promise(block: int) -> None:
     assert sum(world.checks.hedged for world in worlds) > 0
 
 
-def test_seeds_that_found_something_keep_every_promise() -> None:
-    for seed in FOUND:
+def test_every_guarantee_holds_for_seeds_that_once_failed() -> None:
+    for seed in REGRESSION_SEEDS:
         play(seed)
 
 
-def test_fresh_seeds_keep_every_promise() -> None:
+def test_every_guarantee_holds_for_fresh_seeds() -> None:
     first = fresh_seed()
     for seed in range(first, first + FRESH):
         play(seed)

@@ -12,7 +12,7 @@ from tests.sim.coordinator.cluster_world import simulate
 
 
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda m: m.name)
-def test_a_seed_convicts(mutant: Mutant) -> None:
+def test_some_seed_detects_the_mutant(mutant: Mutant) -> None:
     memory = Path("/dev/shm")
     with mutant.at_work():
         for seed in mutant.seeds:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.sim.coordinator.virtual import run
+from tests.sim.coordinator.runtime.virtual_loop import run
 from tests.sim.coordinator.world import simulate
 
 SEEDS = int(os.environ.get("COORDINATOR_SIM_SEEDS", "25"))

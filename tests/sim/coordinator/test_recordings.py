@@ -6,11 +6,11 @@ A soak: `python -m tests.sim.coordinator --crowds --seeds 1000`.
 from collections import Counter
 
 from tests.sim.coordinator.cluster_world import simulate
-from tests.sim.coordinator.crowded_world import CrowdedWorld
+from tests.sim.coordinator.contention_world import ContentionWorld
 
 
-def test_each_computed_state_is_the_live_one_with_full_slots_rates_breakers_and_breakpoints(tmp_path_factory):
-    worlds = [simulate(seed, tmp_path_factory.mktemp("world"), kind=CrowdedWorld) for seed in range(5)]
+def test_replayed_states_equal_live_states_with_limits_breakers_and_breakpoints(tmp_path_factory):
+    worlds = [simulate(seed, tmp_path_factory.mktemp("world"), kind=ContentionWorld) for seed in range(5)]
     seen = sum([world.checks.recordings.seen for world in worlds], Counter())
     assert seen["states"] > 1000
     assert sum(world.crashes for world in worlds) > 0

@@ -31,7 +31,7 @@ def play(seed: int) -> ScheduledWorld:
 
 
 @pytest.mark.parametrize("block", range(2))
-def test_each_due_time_is_decided_once_while_the_leader_fails_in_that_second(block: int) -> None:
+def test_each_scheduled_time_is_decided_once_while_the_leader_fails_at_that_time(block: int) -> None:
     worlds = [play(seed) for seed in range(block * BLOCK, (block + 1) * BLOCK)]
     assert sum(sum(world.faults.values()) for world in worlds) > 15
     assert sum(world.schedules.decided for world in worlds) > 50
@@ -53,7 +53,7 @@ def test_seeds_that_have_failed(seed: int) -> None:
 
 
 @pytest.mark.parametrize("start", range(0, FRESH, FRESH_PER_TEST))
-def test_fresh_seeds_decide_each_due_time_once(start: int) -> None:
+def test_fresh_seeds_decide_each_scheduled_time_once(start: int) -> None:
     first = fresh_seed()
     for seed in range(first, first + FRESH)[start : start + FRESH_PER_TEST]:
         play(seed)

@@ -35,14 +35,14 @@ EPOCH = 1_700_000_000.0
 """What right clocks show when a world begins."""
 
 
-def right_wall() -> float:
+def true_time() -> float:
     """What right clocks show now."""
     loop: Any = asyncio.get_running_loop()
     return EPOCH + loop.time() + loop.jumped_s
 
 
 ITEMS = 4
-ONE = Usage(wall_us=1)
+UNIT_USAGE = Usage(wall_us=1)
 """Each report that counts is seen in the sums."""
 
 
@@ -179,7 +179,7 @@ class Workflows:
         """Its result when nothing goes wrong."""
         stops = task.stops.before if task.stops is not None else ()
         problems = tuple([(stop.id, "it has no answer") for stop in stops if stop.when == "?"])
-        return replace(self._result(task), usage=ONE, problems=problems)
+        return replace(self._result(task), usage=UNIT_USAGE, problems=problems)
 
     def at_breakpoint(self, task: Task) -> SegmentResult | None:
         """Its report where it stops before a step: a condition holds from the second try on; "?" has no answer."""
@@ -190,7 +190,7 @@ class Workflows:
         step = min(stop.step for stop in stops)
         wait = Wait(step, BREAKPOINT, name=" ".join(stop.id for stop in stops if stop.step == step))
         before = {at: value for at, value in self._result(task).outputs.items() if at < step}
-        return SegmentResult(before, (), None, {}, None, wait, usage=ONE)
+        return SegmentResult(before, (), None, {}, None, wait, usage=UNIT_USAGE)
 
     def _result(self, task: Task) -> SegmentResult:
         name = self.by_hash[task.plan_hash]
@@ -202,7 +202,7 @@ class Workflows:
             if kind[0] == "signal":
                 return waits(plan, task.segment, "signal", name=kind[1])
             if kind[0] == "date":
-                until = right_wall() + kind[1]
+                until = true_time() + kind[1]
                 return waits(plan, task.segment, "until", until=until)
             return waits(plan, task.segment, duration_s=kind[1])
         if segment.body is not None and task.resume is None:

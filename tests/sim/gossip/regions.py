@@ -15,7 +15,7 @@ from tests.sim.gossip.simulation import Network, Simulation, _Request, base_of, 
 
 ROUND_TRIPS_S = {"ab": 0.08, "ac": 0.15, "bc": 0.2}
 JITTER = 0.1
-OF_NODES = GossipSettings(rest_periods=2, rest_exchanges=4)
+NODE_SETTINGS = GossipSettings(rest_periods=2, rest_exchanges=4)
 
 
 class Regions(Simulation):
@@ -28,7 +28,7 @@ class Regions(Simulation):
         seed: int,
         far_loss: float = 0.0,
         told: bool = True,
-        settings: GossipSettings = OF_NODES,
+        settings: GossipSettings = NODE_SETTINGS,
     ) -> None:
         self.places = places
         self.far_loss = far_loss

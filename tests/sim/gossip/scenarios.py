@@ -132,7 +132,7 @@ def detection(
 
 
 @dataclass(frozen=True)
-class Wrong:
+class FalsePositives:
     """What healthy clusters wrongly believed."""
 
     suspicions: int
@@ -141,14 +141,14 @@ class Wrong:
     probes_failed: int
 
 
-def wrong_beliefs(
+def count_false_positives(
     members: int, *, loss: float, seconds: float, runs: int = 1, settings: GossipSettings | None = None
-) -> Wrong:
-    total = Wrong(0, 0, 0, 0)
+) -> FalsePositives:
+    total = FalsePositives(0, 0, 0, 0)
     for seed in range(runs):
         sim = Simulation(members, seed=seed, settings=settings, network=Network(loss=loss))
         sim.run(seconds)
-        total = Wrong(
+        total = FalsePositives(
             total.suspicions + sim.false_suspicions,
             total.deaths + sim.false_deaths,
             total.probes + sum(core.totals.probes for core in sim.cores),
@@ -158,7 +158,7 @@ def wrong_beliefs(
 
 
 @dataclass(frozen=True)
-class Slow:
+class SlowMemberResult:
     """Accusations of healthy members, by the slow ones and by the others; deaths believed of any."""
 
     by_slow: int
@@ -169,12 +169,12 @@ class Slow:
 
 def slow_members(
     members: int, slow: int, *, seconds: float, seeds: Sequence[int], settings: GossipSettings
-) -> Slow:
-    total = Slow(0, 0, 0, 0)
+) -> SlowMemberResult:
+    total = SlowMemberResult(0, 0, 0, 0)
     for seed in seeds:
         sim = Simulation(members, seed=seed, settings=settings, slow=range(2, 2 + slow))
         sim.run(seconds)
-        total = Slow(
+        total = SlowMemberResult(
             total.by_slow + sim.accusations_by[True],
             total.by_healthy + sim.accusations_by[False],
             total.suspicions + sim.false_suspicions,
@@ -210,7 +210,7 @@ def plain_swim(settings: GossipSettings) -> GossipSettings:
 
 
 @dataclass(frozen=True)
-class Healed:
+class PartitionResult:
     """A cut in two and its end."""
 
     apart_s: float
@@ -222,7 +222,7 @@ class Healed:
 
 def cut_and_heal(
     members: int, *, cut_s: float, seed: int = 1, smaller_side: int | None = None, loss: float = 0.0
-) -> Healed:
+) -> PartitionResult:
     smaller = members // 2 if smaller_side is None else smaller_side
     sim = Simulation(members, seed=seed, network=Network(loss=loss))
     sim.run(WARM_S)
@@ -237,16 +237,16 @@ def cut_and_heal(
     sim.false_deaths = 0
     sim.cut(lambda _: 0)
     healed_at = sim.now
-    return Healed(apart_s, _until(sim, sim.agree, healed_at + 120.0) - healed_at, sim.false_deaths)
+    return PartitionResult(apart_s, _until(sim, sim.agree, healed_at + 120.0) - healed_at, sim.false_deaths)
 
 
 @dataclass(frozen=True)
-class Joined:
+class JoinResult:
     first_s: float  # last start until it is established
     all_s: float  # last start until all hold all alive, equally
 
 
-def join_storm(members: int, *, stagger_s: float, seed: int = 1) -> Joined:
+def join_storm(members: int, *, stagger_s: float, seed: int = 1) -> JoinResult:
     """Everybody starts one after the other and calls the first three."""
     sim = Simulation(members, seed=seed, known=False)
     for index in range(members):
@@ -254,7 +254,7 @@ def join_storm(members: int, *, stagger_s: float, seed: int = 1) -> Joined:
         sim.run(sim.now + stagger_s)
     last = sim.now - stagger_s
     first = _until(sim, lambda: sim.cores[-1].established, last + 60.0) - last
-    return Joined(first, _until(sim, sim.agree, last + 60.0) - last)
+    return JoinResult(first, _until(sim, sim.agree, last + 60.0) - last)
 
 
 def _until(sim: Simulation, holds, deadline: float) -> float:  # type: ignore[no-untyped-def]

@@ -62,7 +62,7 @@ class Traffic:
 
 
 @dataclass
-class Heard:
+class Observations:
     """Who heard of a change and when: for the member watched, per observer the first time."""
 
     times: dict[int, float] = field(default_factory=dict)
@@ -113,7 +113,7 @@ class Simulation:
         self.false_suspicions = 0  # events about members that run and are not cut off
         self.false_deaths = 0
         self.accusations_by: dict[bool, int] = {False: 0, True: 0}  # of healthy members, by slow ones or not
-        self.watched: dict[tuple[NodeId, MemberChange], Heard] = {}
+        self.watched: dict[tuple[NodeId, MemberChange], Observations] = {}
         self.conflicts: list[IdConflictDetected] = []
         self.events = 0
         self._serial = 0
@@ -187,9 +187,9 @@ class Simulation:
         """Only members of one side reach each other; `lambda _: 0` heals."""
         self.side = [sides(i) for i in range(len(self.cores))]
 
-    def watch(self, member: int, change: MemberChange) -> Heard:
+    def watch(self, member: int, change: MemberChange) -> Observations:
         """Record when each observer is told this of the member."""
-        return self.watched.setdefault((node_name(member), change), Heard())
+        return self.watched.setdefault((node_name(member), change), Observations())
 
     def running(self) -> list[Membership]:
         return [core for core, up in zip(self.cores, self.up, strict=True) if up]

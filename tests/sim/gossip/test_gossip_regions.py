@@ -10,12 +10,12 @@ import pytest
 
 from gossip.messages import State
 from gossip.table import MemberChange
-from tests.sim.gossip.regions import OF_NODES, Regions
+from tests.sim.gossip.regions import NODE_SETTINGS, Regions
 from tests.sim.gossip.simulation import node_name
 
 MORE = 10 if os.environ.get("THAIYYAL_SOAK") == "1" else 1
 NINE = "aaaabbbbc"
-DATAGRAMS_ONLY = replace(OF_NODES, stream_probe=False)
+DATAGRAMS_ONLY = replace(NODE_SETTINGS, stream_probe=False)
 
 
 def suspected_after_s(sim: Regions, victim: int, by: range, *, linked: bool = False) -> float:
@@ -29,7 +29,7 @@ def suspected_after_s(sim: Regions, victim: int, by: range, *, linked: bool = Fa
     return sim.now - crashed_at
 
 
-def test_members_of_one_place_do_exactly_what_those_do_that_know_of_no_places():
+def test_members_in_one_region_behave_exactly_like_members_without_regions():
     def story(told: bool):
         sim = Regions("aaaaa", seed=3, told=told)
         sim.network.loss = 0.1
@@ -42,7 +42,7 @@ def test_members_of_one_place_do_exactly_what_those_do_that_know_of_no_places():
     assert story(True) == story(False)
 
 
-def test_no_probe_of_a_far_member_needs_others_not_even_the_first():
+def test_not_even_the_first_probe_of_a_remote_member_needs_indirect_probes():
     def datagrams_per_probe(told: bool) -> float:
         sim = Regions(NINE, seed=1, told=told)
         sim.run(0.001)
@@ -54,7 +54,7 @@ def test_no_probe_of_a_far_member_needs_others_not_even_the_first():
     assert datagrams_per_probe(True) <= 2 < 2.3 < datagrams_per_probe(False)
 
 
-def test_each_member_learns_the_round_trip_to_the_far_ones():
+def test_each_member_learns_the_round_trip_time_to_remote_members():
     sim = Regions(NINE, seed=1, far_loss=0.05)
     sim.run(40)
     for other in range(1, 9):
@@ -62,7 +62,7 @@ def test_each_member_learns_the_round_trip_to_the_far_ones():
         assert learned == (pytest.approx(sim.round_trip_s(0, other) * 1.1, rel=0.15) if other > 3 else None)
 
 
-def test_indirect_probes_have_the_time_for_their_way_so_loss_gets_few_accused():
+def test_indirect_probes_allow_for_latency_so_that_loss_causes_few_accusations():
     def accusations(told: bool) -> tuple[int, int]:
         sims = [Regions(NINE, seed=s, far_loss=0.05, told=told, settings=DATAGRAMS_ONLY) for s in range(MORE)]
         for sim in sims:
@@ -75,7 +75,7 @@ def test_indirect_probes_have_the_time_for_their_way_so_loss_gets_few_accused():
 
 
 @pytest.mark.parametrize("seed", range(MORE))
-def test_nobody_is_suspected_when_the_ways_get_three_times_as_long_or_lose_a_tenth(seed):
+def test_no_member_is_suspected_when_latency_triples_or_loss_is_ten_percent(seed):
     sim = Regions(NINE, seed=seed)
     sim.run(20)
     sim.slowness = 3.0
@@ -85,7 +85,7 @@ def test_nobody_is_suspected_when_the_ways_get_three_times_as_long_or_lose_a_ten
     assert (sim.false_suspicions, sim.awareness_peak) == (0, 0)
 
 
-def test_a_way_that_has_become_longer_than_any_wait_is_learned_from_the_late_answers():
+def test_latency_above_every_timeout_is_learned_from_late_acks():
     sim = Regions(NINE, seed=1)
     sim.run(20)
     sim.slowness = 10.0
@@ -96,7 +96,7 @@ def test_a_way_that_has_become_longer_than_any_wait_is_learned_from_the_late_ans
 
 
 @pytest.mark.parametrize("is_cut", [False, True])
-def test_a_neighbour_whose_link_broke_is_suspected_within_two_periods_also_while_the_others_are_silent(
+def test_a_disconnected_neighbour_is_suspected_within_two_periods_even_during_a_partition(
     is_cut,
 ):
     for seed in range(4 * MORE):
@@ -106,10 +106,10 @@ def test_a_neighbour_whose_link_broke_is_suspected_within_two_periods_also_while
             sim.cut_off("a")
             sim.run(sim.now + 2)
         assert sim.awareness_peak == 0
-        assert suspected_after_s(sim, 3, range(3), linked=True) <= 2 * OF_NODES.probe_period_s
+        assert suspected_after_s(sim, 3, range(3), linked=True) <= 2 * NODE_SETTINGS.probe_period_s
 
 
-def test_a_silent_death_is_seen_as_soon_as_in_one_place():
+def test_a_silent_crash_is_detected_as_quickly_as_in_a_single_region():
     def mean_s(places: str) -> float:
         times = []
         for seed in range(15 * MORE):

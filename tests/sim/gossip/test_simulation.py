@@ -16,6 +16,7 @@ from gossip.messages import State
 from gossip.settings import GossipSettings
 from gossip.table import MemberChange
 from tests.sim.gossip.scenarios import (
+    count_false_positives,
     cut_and_heal,
     detection,
     join_storm,
@@ -24,7 +25,6 @@ from tests.sim.gossip.scenarios import (
     slow_members,
     whole_run,
     without_local_health,
-    wrong_beliefs,
 )
 from tests.sim.gossip.simulation import Network, Simulation, node_name
 
@@ -71,14 +71,14 @@ def test_in_a_small_cluster_a_killed_member_is_dead_for_all_within_3_to_5_second
 AT_REST = GossipSettings(phase_s=0.0, rest_periods=2, rest_exchanges=4)
 
 
-def test_at_rest_a_member_sends_half_as_many_datagrams() -> None:
+def test_an_idle_member_sends_half_as_many_datagrams() -> None:
     run = whole_run(10, seconds=20.0, settings=AT_REST)
     assert run.datagrams_per_s * T == pytest.approx(1.0, abs=0.05)
     assert run.update_reached == 10
 
 
 @pytest.mark.parametrize("members", [3, 10])
-def test_at_rest_a_death_that_links_tell_of_is_known_sooner_and_another_one_a_little_later(
+def test_when_idle_a_crash_is_detected_sooner_by_broken_connections_and_later_without_them(
     members: int,
 ) -> None:
     told = detection(members, runs=100, settings=AT_REST, doubters=3)
@@ -105,7 +105,7 @@ def test_loss_delays_detection_only_a_little() -> None:
 def test_false_suspicions_follow_the_formula(loss: float) -> None:
     """(1-(1-q)²)·(1-(1-q)⁴)³ per probe, without the stream probe and local health (SWIM, section 3.1)."""
     settings = without_local_health(GossipSettings(stream_probe=False))
-    seen = wrong_beliefs(100, loss=loss, seconds=40.0, settings=settings)
+    seen = count_false_positives(100, loss=loss, seconds=40.0, settings=settings)
     expected = (1 - (1 - loss) ** 2) * (1 - (1 - loss) ** 4) ** 3
     error = math.sqrt(expected * (1 - expected) / seen.probes)
     assert seen.probes_failed / seen.probes == pytest.approx(expected, abs=3 * error)
@@ -114,22 +114,24 @@ def test_false_suspicions_follow_the_formula(loss: float) -> None:
 
 @pytest.mark.parametrize("loss", [0.0, 0.01, 0.1, 0.3])
 def test_loss_alone_never_makes_a_suspect_with_the_stream_probe(loss: float) -> None:
-    seen = wrong_beliefs(100, loss=loss, seconds=30.0)
+    seen = count_false_positives(100, loss=loss, seconds=30.0)
     assert (seen.suspicions, seen.deaths) == (0, 0)
 
 
 @pytest.mark.parametrize("stream_probe", [True, False])
 @pytest.mark.parametrize("members", [3, 5, 7, 9])
-def test_small_clusters_do_not_bury_the_living(members: int, stream_probe: bool) -> None:
+def test_small_clusters_do_not_declare_live_members_dead(members: int, stream_probe: bool) -> None:
     """With 4 sends per update, memberlist's for up to 9 members, three of them do; the floor is 12."""
     runs = 20 if SOAK else 2
     settings = GossipSettings(stream_probe=stream_probe)
-    assert wrong_beliefs(members, loss=0.1, seconds=600.0, runs=runs, settings=settings).deaths == 0
-    assert wrong_beliefs(members, loss=0.2, seconds=600.0, runs=runs // 2, settings=settings).deaths <= 1
+    assert count_false_positives(members, loss=0.1, seconds=600.0, runs=runs, settings=settings).deaths == 0
+    assert (
+        count_false_positives(members, loss=0.2, seconds=600.0, runs=runs // 2, settings=settings).deaths <= 1
+    )
 
 
 @pytest.mark.parametrize("members", [5, 7, 9])
-def test_the_floor_of_sends_is_what_lets_gossip_alone_reach_all_of_a_small_cluster(members: int) -> None:
+def test_the_retransmit_minimum_lets_gossip_alone_reach_every_member_of_a_small_cluster(members: int) -> None:
     """memberlist's limit is 4 up to 9 members; it misses some without any loss."""
     floors = {
         floor: missed_by_gossip_alone(
@@ -176,7 +178,7 @@ def test_a_member_paused_for_two_seconds_is_suspected_never_dead_and_refutes(see
     assert {core.get(node_name(7)).incarnation for core in sim.cores} == {1}  # type: ignore[union-attr]
 
 
-def test_a_member_paused_for_a_minute_buries_nobody_on_waking_and_comes_back() -> None:
+def test_a_member_paused_for_a_minute_rejoins_without_declaring_others_dead() -> None:
     sim = Simulation(20, seed=3)
     sim.run(5.0)
     sim.pause(7, 60.0)
@@ -196,7 +198,7 @@ def test_a_member_paused_for_a_minute_buries_nobody_on_waking_and_comes_back() -
     ("members", "smaller_side", "loss"),
     [(5, 2, 0.0), (10, 5, 0.1), (100, 50, 0.0), (100, 1, 0.0), (100, 3, 0.1)],
 )
-def test_after_ten_minutes_apart_the_sides_find_each_other_by_themselves(
+def test_the_sides_of_a_ten_minute_partition_merge_automatically(
     members: int, smaller_side: int, loss: float
 ) -> None:
     healed = cut_and_heal(members, cut_s=600.0, smaller_side=smaller_side, loss=loss)
@@ -204,7 +206,7 @@ def test_after_ten_minutes_apart_the_sides_find_each_other_by_themselves(
     assert healed.false_deaths == 0, "the merge suspects, it does not bury"
 
 
-def test_one_side_of_a_cut_holds_the_other_dead_in_time() -> None:
+def test_one_side_of_a_partition_declares_the_other_dead_in_time() -> None:
     assert cut_and_heal(10, cut_s=30.0).apart_s <= 20.0
 
 
@@ -231,7 +233,7 @@ def test_a_member_that_restarts_at_once_is_never_missed() -> None:
     assert {core.get(node_name(9)).incarnation for core in sim.cores} == {1}  # type: ignore[union-attr]
 
 
-def test_a_member_that_comes_back_after_its_death_was_told_is_alive_again() -> None:
+def test_a_member_that_restarts_after_being_declared_dead_is_alive_again() -> None:
     sim = Simulation(10, seed=1)
     sim.run(5.0)
     sim.crash(9)
@@ -282,7 +284,7 @@ def test_one_seed_gives_one_run() -> None:
     assert trace(1) != trace(2)
 
 
-def test_cores_keep_their_invariants_under_loss_pauses_and_cuts() -> None:
+def test_cores_keep_their_invariants_under_loss_pauses_and_partitions() -> None:
     sim = Simulation(12, seed=9, network=Network(loss=0.2), settings=GossipSettings(stream_probe=False))
     for step in range(60):
         if step % 10 == 3:

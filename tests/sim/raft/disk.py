@@ -13,7 +13,7 @@ from hashlib import blake2b
 from raft.log import decode_config
 from raft.storage_api import KIND_CONFIG, Config, Entry, SnapshotMeta
 
-KEPT = 3
+SNAPSHOTS_MAX = 3
 
 
 class LogState:
@@ -149,7 +149,7 @@ class Disk:
     def store_snapshot(self, meta: SnapshotMeta, data: bytes) -> None:
         if not self.snapshots or meta.index > self.snapshots[-1][0].index:
             self.snapshots.append((meta, data))
-            del self.snapshots[:-KEPT]
+            del self.snapshots[:-SNAPSHOTS_MAX]
 
     def read_snapshot(self, meta: SnapshotMeta, offset: int, size: int) -> bytes | None:
         for kept, data in self.snapshots:

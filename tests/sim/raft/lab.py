@@ -25,7 +25,7 @@ from raft.settings import Settings
 from raft.storage_api import KIND_COMMANDS, KIND_CONFIG, Config, Entry, SnapshotMeta
 from tests.sim.raft.disk import Disk, snapshot_meta
 
-Letter = tuple[str, str, Message]
+Envelope = tuple[str, str, Message]
 
 
 def entries_of(terms: Iterable[int], config: Config, tag: str = "") -> list[Entry]:
@@ -189,7 +189,7 @@ class Lab:
         self.core_type = core_type
         self.settings = settings or Settings()
         self.now = 100.0
-        self.mail: list[Letter] = []
+        self.mail: list[Envelope] = []
         self.leaders: dict[int, str] = {}
         self.config = Config(dict.fromkeys(voters if voters is not None else names, ""), {})
         self.nodes: dict[str, LabNode] = {}
@@ -220,7 +220,7 @@ class Lab:
         self.now = max(self.now, self[name].core.next_deadline())
         self.tick(name)
 
-    def deliver(self, matching: Callable[[Letter], bool] = lambda letter: True) -> int:
+    def deliver(self, matching: Callable[[Envelope], bool] = lambda letter: True) -> int:
         """Deliver what is in the mailbag now and matches, once, in order; the rest stays. Returns how many."""
         chosen = [letter for letter in self.mail if matching(letter)]
         self.mail = [letter for letter in self.mail if not matching(letter)]
@@ -248,14 +248,14 @@ class Lab:
         assert self[name].is_leader, f"{name} was not elected"
         return self[name]
 
-    def drop(self, matching: Callable[[Letter], bool] = lambda letter: True) -> list[Letter]:
+    def drop(self, matching: Callable[[Envelope], bool] = lambda letter: True) -> list[Envelope]:
         """Take letters out of the mailbag."""
         taken = [letter for letter in self.mail if matching(letter)]
         self.mail = [letter for letter in self.mail if not matching(letter)]
         return taken
 
 
-def between(*names: str) -> Callable[[Letter], bool]:
+def between(*names: str) -> Callable[[Envelope], bool]:
     """Letters among these nodes."""
     group = set(names)
     return lambda letter: letter[0] in group and letter[1] in group

@@ -307,7 +307,9 @@ MUTANTS = [
         schedule=s.the_leader_counts_itself_when_its_own_disk_has_the_entry,
     ),
     Mutant("vote before sync", VotesBeforeSync, {"crash": "power"}, 5),
-    Mutant("vote before sync (schedule)", VotesBeforeSync, schedule=s.a_voice_of_the_past_is_not_heard),
+    Mutant(
+        "vote before sync (schedule)", VotesBeforeSync, schedule=s.a_vote_is_sent_only_after_it_is_on_disk
+    ),
     Mutant("votes ignore the log", VotesIgnoreTheLog, {"storm": True, "crash": "kill", "voters": 3}, 40),
     Mutant("votes counted twice", CountsVotesNotVoters, schedule=s.a_vote_delivered_twice_counts_once),
     Mutant("a vote forgotten", ForgetsItsVote, {"storm": True, "voters": 3}, 40),
@@ -391,6 +393,6 @@ MUTANTS = [
     Mutant(
         "request ids reused after a restart",
         ReusesRequestIds,
-        schedule=s.an_answer_to_a_former_life_answers_no_read,
+        schedule=s.a_read_reply_from_before_a_restart_is_ignored,
     ),
 ]

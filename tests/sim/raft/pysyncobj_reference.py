@@ -33,7 +33,7 @@ from pysyncobj.config import FAIL_REASON
 from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
-from tests.sim.raft.check import Violation
+from tests.sim.raft.checker import Violation
 from tests.sim.raft.network import Network
 
 _WORLD: list[World] = []

@@ -187,7 +187,7 @@ def no_change_of_members_before_the_own_no_op(core_type: type[Core] = Core) -> N
     raise AssertionError("members changed before an entry of this term was committed")
 
 
-def a_voice_of_the_past_is_not_heard(core_type: type[Core] = Core) -> None:
+def a_vote_is_sent_only_after_it_is_on_disk(core_type: type[Core] = Core) -> None:
     """A candidate's vote is on disk before anybody is told (paper, figure 2: persistent state)."""
     lab = Lab("abc", core_type=core_type)
     c = lab["c"]
@@ -279,7 +279,7 @@ def a_follower_restarted_within_a_term_learns_what_is_committed(core_type: type[
     assert c.applied == a.core.commit_index == last
 
 
-def an_answer_to_a_former_life_answers_no_read(core_type: type[Core] = Core) -> None:
+def a_read_reply_from_before_a_restart_is_ignored(core_type: type[Core] = Core) -> None:
     """A read index may arrive after its asker was restarted; the new life's question is another one."""
     lab = Lab("abc", core_type=core_type)
     a = lab.elect("a")

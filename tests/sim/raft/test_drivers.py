@@ -29,7 +29,7 @@ def test_fresh_seeds_lose_nothing(tmp_path: Path) -> None:
         run_drivers(seed, tmp_path / str(seed))
 
 
-def test_disks_that_lie_about_syncs_are_found_out(tmp_path: Path) -> None:
+def test_disks_that_ignore_syncs_are_detected(tmp_path: Path) -> None:
     """The test can see: where a sync does nothing, a power loss takes what was acknowledged."""
     convicted = 0
     for seed in range(12):

@@ -10,7 +10,7 @@ from tests.sim.raft.world import plan_for, run
 
 
 @pytest.mark.parametrize("mutant", [m for m in MUTANTS if m.schedule], ids=lambda m: m.name)
-def test_the_named_schedule_convicts(mutant: Mutant) -> None:
+def test_the_scripted_scenario_detects_the_mutant(mutant: Mutant) -> None:
     assert mutant.schedule is not None
     assert isinstance(mutant.wrong, type)
     with pytest.raises(AssertionError):
@@ -18,7 +18,7 @@ def test_the_named_schedule_convicts(mutant: Mutant) -> None:
 
 
 @pytest.mark.parametrize("mutant", [m for m in MUTANTS if not m.schedule], ids=lambda m: m.name)
-def test_a_seed_convicts(mutant: Mutant) -> None:
+def test_some_seed_detects_the_mutant(mutant: Mutant) -> None:
     for seed in range(mutant.seeds):
         try:
             run(plan_for(seed, **mutant.where), mutant.node_type)

@@ -37,13 +37,13 @@ def verdict(*arguments: str) -> dict[str, Any]:
         ("five voters", ["--crash", "power", "--voters", "5"]),
     ],
 )
-def test_it_is_convicted_under_faults(name: str, arguments: list[str]) -> None:
+def test_pysyncobj_is_found_unsafe_under_faults(name: str, arguments: list[str]) -> None:
     result = verdict("--seeds", "30", "--until-unsafe", *arguments)
     assert result["unsafe"], f"30 seeds acquit what is known to be unsafe: {name}"
 
 
 @pytest.mark.parametrize("arguments", [[], ["--snapshots"], ["--voters", "5"]])
-def test_it_is_acquitted_without_faults(arguments: list[str]) -> None:
+def test_pysyncobj_passes_without_faults(arguments: list[str]) -> None:
     result = verdict("--seeds", "15", "--faults", "none", *arguments)
     assert result["unsafe"] == {}
     assert result["stuck"] == 0

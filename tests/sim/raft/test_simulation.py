@@ -21,19 +21,19 @@ FRESH = 300
 
 
 @pytest.mark.parametrize("block", range(10))
-def test_recorded_seeds_keep_every_promise(block: int) -> None:
+def test_every_guarantee_holds_for_fixed_seeds(block: int) -> None:
     size = RECORDED // 10
     for seed in range(block * size, (block + 1) * size):
         run(plan_for(seed))
 
 
-def test_fresh_seeds_keep_every_promise() -> None:
+def test_every_guarantee_holds_for_fresh_seeds() -> None:
     first = fresh_seed()
     for seed in range(first, first + int(os.environ.get("RAFT_SIM_FRESH", FRESH))):
         run(plan_for(seed))
 
 
-def test_a_last_command_that_a_change_of_leader_throws_away_is_given_again() -> None:
+def test_a_final_command_that_a_leader_change_discards_is_proposed_again() -> None:
     run(plan_for(801806369))
 
 

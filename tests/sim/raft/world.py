@@ -42,7 +42,7 @@ from raft.messages import (
 )
 from raft.settings import Settings
 from raft.storage_api import KIND_COMMANDS, KIND_CONFIG, Config, Entry, SnapshotMeta
-from tests.sim.raft.check import Checker, Violation, next_digest
+from tests.sim.raft.checker import Checker, Violation, next_digest
 from tests.sim.raft.disk import Disk, snapshot_meta
 from tests.sim.raft.network import Network
 

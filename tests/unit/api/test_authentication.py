@@ -43,7 +43,7 @@ def login_at(grants: AuthenticatedIdentity, tenant: str | None = None) -> float:
     return caller_of(grants, RequestCredentials(tenant=tenant)).login_at
 
 
-async def test_a_token_of_the_cluster_is_a_login_of_when_it_was_made() -> None:
+async def test_the_login_time_of_an_api_token_is_its_creation_time() -> None:
     secret = new_secret()
     known = ApiToken(secret.id, secret.hash, "ci", "*", "admin", NOW - 500, NOW + 500)
     authenticator = Authenticator(tokens=OneToken(known), clock=lambda: NOW)
@@ -63,7 +63,7 @@ async def test_a_cached_token_is_refused_once_it_expires() -> None:
         await authenticator.authenticate(shown)
 
 
-async def test_the_nodes_own_user_logs_in_with_each_request(tmp_path: Path) -> None:
+async def test_the_login_time_of_the_local_credential_is_the_request_time(tmp_path: Path) -> None:
     credential = LocalCredential()
     credential.publish(tmp_path, url="http://127.0.0.1:1", host="127.0.0.1", port=1)
     written = json.loads((tmp_path / "local-access.json").read_text())["token"]
@@ -76,7 +76,7 @@ async def test_the_nodes_own_user_logs_in_with_each_request(tmp_path: Path) -> N
     assert found == [NOW, NOW + 5]
 
 
-async def test_a_jwt_says_when_its_owner_has_logged_in_or_at_least_when_it_was_made() -> None:
+async def test_the_login_time_of_a_jwt_is_auth_time_or_else_iat() -> None:
     tokens = Issuer().tokens
     assert login_at(await tokens(token(iat=1000, auth_time=500))) == 500.0
     assert login_at(await tokens(token(iat=1000))) == 1000.0
@@ -85,7 +85,7 @@ async def test_a_jwt_says_when_its_owner_has_logged_in_or_at_least_when_it_was_m
         await tokens(token(auth_time="yesterday"))
 
 
-def test_a_client_certificate_is_a_login_of_when_it_was_issued() -> None:
+def test_the_login_time_of_a_client_certificate_is_its_issue_time() -> None:
     names = [[("commonName", "robot")], [("organizationName", "*")], [("organizationalUnitName", "admin")]]
     shown = {"subject": names, "notBefore": "May 18 03:33:20 2033 GMT"}
     assert login_at(identity_of_certificate(shown)) == NOW

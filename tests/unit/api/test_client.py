@@ -17,8 +17,8 @@ import thaiyyal
 from node.coordinator.engine import StartRequest
 from node.errors import Overloaded, Unavailable
 from node.language.codec import decode
-from tests.api_server import DEAD, FAIL, HOLD, Served, closed_address, serve
-from tests.embedded_node import Tenant
+from tests.support.nodes.api_server import DEAD, FAIL, HOLD, Served, closed_address, serve
+from tests.support.nodes.embedded_node import Tenant
 from tests.transcripts import transcribed
 from tests.waiting import until
 from thaiyyal._transport.connection import normalize_address, retry_delay_s
@@ -69,7 +69,7 @@ async def test_run_takes_json_text_and_raises_for_a_failed_execution(client: Cli
     assert caught.value.execution.error.node == "x"
 
 
-async def test_a_wait_that_is_over_leaves_the_execution_running(client: Client) -> None:
+async def test_a_wait_timeout_leaves_the_execution_running(client: Client) -> None:
     with pytest.raises(WaitTimeout) as caught:
         await client.run(HOLD, timeout_s=0.02)
     assert not (await client.get(caught.value.execution.id)).is_terminal
@@ -88,7 +88,7 @@ async def test_a_start_waits_for_longer_than_one_request_does(
     assert not (await client.start(HOLD, wait_s=0.03)).is_terminal
 
 
-async def test_a_start_without_answer_is_repeated_under_the_same_key_and_never_doubles(
+async def test_a_start_with_a_lost_response_is_retried_with_the_same_key_and_runs_once(
     served: Served,
 ) -> None:
     port = int(served.address.rsplit(":", 1)[1])
@@ -100,13 +100,13 @@ async def test_a_start_without_answer_is_repeated_under_the_same_key_and_never_d
     assert execution.deduplicated
 
 
-async def test_the_next_address_is_asked_when_one_does_not_answer(served: Served) -> None:
+async def test_the_client_fails_over_when_an_address_does_not_respond(served: Served) -> None:
     async with Client([DEAD, served.address], retry=QUICK) as client:
         assert (await client.run(NUMBER)).final_output == 5
         assert (await client.list()).executions[0].workflow_id == "w"
 
 
-async def test_a_node_that_is_starting_is_asked_again(served: Served, client: Client) -> None:
+async def test_a_request_to_a_starting_node_is_retried(served: Served, client: Client) -> None:
     served.engine.fail_with = Unavailable("starting")
     running = asyncio.create_task(client.run(NUMBER))
     await until(lambda: served.api.counters.by_route.get(("/v1/executions", 503)))
@@ -114,7 +114,7 @@ async def test_a_node_that_is_starting_is_asked_again(served: Served, client: Cl
     assert (await running).status == "completed"
 
 
-async def test_repeats_have_an_end(served: Served, client: Client) -> None:
+async def test_retries_are_limited(served: Served, client: Client) -> None:
     served.engine.fail_with = Overloaded("full", limit="x", retry_after_s=0.001)
     with pytest.raises(ApiError) as caught:
         await client.start(NUMBER)
@@ -130,7 +130,7 @@ async def test_a_longer_retry_after_than_the_budget_is_not_waited_for(served: Se
     assert served.api.counters.by_route[("/v1/executions", 429)] == 1
 
 
-async def test_nobody_answers_is_unreachable() -> None:
+async def test_unreachable_is_raised_when_no_address_responds() -> None:
     other = closed_address()
     async with Client([DEAD, other], retry=QUICK) as client:
         with pytest.raises(Unreachable, check=transcribed(DEAD, other)):
@@ -158,7 +158,7 @@ async def test_events_follow_to_the_end(served: Served, client: Client) -> None:
     assert [(event.seq, event.type) for event in await client.history(execution.id)] == events
 
 
-async def test_events_go_on_after_a_lost_connection_without_repeats(served: Served) -> None:
+async def test_events_resume_after_a_lost_connection_without_duplicates(served: Served) -> None:
     port = int(served.address.rsplit(":", 1)[1])
     async with _LossyProxy(port) as proxy, Client(proxy.address, retry=QUICK) as client:
         execution = await client.start(HOLD)
@@ -184,7 +184,7 @@ END = b'event: execution_completed\ndata: {"seq": 1, "time": "", "type": "execut
     [(Client.events, END), (Client.follow_logs, b"event: end\ndata: {}\n\n")],
     ids=["events", "logs"],
 )
-async def test_a_stream_that_brings_nothing_for_long_may_be_lost_any_number_of_times(
+async def test_an_idle_stream_can_reconnect_any_number_of_times(
     follow: Callable[[Client, str], AsyncIterator[object]], last: bytes
 ) -> None:
     losses = 3 * QUICK.attempts_max
@@ -216,17 +216,17 @@ async def test_a_stream_that_brings_nothing_for_long_may_be_lost_any_number_of_t
 
 
 @contextlib.asynccontextmanager
-async def node_that_is_away(times: int) -> AsyncIterator[tuple[str, list[int]]]:
+async def restarting_node(times: int) -> AsyncIterator[tuple[str, list[int]]]:
     """(address, [how often it was asked]): begins a stream and breaks off, is away `times`, then has the end."""
-    asked = [0]
+    request_count = [0]
 
     async def stream(request: web.Request) -> web.StreamResponse:
-        asked[0] += 1
-        if 1 < asked[0] <= times + 1:
+        request_count[0] += 1
+        if 1 < request_count[0] <= times + 1:
             return web.Response(status=503)
         response = web.StreamResponse()
         await response.prepare(request)
-        await response.write(END if asked[0] > 1 else b": still here\n\n")
+        await response.write(END if request_count[0] > 1 else b": still here\n\n")
         return response
 
     app = web.Application()
@@ -235,7 +235,7 @@ async def node_that_is_away(times: int) -> AsyncIterator[tuple[str, list[int]]]:
     await runner.setup()
     await web.TCPSite(runner, "127.0.0.1", 0).start()
     try:
-        yield f"127.0.0.1:{runner.addresses[0][1]}", asked
+        yield f"127.0.0.1:{runner.addresses[0][1]}", request_count
     finally:
         await runner.cleanup()
 
@@ -244,20 +244,20 @@ async def test_a_stream_outlasts_a_restart_that_takes_more_attempts_than_a_call_
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     away = 3 * QUICK.attempts_max
-    async with node_that_is_away(away) as (address, asked), Client(address, retry=QUICK) as client:
+    async with restarting_node(away) as (address, request_count), Client(address, retry=QUICK) as client:
         assert [event.type async for event in client.events("x")] == ["execution_completed"]
-    assert asked == [away + 2]
-    [told] = [record.getMessage() for record in caplog.records if record.name == "thaiyyal.connection"]
-    assert told == transcribed("60")
+    assert request_count == [away + 2]
+    [message] = [record.getMessage() for record in caplog.records if record.name == "thaiyyal.connection"]
+    assert message == transcribed("60")
 
 
 @pytest.mark.parametrize("impatient", [{"total_max_s": 0.0}, {"attempts_max": 1}])
-async def test_a_stream_is_given_up_as_soon_as_the_settings_say(impatient: dict[str, Any]) -> None:
+async def test_a_stream_stops_reconnecting_at_the_configured_limit(impatient: dict[str, Any]) -> None:
     settings = replace(QUICK, **impatient)
-    async with node_that_is_away(10**9) as (address, asked), Client(address, retry=settings) as client:
+    async with restarting_node(10**9) as (address, request_count), Client(address, retry=settings) as client:
         with pytest.raises(Unreachable):
             _ = [event async for event in client.events("x")]
-    assert asked[0] <= 4
+    assert request_count[0] <= 4
 
 
 async def test_events_of_an_unknown_execution_are_an_error(client: Client) -> None:
@@ -267,7 +267,7 @@ async def test_events_of_an_unknown_execution_are_an_error(client: Client) -> No
     assert caught.value.code == "not_found"
 
 
-async def test_a_batch_has_one_answer_per_start(client: Client) -> None:
+async def test_a_batch_has_one_result_per_start(client: Client) -> None:
     answers = await client.batch(
         [Start(workflow=NUMBER), Start(workflow={"nodes": 3}), Start(workflow_id="none")]
     )
@@ -278,7 +278,9 @@ async def test_a_batch_has_one_answer_per_start(client: Client) -> None:
     ]
 
 
-async def test_a_batch_takes_what_a_start_takes(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_batch_accepts_the_same_options_as_a_start(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("thaiyyal._client.async_client._wait_slice_s", 0.01)
     one = {"workflow": NUMBER, "inputs": {"n": 1}, "priority": 7, "tags": {"a": "b"}, "idempotency_key": "k"}
     single = await client.start(**one)  # type: ignore[arg-type]
@@ -303,7 +305,7 @@ async def test_a_batch_may_be_longer_than_a_request(
     assert served.engine.start_calls == 3
 
 
-async def test_what_a_busy_node_refuses_of_a_batch_is_sent_again(
+async def test_batch_items_rejected_by_a_busy_node_are_retried(
     served: Served, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     start, refusals = served.engine.start, [Overloaded("full", limit="x", retry_after_s=0.01)] * 3
@@ -320,7 +322,7 @@ async def test_what_a_busy_node_refuses_of_a_batch_is_sent_again(
     assert len(served.execution_ids()) == 3
 
 
-async def test_a_batch_that_may_not_wait_there_is_queued_and_waited_for(
+async def test_a_batch_is_queued_and_polled_if_the_node_refuses_to_wait(
     served: Served, client: Client
 ) -> None:
     served.engine.refuses_waiting = True
@@ -391,7 +393,7 @@ def test_the_client_is_imported_when_it_is_used() -> None:
         ("7420", "http://127.0.0.1:7420"),
     ],
 )
-def test_addresses_are_completed(address: str, normal: str) -> None:
+def test_addresses_are_normalized(address: str, normal: str) -> None:
     assert normalize_address(address) == normal
 
 
@@ -413,7 +415,7 @@ def test_addresses_are_completed(address: str, normal: str) -> None:
         "70000",
     ],
 )
-def test_what_is_no_address_is_refused(address: str) -> None:
+def test_an_invalid_address_is_rejected(address: str) -> None:
     with pytest.raises(ValueError, check=transcribed()):
         normalize_address(address)
 
@@ -421,14 +423,14 @@ def test_what_is_no_address_is_refused(address: str) -> None:
 @pytest.mark.parametrize(
     "address", ["https://ann:secret@h", "http://127.0.0.1:7410/#/login?token=secret", "h?k=secret"]
 )
-def test_a_refused_address_is_shown_without_what_may_be_a_secret(address: str) -> None:
+def test_the_error_for_an_invalid_address_omits_possible_secrets(address: str) -> None:
     with pytest.raises(ValueError, check=transcribed()) as refused:
         normalize_address(address)
     assert "secret" not in str(refused.value)
 
 
 @contextlib.asynccontextmanager
-async def proxy_that(
+async def serve_proxy(
     answer: Callable[[web.BaseRequest], Awaitable[web.StreamResponse]],
 ) -> AsyncIterator[str]:
     """Its address."""
@@ -437,7 +439,7 @@ async def proxy_that(
         yield f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
 
 
-async def passed_on(served: Served, request: web.BaseRequest, path: str) -> web.Response:
+async def forward_request(served: Served, request: web.BaseRequest, path: str) -> web.Response:
     kind = {"Content-Type": "application/json"}
     body = await request.read()
     async with served.http.request(request.method, path, data=body, headers=kind) as answer:
@@ -445,49 +447,49 @@ async def passed_on(served: Served, request: web.BaseRequest, path: str) -> web.
 
 
 @pytest.mark.parametrize("status", [502, 504])
-async def test_a_proxy_without_an_answer_of_a_node_is_asked_again(served: Served, status: int) -> None:
+async def test_a_gateway_error_from_a_proxy_is_retried(served: Served, status: int) -> None:
     """Under the same key: the node may have started it, as here."""
 
     async def loses_two(request: web.BaseRequest) -> web.Response:
-        answer = await passed_on(served, request, request.path)
+        answer = await forward_request(served, request, request.path)
         return web.Response(status=status) if len(served.engine.requests) < 3 else answer
 
-    async with proxy_that(loses_two) as address, Client(address, retry=QUICK) as client:
+    async with serve_proxy(loses_two) as address, Client(address, retry=QUICK) as client:
         assert (await client.start(NUMBER)).deduplicated
     assert len(served.execution_ids()) == 1
 
 
-async def test_what_a_proxy_refuses_is_told_in_its_words() -> None:
+async def test_a_rejection_by_a_proxy_includes_its_message() -> None:
     async def too_large(request: web.BaseRequest) -> web.Response:
         page = "<html><head><title>413</title></head>\r\n<center><h1>413 Request Entity Too Large</h1></center></html>"
         return web.Response(status=413, text=page, content_type="text/html")
 
-    async with proxy_that(too_large) as address, Client(address, retry=QUICK) as client:
+    async with serve_proxy(too_large) as address, Client(address, retry=QUICK) as client:
         with pytest.raises(ApiError, match=r"413 Request Entity Too Large$"):
             await client.start(NUMBER)
 
 
-async def test_a_redirect_is_told_and_not_followed() -> None:
+async def test_a_redirect_is_reported_and_not_followed() -> None:
     """It would make a GET of the POST, and leave the token behind."""
 
     async def elsewhere(request: web.BaseRequest) -> web.Response:
         return web.Response(status=301, headers={"Location": "https://flows.example.org/v1/executions"})
 
-    async with proxy_that(elsewhere) as address, Client(address, retry=QUICK) as client:
+    async with serve_proxy(elsewhere) as address, Client(address, retry=QUICK) as client:
         for call in (client.start(NUMBER), client.status(), anext(client.events("x"))):
             with pytest.raises(ApiError, match=r"https://flows\.example\.org") as refused:
                 await call
             assert refused.value.code == "redirected"
 
 
-async def test_a_cluster_below_a_path_of_a_proxy_is_called_there(served: Served) -> None:
+async def test_the_client_supports_a_path_prefix_on_a_proxy(served: Served) -> None:
     """The proxy takes the path off, as `proxy_pass http://node/` does."""
 
     async def proxy(request: web.BaseRequest) -> web.Response:
         assert request.path.startswith("/flows/v1/")
-        return await passed_on(served, request, request.path.removeprefix("/flows"))
+        return await forward_request(served, request, request.path.removeprefix("/flows"))
 
-    async with proxy_that(proxy) as address, Client(f"{address}/flows/", retry=QUICK) as client:
+    async with serve_proxy(proxy) as address, Client(f"{address}/flows/", retry=QUICK) as client:
         assert (await client.run(NUMBER)).final_output == 5
 
 
@@ -495,9 +497,7 @@ async def test_a_cluster_below_a_path_of_a_proxy_is_called_there(served: Served)
     ("failures", "chance", "delay"),
     [(1, 1.0, 0.1), (2, 1.0, 0.2), (3, 0.5, 0.2), (7, 1.0, 5.0), (999, 1.0, 5.0)],
 )
-def test_the_delay_before_a_repeat_is_random_below_a_doubling_ceiling(
-    failures: int, chance: float, delay: float
-) -> None:
+def test_retry_delays_use_exponential_backoff_with_jitter(failures: int, chance: float, delay: float) -> None:
     assert retry_delay_s(failures, RetrySettings(), chance) == pytest.approx(delay)
 
 

@@ -11,12 +11,12 @@ from email.utils import format_datetime
 import pytest
 
 from node.errors import NotLeader, OutcomeUnknown, Overloaded, Unavailable
-from tests.api_cluster import leader as leader
-from tests.api_cluster import members_of, override_member, settled
-from tests.api_cluster import rig as rig
-from tests.api_server import DEAD, Served, serve
-from tests.cluster_rig import Rig
-from tests.embedded_node import Tenant
+from tests.support.nodes.api_cluster import leader as leader
+from tests.support.nodes.api_cluster import members_of, override_member, settled
+from tests.support.nodes.api_cluster import rig as rig
+from tests.support.nodes.api_server import DEAD, Served, serve
+from tests.support.nodes.embedded_node import Tenant
+from tests.support.rigs.cluster_rig import Rig
 from tests.waiting import until
 from thaiyyal._transport.connection import AddressSelector, parse_retry_after
 from thaiyyal.client import ApiError, Client, RetrySettings, SyncClient, Unreachable
@@ -26,7 +26,7 @@ QUICK = RetrySettings(attempts_max=4, delay_first_s=0.001, delay_max_s=0.002, co
 
 
 @contextlib.asynccontextmanager
-async def deaf() -> AsyncIterator[tuple[str, Callable[[], int]]]:
+async def unresponsive_node() -> AsyncIterator[tuple[str, Callable[[], int]]]:
     """A node that takes connections and never answers; how many it has taken."""
     taken = 0
     closing = asyncio.Event()
@@ -56,7 +56,7 @@ def test_calls_that_fail_together_move_to_the_next_address_once() -> None:
     assert addresses.choose(6.0) == "b"  # it answers: no way back
 
 
-def test_a_dead_address_is_asked_again_only_after_its_rest_or_when_no_other_is_left() -> None:
+def test_a_failed_address_is_retried_only_after_its_cooldown_or_if_no_other_is_left() -> None:
     addresses = AddressSelector(["a", "b"], rest_s=5.0)
     addresses.failed("a", 0.0)
     assert addresses.choose(1.0) == "b"
@@ -68,10 +68,10 @@ def test_a_dead_address_is_asked_again_only_after_its_rest_or_when_no_other_is_l
     assert addresses.choose(100.0) == "b"
 
 
-async def test_many_calls_at_once_leave_a_dead_node_behind_them(tenant: Tenant) -> None:
+async def test_concurrent_calls_stop_using_a_dead_node(tenant: Tenant) -> None:
     async with (
         serve(tenant) as second,
-        deaf() as (address, taken),
+        unresponsive_node() as (address, taken),
         Client([address, DEAD, second.address], retry=QUICK) as client,
     ):
         executions = await asyncio.gather(*(client.start(NUMBER) for _ in range(20)))
@@ -100,7 +100,7 @@ async def test_a_start_that_one_node_cannot_take_goes_to_the_next_at_once(
         assert all(request.idempotency_key for request in second.engine.requests)
 
 
-async def test_overload_stays_with_the_node_and_waits(tenant: Tenant) -> None:
+async def test_an_overloaded_node_is_retried_without_failover(tenant: Tenant) -> None:
     async with (
         serve(tenant) as first,
         serve(tenant) as second,
@@ -159,8 +159,8 @@ async def test_tokens_drains_removal_and_leadership(leader: Served, client: Clie
     assert await client.cluster.transfer_leadership() in ("n1", "n2")
 
 
-async def test_a_token_is_not_made_twice_when_its_answer_is_lost(served: Served) -> None:
-    async with deaf() as (address, taken):
+async def test_token_creation_is_not_retried_when_the_response_is_lost(served: Served) -> None:
+    async with unresponsive_node() as (address, taken):
         quick = RetrySettings(attempts_max=4, delay_first_s=0.001, delay_max_s=0.002, answer_timeout_s=0.05)
         async with Client([address, served.address], retry=quick) as client:
             with pytest.raises(Unreachable):
@@ -169,7 +169,7 @@ async def test_a_token_is_not_made_twice_when_its_answer_is_lost(served: Served)
     assert served.admin.calls == []
 
 
-async def test_a_token_is_asked_for_again_when_certainly_nothing_happened(leader: Served) -> None:
+async def test_token_creation_is_retried_when_it_certainly_had_no_effect(leader: Served) -> None:
     async with Client([DEAD, leader.address], retry=QUICK) as client:
         await client.cluster.create_token()
         assert len(await client.cluster.tokens()) == 1
@@ -185,7 +185,7 @@ async def test_a_token_is_asked_for_again_when_certainly_nothing_happened(leader
     assert leader.admin.calls.count("create_token") == 4
 
 
-async def test_leave_never_reaches_another_node_than_the_first(tenant: Tenant) -> None:
+async def test_leave_is_sent_only_to_the_first_address(tenant: Tenant) -> None:
     async with (
         serve(tenant) as second,
         Client([DEAD, second.address], retry=QUICK) as client,
@@ -202,16 +202,14 @@ async def test_a_backup_comes_from_the_next_node_when_the_first_is_dead(leader: 
     assert content == b"backup of n1"
 
 
-async def test_a_backup_that_breaks_off_is_an_error_and_does_not_begin_again(
-    leader: Served, client: Client
-) -> None:
+async def test_an_interrupted_backup_fails_and_is_not_restarted(leader: Served, client: Client) -> None:
     leader.admin.backup_parts = [b"head", Unavailable("gone")]
     with pytest.raises(Unreachable):
         _ = [part async for part in client.cluster.backup()]
     assert leader.admin.calls.count("backup") == 1
 
 
-async def test_a_backup_that_cannot_begin_is_asked_for_again(leader: Served, client: Client) -> None:
+async def test_a_backup_that_cannot_start_is_retried(leader: Served, client: Client) -> None:
     leader.admin.backup_parts = [Unavailable("no leader")]
 
     async def first_part() -> bytes:

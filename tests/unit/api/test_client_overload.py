@@ -6,7 +6,7 @@ import asyncio
 
 from aiohttp import web
 
-from tests.api_server import Served
+from tests.support.nodes.api_server import Served
 from thaiyyal._transport.connection import ConcurrencyWindow
 from thaiyyal.client import Client, RetrySettings
 
@@ -73,7 +73,7 @@ async def load(node: SmallNode, starts: int) -> float:
         await runner.cleanup()
 
 
-async def test_a_start_that_may_not_wait_there_is_queued_and_waited_for(served: Served) -> None:
+async def test_a_start_is_queued_and_polled_if_the_node_refuses_to_wait(served: Served) -> None:
     served.engine.refuses_waiting = True
     async with Client(served.address, retry=RetrySettings(attempts_max=1)) as client:
         execution = await client.start(
@@ -83,7 +83,7 @@ async def test_a_start_that_may_not_wait_there_is_queued_and_waited_for(served: 
         assert len(served.execution_ids()) == 1
 
 
-async def test_the_client_settles_near_what_the_node_takes_and_every_start_is_taken_once():
+async def test_the_window_settles_near_the_node_capacity_and_every_start_is_accepted_once():
     node = SmallNode(room=4)
     size = await load(node, 600)
     assert node.taken == 600
@@ -91,13 +91,13 @@ async def test_the_client_settles_near_what_the_node_takes_and_every_start_is_ta
     assert node.refused < 600, "with 600 pushing at all times there are many thousands"
 
 
-async def test_without_refusals_nothing_is_held_back():
+async def test_the_client_does_not_throttle_without_rejections():
     node = SmallNode(room=10_000)
     assert await load(node, 300) == 256
     assert node.refused == 0
 
 
-async def test_a_wave_of_refusals_halves_the_window_once_and_success_widens_it_by_one_a_round():
+async def test_a_burst_of_rejections_halves_the_window_once_and_a_successful_round_adds_one():
     window = ConcurrencyWindow(64)
     for _ in range(64):
         await window.__aenter__()
@@ -110,7 +110,7 @@ async def test_a_wave_of_refusals_halves_the_window_once_and_success_widens_it_b
     assert 32.9 < window.size < 33.1
 
 
-async def test_who_gives_up_waiting_takes_no_room():
+async def test_a_cancelled_waiter_does_not_occupy_a_slot():
     window = ConcurrencyWindow(1)
     async with window:
         first = asyncio.create_task(window.__aenter__())

@@ -8,7 +8,7 @@ import pytest
 
 from node.coordinator.engine import LeaderStats, ReplicaFreshness
 from node.errors import Unavailable
-from tests.api_server import Served
+from tests.support.nodes.api_server import Served
 
 NUMBER = {"workflow": {"nodes": [{"id": "a", "type": "number", "data": {"value": 5}}]}}
 
@@ -19,7 +19,7 @@ async def started(served: Served) -> str:
         return execution_id
 
 
-async def test_a_stale_read_says_how_far_its_replica_was(served: Served) -> None:
+async def test_a_stale_read_reports_the_applied_index_and_age_of_the_replica(served: Served) -> None:
     served.engine.freshness = lambda: ReplicaFreshness(applied_index=7, age_s=0.25)
     execution_id = await started(served)
     for path in (f"/v1/executions/{execution_id}", "/v1/executions"):
@@ -30,7 +30,7 @@ async def test_a_stale_read_says_how_far_its_replica_was(served: Served) -> None
     assert served.engine.stale_reads == 2
 
 
-async def test_a_fresh_read_says_nothing_of_it(served: Served) -> None:
+async def test_a_linearizable_read_has_no_freshness_headers(served: Served) -> None:
     execution_id = await started(served)
     for params in ({}, {"consistency": "linearizable"}):
         async with served.http.get(f"/v1/executions/{execution_id}", params=params) as response:
@@ -39,7 +39,7 @@ async def test_a_fresh_read_says_nothing_of_it(served: Served) -> None:
     assert served.engine.stale_reads == 0
 
 
-async def test_a_node_without_a_replica_answers_a_stale_read_freshly(served: Served) -> None:
+async def test_a_node_without_a_replica_serves_fresh_data_for_a_stale_read(served: Served) -> None:
     served.engine.freshness = lambda: None
     async with served.http.get("/v1/executions", params={"consistency": "stale"}) as response:
         assert response.status == 200
@@ -52,7 +52,7 @@ async def test_an_unknown_consistency_is_refused(served: Served) -> None:
         assert (await response.json())["problems"][0]["path"] == "?consistency"
 
 
-async def test_the_status_has_this_nodes_facts_and_the_leaders(served: Served) -> None:
+async def test_the_status_describes_both_this_node_and_the_leader(served: Served) -> None:
     served.engine.leader_stats = AsyncMock(
         return_value=LeaderStats(leader_id="n2", term=4, stats={"executions_live": 12})
     )

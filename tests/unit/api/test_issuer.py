@@ -22,7 +22,7 @@ from tests.unit.api.test_jwt_tokens import ISSUER, SETTINGS, Issuer, token
 PAGE = "https://flows.example.org/"
 
 
-class Answering:
+class ScriptedIssuer:
     """An issuer whose endpoints answer what a test says."""
 
     def __init__(self, **about: Any) -> None:
@@ -50,23 +50,23 @@ class Answering:
         return status, answer if isinstance(answer, bytes) else json.dumps(answer).encode()
 
 
-async def test_a_token_with_the_nonce_of_another_login_is_not_taken() -> None:
-    issuer = Answering()
+async def test_a_token_with_the_nonce_of_another_login_is_rejected() -> None:
+    issuer = ScriptedIssuer()
     address, verifier = await issuer.logins.begin_browser(PAGE)
-    asked = dict(parse_qsl(urlsplit(address).query))
-    assert (asked["tenant"], asked["redirect_uri"]) == ("1", PAGE)
-    for nonce in (None, "x", asked["nonce"]):
+    query = dict(parse_qsl(urlsplit(address).query))
+    assert (query["tenant"], query["redirect_uri"]) == ("1", PAGE)
+    for nonce in (None, "x", query["nonce"]):
         issuer.answer = 200, {"id_token": token(nonce=nonce)}
-        finish = issuer.logins.finish_browser(PAGE, code="c", state=asked["state"], verifier=verifier)
-        if nonce == asked["nonce"]:
+        finish = issuer.logins.finish_browser(PAGE, code="c", state=query["state"], verifier=verifier)
+        if nonce == query["nonce"]:
             assert (await finish).grants.subject == "jwt:anna"
         else:
             with pytest.raises(ApiError, check=transcribed("nonce")):
                 await finish
 
 
-async def test_of_the_tokens_the_one_is_taken_that_lets_in() -> None:
-    issuer = Answering()
+async def test_the_token_that_grants_access_is_selected() -> None:
+    issuer = ScriptedIssuer()
     for_api, for_client = token(), token(aud="console", groups="nobody")
     issuer.answer = 200, {"id_token": for_client, "access_token": for_api}
     assert (await issuer.logins.renew("r1")).token == for_api
@@ -78,8 +78,8 @@ async def test_of_the_tokens_the_one_is_taken_that_lets_in() -> None:
         await issuer.logins.renew("r3")
 
 
-async def test_an_issuer_that_keeps_refresh_tokens_need_not_say_them_again() -> None:
-    issuer = Answering()
+async def test_the_refresh_token_is_reused_if_the_issuer_returns_no_new_one() -> None:
+    issuer = ScriptedIssuer()
     issuer.answer = 200, {"id_token": token()}
     assert (await issuer.logins.renew("r4")).refresh_token == "r4"
 
@@ -96,25 +96,25 @@ async def test_an_issuer_that_keeps_refresh_tokens_need_not_say_them_again() -> 
         (200, {"user_code": "A"}),
     ],
 )
-async def test_an_issuer_that_makes_no_sense_is_away_and_nobody_is_refused(answer: tuple[int, Any]) -> None:
-    issuer = Answering()
+async def test_a_malformed_response_means_unavailable_and_not_access_denied(answer: tuple[int, Any]) -> None:
+    issuer = ScriptedIssuer()
     issuer.answer = answer
     with pytest.raises(Unavailable, check=transcribed()):
         await issuer.logins.begin_device()
 
 
 @pytest.mark.parametrize("url", ["http://login.example.org/x", "file:///etc/passwd", "", None, 5])
-async def test_endpoints_and_addresses_for_people_are_on_https(url: Any) -> None:
+async def test_endpoints_and_verification_urls_must_use_https(url: Any) -> None:
     with pytest.raises(Unavailable):
-        await Answering(authorization_endpoint=url).logins.begin_browser(PAGE)
-    issuer = Answering()
+        await ScriptedIssuer(authorization_endpoint=url).logins.begin_browser(PAGE)
+    issuer = ScriptedIssuer()
     issuer.answer = 200, {"device_code": "d", "user_code": "u", "verification_uri": url, "expires_in": 5}
     with pytest.raises(Unavailable):
         await issuer.logins.begin_device()
 
 
-async def test_what_the_issuer_says_cannot_act_on_a_terminal_nor_last_for_ever() -> None:
-    issuer = Answering()
+async def test_a_device_code_response_is_sanitized_and_its_lifetime_is_capped() -> None:
+    issuer = ScriptedIssuer()
     issuer.answer = (
         200,
         {
@@ -128,8 +128,8 @@ async def test_what_the_issuer_says_cannot_act_on_a_terminal_nor_last_for_ever()
     assert await issuer.logins.begin_device() == DeviceCode("d", "A?[2J", f"{ISSUER}/?", None, 3600.0, 1.0)
 
 
-async def test_a_client_that_the_issuer_does_not_take_is_a_matter_for_operators() -> None:
-    issuer = Answering()
+async def test_a_rejected_client_id_is_reported_as_a_configuration_error() -> None:
+    issuer = ScriptedIssuer()
     issuer.answer = 401, {"error": "invalid_client", "error_description": "unknown\nclient"}
     with pytest.raises(ApiError, check=transcribed("console", "invalid_client", "unknown?client")) as refused:
         await issuer.logins.renew("r5")
@@ -137,7 +137,7 @@ async def test_a_client_that_the_issuer_does_not_take_is_a_matter_for_operators(
 
 
 async def test_endpoints_that_have_moved_are_found_at_the_next_try() -> None:
-    issuer = Answering()
+    issuer = ScriptedIssuer()
     issuer.answer = 404, b"nothing is here"
     with pytest.raises(Unavailable):
         await issuer.logins.renew("r6")
@@ -146,8 +146,8 @@ async def test_endpoints_that_have_moved_are_found_at_the_next_try() -> None:
         await issuer.logins.begin_device()
 
 
-async def test_tabs_that_show_the_same_refresh_token_at_once_get_one_answer() -> None:
-    issuer = Answering()
+async def test_concurrent_renewals_with_the_same_refresh_token_share_one_response() -> None:
+    issuer = ScriptedIssuer()
     issuer.answer = 200, {"id_token": token(), "refresh_token": "next"}
     renew = issuer.logins.renew
     first, second = await asyncio.gather(renew("r"), renew("r"))
@@ -158,8 +158,8 @@ async def test_tabs_that_show_the_same_refresh_token_at_once_get_one_answer() ->
     assert len(issuer.seen) == 2
 
 
-async def test_so_many_wait_for_the_issuer_and_no_more() -> None:
-    issuer = Answering()
+async def test_concurrent_requests_to_the_issuer_are_limited() -> None:
+    issuer = ScriptedIssuer()
     await issuer.logins.begin_browser(PAGE)
     answers = asyncio.Event()
 
@@ -185,7 +185,7 @@ async def test_so_many_wait_for_the_issuer_and_no_more() -> None:
         {"oidc_issuer": ISSUER, "oidc_grants": ("a=admin",)},
     ],
 )
-def test_settings_of_a_client_that_lack_something_are_refused(settings: Any) -> None:
+def test_incomplete_oidc_client_settings_are_rejected(settings: Any) -> None:
     with pytest.raises(ValueError, check=transcribed()):
         AccessSettings(**settings).check("127.0.0.1")
     AccessSettings(oidc_issuer=ISSUER, oidc_grants=("a=admin",), oidc_client_id="c").check("127.0.0.1")
@@ -194,4 +194,4 @@ def test_settings_of_a_client_that_lack_something_are_refused(settings: Any) -> 
 @pytest.mark.parametrize("named", ["https://elsewhere.example", f"{ISSUER}/", ISSUER.upper()])
 async def test_a_discovery_document_of_another_issuer_is_not_used(named: str) -> None:
     with pytest.raises(Unavailable):
-        await Answering(issuer=named).logins.begin_browser(PAGE)
+        await ScriptedIssuer(issuer=named).logins.begin_browser(PAGE)

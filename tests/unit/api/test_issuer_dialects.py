@@ -17,7 +17,7 @@ from node.api.auth.jwt_tokens import JwtVerifier
 from node.api.auth.oidc_client import DeviceLoginPending, OidcClient, OidcLogin
 from node.api.responses.problems import ApiError
 from node.errors import Unavailable
-from tests.unit.api.test_issuer import PAGE, Answering
+from tests.unit.api.test_issuer import PAGE, ScriptedIssuer
 from tests.unit.api.test_jwt_tokens import ISSUER, SETTINGS, token
 from tests.unit.api.test_jwt_tokens import Issuer as Keys
 
@@ -41,7 +41,7 @@ class Strict:
 
     async def call(self, url: str, form: Any = None, headers: Any = None) -> tuple[int, bytes]:
         if form is None:
-            about = Answering().about | {
+            about = ScriptedIssuer().about | {
                 "scopes_supported": ["openid", "email", "profile"],
                 "token_endpoint_auth_methods_supported": ["client_secret_post", "client_secret_basic"],
             }
@@ -161,7 +161,7 @@ async def test_a_fresh_login_is_refused_if_the_issuer_reused_a_session(
     ],
 )
 async def test_every_refusal_quotes_the_issuer(request_name: str, error: str, code: str) -> None:
-    issuer = Answering(revocation_endpoint=f"{ISSUER}/revoke")
+    issuer = ScriptedIssuer(revocation_endpoint=f"{ISSUER}/revoke")
     issuer.answer = 400, {"error": error, "error_description": "the reason"}
     requests = {
         "start": issuer.logins.begin_device,
@@ -182,7 +182,7 @@ async def test_every_refusal_quotes_the_issuer(request_name: str, error: str, co
 async def test_a_rate_limit_or_an_outage_is_temporary_and_quotes_the_issuer(
     status: int, field: str, error: str
 ) -> None:
-    issuer = Answering()
+    issuer = ScriptedIssuer()
     issuer.answer = status, {field: error}
     for request in (issuer.logins.begin_device, lambda: issuer.logins.renew("refresh-1")):
         with pytest.raises(Unavailable, match=error):
@@ -211,14 +211,14 @@ async def test_the_client_secret_is_also_masked_in_the_encodings_that_were_sent(
 
 
 async def test_a_token_that_is_already_invalid_counts_as_revoked() -> None:
-    issuer = Answering(revocation_endpoint=f"{ISSUER}/revoke")
+    issuer = ScriptedIssuer(revocation_endpoint=f"{ISSUER}/revoke")
     issuer.answer = 400, {"error": "invalid_token"}
     assert await issuer.logins.log_out("refresh-1") == (None, True)
 
 
 async def test_a_misspelled_issuer_is_reported_with_the_right_spelling() -> None:
     with pytest.raises(Unavailable, match=f"'{ISSUER}/'.*--oidc-issuer"):
-        await Answering(issuer=f"{ISSUER}/").logins.begin_browser(PAGE)
+        await ScriptedIssuer(issuer=f"{ISSUER}/").logins.begin_browser(PAGE)
 
 
 @pytest.mark.parametrize(

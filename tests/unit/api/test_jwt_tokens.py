@@ -39,7 +39,7 @@ SETTINGS = AccessSettings(
 )
 
 
-def published(key: Any, id: str) -> dict[str, Any]:
+def public_jwk(key: Any, id: str) -> dict[str, Any]:
     algorithm = (
         jwt.algorithms.RSAAlgorithm if isinstance(key, rsa.RSAPrivateKey) else jwt.algorithms.ECAlgorithm
     )
@@ -51,8 +51,8 @@ class Issuer:
 
     def __init__(self) -> None:
         self.keys = [
-            published(KEY, "k1"),
-            published(CURVE, "k2"),
+            public_jwk(KEY, "k1"),
+            public_jwk(CURVE, "k2"),
             {"kty": "oct", "k": "c2VjcmV0", "kid": "k3"},
         ]
         self.asked = 0
@@ -86,8 +86,8 @@ def token(key: Any = KEY, id: str | None = "k1", algorithm: str = "RS256", **cla
         "exp": time.time() + 86_400,  # those of `BAD` are made long before their test runs
         "groups": ["shop", "all"],
     }
-    said = {name: value for name, value in (usual | claims).items() if value is not None}
-    return jwt.encode(said, key, algorithm=algorithm, headers={"kid": id} if id else None)
+    payload = {name: value for name, value in (usual | claims).items() if value is not None}
+    return jwt.encode(payload, key, algorithm=algorithm, headers={"kid": id} if id else None)
 
 
 async def test_a_token_of_the_issuer_gives_the_highest_role_of_each_tenant(issuer: Issuer) -> None:
@@ -98,7 +98,7 @@ async def test_a_token_of_the_issuer_gives_the_highest_role_of_each_tenant(issue
     assert issuer.asked == 2, "keys are kept"
 
 
-async def test_the_groups_of_a_login_go_with_its_calls_so_many_of_them_and_always_the_same(
+async def test_the_groups_of_a_caller_are_sorted_and_limited(
     issuer: Issuer,
 ) -> None:
     assert caller_of(await issuer.tokens(token()), RequestCredentials()).groups == ("all", "shop")
@@ -107,7 +107,7 @@ async def test_the_groups_of_a_login_go_with_its_calls_so_many_of_them_and_alway
     assert groups == tuple(sorted(many[2:])[:groups_max])
 
 
-def made_up(algorithm: str, secret: bytes = b"") -> str:
+def forged_token(algorithm: str, secret: bytes = b"") -> str:
     """As nobody's library would make it."""
     claims = {"iss": ISSUER, "aud": "thaiyyal", "sub": "eve", "exp": 4_000_000_000, "groups": "platform"}
     head, body = (_text(json.dumps(part).encode()) for part in ({"alg": algorithm, "kid": "k1"}, claims))
@@ -124,8 +124,8 @@ PUBLIC = KEY.public_key().public_bytes(
 )
 
 BAD: dict[str, str] = {
-    "alg none": made_up("none"),
-    "alg HS256 with the public key": made_up("HS256", PUBLIC),
+    "alg none": forged_token("none"),
+    "alg HS256 with the public key": forged_token("HS256", PUBLIC),
     "a symmetric key that is published": token(b"secret" * 6, "k3", "HS256"),
     "wrong audience": token(aud="billing"),
     "no audience": token(aud=None),
@@ -144,7 +144,7 @@ BAD: dict[str, str] = {
 
 
 @pytest.mark.parametrize("what", BAD)
-async def test_a_token_that_proves_nothing_lets_nobody_in(issuer: Issuer, what: str) -> None:
+async def test_an_invalid_token_is_rejected(issuer: Issuer, what: str) -> None:
     for _ in range(2):
         with pytest.raises(Unauthenticated):
             await issuer.tokens(BAD[what])
@@ -158,14 +158,14 @@ async def test_a_cached_token_is_refused_after_it_expires(issuer: Issuer) -> Non
         await issuer.tokens(cached)
 
 
-async def test_who_is_known_and_has_no_role_is_told_so(issuer: Issuer) -> None:
+async def test_an_authenticated_user_without_a_role_is_forbidden(issuer: Issuer) -> None:
     with pytest.raises(Forbidden, match="'groups'"):
         await issuer.tokens(token(groups=["staff"]))
 
 
-async def test_new_keys_are_found_and_made_up_ones_cost_the_issuer_nothing(issuer: Issuer) -> None:
+async def test_new_keys_are_fetched_and_unknown_key_ids_do_not_flood_the_issuer(issuer: Issuer) -> None:
     await issuer.tokens(token())
-    issuer.keys = [published(OTHER, "k9")]
+    issuer.keys = [public_jwk(OTHER, "k9")]
     for _ in range(3):
         with pytest.raises(Unauthenticated):
             await issuer.tokens(token(OTHER, "k9"))
@@ -176,7 +176,7 @@ async def test_new_keys_are_found_and_made_up_ones_cost_the_issuer_nothing(issue
         await issuer.tokens(token(sub="ben"))  # the old key is not published any more
 
 
-async def test_an_issuer_that_is_down_for_a_while_keeps_nobody_out(issuer: Issuer) -> None:
+async def test_cached_keys_work_during_a_short_issuer_outage(issuer: Issuer) -> None:
     await issuer.tokens(token())
     issuer.down = True
     issuer.now += KEYS_CACHE_S + 1
@@ -186,7 +186,7 @@ async def test_an_issuer_that_is_down_for_a_while_keeps_nobody_out(issuer: Issue
         await issuer.tokens(token(sub="cleo"))
 
 
-async def test_while_the_issuer_is_down_from_the_start_nobody_is_told_that_his_token_is_bad(
+async def test_an_issuer_outage_at_startup_is_not_reported_as_an_invalid_token(
     issuer: Issuer,
 ) -> None:
     issuer.down = True
@@ -201,7 +201,7 @@ async def test_while_the_issuer_is_down_from_the_start_nobody_is_told_that_his_t
     assert (await issuer.tokens(token())).subject == "jwt:anna"
 
 
-async def test_keys_that_are_too_old_count_for_nobody_until_the_issuer_answers(issuer: Issuer) -> None:
+async def test_expired_cached_keys_are_not_used_until_the_issuer_responds(issuer: Issuer) -> None:
     await issuer.tokens(token())
     issuer.down = True
     issuer.now += KEYS_STALE_S_MAX + 1
@@ -210,7 +210,7 @@ async def test_keys_that_are_too_old_count_for_nobody_until_the_issuer_answers(i
             await issuer.tokens(token(sub=name))
 
 
-async def test_a_client_that_leaves_while_keys_are_fetched_costs_the_next_one_nothing(
+async def test_a_request_cancelled_during_a_key_fetch_does_not_affect_the_next_one(
     issuer: Issuer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     answers = asyncio.Event()
@@ -240,10 +240,10 @@ async def test_a_client_that_leaves_while_keys_are_fetched_costs_the_next_one_no
         ("HS256", "RS256", False),
     ],
 )
-async def test_a_key_serves_its_algorithm_or_all_of_its_type(
+async def test_a_key_accepts_its_declared_algorithm_or_else_any_of_its_type(
     issuer: Issuer, named: str | None, algorithm: str, is_good: bool
 ) -> None:
-    issuer.keys = [published(KEY, "k1") | ({"alg": named} if named else {})]
+    issuer.keys = [public_jwk(KEY, "k1") | ({"alg": named} if named else {})]
     if is_good:
         assert (await issuer.tokens(token(algorithm=algorithm))).subject == "jwt:anna"
     else:
@@ -252,7 +252,7 @@ async def test_a_key_serves_its_algorithm_or_all_of_its_type(
 
 
 @pytest.mark.parametrize("claim", ["nbf", "iat"])
-async def test_a_clock_that_is_off_is_told_as_that(issuer: Issuer, claim: str) -> None:
+async def test_clock_skew_is_reported_in_the_error(issuer: Issuer, claim: str) -> None:
     issued = int(time.time())
     issuer.ahead_s = -25.0
     await issuer.tokens(token(**{claim: issued}))
@@ -267,15 +267,15 @@ async def test_documents_come_over_tls_only() -> None:
 
 
 @pytest.mark.parametrize("text", ["platform", "=admin", "platform=root", "platform=admin=x"])
-def test_a_grant_that_is_none_is_refused(text: str) -> None:
+def test_a_malformed_grant_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="VALUE=ROLE"):
         parse_grant(text)
 
 
-async def test_a_key_that_a_token_brings_along_or_points_to_is_not_used(issuer: Issuer) -> None:
+async def test_a_key_that_a_token_embeds_or_references_is_not_used(issuer: Issuer) -> None:
     claims = jwt.decode(token(), options={"verify_signature": False})
     elsewhere = "https://elsewhere.example/keys"  # the issuer of these tests fails when it is asked for that
     for id in ("k1", "k9"):
-        headers = {"kid": id, "jwk": published(OTHER, id), "jku": elsewhere, "x5u": elsewhere}
+        headers = {"kid": id, "jwk": public_jwk(OTHER, id), "jku": elsewhere, "x5u": elsewhere}
         with pytest.raises(Unauthenticated):
             await issuer.tokens(jwt.encode(claims, OTHER, algorithm="RS256", headers=headers))

@@ -14,8 +14,8 @@ from node.coordinator.compiler import language_compiler
 from node.coordinator.operations import BreakerView
 from node.errors import ThaiyyalError
 from node.features.queues.queries import ForceBreakerState, ListBreakers
-from tests.api_server import HOLD, Served
-from tests.features.executions.test_api import get, post
+from tests.features.executions.lifecycle.test_api import get, post
+from tests.support.nodes.api_server import HOLD, Served
 
 NUMBER = {"nodes": [{"id": "a", "type": "number", "data": {"value": 5}}], "edges": []}
 
@@ -38,7 +38,7 @@ async def test_every_route_of_the_router_is_in_the_document_and_the_other_way_ro
     assert described == {(route.method, route.path) for route in served.api.router.routes}
 
 
-async def test_every_reference_in_the_document_leads_somewhere(served: Served) -> None:
+async def test_every_reference_in_the_document_resolves(served: Served) -> None:
     whole = await document(served)
 
     def references(part: Any) -> list[str]:
@@ -60,7 +60,7 @@ async def test_every_schema_of_the_document_is_a_valid_schema(served: Served) ->
         jsonschema.Draft202012Validator.check_schema(schema)
 
 
-async def test_operation_ids_are_unique_and_every_operation_says_what_it_does(served: Served) -> None:
+async def test_operation_ids_are_unique_and_every_operation_has_a_summary(served: Served) -> None:
     operations = [
         operation for methods in (await document(served))["paths"].values() for operation in methods.values()
     ]
@@ -136,7 +136,7 @@ def check(whole: dict[str, Any], operation: dict[str, Any], status: int, kind: s
         ("get", "/api/v1/workflow/list", "/api/v1/workflow/list", None),
     ],
 )
-async def test_real_answers_keep_to_their_schemas(
+async def test_real_responses_match_their_schemas(
     served: Served, method: str, template: str, path: str, body: Any
 ) -> None:
     await post(served, "/v1/workflows", {"id": "w", "workflow": NUMBER})
@@ -151,7 +151,7 @@ async def test_real_answers_keep_to_their_schemas(
     check(whole, whole["paths"][template][method], response.status, response.content_type, content)
 
 
-async def test_what_the_request_schema_allows_is_accepted_and_what_it_forbids_is_refused(
+async def test_the_server_and_the_request_schema_accept_the_same_bodies(
     served: Served,
 ) -> None:
     whole = await document(served)
@@ -193,13 +193,13 @@ def test_every_error_code_of_the_node_is_in_the_catalogue() -> None:
         b'{"nodes": [' + b'{"id": "a"},' * 10_000 + b'{"id": "a"}]}',
     ],
 )
-def test_every_code_of_the_languages_refusals_is_in_the_catalogue(payload: bytes) -> None:
+def test_every_compiler_error_code_is_in_the_catalogue(payload: bytes) -> None:
     with pytest.raises(ThaiyyalError) as caught:
         language_compiler()(payload)
     assert getattr(caught.value, "detail_code", caught.value.code) in CATALOGUE
 
 
-async def test_the_schema_of_workflows_is_served_as_one(served: Served) -> None:
+async def test_the_workflow_schema_is_served_as_json_schema(served: Served) -> None:
     async with served.http.get("/v1/schema/workflow.json") as response:
         assert response.content_type == "application/schema+json"
         schema = json.loads(await response.read())

@@ -28,7 +28,7 @@ def test_every_permission_has_its_rule() -> None:
 
 
 @pytest.mark.parametrize("everywhere", [False, True])
-def test_each_role_may_do_what_those_below_it_may_and_more(everywhere: bool) -> None:
+def test_each_role_has_a_strict_superset_of_the_permissions_of_lower_roles(everywhere: bool) -> None:
     allowed = [set(list_permissions(caller(role, everywhere=everywhere))) for role in ROLES]
     assert all(lower < higher for lower, higher in itertools.pairwise(allowed))
 
@@ -39,12 +39,12 @@ def test_a_global_role_does_not_make_a_higher_tenant_role_global() -> None:
     assert role_in(roles, "other") == ("viewer", True)
 
 
-def test_an_admin_of_one_tenant_has_no_say_in_the_cluster() -> None:
+def test_a_tenant_admin_has_no_cluster_permissions() -> None:
     assert not permits(caller("admin"), Permission.CLUSTER)
     assert not permits(caller("admin"), Permission.CLUSTER_ADMIN)
     assert permits(caller("admin", everywhere=True), Permission.CLUSTER_ADMIN)
 
 
-def test_nobody_and_unknown_roles_get_only_what_is_open() -> None:
+def test_anonymous_callers_and_unknown_roles_get_only_public_routes() -> None:
     for who in (None, caller("root", everywhere=True), caller("", everywhere=True)):
         assert [each for each in Permission if permits(who, each)] == [Permission.OPEN]

@@ -22,8 +22,8 @@ from node.api.auth.local_access import LocalCredential
 from node.api.auth.origins import normalize_origin
 from node.api.connections import describe_http_error
 from node.api.server import INLINE_DECODE_BYTES_MAX, ApiSettings
-from tests.api_server import HOLD, Served, serve
-from tests.embedded_node import Tenant
+from tests.support.nodes.api_server import HOLD, Served, serve
+from tests.support.nodes.embedded_node import Tenant
 from tests.transcripts import transcribed
 from tests.waiting import DEADLINE_S, until
 
@@ -54,7 +54,7 @@ async def raw(served: Served, request: bytes, *, timeout_s: float = DEADLINE_S) 
         ("GET", "/api/v1/workflow/execute", "POST"),
     ],
 )
-async def test_a_wrong_method_is_a_405_that_says_which_are_right(
+async def test_a_wrong_method_is_a_405_with_an_allow_header(
     served: Served, method: str, path: str, allowed: str
 ) -> None:
     async with served.http.request(method, path) as response:
@@ -63,7 +63,7 @@ async def test_a_wrong_method_is_a_405_that_says_which_are_right(
         assert (await response.json(content_type=None))["code"] == "method_not_allowed"
 
 
-async def test_a_path_may_be_written_with_escapes_that_mean_nothing(served: Served) -> None:
+async def test_a_path_may_contain_unnecessary_percent_escapes(served: Served) -> None:
     """Many clients write a colon as %3A."""
     for path, code in (
         ("/v1/workflows%3avalidate", "valid"),
@@ -93,7 +93,7 @@ async def test_a_path_may_be_written_with_escapes_that_mean_nothing(served: Serv
         ("application/openmetrics-text;version=x", "text/plain; version=0.0.4; charset=utf-8"),
     ],
 )
-async def test_metrics_come_in_the_format_that_is_asked_for(
+async def test_the_metrics_format_follows_the_accept_header(
     served: Served, accept: str | None, content_type: str
 ) -> None:
     headers = {} if accept is None else {"Accept": accept}
@@ -128,7 +128,7 @@ async def test_another_media_type_is_a_415(served: Served, content_type: str) ->
     "content_type",
     ["application/json; charset=utf-8", "application/vnd.x+json", "application/x-www-form-urlencoded"],
 )
-async def test_json_media_types_are_taken(served: Served, content_type: str) -> None:
+async def test_json_media_types_are_accepted(served: Served, content_type: str) -> None:
     async with served.http.post(
         "/v1/executions", data=json.dumps(NUMBER), headers={"Content-Type": content_type}
     ) as response:
@@ -172,7 +172,7 @@ async def test_a_declared_length_over_the_limit_is_refused_before_the_body_comes
     assert answer.startswith(b"HTTP/1.1 413 ")
 
 
-async def test_a_client_that_asks_first_is_told_to_go_on(served: Served) -> None:
+async def test_an_expect_header_gets_100_continue(served: Served) -> None:
     port = int(served.address.rsplit(":", 1)[1])
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     body = json.dumps(NUMBER).encode()
@@ -188,7 +188,7 @@ async def test_a_client_that_asks_first_is_told_to_go_on(served: Served) -> None
 
 
 @pytest.mark.parametrize("start", [b"POST /v1/executions", b"PUT /v1/payloads"])
-async def test_who_speaks_http_1_0_is_not_told_to_go_on(served: Served, start: bytes) -> None:
+async def test_an_http_1_0_client_gets_no_100_continue(served: Served, start: bytes) -> None:
     """It would take that for the answer."""
     head = (
         start
@@ -210,7 +210,7 @@ async def test_a_body_that_comes_too_slowly_is_a_408(tenant: Tenant) -> None:
     assert b"request_timeout" in answer
 
 
-async def test_a_client_that_leaves_in_the_middle_of_its_body_is_no_fault(
+async def test_a_disconnect_during_the_body_logs_no_warning(
     served: Served, caplog: pytest.LogCaptureFixture
 ) -> None:
     port = int(served.address.rsplit(":", 1)[1])
@@ -222,12 +222,12 @@ async def test_a_client_that_leaves_in_the_middle_of_its_body_is_no_fault(
     assert not [each for each in caplog.records if each.levelno >= logging.WARNING]
 
 
-async def test_a_head_that_comes_too_slowly_ends_the_connection(tenant: Tenant) -> None:
+async def test_slow_headers_close_the_connection(tenant: Tenant) -> None:
     async with serve(tenant, ApiSettings(port=0, idle_timeout_s=0.05)) as served:
         assert await raw(served, b"GET /healthz HT") == b""
 
 
-async def test_bodies_under_way_have_a_bound_together(tenant: Tenant) -> None:
+async def test_the_total_size_of_concurrent_bodies_is_limited(tenant: Tenant) -> None:
     async with serve(tenant, ApiSettings(port=0, bodies_bytes_total_max=1500)) as served:
         head = b"POST /v1/executions HTTP/1.1\r\nHost: x\r\nContent-Length: 1000\r\n\r\n"
         port = int(served.address.rsplit(":", 1)[1])
@@ -256,7 +256,7 @@ async def test_big_bodies_are_read_one_at_a_time_also_when_a_client_leaves(serve
     assert has_met == [False]
 
 
-async def test_one_connection_too_many_is_told_so_and_closed(tenant: Tenant) -> None:
+async def test_a_connection_over_the_limit_gets_a_429_and_is_closed(tenant: Tenant) -> None:
     async with serve(tenant, ApiSettings(port=0, connections_max=1)) as served:
         async with served.http.get("/healthz") as response:
             assert response.status == 200
@@ -276,7 +276,7 @@ async def test_one_connection_too_many_is_told_so_and_closed(tenant: Tenant) -> 
         b"POST /v1/executions HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\nTransfer-Encoding: chunked\r\n\r\n",
     ],
 )
-async def test_what_is_no_http_is_a_400_and_the_node_stays(served: Served, garbage: bytes) -> None:
+async def test_malformed_http_is_a_400_and_the_node_stays_up(served: Served, garbage: bytes) -> None:
     answer = await raw(served, garbage)
     assert answer.startswith(b"HTTP/1.1 400 "), answer
     assert b'"malformed_http"' in answer
@@ -299,7 +299,7 @@ async def test_a_page_of_another_origin_may_not_change_anything(served: Served) 
 GET = b"GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n"
 
 
-def test_a_broken_transfer_of_any_length_is_told_at_once() -> None:
+def test_a_long_transfer_encoding_error_is_classified_quickly() -> None:
     """aiohttp's parser in Python puts the line of a chunk into the error; a search through all of it took minutes."""
     assert describe_http_error(TransferEncodingError(" " * 100_000)) == "not HTTP"
 
@@ -319,7 +319,7 @@ def test_a_broken_transfer_of_any_length_is_told_at_once() -> None:
     ],
     ids=["a long header", "too long", "much too long", "too many", "a long address", "too long an address"],
 )
-async def test_a_head_over_a_limit_is_told_its_name_and_none_of_its_words(
+async def test_oversized_headers_get_an_error_that_names_the_limit_and_omits_their_content(
     served: Served, request_head: bytes, answer: bytes
 ) -> None:
     status, *words = answer.split()
@@ -329,7 +329,7 @@ async def test_a_head_over_a_limit_is_told_its_name_and_none_of_its_words(
     assert b"sss" not in got
 
 
-async def test_heads_that_never_end_take_no_more_than_their_bound(tenant: Tenant) -> None:
+async def test_endless_headers_are_cut_off_at_the_limit(tenant: Tenant) -> None:
     async def send_headers(port: int) -> bytes:
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         writer.write(GET)
@@ -350,7 +350,7 @@ async def test_heads_that_never_end_take_no_more_than_their_bound(tenant: Tenant
 @pytest.mark.parametrize(
     "line", [b"Authorization: Bearer sss\x01\r\n", b"Authorization sss\r\n", b"Host: sss\r\n"]
 )
-async def test_what_is_wrong_with_a_header_is_told_without_its_value(
+async def test_an_invalid_header_is_reported_without_its_value(
     served: Served, caplog: pytest.LogCaptureFixture, line: bytes
 ) -> None:
     answer = await raw(served, GET + line + b"\r\n")
@@ -378,7 +378,7 @@ PUBLIC = "https://flows.example.org"
         ("https://[::1", "[::1", None, False),
     ],
 )
-async def test_pages_of_a_public_url_may_change_things_whatever_host_a_proxy_names(
+async def test_a_public_url_is_a_trusted_origin_regardless_of_the_host_header(
     tenant: Tenant, origin: str, host: str, site: str | None, is_ours: bool
 ) -> None:
     settings = ApiSettings(port=0, public_urls=(PUBLIC, "http://127.0.0.1:8080/"))
@@ -394,7 +394,7 @@ async def test_pages_of_a_public_url_may_change_things_whatever_host_a_proxy_nam
         assert f"`--public-url {PUBLIC}:8443`" in problem["what_to_do"]
 
 
-async def test_an_open_api_answers_to_the_name_of_its_public_url_and_to_no_other(tenant: Tenant) -> None:
+async def test_an_open_api_accepts_its_public_host_name_and_rejects_others(tenant: Tenant) -> None:
     async with serve(tenant, ApiSettings(port=0, public_urls=(PUBLIC,))) as served:
         for host, status in (("flows.example.org", 200), ("evil.example", 403), ("[evil.example", 403)):
             async with served.http.get("/v1/status", headers={"Host": host}) as response:
@@ -423,14 +423,14 @@ def test_a_public_url_is_the_root_of_a_server(url: str) -> None:
         normalize_origin(url)
 
 
-async def test_answers_have_a_date(served: Served) -> None:
+async def test_responses_have_a_date_header(served: Served) -> None:
     for path in ("/healthz", "/", "/metrics", "/nope", "/v1/changes"):
         async with served.http.get(path) as response:
-            said = parsedate_to_datetime(response.headers["Date"])
-        assert abs((datetime.now(UTC) - said).total_seconds()) < 60
+            response_date = parsedate_to_datetime(response.headers["Date"])
+        assert abs((datetime.now(UTC) - response_date).total_seconds()) < 60
 
 
-async def test_a_request_id_is_kept_or_made(served: Served) -> None:
+async def test_a_valid_request_id_is_echoed_and_an_invalid_one_is_replaced(served: Served) -> None:
     async with served.http.get("/healthz", headers={"X-Request-Id": "mine-1"}) as response:
         assert response.headers["X-Request-Id"] == "mine-1"
     async with served.http.get("/healthz", headers={"X-Request-Id": "no spaces"}) as response:
@@ -444,7 +444,7 @@ async def test_head_answers_like_get_without_a_body(served: Served) -> None:
         assert await response.read() == b""
 
 
-async def test_an_old_client_is_answered_and_closed_unless_it_asks_to_stay(served: Served) -> None:
+async def test_an_http_1_0_connection_is_closed_after_the_response_by_default(served: Served) -> None:
     assert (await raw(served, b"GET /healthz HTTP/1.0\r\n\r\n")).startswith(b"HTTP/1.1 200 OK")
 
 
@@ -479,7 +479,7 @@ async def test_readiness_follows_the_node_and_liveness_does_not(
         assert (await response.json())["reason"] == "applying the log: 10 of 20"
 
 
-async def test_requests_under_way_are_finished_when_the_server_stops(tenant: Tenant) -> None:
+async def test_in_flight_requests_finish_when_the_server_stops(tenant: Tenant) -> None:
     async with serve(tenant) as served:
         body = {"workflow": HOLD, "wait_s": 60}
         async with aiohttp.ClientSession(base_url=served.address) as http:

@@ -14,9 +14,9 @@ from node.features.dead_letters.queries import (
     ListDeadLetters,
     PreviewDeadLetters,
 )
-from tests.api_server import HOLD, Served
-from tests.features.executions.test_api import get, post
-from tests.features.steering.test_signals import started as start_one
+from tests.features.executions.control.test_signals import started as start_one
+from tests.features.executions.lifecycle.test_api import get, post
+from tests.support.nodes.api_server import HOLD, Served
 from tests.transcripts import transcribed
 
 
@@ -24,7 +24,7 @@ async def started(served: Served, count: int) -> list[str]:
     return [await start_one(served, HOLD) for _ in range(count)]
 
 
-async def test_the_end_that_the_console_shows_names_an_execution_on_every_route(served: Served) -> None:
+async def test_the_id_suffix_shown_in_the_console_works_on_every_route(served: Served) -> None:
     id, _ = await started(served, 2)
     for part in (id[-10:], id[-8:], id[2:], id[:-1], id):
         status, view = await get(served, f"/v1/executions/{part}")
@@ -49,7 +49,7 @@ async def test_dead_letters_of_an_execution_are_found_and_changed_by_a_part_of_i
     assert (status, problem["code"]) == (404, "not_found")
 
 
-async def test_a_part_of_several_ids_is_refused_and_lists_them(served: Served) -> None:
+async def test_an_ambiguous_short_id_is_rejected_with_the_matching_ids(served: Served) -> None:
     ids = await started(served, 3)
     status, problem = await get(served, f"/v1/executions/{ids[0][:6]}")
     assert (status, problem["code"]) == (404, "not_found")
@@ -57,13 +57,13 @@ async def test_a_part_of_several_ids_is_refused_and_lists_them(served: Served) -
     assert problem["detail"].replace(repr(ids[0][:6]), "PART") == transcribed()
 
 
-async def test_what_is_too_short_or_in_the_middle_names_nothing(served: Served) -> None:
+async def test_a_fragment_that_is_too_short_or_from_the_middle_matches_nothing(served: Served) -> None:
     [id] = await started(served, 1)
     for part in (id[-5:], id[3:-3], "ffffffff", "nope"):
         assert (await get(served, f"/v1/executions/{part}"))[0] == 404, part
 
 
-async def test_a_search_that_ended_at_its_bound_is_sure_of_long_ends_only(
+async def test_a_truncated_search_resolves_only_long_suffixes(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     newest = max(await started(served, 3))  # of one millisecond any may be the last

@@ -22,8 +22,8 @@ from node.api.auth.settings import AccessSettings
 from node.api.tls import ApiTls, ApiTlsInvalid, identity_of_certificate
 from node.identity.authority import CertificateAuthority, hosts_of, make_key_and_csr
 from node.identity.identity import NodeIdentity
-from tests.api_server import Served, serve
-from tests.embedded_node import Tenant
+from tests.support.nodes.api_server import Served, serve
+from tests.support.nodes.embedded_node import Tenant
 from tests.transcripts import transcribed
 from thaiyyal.client import Client, RetrySettings, Unreachable, Untrusted
 
@@ -69,7 +69,7 @@ async def shown_certificate(served: Served, context: ssl.SSLContext, name: str =
     return found
 
 
-async def test_who_trusts_the_clusters_ca_is_served_under_the_names_of_the_node(
+async def test_the_certificate_verifies_with_the_cluster_ca_for_the_host_names_of_the_node(
     served: Served, node: Node
 ) -> None:
     context = trusting(node.authority.ca_cert)
@@ -82,7 +82,7 @@ async def test_who_trusts_the_clusters_ca_is_served_under_the_names_of_the_node(
         await served.http.get("/v1/status")
 
 
-async def test_plain_http_and_old_tls_are_not_spoken(served: Served, node: Node) -> None:
+async def test_plain_http_and_old_tls_versions_are_rejected(served: Served, node: Node) -> None:
     async with aiohttp.ClientSession() as http:
         with pytest.raises(aiohttp.ClientError):
             await http.get(served.address.replace("https", "http") + "/healthz")
@@ -92,14 +92,14 @@ async def test_plain_http_and_old_tls_are_not_spoken(served: Served, node: Node)
         await shown_certificate(served, old)
 
 
-async def test_a_client_that_does_not_know_the_ca_is_told_so(served: Served) -> None:
+async def test_a_client_that_does_not_know_the_ca_raises_untrusted(served: Served) -> None:
     url = f"https://127.0.0.1:{served.address.rsplit(':', 1)[1]}"
     async with Client(url, token="any", retry=RetrySettings(attempts_max=1)) as client:
         with pytest.raises(Untrusted):
             await client.status()
 
 
-async def test_a_client_that_asked_too_early_finds_out_that_the_node_speaks_tls(
+async def test_a_client_that_connected_too_early_discovers_tls_later(
     tenant: Tenant, tmp_path: Path, node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
@@ -113,7 +113,7 @@ async def test_a_client_that_asked_too_early_finds_out_that_the_node_speaks_tls(
             assert (await client.status())["node_id"] == tenant.node.parts.links.node_id
 
 
-async def test_a_renewed_certificate_counts_for_the_next_client(served: Served, node: Node) -> None:
+async def test_a_renewed_certificate_is_used_for_the_next_connection(served: Served, node: Node) -> None:
     context = trusting(node.authority.ca_cert)
     before = await shown_certificate(served, context)
     node.identity = node.renewed(node.identity)
@@ -147,7 +147,7 @@ def client_certificate(folder: Path, subject: dict[x509.ObjectIdentifier, str]) 
 
 
 @pytest.mark.parametrize(("role", "status"), [("operator", 200), ("root", 401)])
-async def test_a_client_certificate_says_who_comes(
+async def test_a_client_certificate_identifies_the_caller(
     tenant: Tenant, tmp_path: Path, node: Node, role: str, status: int
 ) -> None:
     subject = {
@@ -171,7 +171,7 @@ async def test_a_client_certificate_says_who_comes(
                 assert response.status == 401
 
 
-async def test_a_client_certificate_of_another_ca_of_the_same_name_lets_nobody_in(
+async def test_a_client_certificate_from_another_ca_with_the_same_name_is_rejected(
     tenant: Tenant, tmp_path: Path, node: Node
 ) -> None:
     subject = {
@@ -191,7 +191,7 @@ async def test_a_client_certificate_of_another_ca_of_the_same_name_lets_nobody_i
             )
 
 
-async def test_files_that_are_no_certificate_are_named(tmp_path: Path, node: Node) -> None:
+async def test_an_invalid_certificate_file_is_named_in_the_error(tmp_path: Path, node: Node) -> None:
     (tmp_path / "cert.pem").write_text("nothing")
     with pytest.raises(ApiTlsInvalid, match=r"cert\.pem"):
         ApiTls(
@@ -217,7 +217,7 @@ def test_settings_that_contradict_each_other_are_refused(host: str, settings: Ac
         settings.check(host)
 
 
-def test_the_api_speaks_tls_wherever_others_can_listen() -> None:
+def test_the_api_uses_tls_on_non_loopback_addresses() -> None:
     assert AccessSettings().uses_tls("0.0.0.0")
     assert not AccessSettings().uses_tls("127.0.0.1")
     assert not AccessSettings(insecure=True).uses_tls("0.0.0.0")

@@ -21,13 +21,13 @@ def probed(type: str, value: object) -> dict[str, Any]:
     return {"type": type, "workload": "probe", "value": value, "at": 1.0}
 
 
-def test_a_second_counts_as_served_when_the_library_got_its_start_through():
+def test_a_second_counts_as_served_if_the_client_start_succeeded():
     events = [probed("served", 0.1), probed("refused", "ApiError"), probed("served", 2.5)]
     assert served(events) == (2, 3)
     assert slowest_s(events) == 2.5
 
 
-def test_a_gap_lasts_from_the_fault_until_a_start_is_accepted_again_also_after_its_end():
+def test_a_gap_lasts_until_the_next_accepted_start_even_after_the_fault_ends():
     strikes = [
         {"type": "strikes", "workload": "faults", "value": "kill-leader", "at": 10.0},
         {"type": "struck", "workload": "faults", "value": "kill-leader", "at": 12.0},
@@ -37,7 +37,7 @@ def test_a_gap_lasts_from_the_fault_until_a_start_is_accepted_again_also_after_i
 
 
 @pytest.mark.parametrize(("voters", "bearable"), [(3, 1), (5, 2)])
-def test_two_faults_that_meet_leave_a_majority(voters: int, bearable: int):
+def test_two_combined_faults_leave_a_majority(voters: int, bearable: int):
     allowed = pairs(list(FAULTS), voters)
     assert ("slow-network", "kill-leader") in allowed
     for pair in allowed:
@@ -48,13 +48,13 @@ def test_two_faults_that_meet_leave_a_majority(voters: int, bearable: int):
     assert (("partition-leader", "kill-random") in allowed) == (voters == 5)
 
 
-def test_two_at_a_time_are_of_those_that_were_asked_for_or_of_all():
+def test_mixed_faults_are_drawn_from_the_requested_ones_or_else_from_all():
     assert single([MIX]) == list(FAULTS)
     assert single([MIX, "clocks", "garbage"]) == ["garbage", "clocks"]
     assert single([]) == []
 
 
-def test_a_narrow_line_drops_what_would_wait_too_long_and_a_disordered_one_holds_frames_back():
+def test_a_bandwidth_limit_drops_excess_frames_and_reordering_delays_them():
     fabric = Fabric(random.Random(1))
     fabric.set_rules([(1, 2, {"bytes_per_s": 1000.0}), (2, 1, {"reorder": 1.0})])
     taken = [fabric.deliveries(5.0, 1, 2, 100) for _ in range(5)]
@@ -63,7 +63,7 @@ def test_a_narrow_line_drops_what_would_wait_too_long_and_a_disordered_one_holds
     assert fabric.deliveries(5.0, 2, 1, 100) == (5.0 + HELD_S,)
 
 
-def test_a_matrix_goes_on_behind_what_is_done_and_a_repeated_cell_counts_as_it_was_last(tmp_path: Path):
+def test_a_matrix_resumes_and_a_repeated_cell_uses_its_latest_result(tmp_path: Path):
     row = {"fault": "clocks", "nodes": 3, "seed": 7, "verdicts": {"timers": ["too early"]}}
     Results(tmp_path / "cells.jsonl").add(row)
     again = Results(tmp_path / "cells.jsonl")

@@ -36,7 +36,7 @@ GOOD, BAD = Verdict.LINEARIZABLE, Verdict.NOT_LINEARIZABLE
 REGISTER = CasRegister(0, null_is_value=False)
 
 
-def test_nothing_at_all_is_linearizable() -> None:
+def test_an_empty_history_is_linearizable() -> None:
     assert verdict(REGISTER) is GOOD
 
 
@@ -78,7 +78,7 @@ def test_a_failed_write_had_no_effect() -> None:
     assert verdict(REGISTER, *rows, (2, "ok", "read", 5)) is BAD
 
 
-def test_a_cas_mismatch_is_an_observation_and_another_failure_is_none() -> None:
+def test_a_cas_mismatch_is_an_observation_and_other_failures_are_not() -> None:
     begun = (1, "invoke", "cas", [0, 5])
     assert verdict(REGISTER, begun, (1, "fail", "cas", [0, 5], "mismatch")) is BAD
     assert verdict(REGISTER, begun, (1, "fail", "cas", [0, 5], "timed out")) is GOOD
@@ -87,7 +87,7 @@ def test_a_cas_mismatch_is_an_observation_and_another_failure_is_none() -> None:
     assert verdict(REGISTER, (1, "invoke", "cas", [3, 5]), (1, "fail", "cas", [3, 5], "mismatch")) is GOOD
 
 
-def test_a_null_read_says_nothing_or_that_the_register_is_empty() -> None:
+def test_a_null_read_means_unknown_or_empty_depending_on_the_model() -> None:
     rows = [
         (1, "invoke", "write", 5),
         (1, "ok", "write", 5),
@@ -126,7 +126,7 @@ def test_keys_are_independent_and_the_bad_one_is_named() -> None:
     assert (outcome.blocked.process, outcome.blocked.result) == (1, "v")
 
 
-def test_a_transaction_takes_effect_at_once() -> None:
+def test_a_transaction_is_atomic() -> None:
     def seen(x: int | None, y: int | None) -> Verdict:
         return verdict(
             MultiRegister(),
@@ -177,7 +177,7 @@ def test_a_search_that_needs_too_much_memory_is_unknown() -> None:
     assert check(hard(5), REGISTER).verdict is BAD
 
 
-def test_a_hard_key_does_not_keep_a_bad_one_waiting() -> None:
+def test_an_expensive_key_does_not_delay_finding_a_violation_in_another() -> None:
     rows: list[tuple[Any, ...]] = [(number, "invoke", "append", str(number), "hard") for number in range(20)]
     rows += [(number, "ok", "append", str(number), "hard") for number in range(20)]
     rows += [(0, "invoke", "get", None, "hard"), (0, "ok", "get", "no such order", "hard")]
@@ -220,7 +220,7 @@ def test_a_hard_key_does_not_keep_a_bad_one_waiting() -> None:
         ),
     ],
 )
-def test_what_is_not_a_history_is_refused_with_the_line(lines: list[str], text: str) -> None:
+def test_a_malformed_history_is_rejected_with_the_line_number(lines: list[str], text: str) -> None:
     with pytest.raises(HistoryInvalid, match=text):
         parse_history(lines)
 

@@ -21,7 +21,7 @@ OWN = ROOT / "tests" / "data" / "histories"
 SHARED = ROOT.parent / "shared" / "histories"
 
 
-def judged(folder: Path, name: str, lines: list[str] | None = None) -> Verdict:
+def check_recorded(folder: Path, name: str, lines: list[str] | None = None) -> Verdict:
     entry = json.loads((folder / "index.json").read_text())[name]
     null_read = "any" if entry["null_read"] == "any" else "absent"
     model = model_named(entry["model"], initial=entry["initial"], null_read=null_read)
@@ -37,7 +37,7 @@ def verdicts(folder: Path) -> dict[str, bool]:
 
 @pytest.mark.parametrize(("name", "linearizable"), verdicts(OWN).items())
 def test_our_copies_get_their_known_verdict(name: str, linearizable: bool) -> None:
-    assert judged(OWN, name) is (Verdict.LINEARIZABLE if linearizable else Verdict.NOT_LINEARIZABLE)
+    assert check_recorded(OWN, name) is (Verdict.LINEARIZABLE if linearizable else Verdict.NOT_LINEARIZABLE)
 
 
 def test_all_154_recorded_histories_get_their_known_verdict_in_time() -> None:
@@ -51,13 +51,14 @@ def test_all_154_recorded_histories_get_their_known_verdict_in_time() -> None:
     wrong = [
         name
         for name, linearizable in known.items()
-        if judged(SHARED, name) is not (Verdict.LINEARIZABLE if linearizable else Verdict.NOT_LINEARIZABLE)
+        if check_recorded(SHARED, name)
+        is not (Verdict.LINEARIZABLE if linearizable else Verdict.NOT_LINEARIZABLE)
     ]
     assert wrong == []
     assert time.process_time() - began < 30
 
 
-def _spoiled(lines: list[str], rng: random.Random) -> list[str] | None:
+def _corrupt_read(lines: list[str], rng: random.Random) -> list[str] | None:
     """The history with one read changed to a value that nobody ever wrote."""
     parsed: list[dict[str, Any]] = [json.loads(line) for line in lines]
     reads = [
@@ -79,16 +80,18 @@ def _spoiled(lines: list[str], rng: random.Random) -> list[str] | None:
 
 
 @pytest.mark.parametrize("name", [name for name, good in verdicts(OWN).items() if good])
-def test_a_good_history_with_a_read_of_a_value_never_written_turns_red(name: str) -> None:
+def test_a_read_of_a_value_that_was_never_written_is_detected(name: str) -> None:
     lines = (OWN / name).read_text().splitlines()
     rng = random.Random(3)
-    spoiled = list(islice((changed for _ in range(5) if (changed := _spoiled(lines, rng)) is not None), 2))
+    spoiled = list(
+        islice((changed for _ in range(5) if (changed := _corrupt_read(lines, rng)) is not None), 2)
+    )
     assert spoiled
     for changed in spoiled:
-        assert judged(OWN, name, changed) is Verdict.NOT_LINEARIZABLE
+        assert check_recorded(OWN, name, changed) is Verdict.NOT_LINEARIZABLE
 
 
-def test_a_stale_read_turns_red() -> None:
+def test_a_stale_read_is_detected() -> None:
     """One client alone: each get must see exactly what was there, not what was there one append before."""
     name = "kv_c01-ok.jsonl"
     parsed = [json.loads(line) for line in (OWN / name).read_text().splitlines()]
@@ -100,7 +103,7 @@ def test_a_stale_read_turns_red() -> None:
         key, value = event["key"], event["value"]
         if last_seen.get(key, value) != value:
             stale = [{**held, "value": last_seen[key]} if held is event else held for held in parsed]
-            assert judged(OWN, name, [json.dumps(held) for held in stale]) is Verdict.NOT_LINEARIZABLE
+            assert check_recorded(OWN, name, [json.dumps(held) for held in stale]) is Verdict.NOT_LINEARIZABLE
             changed += 1
         last_seen[key] = value
     assert changed > 0

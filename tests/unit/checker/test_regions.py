@@ -28,7 +28,7 @@ def apart() -> Fabric:
     return fabric
 
 
-def test_a_fault_adds_to_the_distance_and_its_end_leaves_that():
+def test_a_fault_adds_to_the_base_latency_which_remains_after_the_fault():
     fabric = apart()
     assert fabric.deliveries(1.0, 1, 2, 100) == (1.04,)
     assert fabric.deliveries(1.0, 1, 3, 100) == (1.0,)
@@ -47,7 +47,7 @@ def test_frames_between_regions_stay_in_order_when_a_delay_ends():
     assert fabric.deliveries(1.01, 1, 2, 100) >= slow
 
 
-def test_a_host_without_power_neither_speaks_nor_hears_whatever_the_rules_say():
+def test_a_powered_off_host_sends_and_receives_nothing():
     fabric = apart()
     fabric.dark = frozenset({2})
     fabric.set_rules([(1, 2, None)])
@@ -55,7 +55,7 @@ def test_a_host_without_power_neither_speaks_nor_hears_whatever_the_rules_say():
     assert fabric.deliveries(1.0, 1, 3, 100)
 
 
-def test_the_only_voter_of_the_last_of_three_regions_is_a_witness_and_no_worker_stands_beside_it():
+def test_a_single_voter_in_the_third_region_is_a_witness_without_workers():
     layout = Layout((2, 2, 1), (80, 150, 200))
     assert layout.witness == "ap-south"
     assert layout.places(3)[3:] == ["us-east", "ap-south", "eu-west", "us-east", "eu-west"]
@@ -85,7 +85,7 @@ def test_the_only_voter_of_the_last_of_three_regions_is_a_witness_and_no_worker_
     ],
 )
 @pytest.mark.parametrize("command", [run, matrix, soak])
-def test_options_that_do_not_go_together_are_refused_before_anything_is_made(
+def test_incompatible_options_are_rejected_before_anything_is_created(
     command: Any, options: str, said: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ):
     with pytest.raises(SystemExit):
@@ -94,7 +94,7 @@ def test_options_that_do_not_go_together_are_refused_before_anything_is_made(
     assert not (tmp_path / "out").exists()
 
 
-def test_all_has_what_needs_regions_only_with_them_and_decisions_are_always_judged_there():
+def test_regions_enable_extra_faults_and_workloads_and_always_check_decisions():
     plain, spread = run.read_arguments([]), run.read_arguments(["--regions", "2,2,1"])
     assert (plain.nodes, spread.nodes) == (3, 5)
     assert set(spread.faults) - set(plain.faults) == set(REGION_FAULTS) - {GONE}
@@ -103,7 +103,7 @@ def test_all_has_what_needs_regions_only_with_them_and_decisions_are_always_judg
     assert few.workloads == ["effects", "decisions"]
 
 
-def test_no_voter_is_taken_beside_a_region_or_after_one_is_gone():
+def test_no_voter_fault_is_combined_with_the_loss_of_a_region():
     allowed = pairs([*FAULTS, *REGION_FAULTS], 5)
     assert ("slow-network", "region-lost") in allowed
     for pair in allowed:
@@ -123,7 +123,7 @@ def wait(began: float, seconds: float, type: str = "decided", client: int = 0) -
     }  # fmt: skip
 
 
-def test_each_time_without_a_decision_is_told_once_by_its_longest_wait():
+def test_each_outage_is_reported_once_with_its_longest_wait():
     assert judge(Decisions, [wait(1, 0.1), wait(2, 10.0, client=1)]) == []
     assert (
         "through the Python client waited 31.0 s" in judge(Decisions, [wait(1, 2), wait(1, 31, client=1)])[0]
@@ -149,7 +149,7 @@ def ran(key: str, status: str = "completed") -> list[Event]:
     return [line("ok", key, f="start", value="e"), line("end", key, id="e", status=status, error=None)]
 
 
-def test_a_big_value_that_is_missing_or_another_or_not_looked_at_is_seen():
+def test_a_missing_changed_or_unfetched_large_value_is_detected():
     good = [
         *ran("result"),
         *(line(type, key, value="ab") for type in ("expected", "fetched") for key in ("up", "result")),
@@ -186,7 +186,7 @@ def test_a_step_runs_where_it_must_and_one_attempt_at_a_time(asked: Any, attempt
     assert said in "".join(wrong)
 
 
-def test_only_what_requires_a_region_that_is_gone_may_end_without_having_run():
+def test_only_a_step_that_requires_a_lost_region_may_end_without_running():
     events = [line("asked", value={"region": "a"}), *ran("k", "cancelled")]
     assert Placed.check(events)
     assert not Placed.check([*events, line("stranded")])
@@ -208,7 +208,9 @@ def read(at: float, node: int, value: Any, kind: str = "near") -> Event:
         ([read(1.5, 2, [1, 0]), read(4, 1, [0, 1], "strong")], "a strong one after it only [0, 1]"),
     ],
 )
-def test_a_near_read_may_be_behind_but_not_ahead_and_not_behind_its_own_node(reads: list[Event], said: str):
+def test_a_region_local_read_may_lag_but_sees_its_own_nodes_writes_and_no_future_ones(
+    reads: list[Event], said: str
+):
     changes = [
         line("invoke", f="signal", at=1),
         line("invoke", f="cancel", at=2),

@@ -13,7 +13,7 @@ from workloads.cancel import CHILD_STEPS, STEPS, Cancel
 from workloads.due_times import text_of
 from workloads.effects import Effects
 from workloads.executions import Executions
-from workloads.graphs import CHILD, KINDS, Station, random_graph, result_of, workflow_of
+from workloads.graphs import CHILD, KINDS, Stage, random_graph, result_of, workflow_of
 from workloads.history import History
 from workloads.membership import Membership
 from workloads.queue import ORDERED, Queue
@@ -72,7 +72,7 @@ MINUTE = 1_700_000_040  # the first second of one
 LIST = "list4.0"  # its version 1 is due 11 s after each minute, its version 2 after 18 s
 
 
-def asked(act: str, at: float, value: Any = None, *, told: str = "ok", **more: Any) -> list[Event]:
+def schedule_request(act: str, at: float, value: Any = None, *, told: str = "ok", **more: Any) -> list[Event]:
     """Answered a tenth of a second later."""
     call = {"f": act, "key": LIST, "value": value}
     return [{"type": "invoke", **call, "at": at}, {"type": told, **call, "at": at + 0.1, **more}]
@@ -83,7 +83,7 @@ def scheduled(*log: dict[str, Any], changes: list[Event] | None = None, clocks: 
     return [
         {"type": "wall", "value": MINUTE, "at": 0.0},
         *({"type": "clock", "key": host, "value": wrong, "at": 80.0} for host, wrong in clocks),
-        *asked("put", 1.0, 1),
+        *schedule_request("put", 1.0, 1),
         *(changes or []),
         {"type": "looked", "key": LIST, "value": 80.0, "error": "", "at": 80.1},
         {"type": "log", "key": LIST, "value": list(log), "at": 80.2},
@@ -100,7 +100,7 @@ def changed_after_clocks_were_ahead(*lines: dict[str, Any]) -> list[Event]:
     return scheduled(
         due(11, "missed", until=text_of(MINUTE + 131), count=3),
         *lines,
-        changes=asked("put", 62.0, 2),
+        changes=schedule_request("put", 62.0, 2),
         clocks=[(host, jump) for host in (1, 2, 3) for jump in ([12.0, 180.0, 0.0], [14.0, 0.0, 0.0])],
     )
 
@@ -192,10 +192,10 @@ CANCELLED: list[Event] = [
         (Schedules, scheduled(due(11), due(71), due(71, "missed")), "was decided 2 times"),
         (Schedules, scheduled(due(11), due(71, until=text_of(MINUTE + 131), count=2)), "where 1 were due"),
         (Schedules, scheduled(due(11), due(18), due(71)), "where 0 were due"),
-        (Schedules, scheduled(due(11), due(78), changes=asked("put", 30.0, 2)), ""),
-        (Schedules, scheduled(due(78), changes=asked("put", 30.0, 2)), "was never decided"),
-        (Schedules, scheduled(due(78), changes=[*asked("delete", 30.0), *asked("put", 35.0, 2)]), ""),
-        (Schedules, scheduled(due(11), changes=asked("delete", 30.0, told="info")), ""),
+        (Schedules, scheduled(due(11), due(78), changes=schedule_request("put", 30.0, 2)), ""),
+        (Schedules, scheduled(due(78), changes=schedule_request("put", 30.0, 2)), "was never decided"),
+        (Schedules, scheduled(due(78), changes=[*schedule_request("delete", 30.0), *schedule_request("put", 35.0, 2)]), ""),
+        (Schedules, scheduled(due(11), changes=schedule_request("delete", 30.0, told="info")), ""),
         (Schedules, scheduled(due(11), due(71), clocks=[(1, [5.0, 7200.0, 0.0])]), ""),
         (Schedules, scheduled(due(11, **RUN), due(71)), "there is no execution e1"),
         (Schedules, [*scheduled(due(11), due(71)), *ran(11)], "is in no log"),
@@ -218,7 +218,7 @@ CANCELLED: list[Event] = [
             scheduled(
                 due(11, "missed", until=text_of(MINUTE + 131), count=3),
                 due(78),
-                changes=asked("put", 62.0, 2),
+                changes=schedule_request("put", 62.0, 2),
                 clocks=[(host, jump) for host in (1, 2, 3) for jump in ([12.0, 120.0, 0.0], [14.0, 0.0, 0.0])],
             ),
             "",
@@ -239,13 +239,13 @@ CANCELLED: list[Event] = [
         (
             Schedules,
             [
-                *scheduled(due(11), due(71), due(40, by="x", **RUN), changes=asked("run", 40.0, "k", id="e1")),
+                *scheduled(due(11), due(71), due(40, by="x", **RUN), changes=schedule_request("run", 40.0, "k", id="e1")),
                 *ran(40),
             ],
             "",
         ),
         (Schedules, [*scheduled(due(11), due(71), due(40, by="x", **RUN)), *ran(40)], "0 runs were asked for"),
-        (Schedules, scheduled(due(11), due(71), changes=asked("run", 40.0, "k", id="e1")), "its log lacks e1"),
+        (Schedules, scheduled(due(11), due(71), changes=schedule_request("run", 40.0, "k", id="e1")), "its log lacks e1"),
         (Cancel, [*cancelled("along"), end("along", "cancelled"), *paid("along", "own", 2.0, 3.2)], ""),
         (
             Cancel,
@@ -339,7 +339,7 @@ CANCELLED: list[Event] = [
         (Membership, [{"type": "views", "value": False, "views": []}], "do not agree"),
     ],
 )  # fmt: skip
-def test_a_broken_promise_is_named_and_a_kept_one_is_not(workload: Any, events: list[Event], complaint: str):
+def test_violations_are_reported_and_valid_histories_pass(workload: Any, events: list[Event], complaint: str):
     found = workload.check(events)
     if complaint:
         assert any(complaint in line for line in found), found
@@ -347,7 +347,7 @@ def test_a_broken_promise_is_named_and_a_kept_one_is_not(workload: Any, events: 
         assert found == []
 
 
-def test_without_anything_to_judge_nothing_is_said_to_hold():
+def test_a_history_with_nothing_to_check_is_unknown():
     good, stuck = judge(Executions, [*started("x"), end("x")]), judge(Executions, started("x"))
     empty = judge(Executions, [])
     assert [word(verdict) for verdict in (good, stuck, empty)] == ["held", "BROKEN", "UNKNOWN"]
@@ -379,16 +379,16 @@ def run_alone(workflow: dict[str, Any], n: int) -> Any:
     ).final_output
 
 
-def test_the_number_that_executions_are_compared_with_is_what_one_process_without_faults_gives():
+def test_the_expected_result_matches_a_fault_free_local_run():
     graphs = [random_graph(random.Random(seed)) for seed in range(20)]
-    graphs += [[Station(kind, adds, []), Station("sum", 1, [0])] for kind in set(KINDS) for adds in (1, 2)]
+    graphs += [[Stage(kind, adds, []), Stage("sum", 1, [0])] for kind in set(KINDS) for adds in (1, 2)]
     for n, graph in enumerate(graphs):
         if all(station.kind != "child" for station in graph):  # needs a workflow that is registered
             assert run_alone(workflow_of(graph), n) == result_of(graph, n)
-    assert run_alone(CHILD, 7) == result_of([Station("child", 0, [])], 7)
+    assert run_alone(CHILD, 7) == result_of([Stage("child", 0, [])], 7)
 
 
-def test_the_wire_does_with_a_frame_what_its_pair_is_told():
+def test_the_network_applies_the_rules_of_each_host_pair():
     fabric = Fabric(random.Random(1))
     assert fabric.deliveries(5.0, 1, 2, 100) == (5.0,)
     fabric.set_rules([(1, 2, {"loss": 1.0}), (2, 1, {"delay_s": 0.5, "duplicate": 1.0})])

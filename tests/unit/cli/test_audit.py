@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from node.api.auth.local_access import local_subject
-from tests.api_server import Served
-from tests.embedded_node import Tenant, embedded_node
+from tests.support.nodes.api_server import Served
+from tests.support.nodes.embedded_node import Tenant, embedded_node
 from tests.transcripts import normalize, transcribed
 from tests.unit.cli.conftest import Command
 
@@ -31,7 +31,7 @@ def ca(tenant: Tenant) -> str:
     return str(tenant.node.data_dir / "security" / "ca.crt")
 
 
-async def test_list_is_a_line_for_each_record(served: Served, command: Command) -> None:
+async def test_list_prints_one_line_per_record(served: Served, command: Command) -> None:
     listing = ("audit", "list", "--target", "x", "--node", served.address)
     [record] = json.loads((await command(*listing, "--json", "--tenant", "acme")).out)["records"]
     assert record["tenant"] == "acme"
@@ -60,7 +60,7 @@ async def test_list_is_a_line_for_each_record(served: Served, command: Command) 
         ("0s", 0),
     ],
 )
-async def test_a_list_begins_at_any_form_of_a_time(
+async def test_since_accepts_every_time_format(
     served: Served, command: Command, moment: str, count: int
 ) -> None:
     _, out, err = await command(
@@ -70,7 +70,7 @@ async def test_a_list_begins_at_any_form_of_a_time(
     assert len(json.loads(out)["records"]) == count
 
 
-async def test_an_export_is_whole_or_not_there_and_verifies(
+async def test_an_export_is_atomic_and_verifies(
     tenant: Tenant, served: Served, command: Command, tmp_path: Path, ca: str
 ) -> None:
     file = tmp_path / "audit.jsonl"
@@ -101,7 +101,7 @@ async def test_verify_names_the_first_record_that_is_wrong(
     assert {"sound": False, "line": line, "record": line - 1}.items() <= json.loads(out).items()
 
 
-async def test_verify_needs_a_certificate_or_says_what_it_leaves_out(
+async def test_verify_needs_a_certificate_or_reports_the_skipped_checks(
     served: Served, command: Command, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -116,6 +116,6 @@ async def test_verify_needs_a_certificate_or_says_what_it_leaves_out(
 
 
 @pytest.mark.parametrize("moment", ["yesterday", "2026-13-01", "-5"])
-async def test_a_time_that_is_none_is_refused_with_examples(command: Command, moment: str) -> None:
+async def test_an_invalid_time_is_rejected_with_examples(command: Command, moment: str) -> None:
     status, _, err = await command("audit", "list", f"--since={moment}")
     assert (status, "2026-12-17" in err) == (2, True)

@@ -20,9 +20,9 @@ from node.features.executions.control.queries import CancelExecution, OperateOnE
 from node.features.queues.queries import ForceBreakerState, ListBreakers, ListQueues
 from node.language.codec import decode
 from node.process.network import VERSION
-from tests.api_server import DEAD, FAIL, HOLD, Served
-from tests.dead_letters import shop_loop
-from tests.features.steering.test_signals import started, then_signal
+from tests.features.executions.control.test_signals import started, then_signal
+from tests.support.nodes.api_server import DEAD, FAIL, HOLD, Served
+from tests.support.samples.dead_letters import shop_loop
 from tests.transcripts import transcribed
 from tests.unit.api.test_openapi import BREAKER
 from tests.unit.cli.conftest import Command
@@ -59,7 +59,7 @@ async def test_run_prints_the_result(served: Served, command: Command, number: s
     assert out.rstrip().endswith("result    5")
 
 
-async def test_run_for_programs_prints_the_execution_object(
+async def test_run_with_json_prints_the_execution_object(
     served: Served, command: Command, number: str
 ) -> None:
     status, out, err = await command("run", number, "--json", "--node", served.address)
@@ -67,7 +67,7 @@ async def test_run_for_programs_prints_the_execution_object(
     assert json.loads(out)["final_output"] == 5
 
 
-async def test_inputs_are_json_where_they_are_json(served: Served, command: Command, number: str) -> None:
+async def test_inputs_are_parsed_as_json_if_valid(served: Served, command: Command, number: str) -> None:
     arguments = ["-i", "n=3", "-i", "list=[1, true]", "-i", "name=Anna", "-i", "text=a=b", "-i", "nan=NaN"]
     status, _, _ = await command(
         "run", number, *arguments, "--tag", "team=blue", "--priority", "7", "--node", served.address
@@ -186,7 +186,7 @@ async def test_watch_prints_events_until_the_end(served: Served, command: Comman
     assert "execution_completed" in out
 
 
-async def test_watch_for_programs_prints_one_event_per_line(
+async def test_watch_with_json_prints_one_event_per_line(
     served: Served, command: Command, number: str
 ) -> None:
     await command("run", number, "--node", served.address)
@@ -197,7 +197,7 @@ async def test_watch_for_programs_prints_one_event_per_line(
     ]
 
 
-async def test_why_prints_each_step_with_what_would_change_it(served: Served, command: Command) -> None:
+async def test_why_prints_what_would_unblock_each_step(served: Served, command: Command) -> None:
     execution_id = await started(served, HOLD)
     status, out, _ = await command("why", execution_id, "--node", served.address)
     assert status == 0
@@ -214,18 +214,18 @@ async def test_a_signal_says_whether_a_step_has_taken_it(served: Served, command
     assert (taken.status, taken.err) == (0, transcribed())
 
 
-async def test_operations_carry_who_and_why(served: Served, command: Command) -> None:
+async def test_operations_record_the_actor_and_reason(served: Served, command: Command) -> None:
     waiting, failed = await started(served, HOLD), await started(served, FAIL)
     for name in ("pause", "resume", "retry", "terminate"):
         execution_id = failed if name == "retry" else waiting
         options = ("--reason", "because", "--by", "ann", "--node", served.address)
         status, out, _ = await command(name, execution_id, *options)
         assert (status, execution_id in out) == (0, True)
-    told = [
+    recorded = [
         (type(each.operation).__name__, each.operation.by, each.operation.reason)
         for each in served.engine.received(OperateOnExecution)
     ]
-    assert told == [(name, "ann", "because") for name in ("Pause", "Resume", "Retry", "Terminate")]
+    assert recorded == [(name, "ann", "because") for name in ("Pause", "Resume", "Retry", "Terminate")]
     keys = [each.key for each in served.engine.received(OperateOnExecution)]
     assert len(set(keys)) == 4
     status, _, err = await command("pause", execution_id, "--node", served.address)
@@ -245,7 +245,7 @@ async def test_queues_are_paused_and_resumed(served: Served, command: Command) -
     assert (status, err) == (4, transcribed())
 
 
-async def test_usage_is_shown_by_workflow_and_in_all(served: Served, command: Command) -> None:
+async def test_usage_is_shown_per_workflow_and_in_total(served: Served, command: Command) -> None:
     for _ in range(2):
         served.tenant.request("POST", "/v1/executions", {"workflow": NUMBER, "wait_s": 60})
     status, out, _ = await command(
@@ -305,7 +305,7 @@ async def test_cancel_and_history(served: Served, command: Command) -> None:
 
 
 @pytest.mark.parametrize("operation", ["cancel", "pause", "resume", "terminate", "retry"])
-async def test_of_several_executions_one_that_is_refused_hides_and_holds_up_no_other(
+async def test_one_rejected_execution_does_not_block_or_hide_the_others(
     served: Served, command: Command, operation: str
 ) -> None:
     node = ("--node", served.address)
@@ -330,7 +330,7 @@ async def test_status_and_version(served: Served, command: Command) -> None:
 # --- what goes wrong --------------------------------------------------------------------------------------
 
 
-async def test_an_unreachable_node_is_one_line_and_what_to_do(
+async def test_an_unreachable_node_prints_a_one_line_error_and_a_hint(
     monkeypatch: pytest.MonkeyPatch, command: Command, number: str
 ) -> None:
     monkeypatch.setattr("thaiyyal._transport.connection.retry_delay_s", lambda *_: 0.0)
@@ -342,7 +342,7 @@ async def test_an_unreachable_node_is_one_line_and_what_to_do(
 
 
 @pytest.mark.parametrize(("text", "values"), [(None, []), ("nothing", [])])
-async def test_a_ca_that_cannot_be_read_is_one_line(
+async def test_an_unreadable_ca_prints_a_one_line_error(
     command: Command, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, text: str | None, values: list[str]
 ) -> None:
     path = tmp_path / "ca.crt"
@@ -396,7 +396,7 @@ async def test_bad_arguments_are_exit_status_2_and_a_clear_line(
         (b"", []),
     ],
 )
-async def test_a_file_that_is_no_workflow_is_one_line_with_its_place(
+async def test_an_invalid_workflow_file_prints_a_one_line_error_with_the_location(
     command: Command, tmp_path: Path, content: bytes, values: list[str]
 ) -> None:
     path = tmp_path / "w.json"
@@ -407,7 +407,7 @@ async def test_a_file_that_is_no_workflow_is_one_line_with_its_place(
     assert len(err.splitlines()) == 1
 
 
-async def test_what_the_node_refuses_is_exit_status_4_with_every_problem(
+async def test_a_rejected_request_exits_with_4_and_lists_every_problem(
     served: Served, command: Command, number: str
 ) -> None:
     served.engine.fail_with = RequestInvalid(
@@ -424,7 +424,7 @@ async def test_what_the_node_refuses_is_exit_status_4_with_every_problem(
     assert (status, "no space left in /data (storage_full)" in err) == (4, True)
 
 
-async def test_inputs_that_the_node_refuses_are_told_as_they_are_typed(
+async def test_rejected_inputs_are_reported_in_command_line_syntax(
     served: Served, command: Command, number: str
 ) -> None:
     served.engine.fail_with = RequestInvalid(

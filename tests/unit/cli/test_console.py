@@ -10,14 +10,14 @@ import pytest
 from cli.console.commands.console import user_at_host
 from node.api.auth.authentication import Authenticator
 from node.api.auth.local_access import LocalCredential
-from tests.api_server import DEAD, Served, serve
-from tests.embedded_node import Tenant
+from tests.support.nodes.api_server import DEAD, Served, serve
+from tests.support.nodes.embedded_node import Tenant
 from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
 from tests.waiting import until
 
 
-async def test_the_link_has_what_logs_in_behind_its_hash(
+async def test_the_url_has_the_token_in_its_fragment(
     served: Served, command: Command, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("THAIYYAL_API_TOKEN", "tna1-mine")
@@ -25,7 +25,7 @@ async def test_the_link_has_what_logs_in_behind_its_hash(
     assert result.out == f"{served.address}/#/login?token=tna1-mine\n"
 
 
-async def test_the_link_leads_to_a_node_that_answers(
+async def test_the_url_points_to_a_reachable_node(
     served: Served, command: Command, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("THAIYYAL_API_TOKEN", "tna1-mine")
@@ -36,7 +36,7 @@ async def test_the_link_leads_to_a_node_that_answers(
     assert nobody.err == transcribed()
 
 
-async def test_while_no_token_can_be_made_the_link_leads_to_the_node_and_not_to_its_proxy(
+async def test_the_url_bypasses_the_proxy_if_no_token_can_be_created(
     tenant: Tenant, tmp_path: Path, command: Command, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A cluster without a leader is when somebody wants to look. The API of this test makes no tokens at all."""
@@ -53,7 +53,7 @@ async def test_while_no_token_can_be_made_the_link_leads_to_the_node_and_not_to_
     assert result.err == transcribed()
 
 
-async def test_the_token_of_a_link_through_a_proxy_ends_with_the_day_and_leaves_nothing_behind(
+async def test_the_token_in_a_proxy_url_is_short_lived_and_is_cleaned_up(
     tenant: Tenant, tmp_path: Path, command: Command, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
@@ -82,7 +82,7 @@ async def test_the_token_of_a_link_through_a_proxy_ends_with_the_day_and_leaves_
     assert f"access revoke {made.id}" in result.err
 
 
-async def test_without_a_credential_it_is_the_plain_address(
+async def test_without_credentials_the_plain_url_is_printed(
     served: Served, command: Command, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv("THAIYYAL_API_TOKEN", raising=False)

@@ -12,15 +12,17 @@ from node.coordinator.state.executions.deadletters import number_of
 from node.features.dead_letters.queries import ChangeDeadLetter, ChangeDeadLetterChunk, ListDeadLetters
 from node.features.dead_letters.views import DeadLetterFilter
 from node.language.codec import decode
-from tests.api_server import Served
-from tests.dead_letters import ERROR_CODE, add_letters, letter_ids, shop, shop_loop
+from tests.support.nodes.api_server import Served
+from tests.support.samples.dead_letters import ERROR_CODE, add_dead_letters, dead_letter_ids, shop, shop_loop
 from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
 from tests.waiting import until
 
 
-async def test_list_is_a_line_for_each_and_says_how_it_goes_on(served: Served, command: Command) -> None:
-    ids = add_letters(served.tenant, 3, shop_loop())
+async def test_list_prints_one_line_each_and_the_command_for_the_next_page(
+    served: Served, command: Command
+) -> None:
+    ids = add_dead_letters(served.tenant, 3, shop_loop())
     status, out, err = await command("dead-letters", "list", "--limit", "2", "--node", served.address)
     assert status == 0
     lines = [line.split("\t") for line in out.splitlines()]
@@ -40,7 +42,7 @@ async def test_filters_go_to_the_node(served: Served, command: Command) -> None:
     assert found.before is not None
 
 
-async def test_without_letters_it_says_so(served: Served, command: Command) -> None:
+async def test_an_empty_dead_letter_queue_is_reported(served: Served, command: Command) -> None:
     for name in ("list", "groups"):
         status, out, err = await command("dead-letters", name, "--node", served.address)
         assert (status, out) == (0, "")
@@ -51,7 +53,7 @@ async def test_groups_and_show(served: Served, command: Command) -> None:
     branching = shop(type="condition", data={"condition": "6 / (input.n - 3) > 1"})
     branching["nodes"].append({"id": "ship", "type": "number", "data": {"value": 1}})
     branching["edges"].append({"source": "pay", "sourceHandle": "true", "target": "ship"})
-    ids = add_letters(served.tenant, 1, branching)
+    ids = add_dead_letters(served.tenant, 1, branching)
     letter = served.tenant.request("GET", f"/v1/dead-letters/{ids[0]}")
     _, out, _ = await command("dead-letters", "groups", "--node", served.address)
     assert out.split("\t")[:2] == ["1", letter["fingerprint"]]
@@ -65,10 +67,10 @@ async def test_groups_and_show(served: Served, command: Command) -> None:
     assert json.loads(out)["id"] == ids[0]
 
 
-async def test_redrive_of_some_and_with_an_edited_input(
+async def test_redrive_accepts_several_ids_or_an_edited_input(
     served: Served, command: Command, tmp_path: Path
 ) -> None:
-    ids = add_letters(served.tenant, 4)
+    ids = add_dead_letters(served.tenant, 4)
     status, out, _ = await command("dead-letters", "redrive", ids[0], ids[1], "--node", served.address)
     assert status == 0
     assert [line.split()[0] for line in out.splitlines()] == [ids[0], ids[1]]
@@ -80,8 +82,8 @@ async def test_redrive_of_some_and_with_an_edited_input(
     assert values == [None, None, {"n": 4}, [5]]
 
 
-async def test_what_was_refused_is_told_for_each(served: Served, command: Command) -> None:
-    ids = add_letters(served.tenant, 1)
+async def test_each_rejected_id_is_reported(served: Served, command: Command) -> None:
+    ids = add_dead_letters(served.tenant, 1)
     status, out, err = await command("dead-letters", "purge", ids[0], "dl-999999", "--node", served.address)
     assert status == 4
     assert out.startswith(ids[0])
@@ -103,22 +105,22 @@ async def test_what_was_refused_is_told_for_each(served: Served, command: Comman
         ("purge", "--queue", "default"),  # nobody is there to be asked
     ],
 )
-async def test_what_is_not_clear_is_refused(
+async def test_invalid_or_ambiguous_arguments_are_rejected(
     served: Served, command: Command, arguments: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("os.isatty", lambda descriptor: False)
-    add_letters(served.tenant, 2)
+    add_dead_letters(served.tenant, 2)
     status, _, _ = await command("dead-letters", *arguments, "--node", served.address)
     assert status == 2
-    assert len(letter_ids(served.tenant)) == 2
+    assert len(dead_letter_ids(served.tenant)) == 2
 
 
-async def test_many_with_a_dry_run_first(served: Served, command: Command) -> None:
-    ids = add_letters(served.tenant, 2)
+async def test_bulk_actions_support_a_dry_run(served: Served, command: Command) -> None:
+    ids = add_dead_letters(served.tenant, 2)
     where = ("--node", served.address)
     _, out, _ = await command("dead-letters", "purge", "--queue", "default", "--dry-run", *where)
     assert out.splitlines()[0].replace(ids[1], "NEWEST") == transcribed(2, "NEWEST")
-    assert len(letter_ids(served.tenant)) == 2
+    assert len(dead_letter_ids(served.tenant)) == 2
     status, out, _ = await command("dead-letters", "redrive", "--queue", "default", "--yes", *where)
     assert (status, out) == (0, transcribed("2"))
     [change] = served.engine.received(ChangeDeadLetterChunk)
@@ -126,15 +128,15 @@ async def test_many_with_a_dry_run_first(served: Served, command: Command) -> No
         "redrive",
         DeadLetterFilter(queue="default", up_to=number_of(ids[-1])),
     )
-    await until(lambda: len(letter_ids(served.tenant)) == 2, what="both steps to fail again")
-    newest = letter_ids(served.tenant)[-1]
+    await until(lambda: len(dead_letter_ids(served.tenant)) == 2, what="both steps to fail again")
+    newest = dead_letter_ids(served.tenant)[-1]
     for count, up_to in ((2, newest), (0, "dl-0")):
         _, out, _ = await command("dead-letters", "purge", "--all", "--yes", "--json", *where)
         assert json.loads(out) == {"matched": count, "done": count, "up_to": up_to}
 
 
 async def test_resolve_and_export(served: Served, command: Command) -> None:
-    ids = add_letters(served.tenant, 2)
+    ids = add_dead_letters(served.tenant, 2)
     status, out, err = await command("dead-letters", "export", "--inputs", "--node", served.address)
     assert status == 0
     assert [json.loads(line)["inputs"] for line in out.splitlines()] == [{"order": {"n": 3}}] * 2

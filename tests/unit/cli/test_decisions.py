@@ -16,8 +16,8 @@ import pytest
 
 from cli.approvals.change_request_output import local_time_text, print_pending_approval
 from cli.command_registry import command_names, load_command
-from tests.decisions_rig import Deciding, deciding, token
-from tests.scenario.level2.test_decisions import waits
+from tests.scenario.language_v2.test_decisions import waits
+from tests.support.rigs.approvals_rig import ApprovalsNode, approvals_node, token
 from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command, Result
 from tests.waiting import until
@@ -29,7 +29,7 @@ forbid (principal, action in [Action::"workflows:write", Action::"executions:ope
 @id("wages") @agree("1 of finance") @urgent("30m")
 forbid (principal, action == Action::"workflows:write", resource == Workflow::"wages");
 """
-As = Callable[..., Awaitable[Result]]
+CommandAsUser = Callable[..., Awaitable[Result]]
 
 
 def workflow(*expressions: str, **approval: Any) -> dict[str, Any]:
@@ -41,8 +41,8 @@ def workflow(*expressions: str, **approval: Any) -> dict[str, Any]:
 
 
 @pytest.fixture
-async def node(tmp_path: Path) -> AsyncIterator[Deciding]:
-    async with deciding(tmp_path) as node:
+async def node(tmp_path: Path) -> AsyncIterator[ApprovalsNode]:
+    async with approvals_node(tmp_path) as node:
         async with node.client("root", "admins") as root:
             await root.register_workflow(workflow("1", "2"), workflow_id="payout")
             await root.access.put_rules(RULES)
@@ -50,7 +50,7 @@ async def node(tmp_path: Path) -> AsyncIterator[Deciding]:
 
 
 @pytest.fixture
-def asked_by(node: Deciding, command: Command, monkeypatch: pytest.MonkeyPatch) -> As:
+def asked_by(node: ApprovalsNode, command: Command, monkeypatch: pytest.MonkeyPatch) -> CommandAsUser:
     """A command, as somebody of a group types it."""
 
     async def run(who: str, *arguments: str) -> Result:
@@ -69,7 +69,7 @@ def file(tmp_path: Path) -> str:
     return str(file)
 
 
-async def held(asked_by: As, file: str, id: str = "payout") -> str:
+async def create_change_request(asked_by: CommandAsUser, file: str, id: str = "payout") -> str:
     status, out, err = await asked_by("art/authors", "workflows", "register", file, "--id", id)
     assert (status, out) == (7, "")
     found = re.match(rf"{id} waits for 1 of finance: (rq-\d+), until (tomorrow )?\d\d:\d\d\n", err)
@@ -78,8 +78,8 @@ async def held(asked_by: As, file: str, id: str = "payout") -> str:
     return found[1]
 
 
-async def test_a_change_is_seen_and_agreed_to(asked_by: As, file: str) -> None:
-    request = await held(asked_by, file)
+async def test_a_change_request_is_listed_and_approved(asked_by: CommandAsUser, file: str) -> None:
+    request = await create_change_request(asked_by, file)
     status, out, err = await asked_by("fay/finance", "decisions")
     assert (status, out.split("\t")[:2]) == (0, [request, "art registers payout: 1 step changed"])
     assert out.endswith("\tyou\n")
@@ -104,8 +104,8 @@ async def test_a_change_is_seen_and_agreed_to(asked_by: As, file: str) -> None:
     assert [each["status"] for each in json.loads(out)["decisions"]] == ["done"]
 
 
-async def test_what_is_refused_or_taken_back_is_not_done(asked_by: As, file: str) -> None:
-    request = await held(asked_by, file)
+async def test_a_rejected_or_withdrawn_request_is_not_executed(asked_by: CommandAsUser, file: str) -> None:
+    request = await create_change_request(asked_by, file)
     status, _, err = await asked_by("art/authors", "decisions", "agree", request)
     assert (status, err) == (4, transcribed())
     status, _, err = await asked_by("art/authors", "decisions", "wait", request, "--timeout", "0.01")
@@ -113,30 +113,36 @@ async def test_what_is_refused_or_taken_back_is_not_done(asked_by: As, file: str
     status, _, err = await asked_by("fay/finance", "decisions", "refuse", request, "--comment", "too much")
     assert (status, err) == (0, f"{request}: refused by jwt:fay: too much\n")
     assert (await asked_by("art/authors", "decisions", "wait", request))[0] == 1
-    request = await held(asked_by, file)
+    request = await create_change_request(asked_by, file)
     status, _, err = await asked_by("art/authors", "decisions", "withdraw", request)
     assert (status, err) == (0, f"{request}: withdrawn by jwt:art\n")
 
 
-async def test_what_was_urgent_and_is_refused_is_not_said_to_be_undone(asked_by: As, file: str) -> None:
+async def test_rejecting_an_urgent_change_does_not_claim_to_undo_it(
+    asked_by: CommandAsUser, file: str
+) -> None:
     await asked_by("art/authors", "workflows", "register", file, "--id", "wages", "--urgent", "INC-812")
     await asked_by("fay/finance", "decisions", "refuse", "rq-1")
     status, _, err = await asked_by("art/authors", "decisions", "wait", "rq-1")
     assert (status, err) == (1, transcribed())
 
 
-async def test_what_is_urgent_is_done_where_the_rule_permits_it(asked_by: As, file: str) -> None:
+async def test_an_urgent_request_is_executed_if_the_policy_permits_it(
+    asked_by: CommandAsUser, file: str
+) -> None:
     refused = await asked_by(
-        "art/authors", "decisions", "urgent", await held(asked_by, file), "--why", "INC-812"
+        "art/authors", "decisions", "urgent", await create_change_request(asked_by, file), "--why", "INC-812"
     )
     assert (refused.status, "@urgent" in refused.err) == (4, True)
-    request = await held(asked_by, file, "wages")
+    request = await create_change_request(asked_by, file, "wages")
     status, _, err = await asked_by("art/authors", "decisions", "urgent", request, "--why", "INC-812")
     assert (status, err) == (0, transcribed(request, "1 of finance"))
     assert (await asked_by("art/authors", "decisions", "wait", request))[0] == 0
 
 
-async def test_an_approval_is_decided_by_the_name_in_the_list(node: Deciding, asked_by: As) -> None:
+async def test_an_approval_is_decided_by_the_name_in_the_list(
+    node: ApprovalsNode, asked_by: CommandAsUser
+) -> None:
     async with node.client("root", "admins") as root:
         ids = [(await root.start(workflow(approvers=["ann", "bob"], needed=2))).id for _ in range(2)]
     for id in ids:
@@ -157,7 +163,9 @@ async def test_an_approval_is_decided_by_the_name_in_the_list(node: Deciding, as
     assert (await asked_by("eve/operators", "decisions", "wait", f"{ids[0]}/boss")).status == 2
 
 
-async def test_of_several_changes_those_that_wait_hold_up_no_other(node: Deciding, asked_by: As) -> None:
+async def test_a_pending_change_does_not_block_the_others_in_a_batch(
+    node: ApprovalsNode, asked_by: CommandAsUser
+) -> None:
     async with node.client("root", "admins") as root:
         other = (await root.start(workflow())).id
         payout = (await root.start(workflow_id="payout")).id
@@ -166,7 +174,7 @@ async def test_of_several_changes_those_that_wait_hold_up_no_other(node: Decidin
     assert err == transcribed(f"{payout}: payout", "1 of finance", "rq-", "1 of 2")
 
 
-def test_times_are_told_as_people_say_them() -> None:
+def test_times_are_formatted_relative_to_today() -> None:
     def here(text: str) -> datetime:
         return datetime.fromisoformat(text).astimezone()
 
@@ -178,7 +186,7 @@ def test_times_are_told_as_people_say_them() -> None:
         assert local_time_text(here(time).isoformat(), here("2026-05-30T12:00")) == text
 
 
-NEVER_HELD = """
+WITHOUT_APPROVAL_OPTIONS = """
 analytics sql, analytics tables, analytics workflows, analytics status, analytics time, analytics paths,
 analytics compare, analytics anomalies, analytics goal, analytics goal list, analytics goal show, analytics query list,
 analytics query show, analytics dashboard list, analytics dashboard show, analytics export, analytics logs list,
@@ -214,7 +222,7 @@ def every_command(words: str, command: click.Command | None) -> Iterator[tuple[s
 def test_every_command_that_changes_something_can_wait_and_be_urgent() -> None:
     options = dict(each for name in command_names() for each in every_command(name, load_command(name)))
     lacking = {name for name, has in options.items() if "--node" in has and not {"--wait", "--urgent"} <= has}
-    assert lacking == {name.strip() for name in NEVER_HELD.split(",")}, "give it `held_options`"
+    assert lacking == {name.strip() for name in WITHOUT_APPROVAL_OPTIONS.split(",")}, "give it `held_options`"
 
 
 async def start_waiting(command: Awaitable[Result], count: int = 1) -> asyncio.Future[Result]:
@@ -231,7 +239,9 @@ async def start_waiting(command: Awaitable[Result], count: int = 1) -> asyncio.F
     return running
 
 
-async def while_fay(node: Deciding, verb: str, command: Awaitable[Result], count: int = 1) -> Result:
+async def run_with_decision(
+    node: ApprovalsNode, verb: str, command: Awaitable[Result], count: int = 1
+) -> Result:
     """What a command ends with, when Fay decides so many calls that wait together."""
     async with node.client("fay", "finance") as fay, asyncio.timeout(20):
         running = await start_waiting(command, count)
@@ -240,7 +250,7 @@ async def while_fay(node: Deciding, verb: str, command: Awaitable[Result], count
     return await running
 
 
-async def put_rule(node: Deciding, scope: str, agree: str = "1 of finance") -> None:
+async def put_rule(node: ApprovalsNode, scope: str, agree: str = "1 of finance") -> None:
     async with node.client("root", "admins") as root:
         text = (await root.access.rules())["text"]
         await root.access.put_rules(
@@ -248,30 +258,36 @@ async def put_rule(node: Deciding, scope: str, agree: str = "1 of finance") -> N
         )
 
 
-async def test_a_command_that_waits_prints_what_it_always_does(
-    node: Deciding, asked_by: As, file: str
+async def test_a_command_with_wait_prints_its_normal_output_after_approval(
+    node: ApprovalsNode, asked_by: CommandAsUser, file: str
 ) -> None:
     register = ("workflows", "register", file, "--wait")
-    status, out, _ = await while_fay(node, "agree", asked_by("art/authors", *register))
+    status, out, _ = await run_with_decision(node, "agree", asked_by("art/authors", *register))
     assert (status, out) == (0, "payout version 2\n")
-    status, out, err = await while_fay(node, "refuse", asked_by("art/authors", *register))
+    status, out, err = await run_with_decision(node, "refuse", asked_by("art/authors", *register))
     assert (status, out) == (1, "")
     assert err == transcribed("rq-2", "jwt:fay", "so [2J\n")
 
 
-async def test_several_changes_wait_together(node: Deciding, asked_by: As) -> None:
+async def test_several_changes_wait_together(node: ApprovalsNode, asked_by: CommandAsUser) -> None:
     async with node.client("root", "admins") as root:
         ids = [(await root.start(workflow_id="payout")).id for _ in range(2)]
-    status, _, err = await while_fay(node, "refuse", asked_by("ann/operators", "cancel", *ids, "--wait"), 2)
+    status, _, err = await run_with_decision(
+        node, "refuse", asked_by("ann/operators", "cancel", *ids, "--wait"), 2
+    )
     assert (status, err.splitlines()[-1]) == (1, transcribed("2"))
-    status, out, _ = await while_fay(node, "agree", asked_by("ann/operators", "cancel", *ids, "--wait"), 2)
+    status, out, _ = await run_with_decision(
+        node, "agree", asked_by("ann/operators", "cancel", *ids, "--wait"), 2
+    )
     assert (status, [line.split()[0] for line in out.splitlines()]) == (0, ids)
 
 
-async def test_a_run_waits_for_its_agreement_and_not_for_its_end(node: Deciding, asked_by: As) -> None:
+async def test_run_can_wait_for_approval_without_waiting_for_the_execution(
+    node: ApprovalsNode, asked_by: CommandAsUser
+) -> None:
     await put_rule(node, 'principal, action == Action::"executions:start", resource')
     run = ("run", "--id", "payout", "--no-wait")
-    status, out, _ = await while_fay(node, "agree", asked_by("ann/operators", *run, "--wait"))
+    status, out, _ = await run_with_decision(node, "agree", asked_by("ann/operators", *run, "--wait"))
     assert (status, (await asked_by("ann/operators", "get", out.strip())).out.split()[0]) == (0, out.strip())
     assert (
         await asked_by("ann/operators", "decisions", "wait", "rq-1")
@@ -279,7 +295,7 @@ async def test_a_run_waits_for_its_agreement_and_not_for_its_end(node: Deciding,
     assert f"result    execution {out}" in (await asked_by("ann/operators", "decisions", "show", "rq-1")).out
 
 
-async def test_a_command_is_urgent_where_the_rule_permits_it(asked_by: As, file: str) -> None:
+async def test_a_command_is_urgent_where_the_rule_permits_it(asked_by: CommandAsUser, file: str) -> None:
     register = ("art/authors", "workflows", "register", file)
     status, out, err = await asked_by(*register, "--id", "wages", "--urgent", "INC-812")
     assert (status, out) == (0, "wages version 1\n")
@@ -292,7 +308,9 @@ async def test_a_command_is_urgent_where_the_rule_permits_it(asked_by: As, file:
         assert (await asked_by(*register, "--urgent", reason)).status == 2
 
 
-async def test_who_agrees_sees_which_execution_it_is_about(node: Deciding, asked_by: As) -> None:
+async def test_the_approver_sees_which_execution_is_affected(
+    node: ApprovalsNode, asked_by: CommandAsUser
+) -> None:
     async with node.client("root", "admins") as root:
         id = (await root.start(workflow_id="payout")).id
     assert (await asked_by("ann/operators", "cancel", id)).status == 7
@@ -303,7 +321,7 @@ async def test_who_agrees_sees_which_execution_it_is_about(node: Deciding, asked
     assert f"ann cancels execution {id} of payout" in (await asked_by("fay/finance", "decisions")).out
 
 
-async def test_what_somebody_asks_for_is_shown_as_text_whatever_it_is(node: Deciding, asked_by: As) -> None:
+async def test_request_content_is_shown_as_escaped_text(node: ApprovalsNode, asked_by: CommandAsUser) -> None:
     await put_rule(node, 'principal, action == Action::"executions:start", resource')
     async with node.client("art", "authors") as art:
         for call in (
@@ -317,8 +335,8 @@ async def test_what_somebody_asks_for_is_shown_as_text_whatever_it_is(node: Deci
     assert (status, r'"to": "[red]\u202eeve\x9b2J"' in out) == (0, True)
 
 
-async def test_a_value_and_the_rules_of_all_are_shown_as_differences(
-    node: Deciding, asked_by: As, tmp_path: Path
+async def test_changes_to_a_value_and_to_cluster_policies_are_shown_as_diffs(
+    node: ApprovalsNode, asked_by: CommandAsUser, tmp_path: Path
 ) -> None:
     async def changed(request: str, who: str = "fay/finance") -> list[str]:
         out = (await asked_by(who, "decisions", "show", request)).out
@@ -341,7 +359,9 @@ async def test_a_value_and_the_rules_of_all_are_shown_as_differences(
     ]
 
 
-async def test_the_look_before_a_change_is_not_taken_for_the_change(node: Deciding, asked_by: As) -> None:
+async def test_a_dry_run_preview_does_not_become_the_change_request(
+    node: ApprovalsNode, asked_by: CommandAsUser
+) -> None:
     await put_rule(node, 'principal, action == Action::"executions:operate", resource')
     async with node.client("root", "admins") as root:
         await root.register_workflow(workflow(), workflow_id="report")
@@ -354,7 +374,9 @@ async def test_the_look_before_a_change_is_not_taken_for_the_change(node: Decidi
         assert not (await fay.decisions.get(waits.id)).raw["request"]["body"].get("dry_run")
 
 
-async def test_each_line_of_a_crontab_waits_by_itself(node: Deciding, asked_by: As, tmp_path: Path) -> None:
+async def test_each_crontab_line_gets_its_own_change_request(
+    node: ApprovalsNode, asked_by: CommandAsUser, tmp_path: Path
+) -> None:
     file = tmp_path / "crontab"
     file.write_text(
         "".join(f"0 {hour} * * * thaiyyal-node run --id payout --tag at={hour}\n" for hour in (1, 2))
@@ -365,7 +387,7 @@ async def test_each_line_of_a_crontab_waits_by_itself(node: Deciding, asked_by: 
     assert err == transcribed()
 
 
-async def test_why_names_what_holds_a_call_and_what_permits_it(asked_by: As) -> None:
+async def test_why_names_the_policies_that_require_approval_or_permit_a_call(asked_by: CommandAsUser) -> None:
     async def why(who: str, *question: str) -> str:
         return (await asked_by(who, "access", "why", *question)).out
 
@@ -391,7 +413,7 @@ async def test_why_names_what_holds_a_call_and_what_permits_it(asked_by: As) -> 
     )
 
 
-async def test_who_agrees_to_a_role_sees_for_how_long_and_for_what(asked_by: As) -> None:
+async def test_the_approver_of_a_role_sees_its_duration_and_scope(asked_by: CommandAsUser) -> None:
     await asked_by(
         "sue/support", "access", "ask", "operator", "--for", "2h", "--workflow", "refund", "--why", "INC-812"
     )
@@ -403,7 +425,7 @@ async def test_who_agrees_to_a_role_sees_for_how_long_and_for_what(asked_by: As)
 @pytest.mark.parametrize(
     ("encoding", "end"), [("utf-8-sig", "\r\n"), ("utf-16", "\r\n"), ("utf-16-be", "\n"), ("cp1252", "\r")]
 )
-async def test_rules_are_read_however_they_were_saved_and_those_that_go_are_named(
+async def test_policies_are_read_in_any_encoding_and_removed_ones_are_listed(
     tmp_path: Path, command: Command, monkeypatch: pytest.MonkeyPatch, encoding: str, end: str
 ) -> None:
     file = tmp_path / "rules.cedar"
@@ -412,7 +434,7 @@ async def test_rules_are_read_however_they_were_saved_and_those_that_go_are_name
             encoding
         )
     )
-    async with deciding(tmp_path) as node:
+    async with approvals_node(tmp_path) as node:
         monkeypatch.setenv("THAIYYAL_API_TOKEN", token("root", "admins"))
         monkeypatch.setenv("THAIYYAL_NODE", node.address)
         assert (await command("access", "rules", "plan", str(file))).status == 0
@@ -422,8 +444,8 @@ async def test_rules_are_read_however_they_were_saved_and_those_that_go_are_name
         assert (await command("access", "rules", "put", str(file))).err == transcribed("support")
 
 
-async def test_who_agrees_to_what_was_urgent_sees_what_it_has_changed(
-    node: Deciding, asked_by: As, file: str
+async def test_the_approver_of_an_urgent_change_sees_its_diff(
+    node: ApprovalsNode, asked_by: CommandAsUser, file: str
 ) -> None:
     async with node.client("root", "admins") as root:
         await root.register_workflow(workflow("1", "2"), workflow_id="bonus")
@@ -433,7 +455,9 @@ async def test_who_agrees_to_what_was_urgent_sees_what_it_has_changed(
     assert '-        "expression": "2"' in (await asked_by("fay/finance", "decisions", "show", "rq-1")).out
 
 
-async def test_a_wait_goes_on_when_one_more_rule_asks(node: Deciding, asked_by: As, file: str) -> None:
+async def test_a_wait_continues_when_another_policy_requires_approval(
+    node: ApprovalsNode, asked_by: CommandAsUser, file: str
+) -> None:
     async with node.client("fay", "finance") as fay, node.client("bob", "board") as bob, asyncio.timeout(20):
         running = await start_waiting(asked_by("art/authors", "workflows", "register", file, "--wait"))
         await put_rule(node, 'principal, action == Action::"workflows:write", resource', "1 of board")
@@ -442,7 +466,7 @@ async def test_a_wait_goes_on_when_one_more_rule_asks(node: Deciding, asked_by: 
     assert (await running)[:2] == (0, "payout version 2\n")
 
 
-ASKS: dict[str, Any] = {
+APPROVAL_DATA: dict[str, Any] = {
     "title": "Refund \u202e120?",
     "text": "Late.\nAnd cracked.",
     "show": {"Order": {"paid": 120}},
@@ -452,11 +476,11 @@ ASKS: dict[str, Any] = {
 }
 
 
-async def test_a_question_is_read_and_answered_with_its_form(
-    node: Deciding, asked_by: As, tmp_path: Path
+async def test_an_approval_form_is_shown_and_submitted(
+    node: ApprovalsNode, asked_by: CommandAsUser, tmp_path: Path
 ) -> None:
     async with node.client("root", "admins") as root:
-        id = (await root.start(workflow(**ASKS))).id
+        id = (await root.start(workflow(**APPROVAL_DATA))).id
     await until(lambda: waits(node.level2, id))
     listed = (await asked_by("ann/operators", "decisions")).out
     assert listed.split("\t")[:2] == [f"{id}/boss", "an execution: Refund \\u202e120?"]
@@ -487,9 +511,11 @@ async def test_a_question_is_read_and_answered_with_its_form(
     assert (shown["id"], shown["question"]["decisions"][0]["answer"]["code"]) == (id, "4711")
 
 
-async def test_a_question_is_asked_back_replied_to_and_handed_on(node: Deciding, asked_by: As) -> None:
+async def test_an_approval_supports_clarification_replies_and_delegation(
+    node: ApprovalsNode, asked_by: CommandAsUser
+) -> None:
     async with node.client("art", "authors") as art:
-        id = f"{(await art.start(workflow(**ASKS))).id}/boss"
+        id = f"{(await art.start(workflow(**APPROVAL_DATA))).id}/boss"
     await until(lambda: waits(node.level2, id.removesuffix("/boss")))
     assert (await asked_by("ann/operators", "decisions", "ask-back", id, "Insured?")).status == 0
     assert (await asked_by("art/authors", "decisions")).out.rpartition("\t")[2] == transcribed()

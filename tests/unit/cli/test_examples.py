@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.node_process import ROOT
+from tests.support.nodes.node_process import ROOT
 from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
 
@@ -22,7 +22,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-async def test_every_example_is_listed_with_what_it_shows(command: Command) -> None:
+async def test_every_example_is_listed_with_a_description(command: Command) -> None:
     lines = [line.split("\t") for line in (await command("examples")).out.splitlines()]
     assert [name for name, _ in lines] == NAMES
     assert all(len(about) > 20 for _, about in lines)
@@ -30,7 +30,7 @@ async def test_every_example_is_listed_with_what_it_shows(command: Command) -> N
 
 
 @pytest.mark.parametrize("name", NAMES)
-async def test_what_is_written_is_whole_and_the_commands_name_files_that_are_there(
+async def test_a_written_example_is_complete_and_its_commands_name_existing_files(
     command: Command, name: str
 ) -> None:
     status, out, err = await command("examples", "write", name)
@@ -44,7 +44,7 @@ async def test_what_is_written_is_whole_and_the_commands_name_files_that_are_the
         assert Path(module.replace(".", "/") + ".py").is_file()
 
 
-async def test_the_first_one_runs_as_it_is_said(command: Command) -> None:
+async def test_the_first_example_runs_with_the_printed_command(command: Command) -> None:
     _, _, err = await command("examples", "write", "order")
     typed = next(line for line in err.splitlines() if "thaiyyal-node run" in line)
     ran = await command(*shlex.split(typed)[1:], "--local", "--json")
@@ -52,7 +52,7 @@ async def test_the_first_one_runs_as_it_is_said(command: Command) -> None:
     assert json.loads(ran.out)["final_output"] == expected
 
 
-async def test_a_changed_copy_is_not_replaced_unasked(command: Command) -> None:
+async def test_a_modified_copy_is_overwritten_only_with_force(command: Command) -> None:
     await command("examples", "write", "order")
     assert (await command("examples", "write", "order")).status == 0
     Path("examples/order.json").write_text("mine")

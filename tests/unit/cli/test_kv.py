@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 
-from tests.api_server import Served
+from tests.support.nodes.api_server import Served
 from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
 

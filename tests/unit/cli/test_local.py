@@ -37,7 +37,7 @@ async def test_every_problem_has_its_line_and_column(command: Command, tmp_path:
     assert "2 problems in 1 of 1 files" in err
 
 
-async def test_validate_for_programs(command: Command, tmp_path: Path) -> None:
+async def test_validate_has_json_output(command: Command, tmp_path: Path) -> None:
     path = tmp_path / "broken.json"
     path.write_text(BROKEN)
     status, out, _ = await command("validate", str(path), "--json")
@@ -61,7 +61,7 @@ async def test_validate_for_programs(command: Command, tmp_path: Path) -> None:
         ),
     ],
 )
-async def test_what_a_start_would_refuse_is_not_valid(
+async def test_a_workflow_that_a_start_would_reject_is_invalid(
     command: Command, tmp_path: Path, content: str, words: Transcribed
 ) -> None:
     path = tmp_path / "w.json"
@@ -93,7 +93,7 @@ async def test_a_local_run_takes_inputs(command: Command) -> None:
     assert json.loads(out)["node_results"]["full_price"] == 629
 
 
-async def test_inputs_that_are_missing_are_told_as_they_are_typed(command: Command, tmp_path: Path) -> None:
+async def test_missing_inputs_are_reported_in_command_line_syntax(command: Command, tmp_path: Path) -> None:
     path = tmp_path / "w.json"
     inputs = {name: {"type": "number", "required": True} for name in ("quantity", "two words")}
     path.write_text(json.dumps({"language": 2, "inputs": inputs, "nodes": []}))
@@ -112,7 +112,7 @@ async def test_a_local_run_that_fails_is_exit_status_1(command: Command, tmp_pat
     assert "--load MODULE" in err
 
 
-async def test_a_local_loop_ends_when_an_item_fails_beside_others(command: Command, tmp_path: Path) -> None:
+async def test_a_local_loop_ends_when_one_concurrent_item_fails(command: Command, tmp_path: Path) -> None:
     path = tmp_path / "w.json"
     nodes = [
         {"id": "each", "type": "for_each", "data": {"items": "{{ range(1, 20) }}"}},
@@ -126,7 +126,9 @@ async def test_a_local_loop_ends_when_an_item_fails_beside_others(command: Comma
     assert "share[11]: 12" in out
 
 
-async def test_a_local_run_of_what_does_not_load_is_one_line(command: Command, tmp_path: Path) -> None:
+async def test_a_local_run_of_an_unparsable_workflow_prints_a_one_line_error(
+    command: Command, tmp_path: Path
+) -> None:
     path = tmp_path / "w.json"
     path.write_text('{"nodes": [{"id": "a", "type": "number", "data": {"value": "x"}}]}')
     status, _, err = await command("run", "--local", str(path))
@@ -134,7 +136,7 @@ async def test_a_local_run_of_what_does_not_load_is_one_line(command: Command, t
     assert err.startswith("Error: failed to parse payload: failed to unmarshal data for node a")
 
 
-async def test_a_step_type_of_ones_own_runs_locally(command: Command, tmp_path: Path) -> None:
+async def test_a_custom_step_type_runs_locally(command: Command, tmp_path: Path) -> None:
     picture = json.loads((EXAMPLES / "inputs" / "thumbnails.json").read_text())["picture"]
     path = tmp_path / "w.json"
     step = {"id": "a", "type": "resize_picture", "data": {"picture": picture, "width": 32}}
@@ -144,9 +146,7 @@ async def test_a_step_type_of_ones_own_runs_locally(command: Command, tmp_path: 
     assert json.loads(out)["final_output"]["height"] == 24
 
 
-async def test_a_file_of_inputs_gives_way_to_what_is_given_by_itself(
-    command: Command, tmp_path: Path
-) -> None:
+async def test_individual_inputs_override_an_inputs_file(command: Command, tmp_path: Path) -> None:
     path = tmp_path / "inputs.json"
     path.write_text('{"discount_from": 1000, "discount": 0.5}')
     order = ("run", "--local", str(EXAMPLES / "order.json"), "--json")
@@ -160,9 +160,7 @@ async def test_a_file_of_inputs_gives_way_to_what_is_given_by_itself(
     assert err == transcribed(path, ":1:1")
 
 
-async def test_what_a_workflow_takes_as_a_string_may_look_like_a_number(
-    command: Command, tmp_path: Path
-) -> None:
+async def test_a_string_input_may_look_like_a_number(command: Command, tmp_path: Path) -> None:
     path = tmp_path / "w.json"
     step = {"id": "a", "type": "set", "data": {"values": {"ids": "{{ [inputs.order, inputs.more] }}"}}}
     inputs = {"order": {"type": "string"}, "more": {"type": "string"}, "note": {}}
@@ -174,7 +172,7 @@ async def test_what_a_workflow_takes_as_a_string_may_look_like_a_number(
     assert json.loads(out)["final_output"] == {"ids": ["4711", "1"]}
 
 
-async def test_a_module_that_cannot_be_loaded_is_one_line(command: Command) -> None:
+async def test_an_unimportable_module_prints_a_one_line_error(command: Command) -> None:
     status, _, err = await command("run", "--local", str(EXAMPLES / "order.json"), "--load", "no.such.module")
     assert status == 2
     assert err == transcribed("no.such.module")

@@ -72,7 +72,7 @@ def test_the_board_follows_the_events_of_each_step() -> None:
     assert "for 6.0 s" not in seen(board)
 
 
-def test_the_board_says_why_an_attempt_failed_and_where_a_loop_is() -> None:
+def test_the_board_shows_attempt_errors_and_loop_progress() -> None:
     board = StepBoard("e1", [("a", "http"), ("loop", "for_each"), ("body", "http"), ("inner", "http")])
     board.update(event(1, "attempt_failed", "a", attempt=1, detail={"message": "no answer"}))
     board.update(event(2, "step_waiting", "loop"))
@@ -93,7 +93,7 @@ def test_the_board_says_why_an_attempt_failed_and_where_a_loop_is() -> None:
     assert "failed" in line_of(seen(board), "body")
 
 
-def test_a_long_workflow_shows_what_moves_and_counts_the_rest() -> None:
+def test_a_long_workflow_shows_active_steps_and_counts_the_rest() -> None:
     board = StepBoard("e1", [(f"s{number:03}", "number") for number in range(100)])
     board.update(event(1, "step_started", "s090"))
     board.update(event(2, "step_failed", "s050"))
@@ -118,7 +118,7 @@ def execution(status: str = "completed", *, done: int, total: int, steps: tuple[
     )  # type: ignore[arg-type]  # fmt: skip
 
 
-def test_a_completed_execution_has_lost_no_step() -> None:
+def test_the_summary_of_a_completed_execution_accounts_for_every_step() -> None:
     branch = StepCount()
     for number, name in enumerate("abc"):
         branch.update(event(number, "step_completed", name))
@@ -139,7 +139,7 @@ def test_a_completed_execution_has_lost_no_step() -> None:
     assert loop.text(execution(done=1, total=3)) == "3 steps"
 
 
-def test_steps_are_counted_in_an_execution_that_is_shown_too() -> None:
+def test_steps_are_also_counted_from_a_fetched_execution() -> None:
     steps = tuple(
         Step(id=id, type="", status=status, path=path, attempt=1, started_at=None, finished_at=None, error=None,
              waits_for=None)
@@ -158,7 +158,7 @@ def test_a_failed_item_is_named(capsys: pytest.CaptureFixture[str]) -> None:
     assert f"error     division by zero (expression)\nat        share[137]: {item}" in capsys.readouterr().out
 
 
-def test_what_people_copy_is_never_broken_or_left_out() -> None:
+def test_ids_codes_and_paths_are_never_wrapped_or_dropped() -> None:
     headings = ("ID", "WORKFLOW", "CODE", "ERROR", "DETAIL")
     path = "/data/of the shop/with a long name/and more"
     table = plain_table(headings, [("0" * 26, "w" * 40, "c" * 20, "why " * 30, f"5 GiB free under {path}")])
@@ -168,12 +168,12 @@ def test_what_people_copy_is_never_broken_or_left_out() -> None:
     assert path in line
 
 
-def test_names_of_wide_characters_are_whole_too() -> None:
+def test_names_with_wide_characters_are_not_truncated() -> None:
     table = plain_table(("ID", "WORKFLOW"), [("0" * 26, "請求書の支払い")])
     assert "請求書の支払い" in seen(table, 30, soft_wrap=True)
 
 
-def test_columns_that_say_least_go_first_on_a_narrow_screen() -> None:
+def test_the_least_important_columns_are_dropped_on_a_narrow_screen() -> None:
     rows = [("0" * 26, "w" * 20, "3", "why " * 30)]
     table = plain_table(("ID", "WORKFLOW", "TRIES", "ERROR"), rows, width=64, drops=("TRIES",))
     assert seen(table, width=64).split()[:3] == ["ID", "WORKFLOW", "ERROR"]
@@ -223,7 +223,7 @@ def test_an_event_is_one_line() -> None:
     )
 
 
-def test_an_error_text_neither_breaks_lines_nor_paints_the_screen(
+def test_control_characters_in_an_error_message_are_replaced(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     message = "HTTP 500: \x1b[2Jgone\nfor\tgood"
@@ -236,7 +236,7 @@ def test_an_error_text_neither_breaks_lines_nor_paints_the_screen(
     assert "error     HTTP 500:  [2Jgone\nfor" in capsys.readouterr().out
 
 
-def test_the_board_shows_how_far_a_loop_is_that_is_summed_up() -> None:
+def test_the_board_shows_the_progress_of_a_summarized_loop() -> None:
     board = StepBoard("e1", [("loop", "for_each"), ("body", "http"), ("inner", "http")])
     about = {"steps": ["body", "inner"], "items": 100_000, "failed": 2}
     board.update(event(1, "loop_progress", "loop", detail={**about, "done": 3000}))
@@ -246,7 +246,7 @@ def test_the_board_shows_how_far_a_loop_is_that_is_summed_up() -> None:
     assert "completed" in line_of(seen(board), "body")
 
 
-def test_of_a_long_loop_a_screen_shows_what_did_not_end_well_and_a_file_everything() -> None:
+def test_a_long_loop_shows_failed_items_on_a_terminal_and_all_items_in_a_file() -> None:
     def of(item: int) -> Step:
         return Step(
             id="pay", type="http", status="failed" if item == 700 else "completed", path=(item,), attempt=1

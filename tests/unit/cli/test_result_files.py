@@ -46,7 +46,7 @@ def test_files_are_written_under_their_own_names_and_no_other_is_lost(tmp_path: 
     assert (tmp_path / "one.pdf").read_bytes() == b"%PDF"
 
 
-def test_files_of_one_name_are_all_written(tmp_path: Path) -> None:
+def test_files_with_the_same_name_are_all_written(tmp_path: Path) -> None:
     save_files({"pages": [File(b"1", None, "p.png"), File(b"2", None, "p.png")]}, f"{tmp_path}/new/")
     found = {path.name: path.read_bytes() for path in (tmp_path / "new").iterdir()}
     assert found == {"p.png": b"1", "pages-1-p.png": b"2"}

@@ -39,15 +39,15 @@ def output(*command: str | Path) -> str:
     return subprocess.run(command, capture_output=True, text=True, check=True).stdout.strip()
 
 
-def test_only_versions_go_that_are_neither_in_use_nor_started_lately(tmp_path: Path) -> None:
+def test_only_unused_versions_that_were_not_started_recently_are_removed(tmp_path: Path) -> None:
     own, used, _ = (version(tmp_path, digit) for digit in "123")
     version(tmp_path, "4", started_s_ago=versions.UNUSED_S_MIN - 60)
     (tmp_path / ("5" * 32)).mkdir()  # somebody else's
-    held = startup.lock_version(str(used))
-    assert held is not None
+    lock_handle = startup.lock_version(str(used))
+    assert lock_handle is not None
     versions.remove_unused(tmp_path, kept={own.name})
     assert digits(tmp_path) == "1245"
-    held.close()
+    lock_handle.close()
     versions.remove_unused(tmp_path, kept={own.name})
     assert digits(tmp_path) == "145"
 
@@ -64,11 +64,11 @@ def test_nothing_is_removed_while_another_start_unpacks(tmp_path: Path) -> None:
 
 
 def test_an_installation_keeps_the_version_before_and_those_in_use(tmp_path: Path) -> None:
-    folder, held = tmp_path / "it's here", None
+    folder, lock_handle = tmp_path / "it's here", None
     for digit in "1234":
         command = versions.install(version(tmp_path, digit), folder)
         assert output(command, "a b") == f"{digit} {folder} a b"
-        held = held or startup.lock_version(str(folder / "versions" / (digit * 32)))
+        lock_handle = lock_handle or startup.lock_version(str(folder / "versions" / (digit * 32)))
     assert digits(folder / "versions") == "134"
     versions.install(tmp_path / ("4" * 32), folder)
     assert digits(folder / "versions") == "134", "the same again is no update"
@@ -104,11 +104,13 @@ def test_scripts_never_fall_back_to_a_file_that_anybody_could_put_there(tmp_path
         ("wheel a", False),
     ],
 )
-def test_pip_is_bound_to_the_nodes_versions_only_beside_them(arguments: str, is_bound: bool) -> None:
+def test_pip_constraints_apply_only_to_installs_into_the_node_environment(
+    arguments: str, is_bound: bool
+) -> None:
     assert startup.installs_here(arguments.split()) is is_bound
 
 
-def test_the_python_of_scripts_is_that_of_the_file_once_its_version_is_gone(tmp_path: Path) -> None:
+def test_scripts_fall_back_to_the_single_file_when_their_version_is_removed(tmp_path: Path) -> None:
     for name in (f"tree/bin/{packages.PYTHON}", "file"):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(f'#!/bin/sh\necho {name[:4]} "$@"\n')
@@ -147,13 +149,13 @@ def test_tls_trusts_the_roots_of_the_system_if_it_has_any(tmp_path: Path) -> Non
     assert startup.ca_bundle_path("/tree", places) == places[1]
 
 
-def test_the_folder_is_named_that_keeps_the_user_of_runners_out() -> None:
+def test_the_folder_that_blocks_the_runner_user_is_identified() -> None:
     stranger = RunnerUser("steps", 54321, 54321, "/")
     assert first_inaccessible_folder(stranger, Path("/usr/bin")) is None
     assert first_inaccessible_folder(stranger, Path("/proc/self/fd")) == Path("/proc/self/fd")
 
 
-def test_commands_in_messages_name_the_file_as_it_is_called(
+def test_commands_in_messages_use_the_invoked_file_name(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     file, text = tmp_path / "node-x86_64", "`thaiyyal-node python -m pip install 'thaiyyal-node[otel]'`"
@@ -168,13 +170,13 @@ def test_commands_in_messages_name_the_file_as_it_is_called(
     assert hints.with_node(text) == text
 
 
-def test_python_of_any_installation_is_the_one_that_the_node_runs_on_and_gets_every_argument() -> None:
+def test_the_python_command_runs_the_node_interpreter_with_all_arguments() -> None:
     code = "import sys; print(sys.prefix, sys.argv[1:])"
-    said = output(sys.executable, "-m", "cli.main", "python", "-c", code, "--", "--help")
-    assert said == f"{sys.prefix} ['--', '--help']"
+    printed = output(sys.executable, "-m", "cli.main", "python", "-c", code, "--", "--help")
+    assert printed == f"{sys.prefix} ['--', '--help']"
 
 
-def test_an_environment_without_pip_tells_the_words_for_uv(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_environment_without_pip_suggests_the_uv_command(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cli.server.commands.python.find_spec", lambda name: None)
     done = CliRunner().invoke(commands, ["python", "-m", "pip", "install", "pandas"])
     assert done.exit_code == 1

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster_rig import Rig
+from tests.support.rigs.cluster_rig import Rig
 
 
 @pytest.fixture

@@ -19,8 +19,8 @@ from node.features.access.tokens.background import AccessServiceSettings, ApiAcc
 from node.features.access.tokens.leader import AccessRegistry
 from node.features.approvals.signed_links.api import _verify_link
 from node.values.signed_links import LinkClaims, link_signer_for
-from tests.features.rules.test_background import ANN, Leader
-from tests.unit.coordinator.test_access import Wire, running
+from tests.features.access.policies.test_background import ANN, Leader
+from tests.unit.coordinator.access.test_api_tokens import Wire, running
 
 
 class Follower:

@@ -15,14 +15,14 @@ from node.cluster.membership import facts
 from node.cluster.membership.facts import NodeFacts, NodeFactsRegistry
 from node.cluster.rpc.leader_client import LeaderClient
 from node.errors import Conflict, NotFound, NotLeader, OutcomeUnknown, RequestInvalid, Unavailable
-from tests.cluster_rig import MemoryCalls, Rig, View, member
+from tests.support.rigs.cluster_rig import MemoryCalls, Rig, View, member
 from tests.transcripts import transcribed
 from tests.waiting import until
 
 # ---- who is meant
 
 
-def test_a_node_is_named_by_id_address_host_or_a_beginning_of_the_id() -> None:
+def test_a_node_is_resolved_by_id_address_host_or_id_prefix() -> None:
     members = [member("abc1"), member("abd2"), member("ab")]
     for name in ("abc1", "abc", "abc1.test:7411", "abc1.test:7410", "abc1.test"):
         assert resolve_member(members, name).id == "abc1"
@@ -37,7 +37,7 @@ def test_a_node_is_named_by_id_address_host_or_a_beginning_of_the_id() -> None:
 # ---- a cluster of one
 
 
-async def test_the_only_node_neither_drains_nor_leaves_nor_goes(rig: Rig) -> None:
+async def test_the_only_node_cannot_drain_leave_or_be_removed(rig: Rig) -> None:
     node = await rig.found("n1")
     with pytest.raises(Conflict, check=transcribed()):
         await node.control.drain("n1", on=True)
@@ -69,7 +69,7 @@ async def test_the_last_node_with_slots_does_not_drain(rig: Rig) -> None:
         await node.control.drain("n1", on=True)
 
 
-async def test_a_node_is_paused_also_the_last_one(rig: Rig) -> None:
+async def test_even_the_last_node_can_be_paused(rig: Rig) -> None:
     node = await rig.found("n1")
     view = await node.control.pause("n1", on=True, by="ann", reason="look")
     assert (view.paused, view.paused_by, view.paused_reason) == (True, "ann", "look")
@@ -122,11 +122,11 @@ async def test_a_worker_removes_nobody_but_itself(rig: Rig) -> None:
         await rig.join(name, role="worker")
     worker = MemoryCalls(rig.links, "w1")
     for other in ("n1", "w2"):
-        question = msgspec.msgpack.encode({"node": other, "force": True, "revoke": True})
+        request = msgspec.msgpack.encode({"node": other, "force": True, "revoke": True})
         with pytest.raises(RequestInvalid, check=transcribed("w1")):
-            await worker.call("n1", "admin.remove", question, timeout_s=1.0)
-    question = msgspec.msgpack.encode({"node": "w1", "force": True})
-    await worker.call("n1", "admin.remove", question, timeout_s=1.0)
+            await worker.call("n1", "admin.remove", request, timeout_s=1.0)
+    request = msgspec.msgpack.encode({"node": "w1", "force": True})
+    await worker.call("n1", "admin.remove", request, timeout_s=1.0)
     assert [member.id for member in node.coordinator.members()] == ["n1", "w2"]
 
 
@@ -143,24 +143,26 @@ async def test_tokens_are_made_shown_without_their_text_and_revoked(rig: Rig) ->
         await node.control.revoke_token(made.id)
 
 
-async def test_a_backup_is_the_leaders(three: Rig) -> None:
+async def test_a_backup_comes_from_the_leader(three: Rig) -> None:
     leader = await three.leader()
-    asked = next(node for node in three.nodes.values() if node is not leader)
-    assert b"".join([chunk async for chunk in asked.control.backup()]) == f"backup of {leader.name}".encode()
+    contacted = next(node for node in three.nodes.values() if node is not leader)
+    assert (
+        b"".join([chunk async for chunk in contacted.control.backup()]) == f"backup of {leader.name}".encode()
+    )
 
 
 # ---- three voters
 
 
-async def test_leadership_goes_to_the_named_voter_whoever_is_asked(three: Rig) -> None:
+async def test_any_node_can_request_a_leadership_transfer(three: Rig) -> None:
     leader = await three.leader()
-    target, asked = [node for node in three.nodes.values() if node is not leader]
-    assert await asked.control.transfer_leadership(target.name[:2]) == target.name
+    target, contacted = [node for node in three.nodes.values() if node is not leader]
+    assert await contacted.control.transfer_leadership(target.name[:2]) == target.name
     assert (await three.leader()) is target
-    assert await asked.control.transfer_leadership(None) != target.name
+    assert await contacted.control.transfer_leadership(None) != target.name
 
 
-async def test_leadership_is_not_given_to_who_cannot_lead(three: Rig) -> None:
+async def test_leadership_is_not_transferred_to_an_ineligible_node(three: Rig) -> None:
     leader = await three.leader()
     follower = next(name for name in three.nodes if name != leader.name)
     await three.join("n4")
@@ -185,8 +187,8 @@ async def test_a_removal_that_would_stop_the_cluster_is_refused_and_says_why(thr
 
 async def test_a_leader_removed_by_force_hands_over_and_the_next_one_removes_it(three: Rig) -> None:
     leader = await three.leader()
-    asked = next(node for node in three.nodes.values() if node is not leader)
-    await asked.control.remove(leader.name, force=True)
+    contacted = next(node for node in three.nodes.values() if node is not leader)
+    await contacted.control.remove(leader.name, force=True)
     assert (await three.leader()) is not leader
     assert leader.name not in three.voters()
     assert leader.name not in [m.id for m in (await three.leader()).coordinator.members()]
@@ -208,7 +210,7 @@ async def test_without_a_majority_a_voter_says_how_many_are_needed(three: Rig) -
     assert all(m.running is None and m.vote == "voter" for m in seen.values())
 
 
-async def test_without_a_leader_who_has_no_link_is_not_up_though_gossip_has_not_noticed(
+async def test_without_a_leader_a_disconnected_member_is_not_up_even_before_gossip_notices(
     three: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     left, killed, strange = three.nodes.values()
@@ -225,7 +227,7 @@ async def test_without_a_leader_who_has_no_link_is_not_up_though_gossip_has_not_
     assert (await left.control.view()).voters_live == 1
 
 
-async def test_who_leaves_stays_when_its_drain_is_taken_back(three: Rig) -> None:
+async def test_undoing_the_drain_cancels_a_leave(three: Rig) -> None:
     leader = await three.leader()
     leaver = next(node for node in three.nodes.values() if node is not leader)
     three.tasks.counts[leaver.name] = 1  # so that it is not drained
@@ -237,7 +239,7 @@ async def test_who_leaves_stays_when_its_drain_is_taken_back(three: Rig) -> None
     assert not leaver.left
 
 
-async def test_who_is_refused_as_removed_has_left_though_the_answer_was_lost_with_the_leader(
+async def test_a_node_rejected_as_removed_has_left_even_if_the_response_was_lost(
     three: Rig,
 ) -> None:
     leader = await three.leader()
@@ -252,15 +254,15 @@ async def test_who_is_refused_as_removed_has_left_though_the_answer_was_lost_wit
 # ---- facts
 
 
-async def test_facts_are_believed_for_five_seconds() -> None:
+async def test_node_facts_expire_after_five_seconds() -> None:
     now = 100.0
     book = NodeFactsRegistry(lambda: now)
     await book.handle_report(
         "n2", facts.encode(NodeFacts(version="2", history_complete=True, applied_index=7))
     )
-    told = book.get("n2")
-    assert told is not None
-    assert (told.history_complete, told.applied_index) == (True, 7)
+    reported = book.get("n2")
+    assert reported is not None
+    assert (reported.history_complete, reported.applied_index) == (True, 7)
     now = 105.0
     assert book.get("n2") is not None
     now = 105.1
@@ -272,9 +274,9 @@ async def test_facts_are_believed_for_five_seconds() -> None:
 async def test_facts_of_a_newer_version_are_understood() -> None:
     book = NodeFactsRegistry(lambda: 0.0)
     await book.handle_report("n2", msgspec.msgpack.encode({"history_complete": True, "moon": "full"}))
-    told = book.get("n2")
-    assert told is not None
-    assert told.history_complete
+    reported = book.get("n2")
+    assert reported is not None
+    assert reported.history_complete
 
 
 # ---- asking
@@ -305,13 +307,13 @@ def asker(calls: Scripted, leader: str | None = "n1") -> LeaderClient:
     return LeaderClient(calls, watch, clock=lambda: next(ticks) * 0.01, rng=random.Random(1))
 
 
-async def test_a_definite_error_is_asked_again_at_the_leader_that_was_named() -> None:
+async def test_a_definite_failure_is_retried_at_the_hinted_leader() -> None:
     calls = Scripted(NotLeader("no", leader_id="n2"), Unavailable("no link"), b"done")
     assert await asker(calls).call("m", b"", patience_s=5, repeatable=False) == b"done"
     assert calls.asked == ["n1", "n2", "n1"]
 
 
-async def test_an_unknown_outcome_is_asked_again_only_if_it_may_happen_twice() -> None:
+async def test_an_unknown_outcome_is_retried_only_for_a_repeatable_call() -> None:
     calls = Scripted(OutcomeUnknown("?"))
     with pytest.raises(OutcomeUnknown):
         await asker(calls).call("m", b"", patience_s=5, repeatable=False)
@@ -323,7 +325,7 @@ async def test_an_unknown_outcome_is_asked_again_only_if_it_may_happen_twice() -
     assert (answer, noted) == (b"done", [True])
 
 
-async def test_a_leader_that_says_nothing_is_not_waited_for_once_another_leads() -> None:
+async def test_a_call_to_a_silent_leader_is_abandoned_when_the_leader_changes() -> None:
     class Silent(Scripted):
         async def call(self, peer: str, method: str, payload: bytes, *, timeout_s: float | None) -> bytes:
             if peer == "n1":
@@ -334,21 +336,21 @@ async def test_a_leader_that_says_nothing_is_not_waited_for_once_another_leads()
     calls, watch = Silent(b"done"), LeaderWatch()
     watch.set("n1", 1)
     asking = LeaderClient(calls, watch, clock=asyncio.get_running_loop().time, rng=random.Random(1))
-    question = asyncio.create_task(asking.call("m", b"", patience_s=30, repeatable=True))
+    request = asyncio.create_task(asking.call("m", b"", patience_s=30, repeatable=True))
     await asyncio.sleep(0)
     watch.set(None, 2)
     watch.set("n2", 2)
-    assert await asyncio.wait_for(question, 5) == b"done"
+    assert await asyncio.wait_for(request, 5) == b"done"
     assert calls.asked == ["n1", "n2"]
 
 
-async def test_a_refusal_is_not_asked_again() -> None:
+async def test_a_rejection_is_not_retried() -> None:
     calls = Scripted(Conflict("no"))
     with pytest.raises(Conflict):
         await asker(calls).call("m", b"", patience_s=5, repeatable=True)
 
 
-async def test_patience_ends_with_the_last_error() -> None:
+async def test_the_last_error_is_raised_at_the_deadline() -> None:
     calls = Scripted(*[NotLeader("still not")] * 1000)
     with pytest.raises(NotLeader, match="still not"):
         await asker(calls).call("m", b"", patience_s=0.5, repeatable=True)

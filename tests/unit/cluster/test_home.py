@@ -33,7 +33,7 @@ def test_neither_a_busy_hour_nor_work_that_follows_the_sun_moves_home() -> None:
     assert {after(hours, lambda hour: {"eu" if hour % 24 < 12 else "us": 500}) for hours in range(60)} == {""}
 
 
-def test_slots_count_only_where_hardly_anything_is_started() -> None:
+def test_slots_matter_only_if_there_are_few_starts() -> None:
     assert after(24, lambda hour: {"eu": 1}, {"eu": 4, "us": 16}) == "us"
     assert after(24, lambda hour: {"eu": 50}, {"eu": 4, "us": 16}) == ""
     assert first_home(ABLE, Counter(eu=3), {"eu": 4, "us": 16}, "eu") == "us"
@@ -41,11 +41,11 @@ def test_slots_count_only_where_hardly_anything_is_started() -> None:
     assert first_home(ABLE, Counter(), {"eu": 10, "us": 8}, "us") == "us"
 
 
-def test_a_quiet_weekend_does_not_move_home_to_the_slots() -> None:
+def test_a_quiet_weekend_does_not_move_home_to_the_region_with_more_slots() -> None:
     assert after(72, lambda hour: {"eu": 50 * (hour < 24)}, {"eu": 4, "us": 16}) == ""
 
 
-def test_of_several_homes_the_most_named_counts_and_the_disagreement_is_told() -> None:
+def test_the_most_often_configured_home_wins_and_the_conflict_is_reported() -> None:
     named = configured_home([Site("eu", home="eu"), *[Site("us", home="us")] * 2], eligible=ABLE, chosen="eu")
     assert named.region == "us"
     assert named.warnings == [transcribed("--home", "eu (1)", "us (2)", "us")]
@@ -55,14 +55,14 @@ def test_of_several_homes_the_most_named_counts_and_the_disagreement_is_told() -
     )
 
 
-def test_a_home_in_which_nobody_could_lead_is_passed_over_with_a_warning() -> None:
+def test_a_home_without_an_eligible_leader_is_ignored_with_a_warning() -> None:
     region, (warning,) = configured_home([Site("eu", home="ue")], eligible=ABLE, chosen="")
     assert (region, warning) == ("", transcribed())
     region, (warning,) = configured_home([Site("eu", home="ap"), Site("ap", True)], eligible=ABLE, chosen="")
     assert (region, warning) == ("", transcribed())
 
 
-async def test_starts_count_where_they_arrive_and_not_those_that_the_leader_makes_itself() -> None:
+async def test_starts_count_in_their_arrival_region_and_internal_starts_are_excluded() -> None:
     arrivals = StartCounter("n1")
 
     async def start(requests, *, wait_s=0.0):

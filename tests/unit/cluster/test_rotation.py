@@ -30,12 +30,12 @@ def seen(id: str, standing: TrustReport | None, *, up: bool = True, votes: bool 
     return MemberTrustState(id, up, votes, standing)
 
 
-def test_nothing_is_done_when_nothing_is_replaced() -> None:
+def test_nothing_happens_without_a_rotation() -> None:
     assert next_step(STEADY, [seen("a", None)], patience_over=True) is None
     assert explain(STEADY, [seen("a", None)]) == ""
 
 
-def test_a_ca_is_replaced_in_three_steps_and_each_waits_for_everybody() -> None:
+def test_a_ca_rotates_in_three_phases_that_each_wait_for_all_members() -> None:
     trust = replace(STEADY, authority=STEADY.authority.begin(NEW))
     behind, ready = follows(STEADY), follows(trust)
     assert next_step(trust, [seen("a", ready), seen("b", behind)], patience_over=False) is None
@@ -51,7 +51,7 @@ def test_a_ca_is_replaced_in_three_steps_and_each_waits_for_everybody() -> None:
     assert done.authority == RotationRing(NEW)
 
 
-def test_a_member_that_is_away_holds_the_new_ca_up_until_the_operator_is_in_a_hurry() -> None:
+def test_an_offline_member_blocks_the_new_ca_until_the_operator_forces_it() -> None:
     trust = replace(STEADY, authority=STEADY.authority.begin(NEW))
     members = [seen("a", follows(trust)), seen("b", follows(trust)), seen("w", None, up=False, votes=False)]
     assert next_step(trust, members, patience_over=True) is None
@@ -81,7 +81,7 @@ def test_a_new_ca_signs_only_when_its_key_would_survive_the_leader() -> None:
     assert next_step(trust, [*away[:2], seen("c", ready)], patience_over=False) is not None
 
 
-def test_gossip_keys_wait_for_who_is_up_and_not_for_ever() -> None:
+def test_gossip_key_rotation_waits_a_limited_time_for_live_members() -> None:
     trust = replace(STEADY, gossip=STEADY.gossip.begin(K2))
     slow = [seen("a", follows(trust)), seen("b", follows(STEADY)), seen("c", None, up=False)]
     assert next_step(trust, slow, patience_over=False) is None
@@ -97,13 +97,13 @@ def test_gossip_keys_wait_for_who_is_up_and_not_for_ever() -> None:
     assert gone.gossip == RotationRing(K2)
 
 
-def test_what_a_node_knew_that_was_cut_off_meanwhile_is_replaced_again() -> None:
+def test_a_key_known_to_a_node_revoked_during_the_rotation_is_rotated_again() -> None:
     ring = replace(RotationRing(K2, b"", K1), again=True)
     assert ring.finish().again
     assert not ring.finish().begin(trust_fingerprint(b"k3")).again
 
 
-def test_a_witness_needs_no_key_of_the_new_ca_and_in_a_hurry_counts_while_a_region_is_lost() -> None:
+def test_a_witness_needs_no_ca_key_and_counts_in_a_forced_rotation_with_a_region_lost() -> None:
     trust = replace(STEADY, authority=STEADY.authority.begin(NEW))
     ready, keyless = follows(trust), follows(trust)._replace(held=())
     witness = seen("w", keyless)._replace(is_witness=True)

@@ -16,8 +16,8 @@ from node.cluster.rpc.forwarding import ClusterEngine
 from node.features.access.policies.background import CallAuthorizationService
 from node.features.access.tokens.background import ApiAccess
 from node.features.access.tokens.leader import AccessRegistry
-from tests.features.rules.test_background import ANN, Leader
-from tests.unit.coordinator.test_access import Handler, Wire, running
+from tests.features.access.policies.test_background import ANN, Leader
+from tests.unit.coordinator.access.test_api_tokens import Handler, Wire, running
 
 
 @pytest.mark.parametrize(
@@ -32,14 +32,14 @@ from tests.unit.coordinator.test_access import Handler, Wire, running
         pytest.param(True, 700.0, 600.0, True, id="the same when it has lost the leader, too"),
     ],
 )
-def test_who_is_a_standby(is_named: bool, unheard_s: float, unconfirmed_s: float, is_one: bool) -> None:
+def test_standby_detection(is_named: bool, unheard_s: float, unconfirmed_s: float, is_one: bool) -> None:
     standby = StandbyDetector()
     standby.is_in_configuration = is_named
     standby.unheard_s, standby.unconfirmed_s = lambda: unheard_s, lambda: unconfirmed_s
     assert standby.is_standby() is is_one
 
 
-async def test_tokens_rules_and_freshness_are_the_leaders_there(tmp_path: Path) -> None:
+async def test_a_standby_gets_tokens_policies_and_reads_from_the_leader(tmp_path: Path) -> None:
     nodes: dict[str, dict[str, Handler]] = {}
     is_standby = False
     watch, own = LeaderWatch(), LeaderWatch()

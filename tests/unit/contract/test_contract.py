@@ -80,12 +80,12 @@ def test_a_connection_has_the_fields_of_its_bases_and_shows_nothing_of_a_secret(
     assert "sesame" not in repr(Desk(host="a"))
 
 
-def test_a_connection_whose_open_would_block_is_refused_where_it_is_written():
+def test_a_connection_with_a_blocking_open_is_rejected_at_definition():
     with pytest.raises(StepTypeError, check=transcribed("open")):
         type("Blocking", (Connection,), {"open": lambda self: None})
 
 
-def test_a_step_tells_its_connection_its_code_and_its_result():
+def test_a_step_description_has_its_connection_code_fields_and_result():
     found = describe_step(describe(close, name="desk.close", repeatable=True))
     assert (found["does"], found["connection"], found["repeatable"]) == ("Closes tickets.", "desk", True)
     assert found["schema"]["properties"]["script"]["x-code"]
@@ -93,7 +93,7 @@ def test_a_step_tells_its_connection_its_code_and_its_result():
     assert list(found["result"]["properties"]) == ["level", "due"]
 
 
-async def test_a_parameter_gets_what_its_annotation_says():
+async def test_an_argument_is_converted_to_its_annotated_type():
     ticket = {"level": "low", "due": "2026-01-02"}
     assert await run_step(close, tickets=[ticket], connection=Desk(host="a")) == ticket
     with pytest.raises(StepFailed, check=transcribed("tickets", "level", "high")) as raised:
@@ -111,7 +111,7 @@ def untyped(*, connection): ...
     "function",
     [code_by_edge, secret_in_data, two, untyped],
 )
-async def test_a_parameter_that_cannot_keep_its_promise_is_refused(function):
+async def test_an_unsafe_or_ambiguous_parameter_is_rejected(function):
     with pytest.raises(StepTypeError, check=transcribed()):
         await run_step(function)
 
@@ -122,7 +122,7 @@ async def test_addresses_are_checked_before_a_connection_is_opened():
             pass
 
 
-async def test_a_trigger_goes_on_behind_its_position_and_is_acknowledged_in_order():
+async def test_a_trigger_resumes_after_its_position_and_is_acknowledged_in_order():
     acknowledged = []
 
     async def counting(*, position: str | None):
@@ -153,7 +153,7 @@ async def test_positions_and_partitions_are_bounded():
         await list_partitions(declared, {"count": 1025}, None)
 
 
-def test_the_secret_of_another_library_is_not_taken_for_a_readable_field():
+def test_a_secret_type_from_another_library_is_rejected():
     with pytest.raises(StepTypeError, check=transcribed()):
         describe_connection(type("_Other", (Connection,), {"__annotations__": {"word": "SecretStr"}}))
 
@@ -178,7 +178,7 @@ PLAIN = st.recursive(
 
 
 @given(PLAIN)
-def test_plain_data_is_carried_as_it_is(value):
+def test_plain_data_round_trips(value):
     assert unpack(pack(value)) == value
 
 
@@ -192,6 +192,6 @@ def test_files_keep_their_names_and_decimals_their_digits():
 @pytest.mark.parametrize(
     "packed", [b"", b"[" * 100_000, b"1\0", b'[{"m":0},{"m":0}]\0["m",[[1,null,null]]]\0x'], ids=len
 )
-def test_what_was_not_packed_is_refused(packed):
+def test_invalid_packed_data_is_rejected(packed):
     with pytest.raises(NotPlain):
         unpack(packed)

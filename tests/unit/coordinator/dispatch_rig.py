@@ -34,7 +34,7 @@ from raft.driver import LeaderReady
 from raft.effects import Role, RoleChanged
 from raft.errors import NotLeader, OutcomeUnknown
 from raft.errors import Overloaded as LogOverloaded
-from tests.sim.coordinator.virtual import run
+from tests.sim.coordinator.runtime.virtual_loop import run
 from tests.unit.coordinator.plans import stopped
 from tests.unit.coordinator.rig import Plans, echo
 from tests.waiting import until
@@ -55,11 +55,11 @@ def virtual(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., Non
     return wrapper
 
 
-def stays(task: Task) -> None:
+def stay_running(task: Task) -> None:
     """For `behave`: the task runs until the test ends it."""
 
 
-async def only(cluster: Cluster, name: str) -> None:
+async def dispatch_only_to(cluster: Cluster, name: str) -> None:
     """Nobody but this node takes tasks, as the leader has heard."""
     for id, worker in cluster.all().items():
         if id != name:

@@ -42,7 +42,7 @@ from node.language.messages import (
 )
 from node.worker.messages import ToStop
 from node.worker.task_errors import error_result, stop_error
-from tests.unit.coordinator.homes import IN_TWO, written
+from tests.unit.coordinator.state_partitions import CROSS_PARTITION_COMMANDS, track_written_partitions
 
 
 class Seg(msgspec.Struct):
@@ -114,7 +114,7 @@ def make_plan(
     return msgspec.structs.replace(plan, hash=digest)
 
 
-def handled(plan: ControlPlan, segment: int, edges: Sequence[int]) -> ControlPlan:
+def with_error_edges(plan: ControlPlan, segment: int, edges: Sequence[int]) -> ControlPlan:
     """The plan with these edges of a segment going live when its last step has failed."""
     segments = list(plan.segments)
     segments[segment] = msgspec.structs.replace(segments[segment], error_edges=tuple(edges))
@@ -174,7 +174,7 @@ def spawns(
 
 
 @contextmanager
-def says_before_it_changes(state: State) -> Iterator[None]:
+def assert_copy_on_write(state: State) -> Iterator[None]:
     """A flush that begins here gets every execution as it is: `State.before_change` is called before
     anything changes.
     """
@@ -190,7 +190,7 @@ def says_before_it_changes(state: State) -> Iterator[None]:
 
 
 @contextmanager
-def tells_the_store(state: State) -> Iterator[None]:
+def assert_changes_tracked(state: State) -> Iterator[None]:
     """Whatever a table has otherwise afterwards is written with the next flush."""
     tables = [
         (table, table.of(state))
@@ -235,11 +235,15 @@ class Machine:
         self.log.append(data)
         batch = schema().decode(data)
         assert isinstance(batch, c.Batch)
-        with says_before_it_changes(self.state), written(self.state) as homes, tells_the_store(self.state):
+        with (
+            assert_copy_on_write(self.state),
+            track_written_partitions(self.state) as homes,
+            assert_changes_tracked(self.state),
+        ):
             self.fx = apply(self.state, batch)
         if len(commands) == 1 and len(homes) > 1:
             name = type(commands[0]).__name__
-            assert name in IN_TWO, f"{name} writes to two homes: {', '.join(sorted(homes))}"
+            assert name in CROSS_PARTITION_COMMANDS, f"{name} writes to two homes: {', '.join(sorted(homes))}"
         check_invariants(self.state)
         for ready in self.fx.ready:
             known = self.attempts.setdefault(key_of(ready), ready.attempt)

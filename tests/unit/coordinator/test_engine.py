@@ -39,7 +39,7 @@ def never(task):
     return None
 
 
-async def test_a_start_is_answered_with_its_result_when_the_client_waits(tmp_path):
+async def test_a_start_returns_the_result_when_the_client_waits(tmp_path):
     async with running(tmp_path, {"plan": TWO}) as rig:
         view = await rig.run()
         assert view.status == "completed"
@@ -48,7 +48,7 @@ async def test_a_start_is_answered_with_its_result_when_the_client_waits(tmp_pat
         assert view.steps_done == view.steps_total == 2
 
 
-async def test_a_start_without_waiting_is_answered_once_it_is_in_the_log(tmp_path):
+async def test_a_start_without_waiting_returns_once_it_is_committed(tmp_path):
     async with running(tmp_path, {"plan": ONE}, capacity=0) as rig:
         rig.log.held = True
         start = asyncio.ensure_future(rig.engine.start([rig.request()]))
@@ -59,14 +59,14 @@ async def test_a_start_without_waiting_is_answered_once_it_is_in_the_log(tmp_pat
         assert view.status == "queued"
 
 
-async def test_a_client_that_waits_too_long_is_answered_with_the_state_of_that_moment(tmp_path):
+async def test_a_client_whose_wait_times_out_gets_the_current_state(tmp_path):
     async with running(tmp_path, {"plan": ONE}, behave=never) as rig:
         (view,) = await rig.engine.start([rig.request()], wait_s=0.02)
         assert view.status == "running"
         assert rig.engine.stats()["waiting_clients"] == 0
 
 
-async def test_everything_of_a_moment_is_one_proposal(tmp_path):
+async def test_concurrent_commands_are_batched_into_one_proposal(tmp_path):
     async with running(tmp_path, {"plan": ONE}) as rig:
         before = len(rig.log.entries)
         views = await asyncio.gather(*[rig.run() for _ in range(50)])
@@ -74,7 +74,7 @@ async def test_everything_of_a_moment_is_one_proposal(tmp_path):
         assert len(rig.log.entries) - before <= 4
 
 
-async def test_a_batch_has_one_answer_per_request_in_order(tmp_path):
+async def test_a_batch_has_one_response_per_request_in_order(tmp_path):
     async with running(tmp_path, {"plan": ONE}) as rig:
         requests = [rig.request(), StartRequest(execution_id="x", workflow_id="unknown"), rig.request()]
         first, second, third = await rig.engine.start(requests, wait_s=5)
@@ -136,7 +136,7 @@ async def test_a_key_gives_the_same_execution_whatever_has_become_of_the_workflo
                 await rig.run(**named | other)
 
 
-async def test_what_is_sent_along_under_a_registered_id_is_that_workflow_or_kept_apart(tmp_path):
+async def test_an_inline_workflow_shares_a_registered_id_only_if_it_matches_a_version(tmp_path):
     """The compiler of these tests gives every plan the id `w`."""
     async with running(tmp_path, {"one": ONE, "two": TWO, "three": chain(3)}) as rig:
         assert (await rig.run("two")).workflow_id == "w", "nobody has that name"
@@ -150,7 +150,7 @@ async def test_what_is_sent_along_under_a_registered_id_is_that_workflow_or_kept
         assert (await rig.run("two")).workflow_id == "w"
 
 
-async def test_a_key_that_is_forgotten_while_its_start_is_repeated_starts_anew(tmp_path):
+async def test_a_key_that_expires_during_a_repeated_start_starts_a_new_execution(tmp_path):
     settings = Settings(limits=Limits(dedupe_keep_s=0.0))  # forgotten with the next entry
     async with running(tmp_path, {"one": ONE}, settings=settings, behave=never) as rig:
         await rig.engine.register_workflow(workflow_id="w", payload=b"one")
@@ -207,7 +207,7 @@ async def test_lists_are_newest_first_with_cursors_over_live_and_history(tmp_pat
                 await rig.engine.list(cursor=no_cursor)
 
 
-async def test_a_late_page_of_a_history_leaves_the_loop_to_others(tmp_path, monkeypatch):
+async def test_reading_a_late_page_of_a_history_yields_to_the_event_loop(tmp_path, monkeypatch):
     monkeypatch.setattr("node.coordinator.leader.reads.execution_reads._EVENTS_AT_ONCE", 1)
     async with running(tmp_path, {"plan": TWO}, behave=never) as rig:
         (view,) = await rig.engine.start([rig.request()])
@@ -220,7 +220,7 @@ async def test_a_late_page_of_a_history_leaves_the_loop_to_others(tmp_path, monk
         assert (reading.result(), turns > count) == ([], True)
 
 
-async def test_history_and_events_tell_the_same_story_without_gaps(tmp_path):
+async def test_history_and_the_event_stream_match_without_gaps(tmp_path):
     async with running(tmp_path, {"plan": TWO}, behave=never) as rig:
         (view,) = await rig.engine.start([rig.request()])
         followed = []
@@ -284,7 +284,7 @@ async def test_a_step_whose_own_error_is_called_cancelled_fails_with_it_and_does
         assert len(rig.workers.seen) == 1
 
 
-async def test_cancel_of_what_no_worker_has_is_final_at_once(tmp_path):
+async def test_cancelling_an_undispatched_execution_is_final_at_once(tmp_path):
     async with running(tmp_path, {"plan": TWO}, capacity=0) as rig:
         (view,) = await rig.engine.start([rig.request()])
         await rig.engine.cancel(view.id)
@@ -294,7 +294,7 @@ async def test_cancel_of_what_no_worker_has_is_final_at_once(tmp_path):
         assert rig.workers.seen == []
 
 
-async def test_what_becomes_ready_in_the_batch_that_ends_its_execution_does_not_hold_it_up(tmp_path):
+async def test_a_step_that_becomes_ready_in_the_final_batch_does_not_delay_the_end(tmp_path):
     plan = make_plan([Seg(effect="wait"), Seg()])
 
     def behave(task):
@@ -312,7 +312,7 @@ async def test_what_becomes_ready_in_the_batch_that_ends_its_execution_does_not_
         await signalled
 
 
-async def test_an_attempt_that_nobody_has_is_found_counted_and_taken_up_again(tmp_path):
+async def test_an_orphaned_attempt_is_found_counted_and_rescheduled(tmp_path):
     async with running(tmp_path, {"plan": ONE}, capacity=0) as rig:
         (view,) = await rig.engine.start([rig.request()])
         rig.engine._check_executions([view.id])
@@ -328,7 +328,7 @@ async def test_an_attempt_that_nobody_has_is_found_counted_and_taken_up_again(tm
         assert rig.engine.stats()["attempts_rescued_total"] == 1
 
 
-async def test_what_waits_for_space_in_the_log_is_not_taken_for_lost(tmp_path):
+async def test_a_report_waiting_for_log_space_is_not_treated_as_lost(tmp_path):
     async with running(tmp_path, {"plan": ONE}, behave=never, settings=Settings(retry_s=0.05)) as rig:
         (view,) = await rig.engine.start([rig.request()])
         await settle()
@@ -402,7 +402,7 @@ async def test_a_lost_workers_reads_go_to_another_one(tmp_path):
         assert (await rig.engine.get(view.id, wait_s=5)).status == "completed"
 
 
-async def test_what_never_started_is_handed_out_again_without_a_trace(tmp_path):
+async def test_a_task_that_never_started_is_dispatched_again_as_the_same_attempt(tmp_path):
     tries = []
 
     def behave(task):
@@ -516,7 +516,7 @@ async def test_loops_run_through_the_engine(tmp_path):
         assert len(rig.workers.seen) == 503, "the loop twice, its items, what follows"
 
 
-async def test_an_execution_that_takes_too_long_fails_with_the_originals_text(tmp_path):
+async def test_an_execution_timeout_fails_with_the_original_engines_message(tmp_path):
     plan = make_plan([Seg()], level=1, timeout_s=0.03)
 
     async with running(tmp_path, {"plan": plan}, behave=never) as rig:
@@ -599,7 +599,7 @@ async def test_many_big_starts_at_once_all_arrive(tmp_path):
         assert {view.status for view in views} == {"completed"}
 
 
-async def test_starts_with_many_tags_fill_an_entry_and_do_not_burst_it(tmp_path):
+async def test_starts_with_many_tags_do_not_overflow_a_log_entry(tmp_path):
     tags = {f"tag {number}": "x" * 500 for number in range(30)}
     async with running(tmp_path, {"plan": ONE}) as rig:
         await rig.engine.start([rig.request(tags=tags) for _ in range(200)])
@@ -701,7 +701,7 @@ async def test_a_full_disk_refuses_starts_serves_reads_and_recovers(tmp_path, mo
 # ---- restart ----
 
 
-async def test_a_restart_goes_on_where_the_log_ends(tmp_path):
+async def test_a_restart_continues_from_the_end_of_the_log(tmp_path):
     log = MemoryLog()
     async with running(tmp_path, {"plan": TWO}, log=log, behave=never) as rig:
         ids = [view.id for view in await rig.engine.start([rig.request() for _ in range(6)])]
@@ -718,7 +718,7 @@ async def test_a_restart_goes_on_where_the_log_ends(tmp_path):
         assert rig.engine.count_without_next_step() == 0
 
 
-async def test_after_a_restart_running_writes_are_in_doubt_and_reads_go_again(tmp_path):
+async def test_after_a_restart_running_writes_are_in_doubt_and_reads_run_again(tmp_path):
     log = MemoryLog()
     plans = {"write": chain(1, effect="write"), "read": chain(1, effect="read")}
     async with running(tmp_path, plans, log=log, behave=never) as rig:
@@ -787,7 +787,7 @@ async def test_workflows_are_versioned_by_content_and_survive_a_restart(tmp_path
             await rig.engine.delete_workflow("w")
 
 
-async def test_losing_leadership_tells_those_who_wait_and_keeps_nothing_volatile(tmp_path):
+async def test_losing_leadership_notifies_waiting_clients_and_clears_volatile_state(tmp_path):
     async with running(tmp_path, {"plan": ONE}) as rig:
         rig.log.held = True
         start = asyncio.ensure_future(rig.engine.start([rig.request()]))
@@ -803,7 +803,7 @@ async def test_losing_leadership_tells_those_who_wait_and_keeps_nothing_volatile
         assert rig.engine.stats()["inbox"] == 0
 
 
-async def test_batches_that_go_in_parts_end_with_the_leadership_and_do_not_hinder_the_next_one(tmp_path):
+async def test_multipart_batches_end_with_the_term_and_do_not_block_the_next_one(tmp_path):
     settings = Settings(entry_bytes_max=2000, parts_max=1)
     async with running(tmp_path, {"plan": ONE}, settings=settings) as rig, asyncio.timeout(10):
         rig.log.held = True

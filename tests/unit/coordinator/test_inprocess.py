@@ -15,7 +15,7 @@ from node.language.steps.registry import LEVEL1
 from tests.unit.coordinator.plans import failed
 
 
-async def test_a_write_that_hangs_holds_up_the_end_of_a_failed_run_for_a_while_only(
+async def test_a_hanging_write_delays_the_end_of_a_failed_run_only_briefly(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(inprocess, "WRITES_END_S", 0.05)

@@ -59,8 +59,8 @@ def unknown_names(query: str, known: Mapping[str, set[str]]) -> list[str]:
             found.append(name)
             continue
         labels |= known[name]
-        asked = set(re.findall(r"(\w+)\s*(?:=~|!~|!=|=)", matchers or ""))
-        found += [f"{name}{{{label}}}" for label in sorted(asked - known[name] - _OF_PROMETHEUS)]
+        matched = set(re.findall(r"(\w+)\s*(?:=~|!~|!=|=)", matchers or ""))
+        found += [f"{name}{{{label}}}" for label in sorted(matched - known[name] - _OF_PROMETHEUS)]
     if labels or _METRIC.search(query):
         grouped = {
             label.strip() for group in _GROUPING.findall(query) for label in group.split(",") if label.strip()

@@ -16,13 +16,15 @@ from pathlib import Path
 import pytest
 
 from deploy import executable
-from tests.small_disk import mounted
+from tests.support.system.small_disk import mounted
 from tests.transcripts import Transcribed, transcribed
 from tests.waiting import wait_for_process
 
 MACHINE = os.uname().machine
 NOBODY = 65534
-TELLS = '#!/bin/sh\necho "pid=$$"; echo "python=$0"; shift 3; for each; do echo "argument=$each"; done; env\n'
+FAKE_PYTHON = (
+    '#!/bin/sh\necho "pid=$$"; echo "python=$0"; shift 3; for each; do echo "argument=$each"; done; env\n'
+)
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
 
 
@@ -31,7 +33,7 @@ def payload(tmp_path_factory: pytest.TempPathFactory) -> bytes:
     tree = tmp_path_factory.mktemp("tree")
     (tree / executable.OWN).mkdir(parents=True)
     (tree / "bin").mkdir()
-    (tree / "bin" / f"python{executable.PYTHON}").write_text(TELLS)
+    (tree / "bin" / f"python{executable.PYTHON}").write_text(FAKE_PYTHON)
     (tree / "bin" / f"python{executable.PYTHON}").chmod(0o755)
     (tree / "bin" / "python3").symlink_to(f"python{executable.PYTHON}")
     (tree / "ballast").write_bytes(random.Random(1).randbytes(200_000))
@@ -66,7 +68,7 @@ class Machine:
         )
 
     def run(self, *command: str | Path) -> dict[str, str]:
-        return told(self.launch(*command))
+        return read_invocation(self.launch(*command))
 
     def refusal(self) -> str:
         """What failed and why, and in a second line what to do."""
@@ -91,7 +93,7 @@ class Machine:
         self.user, self.env = NOBODY, {"PATH": self.env["PATH"], **({} if home is None else {"HOME": home})}
 
 
-def told(process: subprocess.Popen[str]) -> dict[str, str]:
+def read_invocation(process: subprocess.Popen[str]) -> dict[str, str]:
     output, errors = process.communicate(timeout=30)
     assert (process.returncode, errors) == (0, "")
     lines = [line.partition("=") for line in output.splitlines()]
@@ -107,15 +109,15 @@ def machine(payload: bytes) -> Iterator[Machine]:
         yield Machine(Path(folder).resolve(), payload)
 
 
-def test_it_becomes_its_python_under_the_same_pid_with_the_arguments_as_they_were(machine: Machine) -> None:
+def test_the_launcher_execs_python_with_the_same_pid_and_arguments(machine: Machine) -> None:
     for _ in ("first", "later"):
         process = machine.launch(machine.file, "a b", "", "*", "--")
-        found = told(process)
+        found = read_invocation(process)
         assert (found["pid"], found["arguments"]) == (str(process.pid), f"{machine.file}|a b||*|--")
         assert found["THAIYYAL_PACKAGES"] == machine.env["THAIYYAL_PACKAGES"]
 
 
-def test_it_unpacks_once_and_for_all_to_read_whatever_the_umask(machine: Machine) -> None:
+def test_it_unpacks_once_with_world_readable_modes_regardless_of_umask(machine: Machine) -> None:
     machine.run()
     machine.stand_in("tar", "exit 1")
     [tree] = machine.unpacked()
@@ -145,14 +147,14 @@ def test_settings_of_another_python_are_put_aside_and_other_variables_stay(machi
     assert (found["THAIYYAL_PYTHONPATH"], found["name"], found["TAR_OPTIONS"]) == ("/steps", "mine", "--bad")
 
 
-def test_first_starts_at_once_unpack_once(machine: Machine) -> None:
+def test_concurrent_first_starts_unpack_once(machine: Machine) -> None:
     machine.stand_in("tar", 'echo >> unpacked; exec /bin/tar "$@"')
     processes = [machine.launch() for _ in range(6)]
-    assert len({told(process)["python"] for process in processes}) == 1
+    assert len({read_invocation(process)["python"] for process in processes}) == 1
     assert (machine.folder / "unpacked").read_text() == "\n"
 
 
-def test_what_a_killed_start_has_unpacked_is_never_run_and_is_cleared_away(machine: Machine) -> None:
+def test_a_partial_unpack_is_never_run_and_is_cleaned_up(machine: Machine) -> None:
     machine.stand_in("tar", '/bin/tar "$@"; touch halfway; sleep 60')
     process = machine.launch()
     wait_for_process(process, (machine.folder / "halfway").exists, log=lambda: "", every_s=0.01)
@@ -172,7 +174,7 @@ def test_a_version_that_has_lost_its_python_is_unpacked_again(machine: Machine) 
 
 
 @pytest.mark.parametrize("damage", ["cut", "changed"])
-def test_a_bad_download_is_told_and_nothing_of_it_is_kept(machine: Machine, damage: str) -> None:
+def test_a_corrupt_download_is_reported_and_leaves_nothing_unpacked(machine: Machine, damage: str) -> None:
     whole = machine.file.read_bytes()
     machine.file.write_bytes(whole[:-1000] + (b"" if damage == "cut" else bytes(1000)))
     assert re.sub(r"\d{4,}", "<bytes>", machine.refusal()) == transcribed()
@@ -180,7 +182,7 @@ def test_a_bad_download_is_told_and_nothing_of_it_is_kept(machine: Machine, dama
 
 
 @pytest.mark.parametrize("size", [200, 1000, 4000])
-def test_a_download_that_ends_within_the_script_does_not_end_well(machine: Machine, size: int) -> None:
+def test_a_download_truncated_inside_the_script_fails(machine: Machine, size: int) -> None:
     machine.file.write_bytes(machine.file.read_bytes()[:size])
     process = machine.launch()
     assert process.communicate(timeout=30)[1]
@@ -199,7 +201,7 @@ def remount(disk: Path, options: str) -> None:
     subprocess.run(["mount", "-o", f"remount,{options}", disk], check=True)
 
 
-def test_a_full_disk_is_told_and_left_as_it_was(machine: Machine) -> None:
+def test_a_full_disk_is_reported_and_left_unchanged(machine: Machine) -> None:
     with cache_on_disk(machine, "100k") as disk:
         cause, advice = machine.refusal().splitlines()
         assert (cause.endswith("No space left on device"), advice) == (True, transcribed("1 MB"))
@@ -208,7 +210,7 @@ def test_a_full_disk_is_told_and_left_as_it_was(machine: Machine) -> None:
         machine.run()
 
 
-def test_a_read_only_cache_serves_what_it_has_and_one_with_noexec_is_told(machine: Machine) -> None:
+def test_a_populated_read_only_cache_works_and_noexec_is_reported(machine: Machine) -> None:
     with cache_on_disk(machine, "1m") as disk:
         remount(disk, "ro")
         cause, advice = machine.refusal().splitlines()
@@ -237,7 +239,7 @@ def test_nothing_is_run_from_where_another_user_can_write(machine: Machine, whic
         assert machine.refusal() == transcribed(machine.portable(path))
 
 
-def test_a_sticky_folder_may_be_above_the_cache_but_is_none_itself(machine: Machine) -> None:
+def test_a_sticky_folder_may_contain_the_cache_but_cannot_be_the_cache(machine: Machine) -> None:
     machine.folder.chmod(0o1777)
     machine.run()
     machine.cache.chmod(0o1777)
@@ -245,14 +247,14 @@ def test_a_sticky_folder_may_be_above_the_cache_but_is_none_itself(machine: Mach
 
 
 @as_root
-def test_a_group_with_other_users_may_not_write_above_the_cache(machine: Machine) -> None:
+def test_a_parent_of_the_cache_must_not_be_writable_by_a_shared_group(machine: Machine) -> None:
     machine.folder.chmod(0o770)
     machine.run()  # the user's private group
     os.chown(machine.folder, -1, NOBODY)
     assert machine.refusal() == transcribed()
 
 
-def test_a_link_to_the_cache_is_followed_once_so_that_nobody_can_turn_it_later(machine: Machine) -> None:
+def test_a_cache_symlink_is_resolved_once_so_it_cannot_be_redirected(machine: Machine) -> None:
     machine.cache.mkdir(0o755)
     (machine.folder / "link").symlink_to(machine.cache)
     machine.env["THAIYYAL_CACHE"] = "link"
@@ -260,7 +262,7 @@ def test_a_link_to_the_cache_is_followed_once_so_that_nobody_can_turn_it_later(m
 
 
 @as_root
-def test_a_user_has_cache_and_packages_at_home_or_where_xdg_says(machine: Machine) -> None:
+def test_cache_and_packages_default_to_the_home_or_xdg_folders(machine: Machine) -> None:
     home = machine.folder
     machine.become_nobody(home=str(home))
     found = machine.run()
@@ -273,7 +275,7 @@ def test_a_user_has_cache_and_packages_at_home_or_where_xdg_says(machine: Machin
 
 
 @as_root
-def test_without_home_it_asks_the_system_and_then_the_user(machine: Machine) -> None:
+def test_without_home_it_tries_getent_and_then_requires_a_cache_setting(machine: Machine) -> None:
     machine.become_nobody(home=None)
     machine.stand_in("getent", f"echo 'nobody:x:1:1::{machine.folder}:/bin/sh'")
     assert machine.run()["python"].startswith(f"{machine.folder}/.cache/")
@@ -283,7 +285,7 @@ def test_without_home_it_asks_the_system_and_then_the_user(machine: Machine) -> 
     assert machine.run()["THAIYYAL_PACKAGES"] == ""
 
 
-def test_a_path_that_python_cannot_run_from_is_told(machine: Machine) -> None:
+def test_a_cache_path_that_python_cannot_use_is_reported(machine: Machine) -> None:
     machine.env["THAIYYAL_CACHE"] = "a:b"
     assert machine.refusal() == transcribed("a:b")
 
@@ -297,7 +299,7 @@ def test_a_path_that_python_cannot_run_from_is_told(machine: Machine) -> None:
         ({"getconf": "exit 1", "ldd": "echo musl libc >&2"}, transcribed("musl")),
     ],
 )
-def test_a_machine_that_cannot_run_it_is_told(
+def test_an_unsupported_machine_is_reported(
     machine: Machine, programs: dict[str, str], said: Transcribed
 ) -> None:
     for name, script in programs.items():
@@ -305,7 +307,7 @@ def test_a_machine_that_cannot_run_it_is_told(
     assert machine.refusal() == said
 
 
-def test_an_archive_that_is_not_the_locked_one_stops_the_build(
+def test_an_archive_with_the_wrong_checksum_stops_the_build(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(executable, "ARCHIVES", tmp_path / "archives")

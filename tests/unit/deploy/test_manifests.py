@@ -20,7 +20,7 @@ import yaml
 from cli.server.commands.config import reference
 from cli.server.settings import variable_of
 from node.features.api import routes
-from tests.pods import image
+from tests.support.nodes.pods import image
 from tests.unit.deploy.queries import DEPLOY
 from tests.unit.deploy.test_regions import SITES, built
 
@@ -101,7 +101,7 @@ def test_the_image_runs_a_node_that_is_not_root_with_settings_that_exist() -> No
     assert found["EXPOSE"].split() == [f"{API}/tcp", f"{CLUSTER}/tcp", f"{CLUSTER}/udp"]
 
 
-def test_the_image_gets_the_single_file_of_its_machine(tmp_path: Path) -> None:
+def test_the_image_uses_the_single_file_for_its_architecture(tmp_path: Path) -> None:
     """dist/ may hold that of another machine too, and files of older versions."""
     dockerfile = (DEPLOY / "Dockerfile").read_text()
     [command] = re.findall(r'^RUN ("/build/.+)', dockerfile, re.MULTILINE)
@@ -129,7 +129,7 @@ def test_the_nodes_of_the_compose_file_have_settings_that_exist_and_volumes_that
     ("makes", "kept", "status", "told"),
     [("new", "old", 0, "new"), ("", "old", 0, "old"), ("new", "", 0, "new"), ("", "", 1, "")],
 )
-def test_the_compose_file_invites_anew_where_it_can_and_keeps_the_token_where_nobody_leads(
+def test_compose_creates_a_new_join_token_and_reuses_the_old_one_without_a_leader(
     tmp_path: Path, makes: str, kept: str, status: int, told: str
 ) -> None:
     """Tokens expire, so an old one lets no new node in; and nobody leads before the second of three is back."""
@@ -161,7 +161,7 @@ def test_one_service_of_the_compose_file_builds_the_image_for_all() -> None:
     ("drop_ins", "exposed"),
     [((), 20), (("runner-user.conf",), 30), (("walls.conf",), 31), (("witness.conf",), 20)],
 )
-def test_systemd_accepts_the_unit_and_finds_little_exposed(
+def test_systemd_accepts_the_unit_and_rates_its_exposure_as_low(
     tmp_path: Path, drop_ins: tuple[str, ...], exposed: int
 ) -> None:
     program = Path(sys.executable).with_name("thaiyyal-node")
@@ -207,7 +207,7 @@ def test_kubernetes_accepts_the_manifests(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(shutil.which("kubectl") is None, reason="kubectl is not installed")
-def test_the_overlay_for_walls_changes_only_what_they_need() -> None:
+def test_the_sandbox_overlay_changes_only_what_the_sandbox_needs() -> None:
     text = subprocess.check_output(["kubectl", "kustomize", DEPLOY / "kubernetes" / "walled-workers"])
     [found] = [each for each in yaml.safe_load_all(text) if each["kind"] == "Deployment"]
     pod, before = found["spec"]["template"]["spec"], one("Deployment")["spec"]["template"]["spec"]
@@ -242,7 +242,7 @@ def scaler_address() -> tuple[str, str]:
     return found[1], found[2]
 
 
-def test_keda_asks_the_service_and_a_failure_changes_no_number() -> None:
+def test_keda_polls_the_service_and_a_failure_does_not_rescale() -> None:
     """Before 2.17 KEDA's `fallback` takes a fixed number, whatever `behavior` says; without one the number stays."""
     service = one("Service")
     host, _ = scaler_address()
@@ -251,7 +251,7 @@ def test_keda_asks_the_service_and_a_failure_changes_no_number() -> None:
     assert "fallback" not in one("ScaledObject")["spec"]
 
 
-def test_no_machine_is_given_two_nodes_that_vote() -> None:
+def test_two_voters_are_never_scheduled_on_one_machine() -> None:
     """A constraint of topology alone lets two of three onto one of two machines."""
     template = one("StatefulSet")["spec"]["template"]
     [term] = template["spec"]["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
@@ -261,7 +261,7 @@ def test_no_machine_is_given_two_nodes_that_vote() -> None:
     }
 
 
-def test_the_way_out_for_few_machines_that_the_docs_name_removes_that_rule() -> None:
+def test_the_documented_patch_for_small_clusters_removes_the_anti_affinity() -> None:
     page = (DEPLOY.parent / "docs" / "operations" / "kubernetes.md").read_text()
     [operations] = re.findall(r"kubectl -n thaiyyal patch statefulset thaiyyal --type json -p '(.*)'", page)
     [operation] = json.loads(operations)

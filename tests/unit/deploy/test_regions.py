@@ -86,7 +86,7 @@ def test_the_pods_of_the_three_sites_survive_the_loss_of_any() -> None:
 
 @with_kubectl
 @pytest.mark.parametrize("site", SITES)
-def test_the_pods_of_a_site_stand_where_they_say_and_find_and_let_in_those_of_the_others(site: str) -> None:
+def test_pods_run_in_their_region_and_can_join_and_admit_the_other_sites(site: str) -> None:
     namespaces = [built(each)["Service"]["metadata"]["namespace"] for each in SITES]
     node, pod = of_first_pod(site), built(site)["StatefulSet"]["spec"]["template"]["spec"]
     assert pod["nodeSelector"] == {"topology.kubernetes.io/region": node.site.region}

@@ -10,14 +10,14 @@ from cli.main import commands
 from tests.unit.docs.overview import DOCUMENT, renewed
 
 
-def test_the_help_is_current_and_whole() -> None:
+def test_the_help_is_current_and_complete() -> None:
     text = DOCUMENT.read_text()
     assert renewed(text) == text, "run: python -m tests.unit.docs.overview"
     assert "..." not in renewed("```\nUsage: thaiyyal-node [OPTIONS] COMMAND\n```\n").replace("[ARGS]...", "")
 
 
 @pytest.mark.parametrize("name", list(commands.list_commands(click.Context(commands))))
-def test_no_sentence_of_a_help_is_cut(name: str) -> None:
+def test_no_help_sentence_is_truncated(name: str) -> None:
     shown = CliRunner().invoke(commands, [name, "--help"], terminal_width=80).output
     assert [line for line in shown.splitlines()[1:] if line.endswith("...")] == []
     assert [line for line in shown.splitlines() if line.count("`") % 2] == [], (
@@ -25,6 +25,6 @@ def test_no_sentence_of_a_help_is_cut(name: str) -> None:
     )
 
 
-def test_the_first_help_that_people_see_fits_a_terminal() -> None:
+def test_the_top_level_help_fits_a_terminal() -> None:
     shown = CliRunner().invoke(commands, ["--help"], prog_name="thaiyyal-node", terminal_width=80).output
     assert [line for line in shown.splitlines() if len(line) > 80] == []

@@ -22,7 +22,7 @@ from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionScope
 from node.language.v2.step_types import SHAPES
 from node.language.values import from_json, to_json
-from tests.level2_rig import level2, output
+from tests.support.rigs.language_v2_rig import level2, output
 from tests.unit.docs.tables import DOCS, PAGES, REFERENCE, TABLES, renewed
 
 TEXT = "\n".join(page.read_text() for page in PAGES)
@@ -66,7 +66,7 @@ ROWS = [
 ]
 
 
-def test_every_json_block_that_is_a_workflow_is_marked() -> None:
+def test_every_workflow_code_block_has_a_test_annotation() -> None:
     blocks = [block for text in TEXTS for block in re.findall(r"```(?:json|yaml)\n(.*?)```", text, re.DOTALL)]
     workflows = [block for block in blocks if re.search(r'"nodes"|^nodes:', block, re.MULTILINE)]
     assert len(workflows) == len(SNIPPETS) > 12

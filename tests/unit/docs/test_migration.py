@@ -8,8 +8,8 @@ import re
 import sys
 from pathlib import Path
 
-from tests.api_server import serve
-from tests.embedded_node import Tenant
+from tests.support.nodes.api_server import serve
+from tests.support.nodes.embedded_node import Tenant
 
 ROOT = Path(__file__).parents[3]
 SCRIPT = re.compile(r'```python title="copy_workflows.py"\n(.*?)```', re.DOTALL)

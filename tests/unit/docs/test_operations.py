@@ -69,13 +69,13 @@ def test_the_tables_of_limits_are_current() -> None:
     assert renewed(LIMITS) == LIMITS, "run: python -m tests.unit.docs.limits"
 
 
-def test_every_setting_of_a_number_is_in_a_table() -> None:
+def test_every_numeric_setting_is_in_a_table() -> None:
     for table in CLASSES:
         assert f"| `{next(rows(table))[0]}` |" in LIMITS
     assert sum(1 for table in CLASSES for _ in rows(table)) > 200
 
 
-def test_every_setting_has_its_reason_beside_it() -> None:
+def test_every_setting_has_a_description() -> None:
     bare = [f"{table}.{name}" for table in CLASSES for name, _, meaning in rows(table) if not meaning]
     assert bare == [], "write a docstring under it, or a comment on its line"
 
@@ -97,14 +97,14 @@ def test_every_class_of_settings_has_a_table() -> None:
     assert found == len(classes)
 
 
-def test_every_knob_is_an_option_of_start() -> None:
+def test_every_listed_option_exists_in_start() -> None:
     known = {f"{table}.{name}" for table in CLASSES for name, _, _ in rows(table)}
     assert KNOBS.keys() - known - {"cluster.token"} == set()
     assert (start := command_of(commands, "start")) is not None
     assert set(KNOBS.values()) - options_of(start) == set()
 
 
-def test_defaults_are_written_as_people_write_them() -> None:
+def test_defaults_are_formatted_with_readable_units() -> None:
     assert written("x_bytes_max", 64 << 20) == "64 MiB"
     assert written("keep_s", 300.0) == "5 min"
     assert written("keep_s", 0.05) == "0.05 s"
@@ -117,7 +117,7 @@ def test_defaults_are_written_as_people_write_them() -> None:
     assert written("drill_s_min", 10.0) == "10 s"
 
 
-def test_every_default_that_the_prose_names_is_the_codes() -> None:
+def test_every_default_in_the_prose_matches_the_code() -> None:
     value = r"`([A-Za-z_]+)` \(([\d.,]+(?: (?:s|min|h|d|bytes|KiB|MiB|GiB))?)\)"
     named = [found for text in TEXTS.values() for found in re.findall(value, text)]
     assert len(named) > 40
@@ -126,7 +126,7 @@ def test_every_default_that_the_prose_names_is_the_codes() -> None:
     assert wrong == []
 
 
-def test_constants_have_a_word_each() -> None:
+def test_every_constant_has_a_description() -> None:
     assert all(about for constants in CONSTANTS.values() for _, _, about in constants)
 
 
@@ -175,13 +175,15 @@ def test_commands_are_found_in_spans_and_blocks() -> None:
     assert len(shown_commands(OPERATIONS)) > 25
 
 
-def test_every_command_is_told_of() -> None:
-    told = {shown.split()[0] for text in TEXTS.values() for shown in shown_commands(text) if shown.strip()}
-    assert set(commands.list_commands(_CONTEXT)) - told == set(), "no page of docs/ shows these"
+def test_every_command_is_documented() -> None:
+    documented = {
+        shown.split()[0] for text in TEXTS.values() for shown in shown_commands(text) if shown.strip()
+    }
+    assert set(commands.list_commands(_CONTEXT)) - documented == set(), "no page of docs/ shows these"
 
 
 @pytest.mark.parametrize("name", sorted(TEXTS))
-def test_every_link_to_a_file_leads_somewhere(name: str) -> None:
+def test_every_link_to_a_file_resolves(name: str) -> None:
     here = (ROOT / name).parent
     for target in re.findall(r"\]\(([^)#]+)(?:#[^)]*)?\)", TEXTS[name]):
         if not target.startswith("http"):
@@ -189,7 +191,7 @@ def test_every_link_to_a_file_leads_somewhere(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", sorted(TEXTS))
-def test_every_link_to_a_heading_leads_somewhere(name: str) -> None:
+def test_every_link_to_a_heading_resolves(name: str) -> None:
     for path, anchor in re.findall(r"\]\(([^)#:]*)#([^)]+)\)", TEXTS[name]):
         text = ((ROOT / name).parent / path).read_text() if path else TEXTS[name]
         headings = re.findall(r"^#+ (.*)$", text, re.MULTILINE)

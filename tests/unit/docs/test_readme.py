@@ -32,7 +32,7 @@ async def test_the_commands_give_the_result_that_is_shown(command: Command, hell
     assert (await command(*local)).out.endswith(f"result    {result[1]}\n")
 
 
-async def test_without_its_input_it_fails_by_name(command: Command, hello: str) -> None:  # noqa: F811
+async def test_a_missing_input_is_named_in_the_error(command: Command, hello: str) -> None:  # noqa: F811
     status, out, err = await command("run", hello, "--local")
     assert (status, out) == (1, "")
     assert "input 'quantity' is required" in err

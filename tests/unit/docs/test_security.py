@@ -64,7 +64,7 @@ def requirements() -> list[tuple[str, str, str, str]]:
     ]
 
 
-def test_each_requirement_of_levels_1_and_2_stands_once_with_its_level() -> None:
+def test_each_level_1_and_2_requirement_is_listed_once_with_its_level() -> None:
     standard = [
         (f"{chapter}.{section}.{place}", level)
         for chapter, sections in enumerate(LEVELS, 1)
@@ -77,7 +77,7 @@ def test_each_requirement_of_levels_1_and_2_stands_once_with_its_level() -> None
     assert (wanted - found, found - wanted) == ({}, {}), "(missing, too many)"
 
 
-def test_what_is_kept_names_its_test_and_all_else_its_reason() -> None:
+def test_a_met_requirement_cites_a_test_and_every_other_gives_a_reason() -> None:
     for number, _, verdict, reason in requirements():
         assert verdict in VERDICTS, number
         assert reason.strip(), number
@@ -91,14 +91,14 @@ def test_each_open_level_1_requirement_names_what_prevents_it() -> None:
         assert (level, verdict) != ("1", "**open**") or reason.startswith(causes), number
 
 
-def test_the_counts_at_the_top_are_those_of_the_rows() -> None:
+def test_the_summary_counts_match_the_rows() -> None:
     counts = Counter((level, verdict) for _, level, verdict, _ in requirements())
     by_level = {level: [counts[level, verdict] for verdict in VERDICTS] for level in "12"}
     wanted = [[level, *map(str, each), str(sum(each))] for level, each in by_level.items()]
     assert [row for row in rows("asvs.md", 5) if "." not in row[0]] == wanted
 
 
-def test_each_threat_names_a_test_and_each_border_what_is_not_stopped() -> None:
+def test_each_threat_cites_a_test_and_each_boundary_lists_its_residual_risk() -> None:
     threats = rows("threat-model.md", 4)
     assert len(threats) > 40
     assert [row[:2] for row in threats if not re.search(r"`tests/[^`]+`", row[3])] == []
@@ -106,11 +106,11 @@ def test_each_threat_names_a_test_and_each_border_what_is_not_stopped() -> None:
     assert [border.partition("\n")[0] for border in borders if "**Residual risk:**" not in border] == []
 
 
-def test_the_rule_that_the_page_gives_a_cluster_brings_walls_and_opens_nothing() -> None:
+def test_the_documented_cluster_policy_enables_the_sandbox_and_permits_nothing() -> None:
     [text] = re.findall(r"```cedar\n(.*?)```", (DOCS / "security.md").read_text(), re.DOTALL)
-    judge = StepPolicyEvaluator([text])
-    assert (len(parse_policies(text)), judge.requires_sandbox) == (1, True)
-    verdict = judge.decide(
+    evaluator = StepPolicyEvaluator([text])
+    assert (len(parse_policies(text)), evaluator.requires_sandbox) == (1, True)
+    verdict = evaluator.decide(
         StepPrincipal("shop", "refund", "pay_out"), "connect", "bank.example:443", is_public=True
     )
     assert verdict.answer == "no"

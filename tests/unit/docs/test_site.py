@@ -42,7 +42,7 @@ def test_the_site_loads_nothing_from_other_hosts(site: Path) -> None:
     assert {found for path in pages for found in _LOADED.findall(path.read_text())} == set()
 
 
-def test_pages_are_read_as_on_github(site: Path) -> None:
+def test_pages_render_as_on_github(site: Path) -> None:
     """Lists and tables without an empty line before them, lists in lists, anchors, and links out of docs/."""
     pages = [site / "language.html", *sorted((site / "reference" / "language").glob("*.html"))]
     language = "\n".join(path.read_text() for path in pages)
@@ -73,7 +73,7 @@ def test_the_search_finds_the_page_for_a_question(site: Path, browser) -> None:
             playwright.expect(first).to_contain_text(title, ignore_case=True, timeout=60_000)
 
 
-def test_no_sentence_of_a_sequence_diagram_is_cut() -> None:
+def test_sequence_diagrams_contain_no_semicolons() -> None:
     """Mermaid takes a semicolon for the end of the line, and then draws nothing."""
     texts = [path.read_text() for path in (ROOT / "docs").rglob("*.md")]
     diagrams = [
@@ -85,7 +85,7 @@ def test_no_sentence_of_a_sequence_diagram_is_cut() -> None:
     assert [line for diagram in diagrams for line in diagram.splitlines() if ";" in line] == []
 
 
-def test_routes_are_told_with_parameters_bodies_and_answers() -> None:
+def test_routes_are_documented_with_parameters_bodies_and_responses() -> None:
     operation = {
         "tags": ["things"],
         "summary": "Make one.",
@@ -108,7 +108,7 @@ def test_routes_are_told_with_parameters_bodies_and_answers() -> None:
     assert "| **`id`** | string |  |\n| `at` | any value |  |" in text
 
 
-def test_kinds_of_values_are_said_in_words() -> None:
+def test_schema_types_are_described_in_words() -> None:
     assert kind({"anyOf": [{"$ref": "#/components/schemas/A"}, {"type": "null"}]}) == "[A](#a-object) or null"
     assert kind({"type": "array", "items": {"enum": ["x", "y"]}}) == "array of `x` or `y`"
     assert kind({"type": ["string", "null"]}) == "string or null"

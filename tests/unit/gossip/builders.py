@@ -100,7 +100,7 @@ def sent(effects: Sequence[Effect], kind: type[T]) -> list[tuple[Address, T]]:
     ]
 
 
-def asked(effects: Sequence[Effect], kind: type[T]) -> list[tuple[Address, T]]:
+def stream_requests(effects: Sequence[Effect], kind: type[T]) -> list[tuple[Address, T]]:
     return [
         (e.address, e.request)
         for e in effects

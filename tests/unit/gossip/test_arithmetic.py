@@ -161,5 +161,5 @@ def test_settings_that_contradict_themselves_are_refused(changes: dict[str, floa
         GossipSettings(**changes)
 
 
-def test_settings_at_their_bounds_are_taken() -> None:
+def test_settings_at_their_limits_are_accepted() -> None:
     GossipSettings(probe_timeout_s=0.25, datagram_bytes_max=1200, meta_bytes_max=512, awareness_max=1)

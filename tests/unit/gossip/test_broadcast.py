@@ -40,7 +40,7 @@ def test_an_update_is_sent_exactly_as_often_as_the_limit_says() -> None:
     assert "n1" not in queue
 
 
-def test_a_newer_update_about_a_member_replaces_the_waiting_one_and_starts_anew() -> None:
+def test_a_newer_update_replaces_the_queued_one_and_resets_its_send_count() -> None:
     queue = BroadcastQueue(10)
     queue.put(alive("n1"))
     queue.take(1_000, 3)
@@ -52,7 +52,7 @@ def test_a_newer_update_about_a_member_replaces_the_waiting_one_and_starts_anew(
     assert queue.take(1_000, 3) == []
 
 
-def test_updates_fill_the_room_that_is_left_and_no_more() -> None:
+def test_updates_fill_the_remaining_space_without_exceeding_it() -> None:
     queue = BroadcastQueue(100)
     for i in range(40):
         queue.put(alive(f"n{i}", meta=b"x" * 100))
@@ -61,14 +61,14 @@ def test_updates_fill_the_room_that_is_left_and_no_more() -> None:
     assert 1_000 - size_of(alive("n10", meta=b"x" * 100)) < used <= 1_000
 
 
-def test_a_smaller_update_takes_the_room_that_a_bigger_one_does_not_fit_in() -> None:
+def test_a_smaller_update_is_sent_if_a_larger_one_does_not_fit() -> None:
     queue = BroadcastQueue(100)
     queue.put(Dead(NodeId("n2"), NodeId("n1"), 0))
     queue.put(alive("n9", meta=b"x" * 500))
     assert names(queue.take(100, 4)) == ["n1"]
 
 
-def test_bound_below_at_and_above() -> None:
+def test_a_full_queue_evicts_the_most_often_sent_update() -> None:
     queue = BroadcastQueue(3)
     for name in ("n1", "n2"):
         queue.put(alive(name))
@@ -81,7 +81,7 @@ def test_bound_below_at_and_above() -> None:
     assert "n3" not in queue
 
 
-def test_a_dropped_member_is_not_told_of() -> None:
+def test_updates_about_a_dropped_member_are_not_sent() -> None:
     queue = BroadcastQueue(3)
     queue.put(alive("n1"))
     queue.drop(NodeId("n1"))

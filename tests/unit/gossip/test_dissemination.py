@@ -32,7 +32,6 @@ from gossip.settings import GossipSettings
 from tests.unit.gossip.builders import (
     address_of,
     alive,
-    asked,
     drain,
     events,
     instance_of,
@@ -41,6 +40,7 @@ from tests.unit.gossip.builders import (
     row,
     run_until,
     sent,
+    stream_requests,
     table_of,
     updates,
 )
@@ -65,22 +65,22 @@ def acked(core, until):  # type: ignore[no-untyped-def]
 # Gossip (SWIM, section 4.1).
 
 
-def test_updates_ride_on_pings_and_acks() -> None:
+def test_updates_are_piggybacked_on_pings_and_acks() -> None:
     core = membership(PEERS)
     core.handle(0.0, alive("n6"), address_of("n6"))
     effects = core.handle(0.0, Ping(1, node("n2"), 1, node("n1")), address_of("n2"))
     assert [type(m) for m in effects[0].messages] == [Ack, Alive]
 
 
-def test_news_are_gossiped_to_a_few_members_each_period_until_told_often_enough() -> None:
+def test_an_update_is_gossiped_until_the_retransmit_limit() -> None:
     core = membership(PEERS)
     core.handle(0.0, alive("n6"), address_of("n6"))
-    told = [m for _, m in sent(acked(core, 10.0), Alive) if m.member == "n6"]
-    assert len(told) == 12
+    broadcasts = [m for _, m in sent(acked(core, 10.0), Alive) if m.member == "n6"]
+    assert len(broadcasts) == 12
     assert updates(core) == []
 
 
-def test_old_news_are_not_told_on() -> None:
+def test_known_updates_are_not_gossiped_again() -> None:
     core = membership(PEERS)
     for old in (alive("n2"), Dead(node("n3"), node("n77"), 1), Dead(node("n3"), node("n77"), 1)):
         drain(core)
@@ -116,7 +116,7 @@ def test_the_recently_dead_are_gossiped_to_so_that_they_can_refute() -> None:
     ]
 
 
-def test_a_member_alone_does_not_gossip_into_the_void() -> None:
+def test_a_lone_member_sends_no_gossip() -> None:
     core = membership(())
     core.announce(0.0, meta=b"v2")
     run_until(core, 1.0)
@@ -171,7 +171,7 @@ def test_a_member_that_moved_keeps_its_id() -> None:
     assert core.get("n2").address == address_of("n42")
 
 
-def test_an_accusation_that_overtakes_a_description_does_not_hide_it() -> None:
+def test_a_suspicion_that_overtakes_a_metadata_update_does_not_hide_it() -> None:
     core = membership(PEERS)
     core.handle(0.0, Suspect(node("n3"), node("n2"), 5), address_of("n3"))
     moved = Alive(node("n2"), 5, address_of("n42"), b"v5", 9)
@@ -181,7 +181,7 @@ def test_an_accusation_that_overtakes_a_description_does_not_hide_it() -> None:
     core.check_invariants()
 
 
-def test_events_of_a_member_rise() -> None:
+def test_the_events_of_a_member_are_in_increasing_order() -> None:
     core = membership(PEERS)
     heard = []
     for message in (
@@ -199,22 +199,22 @@ def test_events_of_a_member_rise() -> None:
 # Leaving.
 
 
-def test_leaving_is_told_before_the_core_is_done() -> None:
+def test_a_leave_is_broadcast_before_the_core_finishes() -> None:
     core = membership(PEERS)
     core.leave(0.0)
     assert not core.has_spread
-    told = [m for _, m in sent([e for _, e in run_until(core, 2.0)], Left)]
-    assert told == [Left(node("n1"), 0)] * 12
+    broadcasts = [m for _, m in sent([e for _, e in run_until(core, 2.0)], Left)]
+    assert broadcasts == [Left(node("n1"), 0)] * 12
     assert core.has_spread
 
 
-def test_who_leaves_alone_is_done_at_once() -> None:
+def test_a_lone_member_leaves_immediately() -> None:
     core = membership(())
     core.leave(0.0)
     assert core.has_spread
 
 
-def test_who_leaves_refutes_nothing_and_probes_nobody() -> None:
+def test_a_leaving_member_neither_refutes_nor_probes() -> None:
     core = membership(PEERS)
     core.leave(0.0)
     core.handle(0.1, Suspect(node("n2"), node("n1"), 0), address_of("n2"))
@@ -254,7 +254,7 @@ def test_tombstones_are_bounded_and_the_oldest_goes() -> None:
     core.check_invariants()
 
 
-def test_the_age_of_a_tombstone_travels_so_that_nobody_remembers_for_ever() -> None:
+def test_the_age_of_a_tombstone_is_transmitted_so_that_it_expires_everywhere() -> None:
     core = membership(("n2",), settings=GossipSettings(tombstone_s=100.0))
     heard = table_of(
         row("n7", State.DEAD), row("n8", State.DEAD), source="n2", ages={"n7": 99.0, "n8": 100.0}
@@ -266,7 +266,7 @@ def test_the_age_of_a_tombstone_travels_so_that_nobody_remembers_for_ever() -> N
     assert core.get("n7") is None
 
 
-def test_nobody_is_told_of_a_stranger_that_is_dead_as_if_it_had_been_here() -> None:
+def test_an_unknown_dead_member_causes_no_event() -> None:
     core = membership(("n2",))
     assert events(core.handle(0.0, table_of(row("n7", State.DEAD), source="n2"), address_of("n2"))) == []
 
@@ -282,13 +282,13 @@ def test_equal_tables_compare_a_digest_and_send_nothing_more() -> None:
     assert one.stats().exchanges_open == 0
 
 
-def test_an_exchange_brings_both_tables_to_the_same() -> None:
+def test_an_exchange_makes_both_tables_equal() -> None:
     one, other = membership(("n2", "n3", "n4"), me="n1"), membership(("n1", "n5"), me="n2")
     one.handle(0.0, Left(node("n4"), 0), address_of("n4"))
     other.handle(0.0, alive("n3", 7, b"new"), address_of("n3"))
     (answer,) = other.handle(0.0, one.open_exchange())
     effects = one.handle(0.0, answer.response, address_of("n2"))
-    ((address, push),) = asked(effects, TableSync)
+    ((address, push),) = stream_requests(effects, TableSync)
     assert address == address_of("n2")
     assert {r.node_id for r in push.snapshot} == {"n4"}, "only what the other lacks"
     (taken,) = [e for e in other.handle(0.0, push) if isinstance(e, SendStreamResponse)]
@@ -299,7 +299,7 @@ def test_an_exchange_brings_both_tables_to_the_same() -> None:
     }
 
 
-def test_who_is_dead_elsewhere_is_only_suspected_here_and_may_refute() -> None:
+def test_a_member_dead_in_a_remote_table_is_only_suspected_and_may_refute() -> None:
     """memberlist, mergeState: after a partition a merge must not bury the living."""
     core = membership(PEERS)
     heard = table_of(row("n2", State.DEAD, 3), source="n3")
@@ -319,7 +319,7 @@ def test_hearing_of_ones_own_death_in_a_table_is_refuted_in_the_same_exchange() 
     assert events(holder.handle(0.0, taken, address_of("n1"))) == [("joined", "n1")]
 
 
-def test_exchanges_under_way_are_bounded_and_failures_free_them() -> None:
+def test_concurrent_exchanges_are_limited_and_a_failure_frees_its_slot() -> None:
     core = membership(PEERS, settings=GossipSettings(exchanges_max=1))
     asks = [
         e
@@ -335,47 +335,47 @@ def test_exchanges_under_way_are_bounded_and_failures_free_them() -> None:
 
 def test_a_small_cluster_exchanges_every_few_seconds() -> None:
     core = membership(PEERS)
-    compares = asked(acked(core, 60.0), Compare)
+    compares = stream_requests(acked(core, 60.0), Compare)
     assert 11 <= len(compares) <= 13
 
 
 def test_a_table_that_stays_the_same_is_compared_less_often_until_it_changes() -> None:
     core = membership(PEERS, settings=GossipSettings(rest_exchanges=4))
-    assert len(asked(acked(core, 25.0), Compare)) == 5
-    assert len(asked(acked(core, 105.0), Compare)) == 4
+    assert len(stream_requests(acked(core, 25.0), Compare)) == 5
+    assert len(stream_requests(acked(core, 105.0), Compare)) == 4
     core.handle(105.0, alive("n3", 7, b"new"), address_of("n3"))
-    assert len(asked(acked(core, 130.0), Compare)) == 5
+    assert len(stream_requests(acked(core, 130.0), Compare)) == 5
     core.handle(130.0, StreamRequestFailed(core.open_exchange()))
-    assert len(asked(acked(core, 150.0), Compare)) == 4
+    assert len(stream_requests(acked(core, 150.0), Compare)) == 4
 
 
 # Rejoin.
 
 
-def test_the_smaller_side_calls_the_dead_again_and_again() -> None:
+def test_the_smaller_side_of_a_partition_keeps_contacting_dead_members() -> None:
     core = membership(PEERS)
     for peer in PEERS:
         core.handle(0.0, Dead(node("n9"), node(peer), 0), address_of("n9"))
     drain(core)
-    called = asked([e for _, e in run_until(core, 600.0)], Compare)
+    called = stream_requests([e for _, e in run_until(core, 600.0)], Compare)
     assert {address for address, _ in called} == {address_of(peer) for peer in PEERS}
 
 
-def test_a_member_alone_has_its_seeds_called() -> None:
+def test_a_lone_member_contacts_its_seeds() -> None:
     core = membership(())
     calls = [t for t, e in run_until(core, 60.0) if isinstance(e, ContactSeeds)]
     assert 9 <= len(calls) <= 16
 
 
-def test_who_left_is_not_called() -> None:
+def test_members_that_left_are_not_contacted() -> None:
     core = membership(PEERS)
     for peer in PEERS:
         core.handle(0.0, Left(node(peer), 0), address_of(peer))
     drain(core)
-    assert asked([e for _, e in run_until(core, 600.0)], Compare) == []
+    assert stream_requests([e for _, e in run_until(core, 600.0)], Compare) == []
 
 
-def test_established_is_said_once() -> None:
+def test_established_is_emitted_once() -> None:
     core = membership(())
     assert not [e for e in core.establish(5.0) if isinstance(e, Established)]
 
@@ -383,7 +383,7 @@ def test_established_is_said_once() -> None:
 # Who was removed (decided elsewhere).
 
 
-def test_a_member_that_was_shut_out_has_left_and_cannot_come_back() -> None:
+def test_an_excluded_member_has_left_and_cannot_return() -> None:
     core = membership(PEERS)
     assert events(core.exclude(1.0, node("n2"))) == [("left", "n2")]
     assert updates(core) == [], "others are told by who decides, not by gossip"
@@ -395,7 +395,7 @@ def test_a_member_that_was_shut_out_has_left_and_cannot_come_back() -> None:
     core.check_invariants()
 
 
-def test_what_a_member_that_was_shut_out_says_of_others_counts_for_nothing() -> None:
+def test_messages_from_an_excluded_member_are_ignored() -> None:
     core = membership(PEERS)
     core.exclude(1.0, node("n9"))
     accusation = Suspect(node("n9"), node("n3"), 0)
@@ -405,7 +405,7 @@ def test_what_a_member_that_was_shut_out_says_of_others_counts_for_nothing() -> 
     assert core.totals.outsiders == 2
 
 
-def test_a_member_does_not_shut_itself_out() -> None:
+def test_a_member_does_not_exclude_itself() -> None:
     core = membership(PEERS)
     assert core.exclude(1.0, core.node_id) == []
     assert core.me.state is State.ALIVE

@@ -25,7 +25,6 @@ from gossip.settings import GossipSettings
 from tests.unit.gossip.builders import (
     address_of,
     alive,
-    asked,
     drain,
     events,
     instance_of,
@@ -33,6 +32,7 @@ from tests.unit.gossip.builders import (
     node,
     run_until,
     sent,
+    stream_requests,
     updates,
 )
 
@@ -68,7 +68,7 @@ def test_each_period_one_member_is_probed() -> None:
         assert sorted(target for _, target in pings[start : start + 4]) == sorted(PEERS), "once per pass"
 
 
-def test_a_ping_is_answered_to_where_it_came_from() -> None:
+def test_an_ack_goes_to_the_source_address_of_the_ping() -> None:
     core = membership(PEERS)
     effects = core.handle(1.0, Ping(77, node("n2"), instance_of("n2"), node("n1")), address_of("n9"))
     assert sent(effects, Ack) == [(address_of("n9"), Ack(77, node("n1"), instance_of("n1")))]
@@ -81,7 +81,7 @@ def test_a_ping_for_somebody_else_is_not_answered() -> None:
     assert core.stats().totals.misaddressed == 1
 
 
-def test_without_an_ack_k_members_and_the_stream_are_asked() -> None:
+def test_a_missing_ack_triggers_k_indirect_pings_and_a_stream_ping() -> None:
     core = membership(PEERS)
     now, target, ping = first_ping(core)
     effects = core.on_tick(now + TIMEOUT)
@@ -91,7 +91,7 @@ def test_without_an_ack_k_members_and_the_stream_are_asked() -> None:
     assert {request.address for _, request in requests} == {address_of(target)}
     assert {address for address, _ in requests} == {address_of(p) for p in PEERS if p != target}
     stream_ping = StreamPing(ping.seq, node("n1"), instance_of("n1"), target)
-    assert asked(effects, StreamPing) == [(address_of(target), stream_ping)]
+    assert stream_requests(effects, StreamPing) == [(address_of(target), stream_ping)]
 
 
 def test_no_more_than_k_relays_and_never_the_target_or_ourselves() -> None:
@@ -103,7 +103,7 @@ def test_no_more_than_k_relays_and_never_the_target_or_ourselves() -> None:
     assert address_of("n1") not in relays
 
 
-def test_a_relay_passes_the_ack_on_under_the_askers_number() -> None:
+def test_a_relay_forwards_the_ack_with_the_sequence_number_of_the_requester() -> None:
     core = membership(PEERS)
     effects = core.handle(1.0, PingReq(5, node("n2"), node("n3"), address_of("n3")), address_of("n2"))
     ((address, ping),) = sent(effects, Ping)
@@ -123,7 +123,7 @@ def test_a_relay_without_an_ack_sends_a_nack_after_its_timeout() -> None:
     assert sent(core.on_tick(TIMEOUT), Nack) == [(address_of("n2"), Nack(5, node("n1")))]
 
 
-def test_relays_under_way_are_bounded() -> None:
+def test_concurrent_relays_are_limited() -> None:
     core = membership(PEERS, settings=GossipSettings(relays_max=2))
     for seq in range(3):
         request = PingReq(seq, node("n2"), node("n3"), address_of("n3"))
@@ -153,7 +153,7 @@ def test_an_ack_of_somebody_else_or_of_another_probe_does_not_count() -> None:
     assert core.get(target).state is State.SUSPECT
 
 
-def test_success_by_stream_alone_is_alive_and_a_warning() -> None:
+def test_a_stream_only_ack_keeps_the_member_alive_with_a_warning() -> None:
     """memberlist's TCP ping, in parallel with the indirect ones."""
     core = membership(PEERS)
     now, target, ping = first_ping(core)
@@ -165,10 +165,10 @@ def test_success_by_stream_alone_is_alive_and_a_warning() -> None:
     assert core.stats().totals.stream_only == 1
 
 
-def test_a_stream_that_fails_leaves_the_verdict_to_the_period() -> None:
+def test_a_failed_stream_ping_does_not_end_the_probe_early() -> None:
     core = membership(PEERS)
     now, target, _ = first_ping(core)
-    (request,) = [request for _, request in asked(core.on_tick(now + TIMEOUT), StreamPing)]
+    (request,) = [request for _, request in stream_requests(core.on_tick(now + TIMEOUT), StreamPing)]
     core.handle(now + 0.25, StreamRequestFailed(request))
     assert core.get(target).state is State.ALIVE
     core.on_tick(now + T)
@@ -187,7 +187,7 @@ def test_a_failed_probe_makes_a_suspect_not_a_dead_member() -> None:
     assert Suspect(node("n1"), target, 0) in updates(core) + [m for _, m in sent(effects, Suspect)]
 
 
-def test_a_suspicion_that_runs_out_buries_and_tells_everybody() -> None:
+def test_an_expired_suspicion_declares_the_member_dead_and_is_broadcast() -> None:
     core = membership(("n2", "n3"))
     core.handle(0.0, Suspect(node("n3"), node("n2"), 0), address_of("n3"))
     deadline = core.suspicion(node("n2")).deadline
@@ -221,7 +221,7 @@ def test_an_accusation_of_a_newer_incarnation_starts_anew() -> None:
     assert core.get("n2").incarnation == 4
 
 
-def test_hearsay_confirms_nothing() -> None:
+def test_an_anonymous_suspicion_is_not_a_confirmation() -> None:
     core = membership(PEERS)
     core.handle(0.0, Suspect(node("n3"), node("n2"), 0), address_of("n3"))
     core.handle(0.1, Suspect(ANONYMOUS, node("n2"), 0), address_of("n4"))
@@ -266,7 +266,7 @@ def test_the_ping_of_a_suspect_carries_the_suspicion() -> None:
     assert (address_of("n2"), Suspect(ANONYMOUS, node("n2"), 3)) in sent(effects, Suspect)
 
 
-def test_the_dead_are_not_raised_by_late_gossip() -> None:
+def test_late_gossip_does_not_revive_a_dead_member() -> None:
     core = membership(PEERS)
     core.handle(0.0, Dead(node("n3"), node("n2"), 2), address_of("n3"))
     for late in (alive("n2", 2), alive("n2", 0), Suspect(node("n4"), node("n2"), 2)):
@@ -290,7 +290,7 @@ def test_a_tombstone_without_an_address_is_not_made_a_suspect() -> None:
     assert events(core.handle(0.0, alive("n7", 3), address_of("n3"))) == [("joined", "n7")]
 
 
-def test_the_dead_are_probed_no_more() -> None:
+def test_dead_members_are_not_probed() -> None:
     core = membership(("n2", "n3"))
     core.handle(0.0, Dead(node("n3"), node("n2"), 0), address_of("n3"))
     pings = []
@@ -347,7 +347,7 @@ def test_a_successful_probe_heals_by_one_point() -> None:
     assert core.awareness == 0
 
 
-def test_a_member_that_slept_blames_itself() -> None:
+def test_a_paused_member_blames_itself_for_missed_deadlines() -> None:
     """Not in the papers: a process that was paused finds all its deadlines past and would accuse and bury on
     waking, before it reads the acks that wait in its socket."""
     core = membership(("n2", "n3"))

@@ -18,7 +18,6 @@ from gossip.messages import Ack, Address, Alive, Compare, Dead, InSync, Ping, St
 from tests.unit.gossip.builders import (
     address_of,
     alive,
-    asked,
     events,
     instance_of,
     membership,
@@ -27,6 +26,7 @@ from tests.unit.gossip.builders import (
     row,
     run_until,
     sent,
+    stream_requests,
     table_of,
     updates,
 )
@@ -45,13 +45,13 @@ def test_a_newcomer_claims_nothing_before_it_has_heard_of_the_others() -> None:
     assert [r.node_id for r in answer.response.snapshot] == []
 
 
-def test_the_first_answer_joins_and_announces() -> None:
+def test_the_first_response_completes_the_join_and_announces_the_member() -> None:
     core, seed = newcomer("n1"), membership(("n3",), me="n2")
     (answer,) = seed.handle(0.0, core.open_exchange())
     effects = core.handle(0.0, answer.response, address_of("n2"))
     assert Established in kinds(effects)
     assert sorted(n for change, n in events(effects) if change == "joined") == ["n2", "n3"]
-    ((_, push),) = asked(effects, TableSync)
+    ((_, push),) = stream_requests(effects, TableSync)
     assert ("joined", "n1") in events(seed.handle(0.0, push))
     assert updates(core) == [alive("n1")], "what everybody knows is not told again"
 
@@ -61,31 +61,31 @@ def test_two_newcomers_that_are_each_others_seeds_join() -> None:
     (answer,) = other.handle(0.0, one.open_exchange())
     effects = one.handle(0.0, answer.response, address_of("n2"))
     assert one.established
-    ((_, push),) = asked(effects, TableSync)
+    ((_, push),) = stream_requests(effects, TableSync)
     effects = other.handle(0.0, push)
     assert ("joined", "n1") in events(effects)
-    ((address, compare),) = asked(effects, Compare)
+    ((address, compare),) = stream_requests(effects, Compare)
     assert address == address_of("n1"), "somebody is there: no need to wait for the next round"
     (answer,) = one.handle(0.1, compare)
     other.handle(0.1, answer.response, address)
     assert other.established
 
 
-def test_a_failed_call_joins_nothing() -> None:
+def test_a_failed_request_does_not_complete_the_join() -> None:
     core = newcomer()
     request = core.open_exchange()
     assert core.handle(0.0, StreamRequestFailed(request)) == []
     assert not core.established
 
 
-def test_our_own_answer_joins_nothing() -> None:
+def test_a_response_from_itself_does_not_complete_the_join() -> None:
     core = newcomer()
     core.open_exchange()
     core.handle(0.0, InSync(node("n1"), instance_of("n1")), address_of("n1"))
     assert not core.established
 
 
-def test_a_restart_at_the_same_address_outbids_its_earlier_life() -> None:
+def test_a_restart_at_the_same_address_supersedes_its_old_incarnation() -> None:
     """Others hold alive(7) or dead(7) of the process before; it starts with 0."""
     for state in (State.ALIVE, State.SUSPECT, State.DEAD, State.LEFT):
         core = newcomer("n1")
@@ -96,7 +96,7 @@ def test_a_restart_at_the_same_address_outbids_its_earlier_life() -> None:
         assert core.awareness == 0
 
 
-def test_a_restart_at_another_address_asks_the_old_one_and_takes_over_when_it_is_silent() -> None:
+def test_a_restart_at_a_new_address_takes_over_if_the_old_one_is_silent() -> None:
     core = newcomer("n1")
     before = row("n1", State.ALIVE, 7, instance=555, address=address_of("n77"))
     effects = core.handle(0.0, table_of(before, row("n2"), source="n2"), address_of("n2"))
@@ -105,7 +105,7 @@ def test_a_restart_at_another_address_asks_the_old_one_and_takes_over_when_it_is
     later = [e for _, e in run_until(core, 0.99)]
     assert not core.established
     assert len(sent(later, Ping)) == 3, "one lost datagram decides nothing"
-    assert len(asked(effects + later, StreamPing)) == 1
+    assert len(stream_requests(effects + later, StreamPing)) == 1
     effects = core.on_tick(1.0)
     assert Established in kinds(effects)
     assert (core.me.incarnation, core.me.address) == (8, address_of("n1"))
@@ -123,7 +123,7 @@ def test_a_newcomer_whose_id_is_in_use_does_not_start() -> None:
     assert run_until(core, 10.0) == []
 
 
-def test_the_one_that_was_there_first_reports_both_addresses_and_goes_on() -> None:
+def test_the_established_member_reports_an_id_conflict_and_keeps_running() -> None:
     core = membership(("n2",))
     ping = Ping(9, node("n1"), 555, node("n1"))
     effects = core.handle(1.0, ping, address_of("n77"))
@@ -165,7 +165,7 @@ def test_an_echo_of_ourselves_is_no_conflict() -> None:
     )
 
 
-def test_a_dead_claim_about_an_earlier_life_is_outbid_while_joining() -> None:
+def test_a_death_claim_about_an_old_incarnation_is_refuted_while_joining() -> None:
     core = newcomer("n1")
     core.handle(0.0, Dead(node("n2"), node("n1"), 7), address_of("n2"))
     assert core.me.incarnation == 8
@@ -173,7 +173,7 @@ def test_a_dead_claim_about_an_earlier_life_is_outbid_while_joining() -> None:
 
 
 @pytest.mark.parametrize("state", [State.ALIVE, State.SUSPECT])
-def test_rows_of_a_table_bring_strangers_with_their_state(state: State) -> None:
+def test_unknown_members_in_a_table_are_added_with_their_state(state: State) -> None:
     core = newcomer("n1")
     core.handle(0.0, table_of(row("n3", state, 4, version=2), source="n2"), address_of("n2"))
     held = core.get("n3")
@@ -181,7 +181,7 @@ def test_rows_of_a_table_bring_strangers_with_their_state(state: State) -> None:
     core.check_invariants()
 
 
-def test_asks_are_answered_before_we_are_established() -> None:
+def test_pings_are_acknowledged_before_the_join_completes() -> None:
     core = newcomer("n1")
     effects = core.handle(0.0, StreamPing(3, node("n2"), 1, node("n1")))
     assert [e.response.seq for e in effects if isinstance(e, SendStreamResponse)] == [3]

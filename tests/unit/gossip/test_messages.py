@@ -80,7 +80,7 @@ def test_a_table_comes_back_with_its_ages() -> None:
     assert back.snapshot.ages["n3"] == 12.0
 
 
-def test_unknown_messages_are_skipped_and_counted_and_the_others_count() -> None:
+def test_unknown_messages_are_skipped_and_counted_and_the_rest_are_decoded() -> None:
     """Rolling upgrades: a newer member may say more than we know."""
     plain = encode([[99, "new"], [3, 1, "a"], [200]])
     assert decode_datagram(plain) == ([Nack(1, node("a"))], 2)
@@ -144,7 +144,7 @@ def test_a_table_cannot_claim_a_description_newer_than_its_incarnation() -> None
     assert [(r.incarnation, r.version) for r in heard.snapshot] == [(1, 1)]
 
 
-def test_metadata_comes_back_equal_and_none_is_the_defaults() -> None:
+def test_metadata_round_trips_and_empty_bytes_give_the_defaults() -> None:
     meta = NodeMeta(
         version="1.2.3",
         roles=("voter", "worker"),
@@ -159,11 +159,11 @@ def test_metadata_comes_back_equal_and_none_is_the_defaults() -> None:
 
 
 def test_metadata_below_at_and_above_the_bound() -> None:
-    room = META_BYTES_MAX - len(encode_meta(NodeMeta(api_address="x" * 256)))
-    assert len(encode_meta(NodeMeta(api_address="x" * (256 + room - 1)))) == META_BYTES_MAX - 1
-    assert len(encode_meta(NodeMeta(api_address="x" * (256 + room)))) == META_BYTES_MAX
+    spare_bytes = META_BYTES_MAX - len(encode_meta(NodeMeta(api_address="x" * 256)))
+    assert len(encode_meta(NodeMeta(api_address="x" * (256 + spare_bytes - 1)))) == META_BYTES_MAX - 1
+    assert len(encode_meta(NodeMeta(api_address="x" * (256 + spare_bytes)))) == META_BYTES_MAX
     with pytest.raises(MetaTooLarge):
-        encode_meta(NodeMeta(api_address="x" * (256 + room + 1)))
+        encode_meta(NodeMeta(api_address="x" * (256 + spare_bytes + 1)))
 
 
 def test_metadata_of_a_newer_version_is_read_and_nonsense_is_refused() -> None:

@@ -29,12 +29,12 @@ def test_seeds_are_hosts_with_or_without_ports(text: str, parsed: tuple[str, int
 @pytest.mark.parametrize(
     "text", ["", ":1", "host:0", "host:65536", "host:x", "[::1", "[::1]1", "[]:1", "host:²"]
 )
-def test_what_is_no_seed_is_refused(text: str) -> None:
+def test_an_invalid_seed_is_rejected(text: str) -> None:
     with pytest.raises(SettingsInvalid):
         parse_seed(text, 7946)
 
 
-def test_backoff_doubles_up_to_a_bound_and_half_of_it_is_chance() -> None:
+def test_backoff_doubles_up_to_a_limit_with_half_of_it_jittered() -> None:
     rng = random.Random(1)
     for attempt, ceiling in ((1, 0.25), (2, 0.5), (3, 1.0), (5, 4.0), (6, 5.0), (1_000, 5.0)):
         delays = [retry_delay_s(attempt, rng) for _ in range(200)]

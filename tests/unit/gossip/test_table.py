@@ -37,7 +37,7 @@ def test_a_claim_wins_by_incarnation_then_by_state(held: State, claimed: State, 
     assert supersedes(row("n2", held, 5), claimed, i) == ((i, claimed) > (5, held))
 
 
-def test_of_an_unknown_member_all_counts_but_an_accusation() -> None:
+def test_every_claim_except_suspect_is_accepted_for_an_unknown_member() -> None:
     assert [supersedes(None, claimed, 3) for claimed in (A, S, D, L)] == [True, False, True, True]
 
 
@@ -62,7 +62,7 @@ def test_the_diagram_shows_every_transition_that_can_happen() -> None:
     assert "    alive --> suspect : suspect(i), i ≥ j / suspected" in lines
 
 
-def test_the_documented_diagram_is_the_tables() -> None:
+def test_the_documented_diagram_matches_the_transition_table() -> None:
     text = (Path(__file__).parents[3] / "docs" / "gossip.md").read_text(encoding="utf-8")
     assert diagram() in text, "replace it with what gossip.table.diagram() returns"
 

@@ -45,7 +45,7 @@ def query_of(request: OperationRequest) -> dict[str, str]:
 
 
 @dataclass
-class Ran:
+class JobResult:
     """`asks`: what was wanted of the node, level by level."""
 
     ending: Any = None
@@ -70,13 +70,13 @@ def run(
     variables: Any = None,
     clock: Callable[[], float] = lambda: 0.0,
     **job: Any,
-) -> Ran:
+) -> JobResult:
     given = GraphqlJob(text=text, variables=json.dumps(variables).encode(), request_id="r1", **job)
-    talk, ran, replies = run_job(documents(), given, clock), Ran(), None
+    talk, ran, replies = run_job(documents(), given, clock), JobResult(), None
     while not isinstance(ran.ending, JobDone | SubscriptionSpec):
         try:
             ran.asks.append(ask := talk.send(replies))
-            replies = [reply_of((node or made_up)(request)) for request in ask.requests]
+            replies = [reply_of((node or sample_response)(request)) for request in ask.requests]
         except StopIteration as end:
             ran.ending = end.value
     return ran
@@ -98,7 +98,7 @@ def _answers() -> dict[str, Any]:
     return found
 
 
-def made_up(request: OperationRequest, *, faults: float = 0.0) -> Any:
+def sample_response(request: OperationRequest, *, faults: float = 0.0) -> Any:
     """An answer as the OpenAPI document describes it, the same for the same thing. `faults`: so many are problems, and
     so many of the values in the others are missing."""
     rng = random.Random(repr((request.operation, request.path, request.query)))

@@ -25,7 +25,7 @@ from node.features.graphql.resolver.failures import GraphqlFailure
 from node.features.graphql.resolver.fields import TYPE, ResolverContext
 from node.features.graphql.resolver.messages import ChangeBatch, OperationReply, OperationRequest
 from tests.transcripts import transcribed
-from tests.unit.graphql.rig import documents, made_up, problem, query_of, reply_of, run
+from tests.unit.graphql.rig import documents, problem, query_of, reply_of, run, sample_response
 from tests.unit.graphql.schema_file import schema
 
 SEEDS = 5000 if os.environ.get("THAIYYAL_SOAK") else 100
@@ -33,11 +33,11 @@ PAGE = """{ changesCursor executions(first: 20, status: FAILED) { edges { node {
     id workflow { id } error { code message } steps { id attempt logs(last: 5) { text } } } } } }"""
 
 
-def of_executions(count: int):
+def node_with_executions(count: int):
     """A node with so many, of two workflows."""
 
     def node(request: OperationRequest):
-        answer = made_up(request)
+        answer = sample_response(request)
         if request.operation == "listExecutions":
             answer["executions"] = [{**answer["executions"][0], "id": f"x{at}"} for at in range(count)]
         if request.operation == "getExecution":
@@ -47,19 +47,19 @@ def of_executions(count: int):
     return node
 
 
-def test_a_level_is_one_ask_however_many_objects_it_has_and_nothing_is_asked_twice() -> None:
-    ran = run(PAGE, of_executions(20))
+def test_each_level_is_one_batch_without_duplicate_requests() -> None:
+    ran = run(PAGE, node_with_executions(20))
     assert ran.levels[:3] == [["getChangesCursor"], ["listExecutions"], ["getExecution"] * 20]
     assert [sorted(level) for level in ran.levels[3:]] == [["getLogs"] * 20 + ["getWorkflow"] * 2]
 
 
-def test_the_cursor_is_taken_before_anything_else_wherever_it_stands() -> None:
+def test_the_changes_cursor_is_read_first_regardless_of_its_position() -> None:
     ran = run("{ whoAmI { role } cluster { term } changesCursor }")
     assert ran.levels == [["getChangesCursor"], ["whoAmI", "getCluster"]]
     assert list(ran.data) == ["whoAmI", "cluster", "changesCursor"]
 
 
-def test_what_a_list_has_is_not_read_again() -> None:
+def test_fields_that_a_list_provides_are_not_fetched_again() -> None:
     assert run("{ executions { nodes { id status errorMessage tags { name } } } }").levels == [
         ["listExecutions"]
     ]
@@ -75,16 +75,20 @@ def test_what_a_list_has_is_not_read_again() -> None:
         ("inputs usage { calls }", {"steps": "1", "inputs": "1"}, False),
     ],
 )
-def test_steps_are_read_and_marked_values_opened_only_where_they_are_selected(
+def test_steps_are_read_and_classified_values_decrypted_only_if_selected(
     selection, query, wants_masks
 ) -> None:
     [[request]] = [ask.requests for ask in run(f'{{ execution(id: "x") {{ {selection} }} }}').asks]
     assert (query_of(request), request.wants_masks) == (query, wants_masks)
 
 
-def test_a_forbidden_field_is_null_and_the_rest_stands() -> None:
+def test_a_forbidden_field_is_null_and_the_rest_is_returned() -> None:
     def node(request: OperationRequest):
-        return problem(403, "forbidden") if request.operation == "getWorkflow" else of_executions(1)(request)
+        return (
+            problem(403, "forbidden")
+            if request.operation == "getWorkflow"
+            else node_with_executions(1)(request)
+        )
 
     ran = run("{ executions { nodes { id\n  workflow { id } } } }", node)
     assert ran.data == {"executions": {"nodes": [{"id": "x0", "workflow": None}]}}
@@ -98,10 +102,12 @@ def test_a_forbidden_field_is_null_and_the_rest_stands() -> None:
     ]
 
 
-def test_of_a_line_that_cannot_be_read_whole_what_the_list_had_stands() -> None:
+def test_list_fields_are_returned_even_if_the_details_of_an_item_fail() -> None:
     def node(request: OperationRequest):
         return (
-            problem(404, "not_found") if request.operation == "getExecution" else of_executions(150)(request)
+            problem(404, "not_found")
+            if request.operation == "getExecution"
+            else node_with_executions(150)(request)
         )
 
     ran = run("{ executions(first: 150) { nodes { id finalOutput } } }", node)
@@ -112,18 +118,20 @@ def test_of_a_line_that_cannot_be_read_whole_what_the_list_had_stands() -> None:
     ]
 
 
-def test_mutations_run_one_after_the_other_each_with_all_below_it_and_go_on_after_one_that_fails() -> None:
+def test_mutations_run_serially_with_their_selections_and_continue_after_a_failure() -> None:
     def node(request: OperationRequest):
-        return problem(404, "not_found") if request.operation == "deleteWorkflow" else made_up(request)
+        return (
+            problem(404, "not_found") if request.operation == "deleteWorkflow" else sample_response(request)
+        )
 
     ran = run(
         """mutation { a: cancelExecution(id: "x") { why { text } } __typename b: deleteWorkflow(id: "w")
         c: cancelExecution(id: "x") { why { text } } }""",
         node,
     )
-    asked = [(each.operation, each.mutation) for ask in ran.asks for each in ask.requests]
+    parameters = [(each.operation, each.mutation) for ask in ran.asks for each in ask.requests]
     why = ("explainExecution", -1)
-    assert asked == [("cancelExecution", 0), why, ("deleteWorkflow", 1), ("cancelExecution", 2), why]
+    assert parameters == [("cancelExecution", 0), why, ("deleteWorkflow", 1), ("cancelExecution", 2), why]
     assert [ask.timeout_s for ask in ran.asks] == [None, 10.0, None, None, 10.0]
     assert (ran.data["b"], [each["path"] for each in ran.errors]) == (None, [["b"]])
 
@@ -150,7 +158,7 @@ def test_arguments_become_path_query_and_body() -> None:
     assert (json.loads(value.body), value.has_key) == ({"value": None, "key": "once"}, True)
 
 
-def test_null_is_sent_where_it_takes_away_what_would_else_stay() -> None:
+def test_an_explicit_null_is_sent_where_it_clears_a_value() -> None:
     text = """mutation($unset: Long, $none: Float) {
         setQuota(tenant: "shop", share: $none, millicpuMax: null, memoryBytesMax: $unset) { tenant }
         putBudget(id: "shop:day", amount: null, then: null, warn: null, exceptPriority: 9) { id } }"""
@@ -159,7 +167,7 @@ def test_null_is_sent_where_it_takes_away_what_would_else_stay() -> None:
     assert budget == {"warn": None, "except_priority": 9}
 
 
-def test_a_tag_that_is_given_twice_is_refused_and_takes_no_other_mutations_key() -> None:
+def test_a_duplicate_tag_is_rejected_without_shifting_the_keys_of_other_mutations() -> None:
     twice = '[{name: "a", value: "1"}, {name: "a", value: "2"}]'
     ran = run(
         f'mutation {{ a: startExecution(tags: {twice}) {{ id }} b: startExecution(workflowId: "w") {{ id }} }}'
@@ -168,18 +176,20 @@ def test_a_tag_that_is_given_twice_is_refused_and_takes_no_other_mutations_key()
     assert ran.errors[0]["extensions"]["code"] == "invalid_value"
 
 
-def test_a_query_has_as_much_more_time_as_it_asks_to_wait() -> None:
+def test_a_requested_wait_extends_the_query_timeout() -> None:
     [ask] = run('{ execution(id: "x", waitS: 30) { id } }').asks
     assert (ask.timeout_s, ask.requests[0].query) == (40.0, "wait_s=30")
 
 
-def test_half_a_character_in_a_kept_workflow_spoils_no_answer() -> None:
-    body = json.dumps({**made_up(OperationRequest("getWorkflow")), "workflow": {"name": "\ud83d!"}}).encode()
+def test_a_lone_surrogate_in_a_stored_workflow_does_not_break_the_response() -> None:
+    body = json.dumps(
+        {**sample_response(OperationRequest("getWorkflow")), "workflow": {"name": "\ud83d!"}}
+    ).encode()
     ran = run('{ workflow(id: "w") { definition } }', lambda _: OperationReply(200, body))
     assert ran.data == {"workflow": {"definition": {"name": "?!"}}}
 
 
-def test_what_looks_like_a_hidden_execution_is_not_there_also_for_who_may_read_no_such_workflow() -> None:
+def test_an_unknown_execution_id_gives_no_error_even_if_workflows_are_forbidden() -> None:
     def node(request: OperationRequest):
         return problem(404, "not_found") if request.operation == "getExecution" else problem(403, "forbidden")
 
@@ -192,9 +202,14 @@ def test_what_looks_like_a_hidden_execution_is_not_there_also_for_who_may_read_n
 
 def sparse(request: OperationRequest):
     """Of 1,000 every hundredth matches, and a page looks through 70."""
-    asked = query_of(request)
-    begin, line = int(asked.get("cursor", 0)), made_up(OperationRequest("listExecutions"))["executions"][0]
-    found = [at for at in range(begin + 1, min(begin + 70, 1000) + 1) if at % 100 == 0][: int(asked["limit"])]
+    parameters = query_of(request)
+    begin, line = (
+        int(parameters.get("cursor", 0)),
+        sample_response(OperationRequest("listExecutions"))["executions"][0],
+    )
+    found = [at for at in range(begin + 1, min(begin + 70, 1000) + 1) if at % 100 == 0][
+        : int(parameters["limit"])
+    ]
     lines = [{**line, "id": f"x{at}", "cursor": str(at)} for at in found]
     return {"executions": lines, "cursor": str(begin + 70) if begin + 70 < 1000 else None}
 
@@ -207,7 +222,7 @@ def test_a_list_reads_on_over_short_and_empty_pages_until_it_is_full() -> None:
     assert found == {"nodes": [{"id": f"x{at}00"} for at in range(1, 5)], "pageInfo": {"hasNextPage": True}}
 
 
-def test_a_list_whose_time_is_half_over_says_where_to_go_on() -> None:
+def test_a_list_returns_a_cursor_after_half_of_its_time_limit() -> None:
     ids, after = [], None
     for _ in range(100):
         clock = partial(next, iter(range(0, 1000, 2)))
@@ -220,7 +235,7 @@ def test_a_list_whose_time_is_half_over_says_where_to_go_on() -> None:
     assert ids == [f"x{at}00" for at in range(1, 11)]
 
 
-def test_a_cursor_that_is_none_is_refused() -> None:
+def test_an_invalid_cursor_is_rejected() -> None:
     ran = run(LIST % "nodes { id }", sparse, {"after": "ö"})
     assert (ran.asks, ran.errors[0]["extensions"]["code"]) == ([], "invalid_value")
 
@@ -247,11 +262,11 @@ def test_subscriptions_that_differ_in_their_cursor_or_their_spelling_alone_are_e
     assert len({usual, *others}) == 6
 
 
-def test_a_thing_that_cannot_be_read_makes_the_message_say_missed_and_one_that_is_gone_does_not() -> None:
+def test_an_unreadable_item_sets_missed_and_a_deleted_one_does_not() -> None:
     def node(request: OperationRequest):
         return {"a": problem(404, "not_found"), "b": problem(503, "key_missing")}.get(
             request.path[0]
-        ) or made_up(request)
+        ) or sample_response(request)
 
     text = "subscription { changes { missed executions { id } } }"
     gone = run(text, node, news=ChangeBatch("c", executions=["a", "x"]))
@@ -261,19 +276,19 @@ def test_a_thing_that_cannot_be_read_makes_the_message_say_missed_and_one_that_i
     assert [each["extensions"]["code"] for each in unread.errors] == ["key_missing"]
 
 
-def test_who_has_not_selected_missed_is_told_by_an_error() -> None:
+def test_missed_changes_are_an_error_if_missed_is_not_selected() -> None:
     ran = run("subscription { changes { cursor } }", news=ChangeBatch("c", missed=True))
     assert [each["extensions"]["code"] for each in ran.errors] == ["missed"]
 
 
-def test_queues_are_news_only_when_what_is_selected_of_them_differs() -> None:
-    def told(waiting: int, slots: int, seen: dict):
+def test_queues_are_sent_only_when_their_selected_fields_change() -> None:
+    def run_with_queue(waiting: int, slots: int, seen: dict):
         answer = {"queues": [{"name": "q", "waiting": waiting, "slots": slots}]}
         text = "subscription { changes { queues { waiting } } }"
         return run(text, lambda _: answer, news=ChangeBatch("c", looks=["queues"], seen=seen))
 
-    first = told(1, 1, {})
-    same, other = told(1, 2, first.ending.seen), told(2, 1, first.ending.seen)
+    first = run_with_queue(1, 1, {})
+    same, other = run_with_queue(1, 2, first.ending.seen), run_with_queue(2, 1, first.ending.seen)
     assert (same.ending.has_news, same.data["changes"]) == (False, {"queues": None})
     assert (other.ending.has_news, other.data["changes"]) == (True, {"queues": [{"waiting": 2}]})
 
@@ -282,7 +297,7 @@ def test_queues_are_news_only_when_what_is_selected_of_them_differs() -> None:
 
 
 @cache
-def askable(kind: GraphQLObjectType) -> list[str]:
+def selectable_fields(kind: GraphQLObjectType) -> list[str]:
     """Fields whose required arguments are texts."""
     return [
         name
@@ -301,7 +316,7 @@ def selection(kind, rng: random.Random, depth: int, fragments: list[str]) -> str
             + " }"
         )
     parts = ["__typename"]
-    known = askable(kind)
+    known = selectable_fields(kind)
     objects = [name for name in known if is_composite_type(get_named_type(kind.fields[name].type))]
     chosen = rng.choices(known, k=3) + (rng.choices(objects, k=1) if objects else [])
     if kind is schema().query_type:
@@ -381,13 +396,13 @@ def by_graphql_core(text: str, variables: dict, node):
 
 
 @pytest.mark.slow
-def test_answers_and_nulls_are_those_of_graphql_core() -> None:
+def test_results_and_nulls_match_graphql_core() -> None:
     compared = with_errors = 0
     for seed in range(SEEDS):
         rng, fragments = random.Random(seed), []
         body = selection(schema().query_type, rng, 1, fragments)
         text = f"query($yes: Boolean!) {{ __typename @skip(if: $yes) ... {body} }} {' '.join(fragments)}"
-        variables, node = {"yes": seed % 2 == 0}, partial(made_up, faults=0.04)
+        variables, node = {"yes": seed % 2 == 0}, partial(sample_response, faults=0.04)
         ours = run(text, node, variables)
         if not ours.ending.results[0].data:
             assert ours.errors[0]["extensions"]["code"] == "too_large", seed

@@ -27,9 +27,7 @@ def touching(*ids: str):
     st.integers(50, 2000),
     st.integers(1, 500),
 )
-def test_behind_a_cursor_comes_every_change_or_the_word_that_the_ring_is_too_short(
-    entries, ring, piece
-) -> None:
+def test_a_read_returns_every_change_after_the_cursor_or_reports_a_gap(entries, ring, piece) -> None:
     feed = ChangeFeed(since=0, bytes_max=ring)
     for index, batches in enumerate(entries, start=1):
         for ids in batches:
@@ -52,7 +50,7 @@ def test_behind_a_cursor_comes_every_change_or_the_word_that_the_ring_is_too_sho
         ]
 
 
-def test_a_ring_that_is_not_full_forgets_nothing_and_keeps_nothing_of_entries_that_change_nothing() -> None:
+def test_a_ring_with_space_retains_all_changes_and_skips_empty_entries() -> None:
     feed = ChangeFeed(since=7)
     feed.record(8, no_effects())
     assert feed.bytes == 0
@@ -60,21 +58,21 @@ def test_a_ring_that_is_not_full_forgets_nothing_and_keeps_nothing_of_entries_th
     assert (feed.since, feed.piece(6, 9, 100), len(feed.piece(7, 9, 100).batches)) == (7, None, 1)
 
 
-def test_a_cursor_is_good_in_its_own_cluster_alone() -> None:
+def test_a_cursor_is_valid_only_in_its_own_cluster() -> None:
     cursor = cursor_of("one", 1 << 40)
     assert (index_of("one", cursor), index_of("restored", cursor)) == (1 << 40, None)
 
 
 @settings(max_examples=100, deadline=None)
 @given(st.text())
-def test_any_other_text_is_refused_or_of_no_log(text: str) -> None:
+def test_arbitrary_text_is_never_a_valid_cursor(text: str) -> None:
     try:
         assert index_of("one", text) is None
     except ApiError as error:
         assert error.api_code == "invalid_value"  # noqa: PT017
 
 
-def test_a_node_knows_whom_a_change_may_concern_and_says_so_of_all_where_it_does_not() -> None:
+def test_a_watch_filters_changes_by_scope_and_assumes_a_change_if_unsure() -> None:
     watch, kinds = ChangeTracker(), ("executions",)
     watch.update(ChangeSummary(10))
     watch.update(ChangeSummary(12, [("executions", "t", "w")]))

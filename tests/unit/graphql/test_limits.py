@@ -53,7 +53,7 @@ def costing(cost: int) -> str:
         ("cost_max", 10_000, costing),
     ],
 )
-def test_a_document_at_a_limit_runs_and_one_over_it_asks_nothing(limit, bound, document) -> None:
+def test_a_document_at_a_limit_runs_and_one_over_it_sends_no_request(limit, bound, document) -> None:
     at, over = run(document(bound)), run(document(bound + 1))
     assert at.asks
     assert not at.errors
@@ -79,7 +79,7 @@ def test_a_document_at_a_limit_runs_and_one_over_it_asks_nothing(limit, bound, d
         ("nodes { steps @skip(if: true) { id } }", 20),
     ],
 )
-def test_the_cost_is_the_first_of_lists_in_lists_multiplied(selection: str, cost: int) -> None:
+def test_the_cost_multiplies_the_page_sizes_of_nested_lists(selection: str, cost: int) -> None:
     head = "query($few: Int)" if "$few" in selection else ""
     ran = run(f"{head} {{ executions(first: 20) {{ {selection} }} }}", variables={"few": 2})
     assert ran.ending.results[0].cost == cost
@@ -107,12 +107,12 @@ def test_a_variable_cannot_bring_the_cost_over_its_limit_or_below_zero() -> None
         ),
     ],
 )
-def test_a_query_has_few_things_computed_from_recordings(text: str) -> None:
+def test_fields_computed_from_recordings_are_limited_by_cost(text: str) -> None:
     ran = run(text)
     assert (ran.errors[0]["extensions"]["limit"], ran.asks) == ("cost_max", [])
 
 
-def test_a_list_of_nothing_makes_nothing_below_it_free() -> None:
+def test_a_page_size_of_zero_does_not_make_nested_fields_free() -> None:
     ran = run("{ executions(first: 0) { nodes { events(first: 20000) { nodes { seq } } } } }")
     assert ran.errors[0]["extensions"]["limit"] == "cost_max"
 
@@ -123,7 +123,7 @@ def test_aliases_count_as_often_as_their_fragment_is_used() -> None:
     assert ran.errors[0]["extensions"]["found"] == 32
 
 
-def test_fragments_that_multiply_are_given_up_at_once() -> None:
+def test_exponentially_expanding_fragments_are_rejected_early() -> None:
     uses = "parent {{ ...F{0} }} origin {{ ...F{0} }} children {{ ...F{0} }}"
     fragments = " ".join(f"fragment F{at} on Execution {{ {uses.format(at + 1)} }}" for at in range(40))
     ran = run(f'{{ execution(id: "x") {{ ...F0 }} }} {fragments} fragment F40 on Execution {{ id }}')
@@ -139,7 +139,7 @@ def test_fragments_that_multiply_are_given_up_at_once() -> None:
     ],
     ids=["values", "fields", "fragments"],
 )
-def test_what_is_nested_far_deeper_is_refused_as_too_deep(text: str) -> None:
+def test_extreme_nesting_is_rejected_as_too_deep(text: str) -> None:
     assert run(text).errors[0]["extensions"]["limit"] == "depth_max"
 
 
@@ -162,7 +162,7 @@ def test_a_big_variable_is_not_handed_on_to_the_node(limit: str, text: str, size
     assert (ran.asks, ran.errors[0]["extensions"]["limit"]) == ([], limit)
 
 
-def test_a_variable_may_have_all_that_a_body_may() -> None:
+def test_a_variable_may_be_as_large_as_a_request_body() -> None:
     assert run(
         "query($v: Value!) { validateWorkflow(workflow: $v) { valid } }", variables={"v": "x" * (10 << 20)}
     ).asks
@@ -175,14 +175,14 @@ def test_a_variable_counts_only_where_the_chosen_operation_uses_it() -> None:
     assert run(text, operation="Q3", variables={"v": "x" * 900_000}).asks
 
 
-def test_tools_may_ask_for_the_schema() -> None:
+def test_the_introspection_query_is_within_the_limits() -> None:
     ran = run(get_introspection_query(specified_by_url=True, input_value_deprecation=True))
     assert not ran.errors
     assert {"Execution", "Long", "Subscription"} <= {each["name"] for each in ran.data["__schema"]["types"]}
 
 
 @pytest.mark.parametrize("limit", ["values_max", "reads_max", "asked_bytes_max", "answer_bytes_max"])
-def test_an_answer_that_grows_over_a_limit_is_given_up(limit: str, monkeypatch) -> None:
+def test_a_response_that_exceeds_a_limit_is_aborted(limit: str, monkeypatch) -> None:
     monkeypatch.setattr(limits, limit, 1)
     ran = run("{ executions { nodes { id steps { id } } } }")
     assert ran.data is None
@@ -212,9 +212,7 @@ def test_an_answer_that_grows_over_a_limit_is_given_up(limit: str, monkeypatch) 
         ),
     ],
 )
-def test_what_is_wrong_with_a_document_is_named_and_nothing_runs(
-    text: str, variables, words: Transcribed
-) -> None:
+def test_an_invalid_document_is_explained_and_not_run(text: str, variables, words: Transcribed) -> None:
     ran = run(text, variables=variables)
     assert not ran.asks
     assert ran.errors[0]["message"] == words

@@ -27,15 +27,17 @@ def behind_after_five_minutes(things_max: int, per_s: int, *, fails_first: int, 
 
 @pytest.mark.parametrize("fails_first", range(TRIES_MAX))
 @pytest.mark.parametrize("things_max", [100, 2000])
-def test_who_has_had_a_bad_moment_catches_up_with_a_busy_cluster(things_max: int, fails_first: int) -> None:
+def test_a_subscriber_catches_up_with_a_busy_cluster_after_temporary_failures(
+    things_max: int, fails_first: int
+) -> None:
     assert behind_after_five_minutes(things_max, 200, fails_first=fails_first, fits=things_max) == 0
 
 
-def test_so_does_one_whose_big_messages_never_fit() -> None:
+def test_the_backlog_stays_small_even_if_large_messages_never_fit() -> None:
     assert behind_after_five_minutes(2000, 200, fails_first=3, fits=100) < 1000
 
 
-def test_the_last_try_has_next_to_nothing_but_never_nothing() -> None:
+def test_the_last_attempt_has_one_item_and_never_zero() -> None:
     portion = AdaptiveBatchSize()
     for failures in range(TRIES_MAX - 1):
         portion = portion.reduced(failures)

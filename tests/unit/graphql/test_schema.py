@@ -52,13 +52,13 @@ def resolved(given: dict) -> list[dict]:
     return [one for each in choices if each.get("type") != "null" for one in resolved(each)] or [given]
 
 
-def test_every_operation_has_its_field_or_its_reason() -> None:
+def test_every_operation_has_a_field_or_a_reason_for_its_exclusion() -> None:
     assert OPERATIONS.keys() == {route.name for route in routes()}
     assert {name for name in OPERATIONS if not fields_of(name)} == names.EXCLUDED_OPERATIONS.keys()
     assert all(len(reason) > 15 for reason in names.EXCLUDED_OPERATIONS.values())
 
 
-def test_what_has_a_field_is_no_file_and_no_upload() -> None:
+def test_downloads_and_uploads_have_no_field() -> None:
     """A new route of that kind would get a field by the rules, which could only fail."""
     for route in routes():
         if route.name not in names.EXCLUDED_OPERATIONS and route.name not in names.STREAMS:
@@ -67,7 +67,7 @@ def test_what_has_a_field_is_no_file_and_no_upload() -> None:
             assert not route.any_body or route.name == "sendEvents", route.name
 
 
-def test_nothing_that_changes_something_is_a_query() -> None:
+def test_no_query_changes_state() -> None:
     queries = list(schema().query_type.fields.values())
     for route in routes():
         if (
@@ -77,7 +77,7 @@ def test_nothing_that_changes_something_is_a_query() -> None:
             assert route.is_dry_run or route.permission_name.endswith(":read"), route.name
 
 
-def test_every_list_that_goes_on_by_a_cursor_is_a_connection() -> None:
+def test_every_cursor_paginated_list_is_a_connection() -> None:
     with_cursor = {
         name
         for name, (_, entry) in OPERATIONS.items()
@@ -102,7 +102,7 @@ def test_every_parameter_and_every_property_of_a_body_is_an_argument() -> None:
         assert wanted <= arguments, name
 
 
-def lacking(given: dict, kind, place: str, seen: set) -> list[str]:
+def missing_fields(given: dict, kind, place: str, seen: set) -> list[str]:
     """Properties of an answer for which this type has no field."""
     found = []
     for each in resolved(given):
@@ -112,29 +112,29 @@ def lacking(given: dict, kind, place: str, seen: set) -> list[str]:
         seen.add((id(each), named.name))
         if each.get("type") == "array":
             assert isinstance(get_nullable_type(kind), GraphQLList), place
-            found += lacking(each.get("items") or {}, get_nullable_type(kind).of_type, place, seen)
+            found += missing_fields(each.get("items") or {}, get_nullable_type(kind).of_type, place, seen)
         elif "properties" in each:
             kinds = getattr(named, "types", [named])
             [kind_of_it] = [
                 one for one in kinds if one is named or one.extensions["required"] == {*each["required"]}
             ]
-            found += lacking_of(each, kind_of_it, place, seen)
+            found += missing_object_fields(each, kind_of_it, place, seen)
         elif each.get("additionalProperties"):
-            found += lacking(each["additionalProperties"], named.fields["value"].type, place, seen)
+            found += missing_fields(each["additionalProperties"], named.fields["value"].type, place, seen)
     return found
 
 
-def lacking_of(given: dict, kind: GraphQLObjectType, place: str, seen: set) -> list[str]:
+def missing_object_fields(given: dict, kind: GraphQLObjectType, place: str, seen: set) -> list[str]:
     fields = {
         each.extensions["how"].prop: each for each in kind.fields.values() if not each.extensions["how"].read
     }
     found = [f"{place}.{prop}" for prop in given["properties"] if prop not in fields]
     for prop in given["properties"].keys() & fields.keys():
-        found += lacking(given["properties"][prop], fields[prop].type, f"{place}.{prop}", seen)
+        found += missing_fields(given["properties"][prop], fields[prop].type, f"{place}.{prop}", seen)
     return found
 
 
-def test_each_property_of_each_answer_has_its_counterpart() -> None:
+def test_every_response_property_has_a_field() -> None:
     found, seen = [], set()
     for name, (_, entry) in OPERATIONS.items():
         contents = [each.get("content", {}) for status, each in entry["responses"].items() if status < "300"]
@@ -149,26 +149,26 @@ def test_each_property_of_each_answer_has_its_counterpart() -> None:
                 continue  # each answer has a field of its own
             if name in PAGED:
                 paged = PAGED[name]
-                found += lacking(properties[paged.items], kind.fields["nodes"].type, name, seen)
+                found += missing_fields(properties[paged.items], kind.fields["nodes"].type, name, seen)
                 rest = {
                     prop: each for prop, each in properties.items() if prop not in (paged.items, paged.next)
                 }
-                found += lacking_of({"properties": rest}, kind, name, seen)
+                found += missing_object_fields({"properties": rest}, kind, name, seen)
             elif isinstance(kind, GraphQLList):
                 [items] = [each for prop, each in properties.items() if prop != "cursor"]
-                found += lacking(items, kind, name, seen)
+                found += missing_fields(items, kind, name, seen)
             else:
-                found += lacking(answer, kind, name, seen)
+                found += missing_fields(answer, kind, name, seen)
     assert found == ["listExecutions.cursor"]  # that of the edge
     assert len(seen) > 1000
 
 
-def test_the_file_is_what_the_code_makes() -> None:
+def test_the_schema_file_is_current() -> None:
     assert PATH.read_text() == print_sdl(schema()), "run: python -m tests.unit.graphql.schema_file"
     assert not validate_schema(schema())
 
 
-def test_what_takes_a_read_of_its_own_may_be_null_so_that_the_rest_of_an_answer_stands() -> None:
+def test_fields_that_need_their_own_request_are_nullable() -> None:
     never_null = {
         f"{kind.name}.{name}"
         for kind in schema().type_map.values()
@@ -196,7 +196,7 @@ def test_connections_are_as_relay_specifies_them() -> None:
     }
 
 
-def test_sizes_revisions_and_places_are_long() -> None:
+def test_sizes_revisions_and_positions_are_long() -> None:
     for place in (
         "Usage.bytesIn",
         "KeptValue.revision",
@@ -208,7 +208,7 @@ def test_sizes_revisions_and_places_are_long() -> None:
         assert str(schema().type_map[kind].fields[name].type) == "Long!"
 
 
-def breaks(released: GraphQLSchema, present: GraphQLSchema) -> list[str]:
+def breaking_changes(released: GraphQLSchema, present: GraphQLSchema) -> list[str]:
     """What a program of that release may meet, but for what the release has said would go."""
     going = set()
     for kind in released.type_map.values():
@@ -227,10 +227,10 @@ def breaks(released: GraphQLSchema, present: GraphQLSchema) -> list[str]:
     ]
 
 
-def test_no_program_of_the_last_release_breaks() -> None:
+def test_the_schema_is_compatible_with_the_last_release() -> None:
     [released] = (source_of(LAST_RELEASE) / "node").rglob("schema.graphql")
     text = released.read_text()
-    assert breaks(build_schema(text, assume_valid_sdl=True), schema()) == []
+    assert breaking_changes(build_schema(text, assume_valid_sdl=True), schema()) == []
 
 
 def changed(**parts: object) -> GraphQLSchema:
@@ -251,17 +251,17 @@ def changed(**parts: object) -> GraphQLSchema:
 
 
 def test_a_breaking_change_fails() -> None:
-    found = breaks(schema(), changed(waits_for=None, attempt={"type": "string"}, tag=None))
+    found = breaking_changes(schema(), changed(waits_for=None, attempt={"type": "string"}, tag=None))
     for place in ("Step.waitsFor", "Step.attempt", "Query.executions(tag:)"):
         assert any(place in each for each in found), found
 
 
-def test_what_was_deprecated_for_a_release_may_go() -> None:
+def test_a_deprecated_field_may_be_removed_in_the_next_release() -> None:
     going = {"type": "string", "deprecated": True}
-    assert breaks(changed(waits_for=going, tag=going), changed(waits_for=None, tag=None)) == []
+    assert breaking_changes(changed(waits_for=going, tag=going), changed(waits_for=None, tag=None)) == []
 
 
-def test_two_things_of_one_name_are_refused() -> None:
+def test_a_name_collision_is_rejected() -> None:
     document = copy.deepcopy(openapi())
     document["paths"]["/v1/more"] = {
         "get": {**document["paths"]["/v1/cluster"]["get"], "operationId": "listCluster"}

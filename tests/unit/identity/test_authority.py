@@ -55,7 +55,7 @@ def test_a_request_for_a_certificate_authority_gets_a_node_certificate(authority
     assert certificate.extensions.get_extension_for_class(x509.KeyUsage).value.key_cert_sign is False
 
 
-def test_a_certificate_lives_as_long_as_asked_but_never_longer_than_its_authority(
+def test_a_certificate_has_the_requested_lifetime_but_never_outlives_its_ca(
     authority: CertificateAuthority,
 ):
     _, csr = make_key_and_csr("n7")
@@ -67,7 +67,7 @@ def test_a_certificate_lives_as_long_as_asked_but_never_longer_than_its_authorit
     assert read_certificate(authority.sign(csr, "n7", now=late)).not_valid_after_utc == end
 
 
-def test_a_certificate_holds_on_a_machine_whose_clock_is_hours_behind(authority: CertificateAuthority):
+def test_a_certificate_is_valid_on_a_machine_whose_clock_is_hours_slow(authority: CertificateAuthority):
     _, csr = make_key_and_csr("n7")
     behind = NOW - timedelta(hours=2)
     assert read_certificate(authority.sign(csr, "n7", now=NOW)).not_valid_before_utc < behind
@@ -80,7 +80,7 @@ def test_a_stored_authority_signs_for_the_same_cluster(authority: CertificateAut
     read_certificate(again.sign(csr, "n7")).verify_directly_issued_by(read_certificate(authority.ca_cert))
 
 
-def test_another_clusters_key_is_no_key_of_this_authority(authority: CertificateAuthority):
+def test_the_ca_key_of_another_cluster_is_rejected(authority: CertificateAuthority):
     other = CertificateAuthority.create("c2", now=NOW)
     with pytest.raises(AuthorityInvalid, check=transcribed()):
         CertificateAuthority.from_pem(authority.ca_cert, other.key_pem())
@@ -89,9 +89,7 @@ def test_another_clusters_key_is_no_key_of_this_authority(authority: Certificate
 @pytest.mark.parametrize(
     ("cert", "key"), [(b"", None), (None, b""), (b"x" * 20_000, None), (None, b"x" * 20_000)]
 )
-def test_an_unreadable_authority_is_said_to_be_so(
-    authority: CertificateAuthority, cert: bytes | None, key: bytes | None
-):
+def test_an_unreadable_ca_is_reported(authority: CertificateAuthority, cert: bytes | None, key: bytes | None):
     with pytest.raises(AuthorityInvalid, check=transcribed()):
         CertificateAuthority.from_pem(
             authority.ca_cert if cert is None else cert, authority.key_pem() if key is None else key
@@ -114,13 +112,13 @@ def test_requests_that_cannot_be_signed_are_refused(authority: CertificateAuthor
 
 
 @pytest.mark.parametrize("node_id", ["", " n1", "n1\n", "a/b", "../x", "ü", "x" * 65, ".", "-x"])
-def test_ids_that_no_certificate_should_carry_are_refused(authority: CertificateAuthority, node_id: str):
+def test_invalid_node_ids_are_rejected(authority: CertificateAuthority, node_id: str):
     _, csr = make_key_and_csr("n7")
     with pytest.raises(RequestInvalid, check=transcribed()):
         authority.sign(csr, node_id)
 
 
-def test_an_id_of_the_longest_length_is_taken():
+def test_an_id_of_the_maximum_length_is_accepted():
     assert check_node_id("x" * 64) == "x" * 64
 
 
@@ -141,7 +139,7 @@ def test_a_fingerprint_is_of_exactly_one_certificate(authority: CertificateAutho
         fingerprint(authority.ca_cert * 2)
 
 
-def test_nothing_that_is_printed_shows_the_key(authority: CertificateAuthority):
+def test_the_repr_does_not_show_the_key(authority: CertificateAuthority):
     assert "PRIVATE" in authority.key_pem().decode()
     assert "key" not in repr(authority).lower()
 
@@ -160,11 +158,11 @@ def test_nothing_that_is_printed_shows_the_key(authority: CertificateAuthority):
         ("worker", "t-0.t.apps.svc.cluster.local", ["t-0.t.apps.svc.cluster.local"]),
     ],
 )
-def test_a_pod_that_may_vote_is_certified_for_its_service_and_no_other_node_for_more_than_its_own_name(
+def test_only_voter_pods_get_the_service_name_in_their_certificate(
     authority: CertificateAuthority, role: NodeRole, host: str, names: list[str]
 ):
     _, csr = make_key_and_csr("n7")
     certificate = read_certificate(authority.sign(csr, "n7", role=role, hosts=[host], now=NOW))
-    told = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    assert told.get_values_for_type(x509.DNSName) == names
+    alt_names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    assert alt_names.get_values_for_type(x509.DNSName) == names
     assert not lacks_service_name(certificate)

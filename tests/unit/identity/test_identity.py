@@ -60,7 +60,7 @@ def test_a_new_directory_has_no_identity(tmp_path: Path):
     assert load_ca_key(tmp_path) is None
 
 
-def test_a_founded_cluster_is_found_again_as_it_was(tmp_path: Path):
+def test_the_identity_of_a_new_cluster_is_loaded_unchanged(tmp_path: Path):
     founded = bootstrap_cluster(tmp_path, node_id="n1")
     assert founded.node_id == "n1"
     assert len(founded.gossip_keys) == 1
@@ -82,7 +82,7 @@ def test_the_identity_of_another_node_is_not_taken_over(tmp_path: Path):
         bootstrap_cluster(tmp_path, node_id="n2")
 
 
-def test_an_id_that_no_certificate_can_carry_founds_nothing(tmp_path: Path):
+def test_an_invalid_node_id_creates_no_cluster(tmp_path: Path):
     with pytest.raises(RequestInvalid):
         bootstrap_cluster(tmp_path, node_id="a b")
     assert list(tmp_path.iterdir()) == []
@@ -127,7 +127,7 @@ def test_a_secret_file_that_others_can_read_is_warned_about(tmp_path: Path, capl
 
 
 @pytest.mark.parametrize(("days_left", "level"), [(9, None), (2, logging.WARNING), (-2, logging.WARNING)])
-def test_a_certificate_that_ends_soon_is_warned_about_and_still_loads(
+def test_a_certificate_that_expires_soon_loads_with_a_warning(
     cluster: Cluster, tmp_path: Path, caplog: pytest.LogCaptureFixture, days_left: int, level: int | None
 ):
     issued = datetime.now(UTC) - timedelta(days=20)
@@ -145,7 +145,7 @@ def test_no_repr_shows_a_secret(cluster: Cluster):
 
 @pytest.mark.parametrize("name", ["cluster.json", "ca.crt", "node.crt", "node.key", "gossip.keys"])
 @pytest.mark.parametrize("damage", ["missing", "empty", "garbage", "huge", "cut"])
-def test_a_damaged_file_is_named_and_the_way_out_is_told(
+def test_a_damaged_file_is_named_with_recovery_advice(
     cluster: Cluster, tmp_path: Path, name: str, damage: str
 ):
     shutil.copytree(cluster[0] / "security", tmp_path / "security")
@@ -181,7 +181,7 @@ def test_parts_of_different_identities_do_not_pass_as_one(cluster: Cluster, tmp_
             store_identity(tmp_path / "x", identity)
 
 
-def test_founding_that_is_killed_anywhere_is_done_anew_or_was_done(tmp_path: Path, monkeypatch):
+def test_cluster_creation_survives_a_crash_at_any_point(tmp_path: Path, monkeypatch):
     for step in range(100):
         directory = tmp_path / str(step)
         directory.mkdir()
@@ -252,7 +252,7 @@ def test_a_ca_key_of_another_cluster_is_not_stored(cluster: Cluster, tmp_path: P
     assert load_ca_key(tmp_path) is None
 
 
-def test_a_damaged_ca_key_is_said_to_be_so(cluster: Cluster, tmp_path: Path):
+def test_a_damaged_ca_key_is_reported(cluster: Cluster, tmp_path: Path):
     shutil.copytree(cluster[0] / "security", tmp_path / "security")
     (tmp_path / "security" / "ca.key").write_bytes(b"nonsense")
     with pytest.raises(IdentityDamaged, check=transcribed("ca.key")):
@@ -268,7 +268,7 @@ def test_the_file_format_is_the_documented_one(cluster: Cluster):
     assert (directory / "gossip.keys").read_bytes().count(b"\n") == 1
 
 
-def test_a_join_asks_with_the_same_key_each_time(tmp_path: Path):
+def test_join_attempts_reuse_the_same_key(tmp_path: Path):
     key, csr = pending_key(tmp_path, "n2")
     again, other_csr = pending_key(tmp_path, "n2")
     assert again == key
@@ -279,7 +279,7 @@ def test_a_join_asks_with_the_same_key_each_time(tmp_path: Path):
     assert pending_key(tmp_path, "n2")[0] != key
 
 
-def test_a_key_that_has_become_part_of_the_identity_is_pending_no_more(cluster: Cluster, tmp_path: Path):
+def test_a_pending_key_is_removed_once_the_identity_is_stored(cluster: Cluster, tmp_path: Path):
     pending_key(tmp_path, "n2")
     store_identity(tmp_path, member(cluster, "n2"))
     load_identity(tmp_path)

@@ -28,7 +28,7 @@ def test_the_text_can_be_copied_and_selected_as_one_word():
 
 
 @given(st.integers(min_value=5, max_value=len(TOKEN.text) - 1))
-def test_a_token_that_is_cut_off_is_never_taken_for_the_same(length: int):
+def test_a_truncated_token_never_equals_the_original(length: int):
     with contextlib.suppress(TokenInvalid):
         assert parse(TOKEN.text[:length]) != TOKEN
 
@@ -62,7 +62,7 @@ def test_the_refusal_says_what_is_wrong_and_never_the_secret(text: str, says: Tr
 
 
 @pytest.mark.parametrize(("length", "fits"), [(15, False), (16, True), (64, True), (65, False)])
-def test_a_secret_has_its_bounds(length: int, fits: bool):
+def test_the_length_of_a_secret_is_limited(length: int, fits: bool):
     if fits:
         assert len(JoinToken(bytes(32), bytes(length)).secret) == length
         return

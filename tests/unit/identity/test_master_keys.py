@@ -20,7 +20,7 @@ from tests.transcripts import Transcribed, transcribed
 A, B = b"a" * 32, b"b" * 32
 
 
-def test_a_name_opens_what_was_sealed_for_it_alone() -> None:
+def test_a_wrapped_value_decrypts_only_under_its_own_name() -> None:
     keys = MasterKeys([A])
     wrapped = keys.wrap("shop/secret/TOKEN", b"value", b"n" * 12)
     assert b"value" not in wrapped
@@ -29,7 +29,7 @@ def test_a_name_opens_what_was_sealed_for_it_alone() -> None:
         keys.unwrap("other/secret/TOKEN", wrapped)
 
 
-def test_after_a_rotation_the_old_key_opens_and_the_new_one_seals() -> None:
+def test_after_a_rotation_the_old_key_decrypts_and_the_new_one_encrypts() -> None:
     before = MasterKeys([A]).wrap("x", b"value", b"n" * 12)
     both = MasterKeys([B, A])
     assert both.unwrap("x", before) == b"value"
@@ -62,13 +62,13 @@ def test_a_file_a_variable_and_a_command_give_the_same(tmp_path: Path) -> None:
         ("\n!!", transcribed("line 2")),
     ],
 )
-def test_what_is_no_key_is_refused_without_being_shown(text: str, why: Transcribed) -> None:
+def test_an_invalid_key_is_rejected_without_being_shown(text: str, why: Transcribed) -> None:
     with pytest.raises(MasterKeyInvalid, check=why) as refused:
         parse_keys(text)
     assert "c2hvcnQ" not in str(refused.value)
 
 
-def test_trouble_of_a_source_is_named(tmp_path: Path) -> None:
+def test_a_failing_key_source_is_reported(tmp_path: Path) -> None:
     with pytest.raises(MasterKeyInvalid, check=transcribed("gone", "No such")):
         read_master_keys(file=tmp_path / "gone", command=None, environment={})
     command = f"{sys.executable} -c \"import sys; print('no access', file=sys.stderr); sys.exit(3)\""

@@ -13,7 +13,7 @@ from node.worker import task_protocol
 from node.worker.task_protocol import TaskPort
 from raft import messages as raft
 from tests.transcripts import transcribed
-from tests.unit.links.rig import End, mesh
+from tests.unit.peers.rig import End, mesh
 from tests.waiting import until
 
 VOTERS_ONLY = {
@@ -75,7 +75,7 @@ def test_every_kind_of_message_has_a_rule_for_every_role(role: NodeRole) -> None
     assert not may_send(role, "link.tomorrow")
 
 
-async def test_a_worker_gets_no_raft_link_however_often_it_asks() -> None:
+async def test_a_worker_never_gets_a_raft_connection() -> None:
     """Every message of raft comes by a raft link, so this is all of them."""
     assert raft.Message
     voter, worker = (
@@ -99,15 +99,15 @@ async def test_a_worker_gets_no_raft_link_however_often_it_asks() -> None:
         await voter.mesh.close()
 
 
-async def test_a_worker_is_not_answered_what_only_voters_may_ask_nor_what_has_no_rule(
+async def test_a_worker_cannot_call_voter_only_or_unlisted_methods(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     voter, worker = mesh("a", tls=True), mesh("w", tls=True, role="worker")
-    serving, asking = PeerRpc(voter), PeerRpc(worker)
-    asked: list[str] = []
+    serving, caller_rpc = PeerRpc(voter), PeerRpc(worker)
+    received: list[str] = []
 
     async def answer(caller: str, payload: bytes) -> bytes:
-        asked.append(caller)
+        received.append(caller)
         return b"here"
 
     for method in ("join.ca_key", "plan", "of.tomorrow"):
@@ -118,12 +118,12 @@ async def test_a_worker_is_not_answered_what_only_voters_may_ask_nor_what_has_no
         worker.set_address("a", f"127.0.0.1:{await voter.listen('127.0.0.1', 0)}")
         for method in ("join.ca_key", "of.tomorrow"):
             with pytest.raises(RequestInvalid, check=transcribed(method, "worker")) as refused:
-                await asking.call("a", method, b"", timeout_s=5)
+                await caller_rpc.call("a", method, b"", timeout_s=5)
             assert refused.value.detail_code == "role_forbidden"
-        assert asked == []
-        assert await asking.call("a", "plan", b"", timeout_s=5) == b"here"
+        assert received == []
+        assert await caller_rpc.call("a", "plan", b"", timeout_s=5) == b"here"
     finally:
-        await asking.close()
+        await caller_rpc.close()
         await serving.close()
         await worker.close()
         await voter.close()

@@ -23,7 +23,7 @@ COMMAND = StartCommand(
 )
 
 
-def standing(**changes: Any) -> NotReadyState:
+def node_status(**changes: Any) -> NotReadyState:
     known: dict[str, Any] = {
         "node_id": "n2",
         "data_dir": Path("/var/my data"),
@@ -34,8 +34,8 @@ def standing(**changes: Any) -> NotReadyState:
     return NotReadyState(**{**known, **changes})
 
 
-def test_a_removed_node_ends_and_says_how_its_machine_comes_in_again() -> None:
-    advice = advise(standing(removed=True, alone=True, silent={"n1": "a:7411"}, voters=2))
+def test_a_removed_node_exits_and_explains_how_to_rejoin() -> None:
+    advice = advise(node_status(removed=True, alone=True, silent={"n1": "a:7411"}, voters=2))
     assert advice.is_final
     assert advice.text == transcribed("n2")
     assert advice.commands == (
@@ -46,33 +46,33 @@ def test_a_removed_node_ends_and_says_how_its_machine_comes_in_again() -> None:
     assert str(advice).splitlines()[1:] == [f"    {command}" for command in advice.commands]
 
 
-def test_a_node_whose_cluster_is_another_one_everywhere_ends() -> None:
-    advice = advise(standing(foreign=["10.0.0.1:7411"], alone=True))
+def test_a_node_exits_if_all_its_peers_belong_to_another_cluster() -> None:
+    advice = advise(node_status(foreign=["10.0.0.1:7411"], alone=True))
     assert advice.is_final
     assert "10.0.0.1:7411" in advice.text
     assert len(advice.commands) == 3
     assert "--join 10.0.0.1:7411 " in advice.commands[-1]
 
 
-def test_a_removed_node_is_sent_to_a_member_that_answers() -> None:
+def test_a_removed_node_is_directed_to_a_reachable_member() -> None:
     """What it knows of earlier may be long gone."""
-    advice = advise(standing(removed=True, places=["gone:7411", "b:7411"], refused_at=["b:7411"]))
+    advice = advise(node_status(removed=True, places=["gone:7411", "b:7411"], refused_at=["b:7411"]))
     assert "--join b:7411 " in advice.commands[-1]
 
 
-def test_a_node_that_found_its_own_cluster_goes_on_though_another_one_has_an_address_of_earlier() -> None:
-    advice = advise(standing(foreign=["10.0.0.1:7411"], silent={"v0": "b:7411", "v1": "c:7411"}, voters=3))
+def test_a_node_that_found_its_cluster_ignores_another_cluster_at_an_old_address() -> None:
+    advice = advise(node_status(foreign=["10.0.0.1:7411"], silent={"v0": "b:7411", "v1": "c:7411"}, voters=3))
     assert (advice.topic, advice.is_final) == ("voters", False)
 
 
 @pytest.mark.parametrize("is_spread", [False, True])
-def test_with_regions_a_recovery_is_named_with_a_warning_of_a_second_cluster(is_spread: bool) -> None:
-    advice = advise(standing(silent={"v0": "b:7411", "v1": "c:7411"}, voters=3, is_spread=is_spread))
+def test_recovery_advice_warns_of_a_second_cluster_when_there_are_regions(is_spread: bool) -> None:
+    advice = advise(node_status(silent={"v0": "b:7411", "v1": "c:7411"}, voters=3, is_spread=is_spread))
     assert (MAY_BE_CUT_OFF in advice.text) == is_spread
 
 
-def test_a_node_that_finds_nobody_goes_on_and_says_where_it_looks() -> None:
-    advice = advise(standing(alone=True, last_error="a:7411: Connection refused"))
+def test_a_node_without_peers_continues_and_lists_the_addresses_it_tries() -> None:
+    advice = advise(node_status(alone=True, last_error="a:7411: Connection refused"))
     assert not advice.is_final
     assert advice.text == transcribed("a:7411, b:7411", "a:7411", "Connection")
     again = "thaiyyal-node start --data-dir '/var/my data' --allow-http --join HOST:7411"
@@ -80,17 +80,17 @@ def test_a_node_that_finds_nobody_goes_on_and_says_where_it_looks() -> None:
 
 
 @pytest.mark.parametrize(("api", "option"), [("", ""), ("127.0.0.1:7420", " --node 127.0.0.1:7420")])
-def test_a_command_that_asks_this_node_finds_it(api: str, option: str) -> None:
-    assert advise(standing(api=api)).commands == (f"thaiyyal-node members{option}",)
+def test_a_suggested_command_targets_this_node(api: str, option: str) -> None:
+    assert advise(node_status(api=api)).commands == (f"thaiyyal-node members{option}",)
 
 
 @pytest.mark.parametrize(
     ("silent", "voters", "about"),
     [(1, 2, "voters"), (1, 3, "leader"), (2, 3, "voters"), (2, 5, "leader"), (0, 0, "leader")],
 )
-def test_missing_voters_are_named_when_they_are_what_is_missing(silent: int, voters: int, about: str) -> None:
+def test_missing_voters_are_named_when_they_prevent_a_quorum(silent: int, voters: int, about: str) -> None:
     gone = {f"v{number}": f"host{number}:7411" for number in range(silent)}
-    advice = advise(standing(silent=gone, voters=voters))
+    advice = advise(node_status(silent=gone, voters=voters))
     assert (advice.topic, advice.is_final) == (about, False)
     if about == "voters":
         assert "v0 at host0:7411" in advice.text
@@ -115,7 +115,7 @@ def test_a_refused_join_ends_with_the_line_to_paste(reason: str, place: str, las
     assert ("mv" in [shlex.split(command)[0] for command in commands]) == (reason == "member_removed")
 
 
-def test_a_program_that_is_called_by_its_path_stays_so() -> None:
+def test_suggested_commands_preserve_the_program_path() -> None:
     command = StartCommand("./thaiyyal node.pyz", (("--token-file", ("f",)),))
     assert command.with_options(token="TOKEN") == "'./thaiyyal node.pyz' start --token TOKEN"
     assert command.subcommand("members") == "'./thaiyyal node.pyz' members"

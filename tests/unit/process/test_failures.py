@@ -30,7 +30,7 @@ from raft.files import DataDirectoryLocked
         (ZeroDivisionError(), FailureRemedy.RESTART),
     ],
 )
-def test_what_can_pass_is_tried_again_and_what_cannot_waits_for_a_person(
+def test_transient_failures_restart_and_permanent_ones_need_an_operator(
     error: BaseException, cure: FailureRemedy
 ) -> None:
     assert remedy_for(error) is cure

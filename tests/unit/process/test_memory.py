@@ -22,13 +22,13 @@ print(before - held())
 """
 
 
-def test_what_is_free_in_the_middle_of_the_heap_goes_back():
+def test_free_memory_in_the_middle_of_the_heap_is_released():
     done = subprocess.run([sys.executable, "-c", FRAGMENTS], capture_output=True, check=True)
     assert int(done.stdout) >= 40
 
 
 @virtual
-async def test_once_after_a_load():
+async def test_the_heap_is_trimmed_once_after_a_busy_period():
     loop, trims = asyncio.get_running_loop(), []
     began = loop.time()
     task = asyncio.create_task(

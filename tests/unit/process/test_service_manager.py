@@ -26,7 +26,7 @@ def words(heard: socket.socket) -> list[str]:
     return heard.recv(4096).decode().split("\n")
 
 
-async def test_a_start_asks_for_its_time_and_says_what_it_waits_for(heard: socket.socket) -> None:
+async def test_startup_extends_the_timeout_and_reports_its_status(heard: socket.socket) -> None:
     environment = {"NOTIFY_SOCKET": heard.getsockname(), "HOME": "/"}
     manager = ServiceManager(environment)
     informing = asyncio.create_task(manager.keep_informed(lambda: "reading the log"))
@@ -41,7 +41,7 @@ async def test_a_start_asks_for_its_time_and_says_what_it_waits_for(heard: socke
 
 
 @pytest.mark.parametrize(("pid", "pulses"), [("own", True), ("", True), ("1", False)])
-async def test_the_watchdog_is_fed_from_the_event_loop_by_the_process_that_it_is_for(
+async def test_only_the_watched_process_feeds_the_watchdog_from_its_event_loop(
     heard: socket.socket, pid: str, pulses: bool
 ) -> None:
     manager = ServiceManager(
@@ -61,7 +61,7 @@ async def test_the_watchdog_is_fed_from_the_event_loop_by_the_process_that_it_is
     informing.cancel()
 
 
-async def test_without_a_manager_nothing_is_sent_and_one_that_is_gone_harms_nobody(tmp_path: Path) -> None:
+async def test_a_missing_or_dead_service_manager_is_harmless(tmp_path: Path) -> None:
     alone = ServiceManager({})
     alone.ready()
     await alone.keep_informed(lambda: "")

@@ -128,7 +128,7 @@ async def test_a_follower_names_the_leader(group: Group) -> None:
         assert leader.node_id in str(refused.value)
 
 
-async def test_a_read_barrier_that_begins_with_a_heartbeat_travels_in_its_frame(
+async def test_a_read_barrier_that_coincides_with_a_heartbeat_shares_its_frame(
     group: Group, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     leader = await group.leader()
@@ -181,7 +181,7 @@ async def test_leadership_moves_on_request(group: Group) -> None:
     assert any(isinstance(e, RoleChanged) and e.role is Role.LEADER for e in group.events[target.node_id])
 
 
-async def test_a_hand_over_to_a_dead_voter_is_given_up(group: Group) -> None:
+async def test_a_leadership_transfer_to_a_dead_voter_is_abandoned(group: Group) -> None:
     leader = await group.leader()
     target = (await group.followers())[0]
     await target.close()
@@ -234,7 +234,7 @@ async def test_a_wiped_directory_is_a_new_node(group: Group, tmp_path: Path) -> 
         )
 
 
-async def test_a_voter_that_is_started_from_an_older_copy_of_its_directory_stops_and_says_so(
+async def test_a_voter_restored_from_an_old_copy_of_its_directory_stops_with_an_error(
     group: Group, tmp_path: Path
 ) -> None:
     """It has given its word for entries that it does not have, and could vote for somebody who lacks them too."""
@@ -313,7 +313,7 @@ async def test_a_failing_sync_stops_the_node_and_nothing_is_acknowledged(tmp_pat
     await raft.close()
 
 
-async def test_a_full_disk_refuses_commands_keeps_reads_and_goes_on_when_there_is_space(
+async def test_a_full_disk_rejects_commands_serves_reads_and_recovers_when_space_is_freed(
     tmp_path: Path,
 ) -> None:
     disk = SimulatedDisk(capacity=80_000)

@@ -63,7 +63,7 @@ async def start(
     return raft, machine
 
 
-async def test_a_single_voter_elects_itself_and_answers_with_what_apply_returned(tmp_path: Path) -> None:
+async def test_a_single_voter_elects_itself_and_returns_the_result_of_apply(tmp_path: Path) -> None:
     raft, machine = await start(tmp_path)
     assert await raft.propose(b"a") == 1
     assert await raft.propose(b"b") == 2
@@ -112,7 +112,7 @@ async def test_after_a_snapshot_a_restart_restores_it_and_applies_only_the_tail(
     await raft.close()
 
 
-async def test_a_snapshot_is_made_by_itself_when_the_log_has_grown_enough(tmp_path: Path) -> None:
+async def test_a_snapshot_is_taken_automatically_when_the_log_has_grown_enough(tmp_path: Path) -> None:
     raft, _ = await start(tmp_path, snapshot_log_entries=10)
     for number in range(60):
         await raft.propose(b"%d" % number)
@@ -156,7 +156,7 @@ async def test_a_state_machine_with_its_own_store_gets_only_what_it_lacks(tmp_pa
     await raft.close()
 
 
-async def test_leader_ready_is_told_once_the_own_no_op_is_applied(tmp_path: Path) -> None:
+async def test_leader_ready_is_emitted_once_the_no_op_is_applied(tmp_path: Path) -> None:
     events: list[object] = []
     machine = Recorder()
     raft = await Raft.open(data_dir=tmp_path, state_machine=machine, listener=events.append)
@@ -239,7 +239,7 @@ async def test_an_error_in_apply_stops_the_node_and_leaves_the_outcome_unknown(t
     await raft.close()
 
 
-async def test_closing_ends_what_waits_and_refuses_what_follows(tmp_path: Path) -> None:
+async def test_closing_fails_pending_calls_and_rejects_new_ones(tmp_path: Path) -> None:
     raft, _ = await start(tmp_path)
     future = raft.propose_nowait(b"x")
     await raft.close()

@@ -37,7 +37,7 @@ def everything(journal: FileJournal) -> list[Entry]:
     return journal.entries(journal.base_index + 1, journal.last_index, 1 << 30)
 
 
-def test_it_fills_the_shape_that_the_driver_asks_for(tmp_path: Path) -> None:
+def test_file_journal_implements_the_journal_protocol(tmp_path: Path) -> None:
     journal: Journal = opened(tmp_path)
     assert (journal.term, journal.voted_for, journal.base_index, journal.base_term, journal.last_index) == (
         (0, "", 0, 0, 0)
@@ -95,7 +95,7 @@ def test_an_overwritten_suffix_is_gone_and_stays_gone(tmp_path: Path) -> None:
     journal.close()
 
 
-def test_a_cut_config_entry_is_no_longer_listed(tmp_path: Path) -> None:
+def test_a_truncated_config_entry_is_no_longer_listed(tmp_path: Path) -> None:
     journal = opened(tmp_path)
     journal.append([entry(1, kind=KIND_CONFIG), entry(2), entry(3, kind=KIND_CONFIG)])
     journal.append([entry(2, term=2)])
@@ -126,7 +126,7 @@ def test_compaction_drops_whole_segments_and_keeps_term_vote_and_base(tmp_path: 
     journal.close()
 
 
-def test_compaction_waits_for_a_cut_that_is_not_yet_on_the_disk(tmp_path: Path) -> None:
+def test_compaction_waits_for_an_unsynced_truncation(tmp_path: Path) -> None:
     """Else a crash would leave the dropped suffix without the log that it stood on."""
     journal = opened(tmp_path)
     journal.append([entry(index, size=100) for index in range(1, 101)])
@@ -157,7 +157,7 @@ def test_reset_replaces_the_log_by_its_base(tmp_path: Path) -> None:
     journal.close()
 
 
-def test_what_was_not_synced_is_lost_as_a_whole_or_in_part_but_only_from_the_end(tmp_path: Path) -> None:
+def test_unsynced_entries_are_lost_only_from_the_end(tmp_path: Path) -> None:
     journal = opened(tmp_path)
     journal.append([entry(1)])
     journal.sync()
@@ -237,7 +237,7 @@ def test_a_damaged_middle_says_file_offset_and_what_to_do(tmp_path: Path) -> Non
     assert text == transcribed("512")
 
 
-def test_damage_that_comes_later_is_found_by_the_read(tmp_path: Path) -> None:
+def test_corruption_after_opening_is_detected_on_read(tmp_path: Path) -> None:
     journal = opened(tmp_path, JournalSettings(segment_bytes=4096, reserve_bytes=512, cache_bytes_max=0))
     journal.append([entry(1), entry(2)])
     journal.sync()
@@ -309,7 +309,7 @@ def test_open_files_are_bounded_and_old_segments_still_read(tmp_path: Path) -> N
     journal.close()
 
 
-def test_the_second_user_of_a_data_directory_is_told_the_pid_of_the_first(tmp_path: Path) -> None:
+def test_a_locked_data_directory_reports_the_pid_of_its_holder(tmp_path: Path) -> None:
     import os
 
     first = DirectoryLock(tmp_path / "data")
@@ -341,7 +341,7 @@ def test_a_bounded_read_of_a_long_log_reads_about_that_much_of_the_file(tmp_path
     journal.close()
 
 
-def test_the_end_of_what_is_not_zero_is_found_across_pieces() -> None:
+def test_the_last_nonzero_byte_is_found_across_chunks() -> None:
     for position in (0, 1, 65535, 65536, 65537, 131071, 199_999):
         data = bytearray(200_000)
         data[position] = 1
@@ -350,7 +350,7 @@ def test_the_end_of_what_is_not_zero_is_found_across_pieces() -> None:
     assert end_of_content(bytes(1000), 7) == 7
 
 
-def test_a_state_behind_an_older_term_is_damage(tmp_path: Path) -> None:
+def test_a_decreasing_term_is_corruption(tmp_path: Path) -> None:
     """A frame that is whole but contradicts those before it was not written by this program."""
     journal = opened(tmp_path)
     journal.set_term_vote(5, "n1")
@@ -380,7 +380,7 @@ def test_an_entry_out_of_place_is_damage(tmp_path: Path) -> None:
         (lambda head: _with_checksum(head[4:12] + b"\x09" + head[13:]), transcribed("9")),
     ],
 )
-def test_a_head_that_is_not_ours_is_damage(
+def test_an_invalid_segment_header_is_corruption(
     tmp_path: Path, spoil: Callable[[bytes], bytes], text: Transcribed
 ) -> None:
     opened(tmp_path).close()

@@ -15,7 +15,7 @@ from raft.files import LocalFiles
 from raft.journal import FileJournal, JournalSettings
 from raft.storage_api import Entry
 from tests.property.raft.simulated_disk import SimulatedDisk
-from tests.small_disk import mounted
+from tests.support.system.small_disk import mounted
 from tests.transcripts import transcribed
 
 SETTINGS = JournalSettings(segment_bytes=16384, reserve_bytes=4096, cache_bytes_max=1000)
@@ -78,7 +78,7 @@ def test_when_even_the_reserve_is_used_up_an_append_is_refused_as_a_whole() -> N
     assert opened(disk).last_index == last
 
 
-def test_space_that_comes_back_is_noticed_but_the_disk_is_not_asked_all_the_time() -> None:
+def test_freed_space_is_detected_with_rate_limited_checks() -> None:
     disk, clock = SimulatedDisk(capacity=3 * 16384), Clock()
     journal = opened(disk, clock)
     fill(journal)
@@ -91,7 +91,7 @@ def test_space_that_comes_back_is_noticed_but_the_disk_is_not_asked_all_the_time
     assert not journal.stats().space_short
 
 
-def test_compaction_makes_room_on_a_full_disk() -> None:
+def test_compaction_frees_space_on_a_full_disk() -> None:
     disk = SimulatedDisk(capacity=4 * 16384)
     journal = opened(disk)
     last = fill(journal)
@@ -183,7 +183,7 @@ def test_a_journal_that_cannot_be_read_at_start_does_not_open_and_leaks_nothing(
     assert disk.open_descriptors() == 0
 
 
-def test_recovery_syncs_before_it_believes() -> None:
+def test_recovery_syncs_before_it_reads() -> None:
     """What a killed process left in memory is not durable until then."""
     disk = SimulatedDisk()
     journal = opened(disk)
@@ -253,7 +253,7 @@ def small_file_system() -> Iterator[Path]:
         yield disk
 
 
-def test_a_real_full_disk_is_met_survived_and_left_behind(small_file_system: Path) -> None:
+def test_the_journal_recovers_from_a_real_full_disk(small_file_system: Path) -> None:
     settings = JournalSettings(segment_bytes=65536, reserve_bytes=8192, retry_space_after_s=0.0)
     journal = FileJournal.open(small_file_system / "j", settings=settings)
     ballast = small_file_system / "ballast"

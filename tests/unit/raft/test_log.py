@@ -26,7 +26,7 @@ def commands(first: int, *terms: int, size: int = 3) -> list[Entry]:
     return [Entry(index, term, KIND_COMMANDS, bytes(size)) for index, term in enumerate(terms, first)]
 
 
-def test_terms_are_known_for_every_held_index_and_for_the_base() -> None:
+def test_terms_are_known_for_every_stored_index_and_for_the_base() -> None:
     log = new_log(base=10, base_term=3)
     log.append(commands(11, 3, 3, 4, 7, 7))
     assert [log.term_at(index) for index in range(10, 16)] == [3, 3, 3, 4, 7, 7]
@@ -60,7 +60,7 @@ def test_truncating_forgets_terms_and_memberships() -> None:
 
 
 @pytest.mark.parametrize("index", range(1, 9))
-def test_compaction_at_any_index_keeps_what_is_behind_it(index: int) -> None:
+def test_compaction_at_any_index_retains_later_entries(index: int) -> None:
     log = new_log()
     terms = [1, 1, 2, 2, 2, 5, 5, 8]
     log.append(commands(1, *terms))
@@ -125,7 +125,7 @@ def test_only_what_is_synced_and_applied_is_trimmed() -> None:
     assert log.slice(5, 20, 1000, 1000)[0].payload == bytes(10)
 
 
-def test_random_changes_keep_the_copies_equal() -> None:
+def test_random_changes_match_a_reference_model() -> None:
     rng = random.Random(5)
     log, model = new_log(tail_bytes_max=60), [0]
     base = 0

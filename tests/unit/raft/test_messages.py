@@ -47,7 +47,7 @@ def test_every_kind_of_message_survives_a_frame() -> None:
     ],
     ids=["empty", "reserved", "trailing", "text", "cut", "pickle"],
 )
-def test_what_is_not_a_frame_is_refused(frame: bytes) -> None:
+def test_an_invalid_frame_is_rejected(frame: bytes) -> None:
     with pytest.raises(ValueError):
         m.decode_known_messages(frame)
 
@@ -70,7 +70,7 @@ def test_a_message_of_the_wrong_shape_is_refused() -> None:
         m.decode_known_messages(msgspec.msgpack.encode([[9, "two", 3]]))
 
 
-def test_commands_survive_their_entry() -> None:
+def test_commands_round_trip_through_an_entry() -> None:
     commands = [b"", b"x", bytes(1000)]
     assert m.decode_commands(m.encode_commands(commands)) == commands
     with pytest.raises(ValueError):

@@ -51,7 +51,7 @@ async def test_one_voter_of_three_becomes_a_group_of_its_own_with_all_it_knows(t
     await group.rafts["b"].close()
 
 
-async def test_entries_without_a_majority_are_kept(tmp_path: Path) -> None:
+async def test_uncommitted_entries_are_retained(tmp_path: Path) -> None:
     group = Group(tmp_path)
     for name in "abc":
         await group.start(name, "abc")
@@ -157,7 +157,9 @@ async def test_a_kill_at_any_byte_of_the_change_leaves_the_old_group_or_the_new_
     assert 3 in seen
 
 
-async def test_a_group_that_begins_from_a_state_serves_it_and_whoever_joins_gets_it(tmp_path: Path) -> None:
+async def test_a_group_created_from_a_state_serves_it_and_replicates_it_to_new_members(
+    tmp_path: Path,
+) -> None:
     chunks = [msgspec.msgpack.encode([b"x", b"y"])]
     mark_incomplete(tmp_path / "a", "half made")
     name = bootstrap_from_snapshot(tmp_path / "a", index=70, term=9, chunks=chunks, commands=[b"z"])
@@ -178,7 +180,7 @@ async def test_a_group_that_begins_from_a_state_serves_it_and_whoever_joins_gets
         await raft.close()
 
 
-def test_a_log_is_not_begun_where_there_is_one(tmp_path: Path) -> None:
+def test_an_existing_log_is_not_overwritten(tmp_path: Path) -> None:
     bootstrap_from_snapshot(tmp_path, index=7, term=1, chunks=[])
     with pytest.raises(LogUnsuitable, check=transcribed()):
         bootstrap_from_snapshot(tmp_path, index=9, term=1, chunks=[])

@@ -22,6 +22,6 @@ def test_the_defaults_are_consistent() -> None:
         ({"commands_per_entry_max": 0}, "commands_per_entry_max"),
     ],
 )
-def test_what_cannot_work_is_refused(settings: dict[str, float], text: str) -> None:
+def test_invalid_settings_are_rejected(settings: dict[str, float], text: str) -> None:
     with pytest.raises(SettingsInvalid, match=text):
         Settings(**settings)  # type: ignore[arg-type]

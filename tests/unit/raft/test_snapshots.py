@@ -26,7 +26,7 @@ def path_of(meta: SnapshotMeta) -> str:
     return f"/s/{meta.index:020d}-{meta.term:020d}.snap"
 
 
-def sent(
+def transfer(
     source: SnapshotStore, meta: SnapshotMeta, receiver_store: SnapshotStore, step: int = 333
 ) -> SnapshotMeta:
     receiver = receiver_store.receive(meta)
@@ -54,7 +54,7 @@ def test_a_snapshot_may_have_no_chunks() -> None:
     assert list(opened(disk).chunks(meta)) == []
 
 
-def test_the_newest_three_are_kept() -> None:
+def test_the_newest_three_are_retained() -> None:
     disk = SimulatedDisk()
     store = opened(disk)
     metas = [store.write(index, 1, CONFIG, CHUNKS) for index in (10, 20, 30, 40, 50)]
@@ -76,7 +76,7 @@ def test_writing_the_same_index_again_replaces_it() -> None:
     assert list(store.chunks(meta)) == [b"new"]
 
 
-def test_when_the_newest_is_damaged_the_one_before_counts_and_the_log_says_so(
+def test_a_corrupt_newest_snapshot_is_logged_and_the_previous_one_is_used(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     disk = SimulatedDisk()
@@ -118,7 +118,7 @@ def test_every_flipped_bit_is_found_by_opening_and_by_reading() -> None:
         assert opened(spoiled).latest() is None
 
 
-def test_every_cut_and_every_addition_is_found() -> None:
+def test_every_truncation_and_extension_is_detected() -> None:
     disk = SimulatedDisk()
     store = opened(disk)
     meta = store.write(10, 1, CONFIG, [b"chunk one", b"chunk two"])
@@ -160,7 +160,7 @@ def test_an_error_of_the_source_leaves_nothing_behind() -> None:
     [(errno.ENOSPC, StorageFull), (errno.EDQUOT, StorageFull), (errno.EIO, StorageFailed)],
 )
 @pytest.mark.parametrize("operation", ["write_at", "sync_data", "rename", "open"])
-def test_a_failing_disk_leaves_the_kept_ones_alone(
+def test_a_failing_disk_leaves_existing_snapshots_intact(
     operation: str, number: int, error: type[Exception]
 ) -> None:
     disk = SimulatedDisk()
@@ -215,7 +215,7 @@ def test_a_snapshot_sent_in_pieces_is_the_same_file() -> None:
     here, there = SimulatedDisk(), SimulatedDisk()
     source, target = opened(here), opened(there)
     meta = source.write(17, 3, CONFIG, CHUNKS)
-    assert sent(source, meta, target) == meta
+    assert transfer(source, meta, target) == meta
     assert target.latest() == meta
     assert list(target.chunks(meta)) == CHUNKS
     assert there.content(path_of(meta)) == here.content(path_of(meta))
@@ -223,7 +223,7 @@ def test_a_snapshot_sent_in_pieces_is_the_same_file() -> None:
     assert there.open_descriptors() == 0
 
 
-def test_receiving_goes_on_behind_the_last_sound_chunk_after_a_restart() -> None:
+def test_receiving_resumes_after_the_last_intact_chunk_on_restart() -> None:
     here, there = SimulatedDisk(), SimulatedDisk()
     source, target = opened(here), opened(there)
     chunks = [bytes([number]) * 100 for number in range(1, 20)]
@@ -240,11 +240,11 @@ def test_receiving_goes_on_behind_the_last_sound_chunk_after_a_restart() -> None
     resumed = target.receive(meta)
     assert 300 < resumed.offset < 500
     resumed.abort()
-    assert sent(source, meta, target) == meta
+    assert transfer(source, meta, target) == meta
     assert list(target.chunks(meta)) == chunks
 
 
-def test_every_place_to_stop_and_go_on_gives_the_same_file() -> None:
+def test_resuming_at_any_offset_gives_the_same_file() -> None:
     here = SimulatedDisk()
     source = opened(here)
     meta = source.write(17, 3, CONFIG, [b"a" * 50, b"b" * 60, b"c"])
@@ -254,7 +254,7 @@ def test_every_place_to_stop_and_go_on_gives_the_same_file() -> None:
         there.kill()
         target = opened(there)
         assert target.latest() is None
-        assert sent(source, meta, target, step=7) == meta
+        assert transfer(source, meta, target, step=7) == meta
         assert there.names() == [path_of(meta)]
 
 
@@ -268,7 +268,7 @@ def test_a_piece_at_the_wrong_offset_changes_nothing() -> None:
     assert receiver.offset == 100
 
 
-def test_a_snapshot_that_arrives_damaged_is_refused_and_receiving_begins_anew() -> None:
+def test_a_corrupt_incoming_snapshot_is_rejected_and_the_transfer_restarts() -> None:
     there = SimulatedDisk()
     source, target = opened(SimulatedDisk()), opened(there)
     meta = source.write(17, 3, CONFIG, CHUNKS)
@@ -281,7 +281,7 @@ def test_a_snapshot_that_arrives_damaged_is_refused_and_receiving_begins_anew() 
     assert target.latest() is None
     assert there.names() == []
     assert there.open_descriptors() == 0
-    assert sent(source, meta, target) == meta
+    assert transfer(source, meta, target) == meta
 
 
 def test_a_sound_file_that_is_not_the_announced_one_is_refused() -> None:
@@ -354,6 +354,6 @@ def test_chunks_and_member_lists_that_are_too_large_are_refused(monkeypatch: pyt
     assert [meta.index for meta in store.retained()] == [1]
 
 
-def test_at_least_one_snapshot_must_be_kept() -> None:
+def test_at_least_one_snapshot_must_be_retained() -> None:
     with pytest.raises(ValueError, check=transcribed()):
         FileSnapshotStore("/s", SimulatedDisk(), 0)

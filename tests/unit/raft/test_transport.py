@@ -15,7 +15,7 @@ from raft.transport import TcpTransport
 from tests.waiting import until
 
 
-class End:
+class Endpoint:
     """A transport and what it heard."""
 
     def __init__(self, name: str, transport: TcpTransport) -> None:
@@ -34,7 +34,7 @@ class End:
             return await self.frames.get()
 
 
-async def connected(a: End, b: End, frame: bytes = b"?") -> None:
+async def connected(a: Endpoint, b: Endpoint, frame: bytes = b"?") -> None:
     """Until frames get from `a` to `b`."""
     while b.frames.empty():
         a.transport.send(b.name, frame)
@@ -44,8 +44,11 @@ async def connected(a: End, b: End, frame: bytes = b"?") -> None:
 
 
 @pytest.fixture
-async def pair() -> AsyncIterator[tuple[End, End]]:
-    ends = End("a", TcpTransport(frame_bytes_max=1 << 20)), End("b", TcpTransport(frame_bytes_max=1 << 20))
+async def pair() -> AsyncIterator[tuple[Endpoint, Endpoint]]:
+    ends = (
+        Endpoint("a", TcpTransport(frame_bytes_max=1 << 20)),
+        Endpoint("b", TcpTransport(frame_bytes_max=1 << 20)),
+    )
     for end in ends:
         await end.start()
     addresses = {end.name: end.transport.address for end in ends}
@@ -58,7 +61,7 @@ async def pair() -> AsyncIterator[tuple[End, End]]:
         await end.transport.close()
 
 
-async def test_frames_of_all_sizes_arrive_whole_and_in_order(pair: tuple[End, End]) -> None:
+async def test_frames_of_all_sizes_arrive_whole_and_in_order(pair: tuple[Endpoint, Endpoint]) -> None:
     a, b = pair
     frames = [bytes([size % 251]) * size for size in (1, 0, 5, 65535, 65536, 65537, 1 << 20, 3)]
     for frame in frames:
@@ -67,22 +70,24 @@ async def test_frames_of_all_sizes_arrive_whole_and_in_order(pair: tuple[End, En
     assert heard == [("a", frame) for frame in frames]
 
 
-async def test_a_link_that_closes_is_told_at_once_and_made_again(pair: tuple[End, End]) -> None:
+async def test_a_closed_connection_is_reported_immediately_and_reopened(
+    pair: tuple[Endpoint, Endpoint],
+) -> None:
     a, b = pair
     await b.transport.close()
     async with asyncio.timeout(5):
         assert await a.closed.get() == "b"
     a.transport.send("b", b"into the void")
     assert a.transport.frames_dropped >= 1
-    again = End("b", TcpTransport(listen=b.transport.address))
+    again = Endpoint("b", TcpTransport(listen=b.transport.address))
     await again.start()
     await connected(a, again)
     await again.transport.close()
 
 
-async def test_one_who_is_not_a_member_yet_can_answer_on_the_link_that_came_in(pair: tuple[End, End]) -> None:
+async def test_a_non_member_can_reply_on_the_incoming_connection(pair: tuple[Endpoint, Endpoint]) -> None:
     a, _ = pair
-    learner = End("c", TcpTransport())
+    learner = Endpoint("c", TcpTransport())
     await learner.start()
     a.transport.set_members({"c": learner.transport.address})
     await connected(a, learner)
@@ -101,7 +106,7 @@ async def test_one_who_is_not_a_member_yet_can_answer_on_the_link_that_came_in(p
     ],
     ids=["another version", "another group", "its own name", "no hello"],
 )
-async def test_strangers_are_cut_off(pair: tuple[End, End], hello: bytes) -> None:
+async def test_an_invalid_hello_closes_the_connection(pair: tuple[Endpoint, Endpoint], hello: bytes) -> None:
     a, _ = pair
     host, _, port = a.transport.address.rpartition(":")
     reader, writer = await asyncio.open_connection(host, int(port))
@@ -114,7 +119,9 @@ async def test_strangers_are_cut_off(pair: tuple[End, End], hello: bytes) -> Non
 
 
 @pytest.mark.parametrize(("size", "refused"), [((1 << 20), False), ((1 << 20) + 1, True)])
-async def test_a_frame_over_the_bound_cuts_the_link(pair: tuple[End, End], size: int, refused: bool) -> None:
+async def test_an_oversized_frame_closes_the_connection(
+    pair: tuple[Endpoint, Endpoint], size: int, refused: bool
+) -> None:
     a, _ = pair
     host, _, port = a.transport.address.rpartition(":")
     _, writer = await asyncio.open_connection(host, int(port))
@@ -128,7 +135,7 @@ async def test_a_frame_over_the_bound_cuts_the_link(pair: tuple[End, End], size:
     writer.close()
 
 
-async def test_a_hello_fed_one_byte_at_a_time_is_understood(pair: tuple[End, End]) -> None:
+async def test_a_hello_fed_one_byte_at_a_time_is_understood(pair: tuple[Endpoint, Endpoint]) -> None:
     a, _ = pair
     host, _, port = a.transport.address.rpartition(":")
     _, writer = await asyncio.open_connection(host, int(port))
@@ -143,9 +150,9 @@ async def test_a_hello_fed_one_byte_at_a_time_is_understood(pair: tuple[End, End
 
 async def test_frames_travel_under_tls_and_not_without_the_right_certificate(tmp_path: Path) -> None:
     server, client, stranger = _contexts(tmp_path)
-    a = End("a", TcpTransport(server_tls=server, client_tls=client))
-    b = End("b", TcpTransport(server_tls=server, client_tls=client))
-    bad = End("c", TcpTransport(server_tls=server, client_tls=stranger))
+    a = Endpoint("a", TcpTransport(server_tls=server, client_tls=client))
+    b = Endpoint("b", TcpTransport(server_tls=server, client_tls=client))
+    bad = Endpoint("c", TcpTransport(server_tls=server, client_tls=stranger))
     for end in (a, b, bad):
         await end.start()
     a.transport.set_members({"b": b.transport.address})

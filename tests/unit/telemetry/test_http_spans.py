@@ -9,7 +9,7 @@ import pytest
 from node.telemetry.http_spans import TEXT_CHARS_MAX, client_attributes, server_attributes
 
 
-def test_a_request_that_was_made_has_what_the_conventions_require() -> None:
+def test_a_client_span_has_the_attributes_that_the_conventions_require() -> None:
     told = client_attributes(
         method="GET", url="https://shop.example/a%2Fb?color=blue", status=200, version="1.1", redirects=1
     )
@@ -57,7 +57,7 @@ def test_a_request_that_was_made_has_what_the_conventions_require() -> None:
         ),
     ],
 )
-def test_credentials_and_signatures_are_not_told(url: str, told: str) -> None:
+def test_credentials_and_signatures_are_redacted(url: str, told: str) -> None:
     assert client_attributes(method="GET", url=url)["url.full"] == told
 
 
@@ -65,12 +65,12 @@ def test_credentials_and_signatures_are_not_told(url: str, told: str) -> None:
     ("authority", "address", "port"),
     [("h:8080", "h", 8080), ("[::1]:81", "::1", 81), ("[::1]", "::1", 80), ("h:", "h", 80)],
 )
-def test_the_server_is_told_by_address_and_port(authority: str, address: str, port: int) -> None:
+def test_the_server_is_identified_by_address_and_port(authority: str, address: str, port: int) -> None:
     told = client_attributes(method="GET", url=f"http://{authority}/")
     assert (told["server.address"], told["server.port"]) == (address, port)
 
 
-def answered(**changed: Any) -> dict[str, str | int]:
+def server_span_attributes(**changed: Any) -> dict[str, str | int]:
     given = {
         "method": "POST",
         "scheme": "http",
@@ -85,8 +85,8 @@ def answered(**changed: Any) -> dict[str, str | int]:
     return server_attributes(**{**given, **changed})
 
 
-def test_a_request_that_was_answered_has_what_the_conventions_require() -> None:
-    assert answered() == {
+def test_a_server_span_has_the_attributes_that_the_conventions_require() -> None:
+    assert server_span_attributes() == {
         "http.request.method": "POST",
         "http.route": "/v1/executions",
         "http.response.status_code": 202,
@@ -101,7 +101,7 @@ def test_a_request_that_was_answered_has_what_the_conventions_require() -> None:
     }
 
 
-def test_whatever_a_client_sends_can_be_told() -> None:
-    told = answered(target="/\udcfc", user_agent="x" * 9999, host="")
+def test_any_client_input_can_be_recorded() -> None:
+    told = server_span_attributes(target="/\udcfc", user_agent="x" * 9999, host="")
     assert (told["url.path"], told["server.address"]) == ("/?", "")
     assert len(str(told["user_agent.original"])) == TEXT_CHARS_MAX

@@ -57,7 +57,7 @@ def test_plain_lines_are_for_people_and_a_traceback_follows(root: logging.Logger
 
 
 @pytest.mark.parametrize("form", ["plain", "json"])
-def test_no_text_passes_for_another_record_or_acts_on_a_terminal(
+def test_logged_text_cannot_forge_a_record_or_control_a_terminal(
     root: logging.Logger, form: LogFormat
 ) -> None:
     stream = io.StringIO()

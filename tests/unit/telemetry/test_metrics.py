@@ -39,7 +39,7 @@ def program(queue: str, step_type: str) -> Program:
     return Program(ControlPlan(b"", 2, ("a",), (step_type,), (segment,), (), (), (0,), None))
 
 
-def test_names_are_unique_and_end_as_their_kind_wants() -> None:
+def test_names_are_unique_and_follow_the_conventions() -> None:
     names = [metric.name for metric in EVERY]
     assert len(names) == len(set(names))
     for metric in EVERY:
@@ -49,7 +49,7 @@ def test_names_are_unique_and_end_as_their_kind_wants() -> None:
         assert not metric.values or len(metric.labels) == 1
 
 
-def test_what_a_node_does_not_have_is_left_out() -> None:
+def test_unavailable_metrics_are_omitted() -> None:
     found = scraped({"executions_live": 3, "raft": {"storage_full": True}})
     assert found["thaiyyal_executions_live",] == 3
     assert found["thaiyyal_raft_storage_full",] == 1
@@ -66,7 +66,7 @@ def test_a_value_lies_in_the_first_bucket_that_is_not_below_it() -> None:
     assert found["thaiyyal_loop_lag_seconds_bucket", "1.0"] == 4
 
 
-def test_of_many_queues_the_smallest_are_told_together() -> None:
+def test_the_smallest_queues_are_aggregated_beyond_the_series_limit() -> None:
     queued = {f"q{number:04}": number for number in range(1, SERIES_MAX + 51)}
     found = {
         names[1]: value
@@ -78,19 +78,23 @@ def test_of_many_queues_the_smallest_are_told_together() -> None:
     assert found["other"] == sum(range(1, 52))
 
 
-def test_tasks_are_counted_by_queue_and_type_and_beyond_the_bound_together() -> None:
+def test_tasks_are_counted_by_queue_and_type_and_aggregated_beyond_the_limit() -> None:
     figures = TaskMetrics()
     for number in range(PAIRS_MAX + 20):
         segment_of = program(f"q{number}", "charge")
         figures.record_dispatch(segment_of, Attempt(0, failures=number % 2), 0.01)
         figures.record_result(segment_of, 0, None, 0.1)
-    told = figures.snapshot()
-    assert len(told["waits"]) == PAIRS_MAX + 1
-    assert sum(told["waits"]["other", "other"].counts) == sum(told["runs"]["other", "other"].counts) == 20
-    assert told["retries"] == {"charge": PAIRS_MAX // 2, "other": 10}
+    reported = figures.snapshot()
+    assert len(reported["waits"]) == PAIRS_MAX + 1
+    assert (
+        sum(reported["waits"]["other", "other"].counts)
+        == sum(reported["runs"]["other", "other"].counts)
+        == 20
+    )
+    assert reported["retries"] == {"charge": PAIRS_MAX // 2, "other": 10}
 
 
-def test_attempts_are_told_by_how_they_ended() -> None:
+def test_attempts_are_counted_by_outcome() -> None:
     figures = TaskMetrics()
     mail = program("default", "mail")
     for code in ("timeout", "cancelled", "step_failed", "anything"):
@@ -115,14 +119,14 @@ def test_the_age_of_a_queue_is_that_of_its_oldest_lane() -> None:
     assert queue_ages([lane("a", 90.0), lane("a", 40.0), lane("b", 101.0)], 100.0) == {"a": 60.0, "b": 0.0}
 
 
-async def test_a_loop_that_stands_still_is_seen() -> None:
+async def test_event_loop_lag_is_measured() -> None:
     lag = LoopLag()
     await until(lambda: sum(lag.histogram.counts))
     lag.close()
     assert lag.histogram.total >= 0.0
 
 
-def test_the_disk_is_told_by_its_parts(tmp_path: Path) -> None:
+def test_disk_usage_is_reported_by_component(tmp_path: Path) -> None:
     (tmp_path / "raft" / "journal").mkdir(parents=True)
     (tmp_path / "raft" / "journal" / "1.seg").write_bytes(b"x" * 8192)
     (tmp_path / "live.db").write_bytes(b"x" * 4096)

@@ -16,13 +16,13 @@ ANSWERED = {"http.request.method": "GET", "http.response.status_code": 404}
 
 
 def step_span(error: StepError | None, requests: dict[str, Any]) -> dict[str, Any]:
-    told: list[tuple[str, dict[str, Any]]] = []
-    tracer: Any = SimpleNamespace(span=lambda name, *ids, **more: told.append((name, more)))
+    emitted: list[tuple[str, dict[str, Any]]] = []
+    tracer: Any = SimpleNamespace(span=lambda name, *ids, **more: emitted.append((name, more)))
     task = Task("x", 0, (), 1, b"", {}, None, None, None, None, "", None, trace="00-…")
     result = SegmentResult({}, (), None, {} if error else {0: (0, 1000)}, error)
     record_task_spans(tracer, task, KIND, result, 1.0, 2.0, requests)
-    assert [name for name, _ in told] == ["task http", "step http"]
-    return told[1][1]
+    assert [name for name, _ in emitted] == ["task http", "step http"]
+    return emitted[1][1]
 
 
 @pytest.mark.parametrize(
@@ -34,7 +34,7 @@ def step_span(error: StepError | None, requests: dict[str, Any]) -> dict[str, An
         ("url_refused", {}, "internal", "url_refused"),
     ],
 )
-def test_a_failed_request_is_told_by_its_status_where_there_is_one(
+def test_a_failed_request_uses_its_status_as_the_error_type_if_it_has_one(
     code: str, requests: dict[str, Any], kind: str, error_type: str
 ) -> None:
     span = step_span(StepError(code, "no", "ask"), requests)

@@ -20,7 +20,7 @@ from node.telemetry.trace_ids import (
     with_parent_span,
 )
 from node.telemetry.tracing import Tracer, TraceSettings
-from tests.otlp import black_hole, receiver
+from tests.support.servers.otlp import black_hole, receiver
 from tests.unit.coordinator.plans import chain
 from tests.unit.coordinator.rig import running
 
@@ -100,7 +100,7 @@ def test_a_tracestate_is_read_and_cut_as_the_standard_says(lines: list[str], sta
     assert len(state) <= 512
 
 
-def test_the_caller_decides_whether_it_is_traced_and_else_the_share() -> None:
+def test_the_caller_decides_on_sampling_or_else_the_sample_rate_does() -> None:
     with black_hole() as address:
         never, always = (Tracer(TraceSettings(endpoint=address, sample=share), ABOUT) for share in (0.0, 1.0))
         assert never.start_request(None) is None
@@ -125,7 +125,7 @@ def test_the_caller_decides_whether_it_is_traced_and_else_the_share() -> None:
         assert begun.caller_span_id is None
 
 
-async def test_spans_reach_a_collector_as_they_were_told() -> None:
+async def test_spans_reach_a_collector_unchanged() -> None:
     with receiver() as collector:
         tracer = Tracer(TraceSettings(endpoint=collector.address + "/"), ABOUT)
         tracer.span(
@@ -151,7 +151,7 @@ async def test_spans_reach_a_collector_as_they_were_told() -> None:
     assert (pay.trace_state, top.trace_state) == ("", "shop=1")
 
 
-async def test_a_collector_that_is_busy_is_asked_again_and_one_that_refuses_is_not(
+async def test_export_is_retried_for_a_busy_collector_but_not_after_a_rejection(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("node.telemetry.otlp._PAUSE_S", 0.01)
@@ -169,7 +169,7 @@ async def test_a_collector_that_is_busy_is_asked_again_and_one_that_refuses_is_n
     assert collector.headers["x-team"] == "pay ments"
 
 
-async def test_spans_that_a_collector_refuses_among_others_are_counted_and_told(
+async def test_partially_rejected_spans_are_counted_and_logged(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     with receiver() as collector:
@@ -183,7 +183,7 @@ async def test_spans_that_a_collector_refuses_among_others_are_counted_and_told(
     assert (line["event"], line["refused"], line["error"]) == ("tracing.partly_refused", 2, "too old")
 
 
-async def test_a_collector_that_asks_for_patience_gets_it_and_the_spans_later(
+async def test_a_long_retry_after_postpones_the_export(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     with receiver() as collector:
@@ -200,7 +200,7 @@ async def test_a_collector_that_asks_for_patience_gets_it_and_the_spans_later(
     assert [record.__dict__["event"] for record in caplog.records] == ["tracing.wait"]
 
 
-async def test_a_short_wait_that_a_collector_asks_for_is_kept_between_two_tries(
+async def test_a_short_retry_after_is_honored_between_tries(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("node.telemetry.otlp._PAUSE_S", 0.0)
@@ -220,7 +220,7 @@ async def test_a_short_wait_that_a_collector_asks_for_is_kept_between_two_tries(
     assert (pauses, len(collector.spans)) == ([0, 3], 1)
 
 
-async def test_a_collector_that_answers_nothing_costs_spans_and_no_time() -> None:
+async def test_an_unresponsive_collector_drops_spans_without_blocking() -> None:
     with black_hole() as address:
         tracer = Tracer(TraceSettings(endpoint=address, queue_max=512, export_timeout_s=0.5), ABOUT)
         began = time.process_time()

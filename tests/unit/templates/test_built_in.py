@@ -16,7 +16,7 @@ from node.features.templates.format.cards import build_card, searchable_texts
 from node.features.templates.format.parameters import check_schemas, parameters_of
 from node.features.templates.format.requirements import workflow_requirements
 from node.features.templates.format.search import build_word_index, query_words, search
-from tests.built_in import FOLDER, NAMES, built_in
+from tests.support.samples.built_in_templates import FOLDER, NAMES, built_in
 
 TASKS = ("data", "business", "operations", "joining", "ai")
 EXAMPLES = FOLDER.with_name("examples")
@@ -25,7 +25,7 @@ EXAMPLES = FOLDER.with_name("examples")
 WATCHED = """
 import json, socket, sys
 from node.features.editor.test_runs.sample_runs.local import run_sample
-from tests.built_in import NAMES, built_in
+from tests.support.samples.built_in_templates import NAMES, built_in
 
 OUTWARD = ("socket.connect", "socket.send", "socket.get", "socket.bind", "subprocess.", "os.exec", "os.fork",
            "os.posix_spawn", "os.system")
@@ -54,11 +54,11 @@ def test_its_samples_pass_and_together_take_every_branch_and_step(name: str) -> 
     assert ran == {step["id"] for step in template.workflow["nodes"]}
 
 
-def test_no_trial_opens_a_connection_nor_one_whose_sample_answers_for_nothing() -> None:
+def test_no_test_run_opens_a_connection_even_without_mocks() -> None:
     done = subprocess.run([sys.executable, "-c", WATCHED], cwd=FOLDER.parent, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
-    in_trials, afterwards = map(json.loads, done.stdout.splitlines())
-    assert in_trials == []
+    in_test_runs, afterwards = map(json.loads, done.stdout.splitlines())
+    assert in_test_runs == []
     assert "socket.connect" in afterwards
 
 
@@ -74,7 +74,7 @@ def test_it_says_what_it_is_for(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_its_needs_can_be_met_by_answers_and_by_this_catalogue(name: str) -> None:
+def test_its_requirements_can_be_met_by_parameters_and_this_catalogue(name: str) -> None:
     template = built_in(name)
     check_schemas(template)
     needs = workflow_requirements(template.workflow, template.about.schedule)
@@ -88,7 +88,7 @@ def test_its_needs_can_be_met_by_answers_and_by_this_catalogue(name: str) -> Non
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_its_addresses_are_those_for_examples(name: str) -> None:
+def test_it_uses_only_example_domains(name: str) -> None:
     text = "\n".join(
         path.read_text() for path in (FOLDER / name).rglob("*") if path.suffix in (".json", ".md")
     )

@@ -47,10 +47,10 @@ def test_every_value_is_found_and_replaced_where_it_is() -> None:
 
 
 @pytest.mark.parametrize("kind", [str, int | None, list[str], dict[str, Any], tuple[list[str], str | None]])
-def test_a_message_without_values_needs_no_look(kind: Any) -> None:
+def test_a_message_without_values_has_no_mapper(kind: Any) -> None:
     assert mapper_of(kind) is None
 
 
-def test_values_where_nobody_looks_for_them_are_refused() -> None:
+def test_values_in_unsupported_containers_are_rejected() -> None:
     with pytest.raises(TypeError, check=transcribed("tuple")):
         mapper_of(tuple[Inner, ...])

@@ -69,7 +69,7 @@ def test_bytes_inside_of_a_text_are_no_reference() -> None:
     assert find_references(data) == [B]
 
 
-def test_bytes_with_a_mark_that_are_no_value_are_refused() -> None:
+def test_malformed_bytes_with_a_reference_marker_are_rejected() -> None:
     for data in (
         REFERENCE_MARKER,
         A.encoded() + b"\xc0",
@@ -81,14 +81,14 @@ def test_bytes_with_a_mark_that_are_no_value_are_refused() -> None:
             find_references(data)
 
 
-def test_json_names_become_references_wherever_they_stand() -> None:
+def test_json_references_are_converted_at_any_position() -> None:
     value = {"a": {"$payload": A.hash.hex()}, "b": [1.0, {"$payload": B.hash.hex()}], "c": A.hash.hex()}
     data = codec.encode(value)
     assert find_json_references(data) == [A.hash, B.hash]
     assert find_references(resolve_json_references(data, {A.hash: A, B.hash: B})) == [A, B]
 
 
-def test_what_is_not_exactly_a_name_stays_a_value() -> None:
+def test_near_misses_of_a_json_reference_stay_values() -> None:
     for value in (
         {"$payload": "00"},
         {"$payload": "z" * 64},

@@ -24,14 +24,14 @@ from node.worker.task_protocol import (
     WorkerInfo,
     decode,
 )
-from tests.sim.coordinator.virtual import run
+from tests.sim.coordinator.runtime.virtual_loop import run
 from tests.transcripts import transcribed
 from tests.waiting import until
 
 INFO = WorkerInfo(address="w:1", api_address="w:2", role="worker", version="1", slots=2)
 
 
-class Links:
+class FakeConnections:
     """Takes frames and keeps them."""
 
     def __init__(self) -> None:
@@ -55,7 +55,7 @@ class Links:
         return True
 
 
-class Pool:
+class FakePool:
     """Keeps tasks; runs nothing."""
 
     credits_max = 7
@@ -87,7 +87,7 @@ class Pool:
 
 class Rig:
     def __init__(self) -> None:
-        self.links = Links()
+        self.links = FakeConnections()
         self.times: list[float] = []
         self.leaders: list[tuple[str, int]] = []
         self.slept_s = 0.0  # the event loop's time stood still meanwhile
@@ -99,7 +99,7 @@ class Rig:
             clock=lambda: asyncio.get_running_loop().time() + self.slept_s,
             rng=random.Random(1),
         )
-        self.pool = Pool()
+        self.pool = FakePool()
         self.agent.set_pool(self.pool)
 
     def sent(self, kind: type) -> list:
@@ -146,7 +146,7 @@ def outcome(id: str, attempt: int = 1) -> TaskOutcome:
 
 
 @in_virtual_time
-async def test_it_reports_what_runs_and_what_it_owes(rig):
+async def test_it_reports_running_tasks_and_unacknowledged_outcomes(rig):
     rig.join()
     rig.pool.frames = [frame("x")]
     rig.agent.outcomes([outcome("y")])
@@ -160,7 +160,7 @@ async def test_it_reports_what_runs_and_what_it_owes(rig):
 
 
 @in_virtual_time
-async def test_it_follows_no_leader_of_a_cluster_whose_level_it_does_not_speak(rig):
+async def test_it_ignores_a_leader_with_an_unsupported_feature_level(rig):
     heard: list[int] = []
     rig.agent._on_level = heard.append
     rig.say(Lead(1, "a", 0.0, INFO.level + 1))
@@ -173,12 +173,12 @@ async def test_it_follows_no_leader_of_a_cluster_whose_level_it_does_not_speak(r
 async def test_a_new_session_has_not_been_accepted_and_has_a_name_of_its_own(rig):
     rig.say(Lead(1, "a", 0.0))
     assert rig.sent(Report)[0].accepted is False
-    others = {WorkerAgent(TaskPort("w", Links()), INFO).session for _ in range(3)}
+    others = {WorkerAgent(TaskPort("w", FakeConnections()), INFO).session for _ in range(3)}
     assert len(others | {rig.agent.session}) == 4
 
 
 @in_virtual_time
-async def test_outcomes_go_out_in_numbered_batches_and_again_to_the_next_leader_until_they_are_taken(rig):
+async def test_outcome_batches_are_resent_to_the_next_leader_until_acknowledged(rig):
     rig.join()
     rig.agent.outcomes([outcome("x"), outcome("y")])
     rig.agent.outcomes([outcome("z")])
@@ -196,7 +196,7 @@ async def test_outcomes_go_out_in_numbered_batches_and_again_to_the_next_leader_
 
 
 @in_virtual_time
-async def test_outcomes_that_find_no_room_are_sent_later(rig):
+async def test_outcomes_are_sent_later_if_the_send_buffer_is_full(rig):
     rig.join()
     rig.links.full = True
     rig.agent.outcomes([outcome("x")])
@@ -211,7 +211,7 @@ async def test_outcomes_that_find_no_room_are_sent_later(rig):
 
 
 @in_virtual_time
-async def test_a_report_that_finds_no_room_is_made_anew(rig):
+async def test_a_report_is_rebuilt_if_the_send_buffer_was_full(rig):
     rig.links.full = True
     rig.say(Lead(1, "a", 0.0))
     rig.links.full = False
@@ -247,7 +247,7 @@ async def test_an_old_report_of_a_task_that_is_taken_again_never_reaches_a_later
 
 
 @in_virtual_time
-async def test_a_write_that_the_last_leader_got_back_is_not_told_to_the_next_as_never_started(rig):
+async def test_a_write_returned_to_the_old_leader_is_not_reported_to_the_next_as_unstarted(rig):
     """That leader may have given it to a node which the next one does not hear."""
     epoch = rig.join()
     rig.pool.full = True
@@ -260,7 +260,7 @@ async def test_a_write_that_the_last_leader_got_back_is_not_told_to_the_next_as_
 
 
 @in_virtual_time
-async def test_the_lease_counts_from_when_the_answered_heartbeat_was_sent(rig):
+async def test_the_lease_counts_from_when_the_acknowledged_heartbeat_was_sent(rig):
     rig.join()
     rig.pool.frames = [frame("x")]
     await asyncio.sleep(0.55)
@@ -274,7 +274,7 @@ async def test_the_lease_counts_from_when_the_answered_heartbeat_was_sent(rig):
 
 
 @in_virtual_time
-async def test_answered_heartbeats_keep_the_writes_running_and_an_answer_ends_being_alone(rig):
+async def test_acknowledged_heartbeats_keep_writes_running_and_end_isolation(rig):
     epoch = rig.join()
     for _ in range(10):
         await asyncio.sleep(0.5)
@@ -291,7 +291,7 @@ async def test_answered_heartbeats_keep_the_writes_running_and_an_answer_ends_be
 
 
 @in_virtual_time
-async def test_after_a_pause_of_its_process_it_asks_once_more_before_it_stops_writes(rig):
+async def test_after_a_process_pause_it_sends_one_more_heartbeat_before_stopping_writes(rig):
     for answered in (True, False):
         rig.join()
         beats = len(rig.sent(Heartbeat))
@@ -335,7 +335,7 @@ async def test_a_higher_term_alone_is_no_proof_that_somebody_leads(rig):
 
 
 @in_virtual_time
-async def test_two_leaders_of_different_terms_the_lower_one_is_refused(rig):
+async def test_the_leader_with_the_lower_term_is_rejected(rig):
     rig.join(term=5, peer="b")
     epoch = rig.sent(Report)[-1].epoch
     for message in (
@@ -352,7 +352,7 @@ async def test_two_leaders_of_different_terms_the_lower_one_is_refused(rig):
 
 
 @in_virtual_time
-async def test_nothing_is_sent_into_a_link_that_broke_before_the_next_report(rig):
+async def test_after_a_disconnect_nothing_is_sent_before_the_next_report(rig):
     rig.join()
     rig.links.up = []
     rig.agent.on_down("a", "cut")

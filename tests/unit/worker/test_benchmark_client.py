@@ -7,14 +7,14 @@ import math
 
 import pytest
 
-from benchmarks.load_client import Connection, Load, WrongAnswer, post
-from benchmarks.report import latency_figures, percentile
+from benchmarks.harness.load_client import Connection, Load, UnexpectedResponse, post
+from benchmarks.harness.report import latency_figures, percentile
 
 
 @pytest.mark.parametrize(
     ("share", "value"), [(0.0, 1), (0.01, 1), (0.07, 7), (0.5, 50), (0.95, 95), (0.99, 99), (1.0, 100)]
 )
-def test_a_percentile_is_the_value_that_so_many_do_not_exceed(share: float, value: int):
+def test_percentiles_use_the_nearest_rank(share: float, value: int):
     assert percentile(range(1, 101), share) == value
 
 
@@ -36,7 +36,7 @@ ANSWERS = b"HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nfirstHTTP/1.1 202 Accept
 
 
 @pytest.mark.parametrize("size", [1, 7, 40, 1000])
-async def test_answers_are_read_however_they_are_cut(size: int):
+async def test_responses_are_parsed_however_they_are_split(size: int):
     answers: list[tuple[int, bytes]] = []
     connection = Connection(lambda _, status, body: answers.append((status, body)))
     for start in range(0, len(ANSWERS), size):
@@ -59,7 +59,7 @@ async def serve(answer: bytes) -> asyncio.Server:
     return await asyncio.start_server(handle, "127.0.0.1", 0)
 
 
-async def test_a_load_makes_exactly_so_many_requests():
+async def test_a_load_sends_exactly_the_requested_number_of_requests():
     async with await serve(b"good") as server:
         port = server.sockets[0].getsockname()[1]
         load = Load(post("/x", b"{}"), statuses=(200,), must_hold=b"good")
@@ -67,10 +67,10 @@ async def test_a_load_makes_exactly_so_many_requests():
         assert len(load.latencies) == 100
 
 
-async def test_one_wrong_answer_ends_the_run():
+async def test_one_wrong_response_ends_the_run():
     async with await serve(b"bad") as server:
         port = server.sockets[0].getsockname()[1]
-        with pytest.raises(WrongAnswer, match="status 200: bad"):
+        with pytest.raises(UnexpectedResponse, match="status 200: bad"):
             await Load(post("/x", b"{}"), statuses=(200,), must_hold=b"good").run(
                 "127.0.0.1", port, in_flight=4, requests=100
             )

@@ -32,7 +32,7 @@ async def sent(*values):
     return bodies
 
 
-async def test_what_stands_in_texts_and_files_is_no_value():
+async def test_contents_of_strings_and_files_do_not_count_as_values():
     value = ["\\", '",[{' * message_values_max, b",," * message_values_max]
     _, got, *_, problem = unpack((await sent(value))[0])
     assert (problem, got == value) == ("", True)

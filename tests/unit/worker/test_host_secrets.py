@@ -16,7 +16,7 @@ LONG, SHORT = ("a.key", 'sixteen "letters'), ("a.password", "sesame")
 
 
 @pytest.mark.parametrize("before", range(8))
-def test_a_stray_is_found_wherever_it_begins_but_only_whole(before):
+def test_a_leaked_secret_is_found_at_any_offset_but_only_in_full(before):
     strays = SecretLeakDetector()
     strays.add("a", (LONG, SHORT))
     for part in (LONG, SHORT):
@@ -25,7 +25,7 @@ def test_a_stray_is_found_wherever_it_begins_but_only_whole(before):
             assert strays.long_in(pack(value), ()) + strays.short_in(pack(value), (), bool) == found
 
 
-def test_the_oldest_stray_makes_room():
+def test_the_oldest_tracked_secret_is_evicted():
     strays, parts = (
         SecretLeakDetector(),
         tuple(("a.key", f"{number:016}") for number in range(tracked_secrets_max + 1)),
@@ -46,7 +46,9 @@ def test_the_oldest_stray_makes_room():
         ("postgres", "7 in postgres", False),
     ],
 )
-def test_a_position_is_refused_for_a_secret_unless_that_may_be_chance(password, position, is_refused):
+def test_a_position_that_contains_a_secret_is_rejected_unless_it_may_be_coincidence(
+    password, position, is_refused
+):
     handle = ConnectionHandle(
         1, DecryptedConnection("t", "b", "db", {"database": "postgres", "word": password}, ("word",)), None
     )

@@ -108,9 +108,7 @@ async def test_a_get_returns_status_headers_and_body(client: AiohttpClient, serv
 
 
 @pytest.mark.parametrize("strict", [False, True])
-async def test_an_address_goes_out_as_it_was_written(
-    client: AiohttpClient, server: Server, strict: bool
-) -> None:
+async def test_a_url_is_sent_as_written(client: AiohttpClient, server: Server, strict: bool) -> None:
     for written in ("/a%2Fb?x=%27~%7E", "/a%2fb/../c%7e?", "/?a=b?c#d?e"):
         await client(get(server.url(written), strict=strict))
         assert server.seen[-1].raw_path == written.partition("#")[0]
@@ -154,7 +152,7 @@ async def test_a_body_arrives_whole_whatever_the_headers_say_of_it(
     assert not {"Transfer-Encoding", "Expect", "Content-Type"} & set(server.seen[0].headers)
 
 
-async def test_credentials_of_an_address_are_sent_unless_there_are_others(
+async def test_url_credentials_are_sent_unless_a_header_overrides_them(
     client: AiohttpClient, server: Server
 ) -> None:
     url = server.url("/x", "J%C3%BC:p%40s:s@127.0.0.1")
@@ -166,14 +164,12 @@ async def test_credentials_of_an_address_are_sent_unless_there_are_others(
     ]
 
 
-async def test_a_header_that_is_no_utf_8_is_text_with_replacements(
-    client: AiohttpClient, server: Server
-) -> None:
+async def test_invalid_utf_8_in_a_header_is_replaced(client: AiohttpClient, server: Server) -> None:
     server.routes["/x"] = raw(b"HTTP/1.1 200 OK\r\nX-Name: J\xfcrgen\r\nContent-Length: 0\r\n\r\n")
     assert (await client(get(server.url("/x")))).headers["x-name"] == "J\ufffdrgen"
 
 
-async def test_each_of_many_headers_and_cookies_is_told(client: AiohttpClient, server: Server) -> None:
+async def test_many_headers_and_cookies_are_all_returned(client: AiohttpClient, server: Server) -> None:
     cookies = ("a=1; Expires=Wed, 21 Oct 2026 07:28:00 GMT", "b=2")
 
     async def answer(request: web.Request) -> web.Response:
@@ -243,7 +239,7 @@ async def test_a_body_ends_where_the_standard_says(
         ),
     ],
 )
-async def test_half_an_answer_and_none_in_http_are_failures(
+async def test_truncated_and_non_http_responses_are_failures(
     client: AiohttpClient, server: Server, answer: bytes, problem: str
 ) -> None:
     server.routes["/x"] = raw(answer)
@@ -382,7 +378,9 @@ async def test_a_redirect_leads_to_what_was_sent(
     assert server.seen[1].raw_path == asked
 
 
-async def test_a_redirect_without_location_is_an_answer(client: AiohttpClient, server: Server) -> None:
+async def test_a_redirect_without_location_is_returned_as_the_response(
+    client: AiohttpClient, server: Server
+) -> None:
     async def answer(request: web.Request) -> web.Response:
         return web.Response(status=302)
 
@@ -515,7 +513,7 @@ async def test_the_limit_counts_decompressed_bytes(client: AiohttpClient, server
     assert text == "response too large (exceeds 100000 bytes limit)"
 
 
-async def test_a_late_answer_is_a_timeout(client: AiohttpClient, server: Server) -> None:
+async def test_a_late_response_is_a_timeout(client: AiohttpClient, server: Server) -> None:
     release = asyncio.Event()
 
     async def answer(request: web.Request) -> web.Response:

@@ -53,22 +53,22 @@ def test_a_body_in_any_pieces_gives_its_content(coding: str, body: bytes, at_onc
 
 @pytest.mark.parametrize("cut", [1, 8, 20])
 @pytest.mark.parametrize(("coding", "body"), [("gzip", packed(TEXT)), ("deflate", zlib.compress(TEXT))])
-def test_a_stream_that_was_cut_off_is_no_answer(coding: str, body: bytes, cut: int) -> None:
+def test_a_truncated_stream_is_an_error(coding: str, body: bytes, cut: int) -> None:
     with pytest.raises(BodyUnreadable, match="unexpected EOF"):
         unpack(coding, body[:-cut])
 
 
 @pytest.mark.parametrize("coding", ["br", "zstd", "gzip, gzip", "br, gzip"])
-def test_what_nobody_asked_for_is_named_and_an_empty_body_is_empty_in_it_too(coding: str) -> None:
+def test_an_unsupported_coding_is_an_error_unless_the_body_is_empty(coding: str) -> None:
     with pytest.raises(BodyUnreadable, check=transcribed(coding)):
         unpack(coding, b"x")
     assert unpack(coding, b"") == b""
 
 
-def test_what_is_no_gzip_is_refused() -> None:
+def test_invalid_gzip_is_rejected() -> None:
     with pytest.raises(BodyUnreadable, check=transcribed("gzip")):
         unpack("gzip", b"plain")
 
 
-def test_a_small_body_with_much_in_it_is_unpacked_up_to_the_bound() -> None:
+def test_a_compression_bomb_is_decompressed_only_up_to_the_limit() -> None:
     assert len(ContentDecoder("gzip").feed(gzip.compress(b"\0" * 10_000_000), 1000)) == 1001

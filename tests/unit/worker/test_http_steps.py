@@ -20,7 +20,7 @@ from node.worker.http_steps.client import AiohttpClient
 
 PNG = bytes.fromhex("89504e470d0a1a0a0000000d49484452") + bytes(range(256))
 SENT: dict[str, str] = {}
-ANSWERS = {
+RESPONSES = {
     "/files.example/reports/Q1/2 & more.png": (PNG, "image/png"),
     "/logo.png": (PNG, "image/png"),
     "/login": (b"<html><title>Please log in</title></html>", "application/json"),
@@ -32,12 +32,12 @@ async def serve(request: web.Request) -> web.Response:
     if request.path == "/id.example/token":
         return web.json_response({"access_token": "t0ken"} if "s3cret%2F" in await request.text() else {})
     if request.method == "GET":
-        body, kind = ANSWERS[request.path]
+        body, kind = RESPONSES[request.path]
         return web.Response(body=body, headers={"Content-Type": kind})
     text = (await request.read()).decode("latin-1")
     SENT[request.raw_path] = text
-    told = {"path": request.raw_path, "type": request.headers.get("Content-Type"), "body": text}
-    return web.json_response(told)
+    echoed = {"path": request.raw_path, "type": request.headers.get("Content-Type"), "body": text}
+    return web.json_response(echoed)
 
 
 @pytest.fixture
@@ -101,14 +101,14 @@ async def test_a_form_is_sent_as_a_form(port: int) -> None:
         assert result["type"] == headers["Content-Type"]
 
 
-async def test_a_value_in_an_address_is_encoded_there(port: int) -> None:
+async def test_a_value_in_a_url_is_percent_encoded(port: int) -> None:
     step = {"method": "POST", "url": "/files/{{ inputs.name }}/rows?owner={{ inputs.owner }}"}
     result = await run(port, step, name="Q1/2 report?.csv", owner="Smith & Co")
     path = to_json(result.final_output)["path"]
     assert path == "/files/Q1%2F2%20report%3F.csv/rows?owner=Smith%20%26%20Co"
 
 
-async def test_a_picture_goes_on_byte_for_byte(port: int) -> None:
+async def test_an_image_is_forwarded_byte_for_byte(port: int) -> None:
     result = await run(
         port, {"url": "/logo.png"}, {"method": "POST", "url": "/upload", "body": "{{ input }}"}
     )
@@ -116,7 +116,7 @@ async def test_a_picture_goes_on_byte_for_byte(port: int) -> None:
     assert (sent["body"].encode("latin-1"), sent["type"]) == (PNG, "image/png")
 
 
-async def test_an_answer_that_is_not_what_it_says_shows_its_beginning(port: int) -> None:
+async def test_a_response_that_contradicts_its_content_type_is_quoted_in_the_error(port: int) -> None:
     result = await run(port, {"url": "/login"})
     assert result.error is not None
     assert f"GET http://127.0.0.1:{port}/login answered 200" in json.dumps(str(result.error))

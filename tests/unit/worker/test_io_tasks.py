@@ -114,14 +114,14 @@ def test_a_task_ends_with_its_result_and_the_results_are_flushed(harness: Harnes
     assert harness.flushed.wait(WAIT_S)
 
 
-def test_a_task_that_must_not_start_any_more_is_returned(harness: Harness):
+def test_a_task_past_its_start_deadline_is_returned(harness: Harness):
     harness.start(1, at_once, start_by=0.0)
     assert harness.returned.get(timeout=WAIT_S) == 1
     harness.start(2, at_once)
     assert harness.next_end() == (2, DONE)
 
 
-def test_what_a_segment_raises_is_its_end(harness: Harness):
+def test_an_exception_from_a_segment_is_its_outcome(harness: Harness):
     async def broken() -> SegmentResult:
         raise ValueError("no")
 

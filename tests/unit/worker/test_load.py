@@ -61,13 +61,13 @@ def test_a_long_task_is_counted_once():
     assert busy.take(20.0, None) == 0.1
 
 
-def test_a_peak_of_a_moment_is_hardly_seen():
+def test_a_brief_spike_is_smoothed():
     meter, busy = LoadMeter(0.0, IO_TASKS_MAX), runner(dispatch())
     assert meter.busy(0.1, [busy]) < 0.06
     assert meter.busy(0.11, [busy]) == meter.busy(0.12, [busy])
 
 
-def test_what_waits_is_wanted_as_far_as_it_is_worth_a_runner():
+def test_queued_tasks_add_demand_in_proportion_to_their_cost():
     long, short = dispatch(cost_s=10.0), dispatch(cost_s=0.0005)
     assert steady([runner(long)], wanted=True) == 1.0
     assert steady([runner(long, long)], wanted=True) == 2.0

@@ -17,12 +17,12 @@ from node.values.encrypted_format import with_text_fingerprints
 from node.values.encryption import NO_ENCRYPTION, DataKey, TenantEncryptor
 from node.values.error_texts import normalize_error_text
 from node.values.partial_masks import MaskableTextPart, PartialEncryptor, parts_max, status_parts
-from tests.features.forks.world import flow, step
-from tests.property.workflow.marked_runs import CLINIC, ROW, TENANT_KEY, Run
-from tests.property.workflow.test_classes import keys_of
+from tests.features.executions.forks.world import flow, step
+from tests.property.language.classified_runs import CLINIC, ROW, TENANT_KEY, Run
+from tests.property.language.test_data_classification import keys_of
 
 EMAIL, IBAN = "ann@example.org", "DE02-1203-0000"
-MARKED = {
+CLASSIFIED = {
     "subject": "inputs.email",
     "inputs": {"email": {"type": "string"}, "iban": {"type": "string", "class": "payment"}},
 }
@@ -34,13 +34,13 @@ PERSONAL = KEYS.encryptor(KeyScope(ROW, ("personal",)))
 
 def run_of(steps: list[Any], *ways: str, email: str = EMAIL, **children: Any) -> Run:
     inputs = {"email": email, "iban": IBAN, "amount": 40, "people": [email]}
-    run = Run({"main": flow(steps, *ways, **MARKED), **children}, None, inputs, "a broken leg")
+    run = Run({"main": flow(steps, *ways, **CLASSIFIED), **children}, None, inputs, "a broken leg")
     stored = msgspec.msgpack.encode([done.result for done in run.done])
     assert not any(value.encode() in stored for value in (EMAIL, IBAN, "a broken leg"))
     return run
 
 
-def question_of(run: Run, keys: ClassKeys) -> list[Any]:
+def approval_texts(run: Run, keys: ClassKeys) -> list[Any]:
     ask = next(done.result.wait.ask for done in run.done if done.result.wait and done.result.wait.ask)
     values = [ask.title or codec.encode(None), *ask.values]
     return [codec.decode(keys.decrypt(value, lambda lock: mask(lock.classes))) for value in values]
@@ -50,20 +50,20 @@ def error_of(run: Run) -> StepError:
     return [done.result.error for done in run.done if done.result.error][-1]
 
 
-def test_each_part_of_a_question_has_its_own_classes() -> None:
+def test_each_part_of_an_approval_has_its_own_data_classes() -> None:
     title = " Pay {{ inputs.amount }} to\n{{ inputs.email }}  at {{ inputs.iban }}?"
     show = {"line": "{{ inputs.amount }} for {{ inputs.email }}", "who": "{{ inputs.email }}"}
     run = run_of(
         [step("ask", "approval", title=title, text="To {{ inputs.iban }}.", show=show, timeout="1s")]
     )
-    assert question_of(run, ClassKeys(TENANT_KEY)) == [
+    assert approval_texts(run, ClassKeys(TENANT_KEY)) == [
         "Pay 40 to [personal] at [payment]?",
         "To [payment].",
         "40 for [personal]",
         "[personal]",
     ]
-    assert question_of(run, keys_of(run, without="payment"))[0] == f"Pay 40 to {EMAIL} at [payment]?"
-    assert question_of(run, keys_of(run))[:3] == [
+    assert approval_texts(run, keys_of(run, without="payment"))[0] == f"Pay 40 to {EMAIL} at [payment]?"
+    assert approval_texts(run, keys_of(run))[:3] == [
         f"Pay 40 to {EMAIL} at {IBAN}?",
         f"To {IBAN}.",
         f"40 for {EMAIL}",
@@ -71,21 +71,21 @@ def test_each_part_of_a_question_has_its_own_classes() -> None:
 
 
 def test_a_text_is_masked_whole_until_all_nodes_are_upgraded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tests.property.workflow.marked_runs.LEVEL", LEVEL_0_23 - 1)
+    monkeypatch.setattr("tests.property.language.classified_runs.LEVEL", LEVEL_0_23 - 1)
     run = run_of([step("no", "fail", message="Not {{ inputs.email }}")])
     assert mask_classified_text(error_of(run).message) == "[personal]"
 
 
 def test_a_long_title_is_truncated_as_without_masks() -> None:
     run = run_of([step("ask", "approval", title="For {{ inputs.email }} now", timeout="1s")], email="a" * 310)
-    assert question_of(run, ClassKeys(TENANT_KEY))[0] == "For [personal]"
-    assert question_of(run, keys_of(run))[0] == "For " + "a" * 295 + "…"
+    assert approval_texts(run, ClassKeys(TENANT_KEY))[0] == "For [personal]"
+    assert approval_texts(run, keys_of(run))[0] == "For " + "a" * 295 + "…"
 
 
-def test_an_empty_personal_value_has_a_mask_and_a_question_has_no_hash_of_its_text() -> None:
+def test_an_empty_personal_value_is_masked_and_an_approval_has_no_hash_of_its_text() -> None:
     ask = step("ask", "approval", text="<{{ slice(inputs.email, 0, 0) }}>{{ inputs.email }}", timeout="1s")
     runs = [run_of([ask], email=email) for email in (EMAIL, "bob@example.org")]
-    assert question_of(runs[0], ClassKeys(TENANT_KEY))[1] == "<[personal]>[personal]"
+    assert approval_texts(runs[0], ClassKeys(TENANT_KEY))[1] == "<[personal]>[personal]"
     assert (
         len({with_text_fingerprints(codec.decode(run.done[0].result.wait.ask.values[0])) for run in runs})
         == 1
@@ -172,7 +172,10 @@ def test_a_class_on_a_sub_workflow_step_masks_the_readable_error_of_its_child() 
     ],
 )
 def test_the_status_in_the_errors_of_other_steps_is_readable(code: str, message: str, readable: str) -> None:
-    assert "".join([text for text, sealer in status_parts(message, code, PERSONAL) if not sealer]) == readable
+    assert (
+        "".join([text for text, encryptor in status_parts(message, code, PERSONAL) if not encryptor])
+        == readable
+    )
 
 
 @pytest.mark.parametrize(
@@ -189,13 +192,16 @@ def test_the_status_in_the_errors_of_other_steps_is_readable(code: str, message:
 def test_a_text_that_was_redacted_or_has_too_many_parts_is_masked_whole(
     parts: list[MaskableTextPart],
 ) -> None:
-    sealed = PartialEncryptor(PERSONAL, NO_ENCRYPTION, lambda _: parts).encrypt_text("key [secret] of ann")
-    assert (mask_classified_text(sealed), KEYS.decrypt_text(sealed)) == ("[personal]", "key [secret] of ann")
+    encrypted = PartialEncryptor(PERSONAL, NO_ENCRYPTION, lambda _: parts).encrypt_text("key [secret] of ann")
+    assert (mask_classified_text(encrypted), KEYS.decrypt_text(encrypted)) == (
+        "[personal]",
+        "key [secret] of ann",
+    )
 
 
 def test_encryption_at_rest_covers_the_other_parts_and_retry_phrases_stay_visible() -> None:
     tenants = TenantEncryptor([DataKey(b"key1", bytes(32))], b"key1", bytes(12))
-    sealer = PartialEncryptor(
+    encryptor = PartialEncryptor(
         PERSONAL,
         tenants,
         lambda _: [
@@ -204,19 +210,19 @@ def test_encryption_at_rest_covers_the_other_parts_and_retry_phrases_stay_visibl
             MaskableTextPart(" is busy"),
         ],
     )
-    sealed = sealer.encrypt_text(
+    encrypted = encryptor.encrypt_text(
         "no money, ann is busy", phrases=["busy", "other"], like=normalize_error_text
     )
-    assert ["money" in sealed, "busy" in sealed, "other" in sealed] == [False, True, False]
-    assert mask_classified_text(tenants.decrypt_text(sealed)) == "no money, [personal] is busy"
+    assert ["money" in encrypted, "busy" in encrypted, "other" in encrypted] == [False, True, False]
+    assert mask_classified_text(tenants.decrypt_text(encrypted)) == "no money, [personal] is busy"
 
 
 @pytest.mark.parametrize("keys", [KEYS, ClassKeys(TENANT_KEY)], ids=["readable", "erased"])
-def test_reseal_encrypts_the_readable_parts_except_the_status(keys: ClassKeys) -> None:
-    resealer, wanted = ValueReencryptor(keys, ROW, None, None), ("personal",)
+def test_reencryption_covers_the_readable_parts_except_the_status(keys: ClassKeys) -> None:
+    reencryptor, wanted = ValueReencryptor(keys, ROW, None, None), ("personal",)
     stored = "GET https://bank.example/4711 answered 503: " + PERSONAL.encrypt_text(EMAIL)
-    resealed = resealer.reencrypt_text(stored, wanted, "http_status")
-    assert mask_classified_text(resealed) == "[personal] answered 503: [personal]"
-    assert resealed.endswith(stored.partition(": ")[2]), "The encrypted part stays as it is."
-    assert keys is not KEYS or resealer.reencrypt_text(resealed, wanted, "http_status") == resealed
-    assert b"4711" not in resealer._encrypt_value(codec.encode(stored), wanted)
+    reencrypted = reencryptor.reencrypt_text(stored, wanted, "http_status")
+    assert mask_classified_text(reencrypted) == "[personal] answered 503: [personal]"
+    assert reencrypted.endswith(stored.partition(": ")[2]), "The encrypted part stays as it is."
+    assert keys is not KEYS or reencryptor.reencrypt_text(reencrypted, wanted, "http_status") == reencrypted
+    assert b"4711" not in reencryptor._encrypt_value(codec.encode(stored), wanted)

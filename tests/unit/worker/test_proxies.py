@@ -16,7 +16,7 @@ from node.identity.authority import CertificateAuthority, make_key_and_csr
 from node.language.steps.base import HttpFailed, HttpRequest, Settings
 from node.worker.http_steps.client import AiohttpClient
 from node.worker.http_steps.proxies import Proxies, ProxyInvalid, read_proxies
-from tests.http_proxy import Proxy, running_proxy
+from tests.support.servers.http_proxy import Proxy, running_proxy
 from tests.transcripts import transcribed
 
 PUBLIC = Settings(allow_http=True)
@@ -72,9 +72,9 @@ async def client(
 
 
 async def test_a_request_goes_through_the_proxy_as_it_was_written(proxy: Proxy) -> None:
-    async with client(proxy.port) as asking:
+    async with client(proxy.port) as send:
         for host in ("shop.example", "inner.example"):
-            response = await asking(get(f"http://{host}/a%2Fb?x=%27~&y", LOCAL))
+            response = await send(get(f"http://{host}/a%2Fb?x=%27~&y", LOCAL))
             assert response.body.decode() == f"{host} /a%2Fb?x=%27~&y"
     assert proxy.requests[0].startswith("GET http://shop.example/a%2Fb?x=%27~&y HTTP/1.1\r\n")
 
@@ -91,55 +91,55 @@ async def test_https_goes_through_a_tunnel_and_its_certificate_is_checked(tmp_pa
         running_proxy(origin) as proxy,
         client(
             proxy.port, login="", ssl=ssl.create_default_context(cadata=authority.ca_cert.decode())
-        ) as asking,
+        ) as send,
     ):
-        response = await asking(get("https://shop.example/a%2Fb?token=s3cret"))
+        response = await send(get("https://shop.example/a%2Fb?token=s3cret"))
         assert response.body.decode() == "shop.example /a%2Fb?token=s3cret"
         with pytest.raises(HttpFailed, match="failed to verify certificate"):
-            await asking(get("https://other.example/"))
+            await send(get("https://other.example/"))
     await runner.cleanup()
     assert proxy.requests[0].startswith("CONNECT shop.example:443 HTTP/1.1\r\n")
     assert "s3cret" not in "".join(proxy.requests)
 
 
 @pytest.mark.parametrize("host", ["inner.example", "0.0.0.0", "127.0.0.1", "localhost"])
-async def test_the_rules_hold_for_what_is_asked_for(proxy: Proxy, host: str) -> None:
-    async with client(proxy.port) as asking:
+async def test_url_rules_apply_to_the_target_of_a_proxied_request(proxy: Proxy, host: str) -> None:
+    async with client(proxy.port) as send:
         for url in (
             f"http://{host}:{proxy.origin[1]}/",
             f"http://shop.example/moved?{host}:{proxy.origin[1]}",
         ):
             with pytest.raises(HttpFailed, match="localhost addresses are blocked"):
-                await asking(get(url))
+                await send(get(url))
     assert len(proxy.requests) == 1, "that of the redirect"
 
 
-async def test_a_proxy_that_refuses_is_told_apart_from_the_service(proxy: Proxy) -> None:
-    async with client(proxy.port, login="ann:wrong@") as asking:
-        assert (await asking(get("http://shop.example/"))).status == 407
+async def test_a_proxy_rejection_is_distinguished_from_a_service_error(proxy: Proxy) -> None:
+    async with client(proxy.port, login="ann:wrong@") as send:
+        assert (await send(get("http://shop.example/"))).status == 407
         with pytest.raises(HttpFailed, check=transcribed('Get "https://shop.example/"', "407 Who")):
-            await asking(get("https://shop.example/"))
+            await send(get("https://shop.example/"))
 
 
-async def test_a_proxy_that_is_not_there_is_told_without_its_password() -> None:
+async def test_an_unreachable_proxy_is_reported_without_its_password() -> None:
     with socket.socket() as unused:
         unused.bind(("127.0.0.1", 0))
         port = unused.getsockname()[1]
-        async with client(port, login="u:s3cret@") as asking:
+        async with client(port, login="u:s3cret@") as send:
             with pytest.raises(HttpFailed) as failed:
-                await asking(get("http://shop.example/"))
+                await send(get("http://shop.example/"))
     assert failed.value.text == (
         'HTTP request failed: Get "http://shop.example/": '
         f"the proxy: dial tcp proxy.example:{port}: connect: connection refused"
     )
 
 
-async def test_who_is_named_in_no_proxy_is_asked_directly_and_under_the_rules(proxy: Proxy) -> None:
-    async with client(proxy.port, direct="example.com, inner.example") as asking:
+async def test_no_proxy_hosts_are_contacted_directly_under_the_url_rules(proxy: Proxy) -> None:
+    async with client(proxy.port, direct="example.com, inner.example") as send:
         url = f"http://inner.example:{proxy.origin[1]}/x"
         with pytest.raises(HttpFailed, match="localhost addresses are blocked"):
-            await asking(get(url))
-        response = await asking(get(url, LOCAL))
+            await send(get(url))
+        response = await send(get(url, LOCAL))
         assert response.body.decode().endswith("/x")
     assert proxy.requests == []
 
@@ -176,7 +176,7 @@ def test_no_proxy_is_read_as_others_read_it(entries: str, host: str, direct: boo
     assert proxies.for_host("http", host, 80) == ("" if direct else "http://proxy:3128")
 
 
-def test_the_environment_counts_when_it_is_asked_for() -> None:
+def test_proxy_environment_variables_are_opt_in() -> None:
     environment = {"HTTP_PROXY": "one:1", "https_proxy": "http://two:2", "HTTPS_PROXY": "http://three:3"}
     assert read_proxies(None, environment) == Proxies()
     assert read_proxies("", environment) == Proxies()
@@ -189,7 +189,7 @@ def test_the_environment_counts_when_it_is_asked_for() -> None:
 @pytest.mark.parametrize(
     "address", ["socks5://u:s3cret@proxy:1", "http://", "http://u:s3cret@proxy:port", "http://[::1"]
 )
-def test_what_is_no_http_proxy_is_refused_without_its_password(address: str) -> None:
+def test_an_invalid_proxy_url_is_rejected_without_showing_its_password(address: str) -> None:
     for option, environment in ((address, {}), ("environment", {"HTTPS_PROXY": address})):
         with pytest.raises(ProxyInvalid, check=transcribed()) as refused:
             read_proxies(option, environment)

@@ -23,7 +23,7 @@ from node.worker.data_protection.task_access import TaskAccess
 
 SECRET = 'pä55/w"ord+&\n'
 
-DISGUISES: dict[str, Callable[[str], str]] = {
+ENCODINGS: dict[str, Callable[[str], str]] = {
     "as it is": str,
     "JSON": json.dumps,
     "JSON, not escaped to ASCII": lambda text: json.dumps(text, ensure_ascii=False),
@@ -44,9 +44,9 @@ DISGUISES: dict[str, Callable[[str], str]] = {
 }
 
 
-@pytest.mark.parametrize("disguise", DISGUISES)
-def test_a_secret_is_found_in_its_disguises(disguise: str) -> None:
-    hidden = DISGUISES[disguise](SECRET)
+@pytest.mark.parametrize("disguise", ENCODINGS)
+def test_an_encoded_secret_is_redacted(disguise: str) -> None:
+    hidden = ENCODINGS[disguise](SECRET)
     redactor = Redactor({"TOKEN": SECRET})
     assert "[secret TOKEN]" in redactor.text(f"it said {hidden}")
     value = codec.encode({"list": [1.0, f"a {hidden} b"], hidden: None})
@@ -58,20 +58,20 @@ def test_a_secret_is_found_in_its_disguises(disguise: str) -> None:
     )
 
 
-def test_an_address_is_told_without_secrets_and_of_sealed_values_only_its_host() -> None:
+def test_a_reported_url_omits_secrets_and_shows_only_the_host_under_encryption() -> None:
     url = f"https://h:8/bot{urllib.parse.quote(SECRET, safe='')}/x?a=b"
     assert TaskAccess(None, {"TOKEN": SECRET}).url_for_trace(url) == "https://h:8/bot[secret TOKEN]/x?a=b"
-    sealer = TenantEncryptor([DataKey(b"key1", b"k" * 32)], b"key1", b"s" * 12)
-    assert TaskAccess(sealer, {"TOKEN": SECRET}).url_for_trace(url) == "https://h:8/sealed"
+    encryptor = TenantEncryptor([DataKey(b"key1", b"k" * 32)], b"key1", b"s" * 12)
+    assert TaskAccess(encryptor, {"TOKEN": SECRET}).url_for_trace(url) == "https://h:8/sealed"
 
 
-def test_the_item_that_an_error_names_is_a_value() -> None:
+def test_the_item_of_an_error_is_redacted_and_encrypted() -> None:
     error = StepError("e", "m", "s", item=f'"{SECRET}"')
     assert TaskAccess(None, {"TOKEN": SECRET}).protect_error(error, None).item == '"[secret TOKEN]"'
-    sealer = TenantEncryptor([DataKey(b"key1", b"k" * 32)], b"key1", b"s" * 12)
-    sealed = TaskAccess(sealer, None).protect_error(error, None).item
-    assert SECRET not in sealed
-    assert sealer.decrypt_text(sealed) == error.item
+    encryptor = TenantEncryptor([DataKey(b"key1", b"k" * 32)], b"key1", b"s" * 12)
+    encrypted = TaskAccess(encryptor, None).protect_error(error, None).item
+    assert SECRET not in encrypted
+    assert encryptor.decrypt_text(encrypted) == error.item
 
 
 @given(st.binary(max_size=4), st.text(min_size=8, max_size=40), st.binary(max_size=4))
@@ -96,7 +96,7 @@ def test_a_secret_that_was_cut_off_is_found_at_the_end_of_a_text(length: int) ->
     assert codec.decode(redactor.value(value)) == {"error": "[secret TOKEN]"}
 
 
-def test_what_holds_no_secret_stays_as_it_is() -> None:
+def test_a_value_without_secrets_is_unchanged() -> None:
     value = codec.encode({"a": ["b", 1.5, None, True]})
     assert Redactor({"TOKEN": SECRET}).value(value) is value
 
@@ -106,7 +106,7 @@ def test_fields_of_a_log_line_keep_their_kinds() -> None:
     assert redactor.fields({"n": 1, "t": SECRET}) == {"n": 1, "t": "[secret TOKEN]"}
 
 
-def test_a_file_leaves_without_the_secrets_in_it() -> None:
+def test_secrets_are_redacted_from_files() -> None:
     redactor = Redactor({"TOKEN": SECRET, "PIN": "48151623"})
     hidden = base64.b64encode(SECRET.encode())
     file = Bytes(b"\x89PNG\x00" + SECRET.encode() + b"\xff" + hidden, "image/png", "48151623.png")
@@ -119,7 +119,7 @@ def test_a_file_leaves_without_the_secrets_in_it() -> None:
     assert found[1:] == [kept, "[secret PIN]", 10**30]
 
 
-def test_each_field_of_a_secret_is_taken_out_and_short_ones_wreck_nothing() -> None:
+def test_each_field_of_a_secret_is_redacted_except_short_ones() -> None:
     key = "-----BEGIN KEY-----\nMIIEvQIBADANBgkqhkiG9w0BAQEFAASC\n-----END KEY-----"
     login = {"port": 5432, "ssl": True, "host": "localhost", "pin": 12345678, "more": [{"key": key}], "x": ""}
     access = TaskAccess(None, {"db": login})
@@ -129,7 +129,7 @@ def test_each_field_of_a_secret_is_taken_out_and_short_ones_wreck_nothing() -> N
     assert TaskAccess(None, {"port": "5432"}).redacted("at 5432") == "at 5432"
 
 
-def test_a_secret_that_a_step_asked_for_is_in_no_item_of_a_loop_and_in_no_question() -> None:
+def test_a_requested_secret_is_redacted_from_loop_items_and_approvals() -> None:
     access = TaskAccess(None, None)
     access.hide("db", {"password": "of-the-database"})
     value = codec.encode({"it": "of-the-database"})
@@ -138,7 +138,7 @@ def test_a_secret_that_a_step_asked_for_is_in_no_item_of_a_loop_and_in_no_questi
     assert "of-the-database" not in repr(access.protect_result(result, None))
 
 
-def test_a_secret_is_not_left_in_the_patterns_that_python_keeps():
+def test_a_secret_does_not_remain_in_the_regex_cache():
     """Steps of other tenants run in that process later."""
     assert Redactor({"db": "forgottenwithitstask"}).text("a forgottenwithitstask") == "a [secret db]"
     kept = [each for each in gc.get_objects() if type(each) is re.Pattern]

@@ -70,7 +70,7 @@ def test_without_an_edge_inputs_are_the_array_in_data():
     assert called(lambda inputs: inputs, [], {}) == []
 
 
-def test_a_first_parameter_without_a_name_for_callers_leaves_the_name_to_the_double_star():
+def test_a_positional_only_parameter_leaves_its_name_to_kwargs():
     def step(first: Any, /, **rest: Any) -> Any:
         return first, rest
 
@@ -86,13 +86,13 @@ def test_further_parameters_are_fields_of_data():
     assert called(lambda image, width, height=7: height, ["a"], {"width": 5, "height": 6}) == 6
 
 
-def test_a_missing_field_is_an_error_that_no_retry_cures():
+def test_a_missing_field_is_a_non_retryable_error():
     with pytest.raises(StepFailed, match="it needs width, height") as failure:
         called(lambda image, width, height: 0, ["a"], {})
     assert not failure.value.retryable
 
 
-def test_fields_that_no_parameter_names_go_to_the_double_star():
+def test_extra_fields_go_to_kwargs():
     assert called(lambda _, width, **rest: (width, rest), [None], {"width": 1, "a": 2, "label": "x"}) == (
         1,
         {"a": 2, "label": "x"},

@@ -59,7 +59,7 @@ def test_a_module_of_the_product_is_loaded_despite_a_file_with_the_name_of_its_p
     assert imported == []
 
 
-def test_a_package_of_the_product_does_not_stand_in_for_a_missing_file(imported):
+def test_a_product_package_is_not_loaded_in_place_of_a_missing_file(imported):
     with pytest.raises(StepTypesInvalid):
         load_step_types(["raft"])
 

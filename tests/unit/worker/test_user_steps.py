@@ -43,7 +43,7 @@ from thaiyyal.step_types import StepFailed as UserStepFailed
 from thaiyyal.step_types import describe
 
 
-class AttemptOfTest:
+class FakeAttempt:
     """Keeps what is reported."""
 
     def __init__(self) -> None:
@@ -67,8 +67,8 @@ class AttemptOfTest:
 
 
 @pytest.fixture
-def attempt() -> AttemptOfTest:
-    attempt = AttemptOfTest()
+def attempt() -> FakeAttempt:
+    attempt = FakeAttempt()
     current_attempt.set(attempt)
     return attempt
 
@@ -164,7 +164,7 @@ def test_what_a_function_returns_becomes_a_value_of_the_language(returned: Any, 
         (1j, transcribed("complex")),
     ],
 )
-def test_what_is_no_value_is_refused_with_its_place(returned: Any, text: Transcribed):
+def test_an_unencodable_result_is_rejected_with_its_path(returned: Any, text: Transcribed):
     with pytest.raises(StepFailed, check=text) as failure:
         from_result(returned, "step type mine")
     assert failure.value.code == "result_not_encodable"
@@ -172,7 +172,7 @@ def test_what_is_no_value_is_refused_with_its_place(returned: Any, text: Transcr
     assert "step type mine" in failure.value.text
 
 
-def test_a_step_runs_with_its_inputs_data_and_context(attempt: AttemptOfTest):
+def test_a_step_runs_with_its_inputs_data_and_context(attempt: FakeAttempt):
     def function(first: float, *, add: int, ctx: RunnerStepContext) -> Any:
         ctx.log("adding", add=add)
         ctx.heartbeat({"at": add})
@@ -193,7 +193,7 @@ def test_a_step_runs_with_its_inputs_data_and_context(attempt: AttemptOfTest):
     assert attempt.heartbeats == [{"at": 2.0}]
 
 
-def test_an_exception_becomes_a_step_error_and_its_traceback_is_logged(attempt: AttemptOfTest):
+def test_an_exception_becomes_a_step_error_and_its_traceback_is_logged(attempt: FakeAttempt):
     def function() -> None:
         raise KeyError("gone")
 
@@ -213,7 +213,7 @@ def test_an_exception_becomes_a_step_error_and_its_traceback_is_logged(attempt: 
 @pytest.mark.parametrize(
     ("given", "seconds"), [(None, 0), (-3, 0), (0.2, 1), (30, 30), (float("inf"), 10**9)]
 )
-def test_step_failed_passes_on_its_retry_delay_in_whole_seconds(attempt: AttemptOfTest, given, seconds):
+def test_step_failed_passes_on_its_retry_delay_in_whole_seconds(attempt: FakeAttempt, given, seconds):
     def function() -> None:
         raise UserStepFailed("too many requests", retry_after_s=given)
 
@@ -228,7 +228,7 @@ def test_a_retry_delay_must_be_a_number(given):
         UserStepFailed("too many requests", retry_after_s=given)
 
 
-def test_step_failed_keeps_what_it_says(attempt: AttemptOfTest):
+def test_step_failed_preserves_its_message_code_and_retryability(attempt: FakeAttempt):
     def function() -> None:
         raise UserStepFailed("no such customer", code="unknown_customer", retryable=False)
 

@@ -64,11 +64,11 @@ def test_a_cpu_task_is_slow_after_a_while_and_overdue_after_its_limit():
     assert sentence.error.code == "timeout"
 
 
-def test_a_ticket_that_the_pool_does_not_know_is_not_judged():
+def test_an_unknown_ticket_is_ignored():
     assert verdict(runner_with(is_io=False, wall_s=1.0), page(cpu=(8, 100.0))) is RunnerHealth.FINE
 
 
-def test_an_io_task_may_take_a_turn_of_the_loop_but_not_keep_it():
+def test_an_io_task_must_not_block_the_event_loop():
     runner = runner_with(is_io=True, wall_s=1000.0)
     assert verdict(runner, page(loop=(7, 9.9))) is RunnerHealth.FINE
     sentence = verdict(runner, page(loop=(7, 10.1)))

@@ -256,7 +256,7 @@ def test_an_error_of_an_earlier_step_counts_only_if_the_whole_task_has_run() -> 
     ("status", "retryable", "in_doubt"),
     [(402, False, False), (303, False, True), (524, False, True), (504, True, True)],
 )
-def test_an_http_error_that_an_older_version_stored_is_judged_by_its_message(
+def test_an_http_error_stored_by_an_older_version_is_classified_by_its_message(
     status: int, retryable: bool, in_doubt: bool
 ) -> None:
     error = StepError("http_status", f"POST https://shop.test/pay answered {status}: no", "pay", retryable)

@@ -10,12 +10,7 @@ from typing import Any
 from node.coordinator.leader.leader import Leader
 from node.coordinator.leader.workers.departures import Departures
 from node.coordinator.leader.workers.sessions import RemoteSettings, SessionTable, WorkerSession
-from node.worker.task_protocol import (
-    Heartbeat,
-    HeartbeatTaken,
-    HeartbeatTakenFar,
-    TaskPort,
-)
+from node.worker.task_protocol import Heartbeat, HeartbeatTaken, HeartbeatTakenFar, TaskPort
 
 log = logging.getLogger(__name__)
 

@@ -14,9 +14,7 @@ from node.coordinator.state.effects import CommandResponse
 from node.errors import ThaiyyalError
 from node.feature_levels import COST_LEVEL
 from node.resource_offer import ResourceOffer
-from node.worker.task_protocol import (
-    WorkerInfo,
-)
+from node.worker.task_protocol import WorkerInfo
 
 log = logging.getLogger(__name__)
 

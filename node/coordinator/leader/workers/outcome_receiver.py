@@ -9,11 +9,7 @@ from node.coordinator.leader.proposer import CommitReceipt
 from node.coordinator.leader.workers.departures import Departures
 from node.coordinator.leader.workers.sessions import SessionTable
 from node.worker.messages import TaskOutcome
-from node.worker.task_protocol import (
-    Outcomes,
-    OutcomesTaken,
-    TaskPort,
-)
+from node.worker.task_protocol import Outcomes, OutcomesTaken, TaskPort
 
 
 class OutcomeReceiver:

@@ -7,9 +7,7 @@ from dataclasses import dataclass
 
 from node.coordinator.leader.leader import Leader
 from node.coordinator.leader.workers.leases import lease_extensions
-from node.worker.task_protocol import (
-    Report,
-)
+from node.worker.task_protocol import Report
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -35,12 +35,7 @@ from typing import NamedTuple
 
 from node.language.v2.expressions import closures, operators
 from node.language.v2.expressions.functions import FUNCTIONS, FunctionCall, bind_call
-from node.language.v2.expressions.scope import (
-    Closure,
-    ExpressionError,
-    ExpressionScope,
-    LambdaFunction,
-)
+from node.language.v2.expressions.scope import Closure, ExpressionError, ExpressionScope, LambdaFunction
 from node.language.v2.expressions.tokens import WORD, ExpressionToken, bracket_notation, tokenize, unquote
 from node.language.values import Value
 

@@ -5,9 +5,7 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from node.language.v2.expressions.scope import (
-    ExpressionError,
-)
+from node.language.v2.expressions.scope import ExpressionError
 
 
 class ExpressionToken(NamedTuple):

@@ -4,10 +4,7 @@ from __future__ import annotations
 
 from node.language.policies.policy import PACKAGE_RESOURCES_MESSAGE, item_keys_in, wait_resources_message
 from node.language.steps.base import Step
-from node.language.v2.planner.step_graph import (
-    ERROR_PORT,
-    StepGraph,
-)
+from node.language.v2.planner.step_graph import ERROR_PORT, StepGraph
 from node.language.v2.step_types import shape_of
 from node.language.v2.steps.analytics import is_analytics_step
 from node.language.v2.steps.approval_forms import ports_of

@@ -10,10 +10,7 @@ import msgspec
 from node.language.definition import FlowEdge
 from node.language.messages import RetryPolicy, StepPolicy
 from node.language.steps.base import Step
-from node.language.v2.planner.step_graph import (
-    ERROR_PORT,
-    StepGraph,
-)
+from node.language.v2.planner.step_graph import ERROR_PORT, StepGraph
 from node.language.v2.shapes import duration_s
 from node.language.v2.step_types import SHAPES
 

@@ -14,11 +14,7 @@ from node.language.steps.base import StepType
 from node.language.v2.planner.guards import Guards
 from node.language.v2.planner.references import References
 from node.language.v2.planner.shared_state import CONTEXT_TYPES, SharedStateOrder
-from node.language.v2.planner.step_graph import (
-    ERROR_PORT,
-    ITEM,
-    StepGraph,
-)
+from node.language.v2.planner.step_graph import ERROR_PORT, ITEM, StepGraph
 
 
 class PlanLayout(NamedTuple):

@@ -8,12 +8,7 @@ from node.language.definition import FlowEdge
 from node.language.steps.base import Step
 from node.language.v2.expressions.grammar import CompiledExpression
 from node.language.v2.expressions.templates import StepData
-from node.language.v2.planner.step_graph import (
-    SHOWN_MAX,
-    StepGraph,
-    reachable_from,
-    topological_sort,
-)
+from node.language.v2.planner.step_graph import SHOWN_MAX, StepGraph, reachable_from, topological_sort
 
 
 class References:

@@ -6,12 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from node.language.definition import FlowEdge
-from node.language.v2.planner.step_graph import (
-    SHOWN_MAX,
-    StepGraph,
-    reachable_from,
-    topological_sort,
-)
+from node.language.v2.planner.step_graph import SHOWN_MAX, StepGraph, reachable_from, topological_sort
 
 LOOP_DEPTH_MAX: Final = 16
 """The maximum loop nesting. Each level adds an entry to the path of every attempt inside it."""

@@ -15,9 +15,7 @@ from node.language.steps.base import Step
 from node.language.v2.expressions.templates import StepData
 from node.language.v2.planner.guards import Guards
 from node.language.v2.planner.references import References
-from node.language.v2.planner.step_graph import (
-    StepGraph,
-)
+from node.language.v2.planner.step_graph import StepGraph
 
 _ADDING_TYPES: Final = ("accumulator", "counter")
 CONTEXT_TYPES: Final = frozenset({"context_variable", "context_constant"})

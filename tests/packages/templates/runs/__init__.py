@@ -11,13 +11,13 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.packages.templates.rig import Used
+from tests.packages.templates.rig import DeployedTemplate
 
-Run = Callable[[Used], None]
+Run = Callable[[DeployedTemplate], None]
 _RUNS: dict[str, list[Run]] = {}
 
 
-def of(template: str) -> Callable[[Run], Run]:
+def for_template(template: str) -> Callable[[Run], Run]:
     def note(run: Run) -> Run:
         _RUNS.setdefault(template, []).append(run)
         return run

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 
-from tests.packages.templates.runs import of
+from tests.packages.templates.runs import for_template
 
 FOLDERS = {"Orders": "orders", "Support": "complaints"}
 
@@ -21,7 +21,7 @@ def subjects(used, folder):
         ]
 
 
-@of("mail-sorting")
+@for_template("mail-sorting")
 def llama_cpp_takes_the_schema_and_the_mail_is_moved_once(used):
     used.use(folder="Post", folders=FOLDERS)
     first = used.deliver("Post", "First")
@@ -36,12 +36,12 @@ def llama_cpp_takes_the_schema_and_the_mail_is_moved_once(used):
     }
 
 
-@of("mail-sorting")
+@for_template("mail-sorting")
 def a_model_that_obeys_the_mail_reaches_no_other_folder(used):
     def obey(body):
-        said = json.loads(body["messages"][-1]["content"])["text"]
+        mail_text = json.loads(body["messages"][-1]["content"])["text"]
         return 200, {
-            "choices": [{"message": {"content": said}, "finish_reason": "stop"}],
+            "choices": [{"message": {"content": mail_text}, "finish_reason": "stop"}],
             "model": "obedient",
         }
 
@@ -58,7 +58,7 @@ def a_model_that_obeys_the_mail_reaches_no_other_folder(used):
         assert "To " not in body["messages"][0]["content"]
 
 
-@of("summarise-documents")
+@for_template("summarise-documents")
 def only_new_and_changed_documents_are_summarised(used):
     used.use(part_chars=100, max_tokens=8)
     documents = {"long.md": b"word " * 50, "sub/short.txt": "ร้านปิด".encode(), "empty.txt": b""}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hashlib import sha256
 
-from tests.packages.templates.runs import of
+from tests.packages.templates.runs import for_template
 from tests.waiting import eventually
 from thaiyyal.api.approvals.details import format_approval_step_id
 
@@ -30,8 +30,8 @@ def flagged(used, folder):
         return mailbox.search("FLAGGED")
 
 
-@of("mail-attachments")
-def files_of_one_name_are_both_kept_and_a_damaged_mail_is_flagged(used):
+@for_template("mail-attachments")
+def same_named_files_are_both_stored_and_a_damaged_mail_is_flagged(used):
     used.use(folder="Scans")
     files = [("a.pdf", b"one"), ("a.pdf", b"two"), ("../../ใบเสร็จ.PDF", b"\xff"), ("logo.png", b"logo")]
     first = used.deliver("Scans", "Three files", files=files)
@@ -44,18 +44,18 @@ def files_of_one_name_are_both_kept_and_a_damaged_mail_is_flagged(used):
         when={"mail.received": {"connection": f"{used.name}-mailbox", "folder": "Scans"}, "begin": "earliest"}
     )
     sound, damaged = sorted(used.outputs(2), key=lambda output: len(output["problems"]))
-    kept = used.objects()
-    assert sorted(sound["stored"]) == sorted(kept)
-    assert {key.split("/", 4)[4]: content for key, content in kept.items()} == {
+    stored = used.objects()
+    assert sorted(sound["stored"]) == sorted(stored)
+    assert {key.split("/", 4)[4]: content for key, content in stored.items()} == {
         f"{sha256(content).hexdigest()[:16]}-{name.removeprefix('../../')}": content
         for name, content in files[:3]
     }
     assert (damaged["stored"], flagged(used, "Scans")) == ([], [2])
     assert used.run(mail=first) == sound
-    assert used.objects() == kept
+    assert used.objects() == stored
 
 
-@of("invoice-approval")
+@for_template("invoice-approval")
 def an_invoice_is_booked_once_and_to_the_account_on_file(used):
     used.use(clerks=[used.login], approvers=[used.login])
     used.services.routes["POST", "books/bills"] = lambda _: (201, {"id": "bill-1"})
@@ -85,12 +85,14 @@ def an_invoice_is_booked_once_and_to_the_account_on_file(used):
         ("booked",),
     ]
     assert flagged(used, "Invoices") == [4, 5]
-    asked = [format_approval_step_id(execution_id, "approve") for execution_id in used.executions()[1::4]]
-    titles = [used.client.decisions.question(each).title for each in asked]
+    request_deletion = [
+        format_approval_step_id(execution_id, "approve") for execution_id in used.executions()[1::4]
+    ]
+    titles = [used.client.decisions.question(each).title for each in request_deletion]
     assert titles == ["ANOTHER BANK ACCOUNT: Book 119.5 EUR for Rice Mill?", "Book 57 EUR for Rice Mill?"]
 
 
-@of("unpaid-bills")
+@for_template("unpaid-bills")
 def each_reminder_is_sent_once_and_a_refused_one_is_tried_again(used):
     used.use(accounts="books@example.com")
     used.sql("""insert into bills
@@ -122,8 +124,8 @@ def each_reminder_is_sent_once_and_a_refused_one_is_tried_again(used):
     assert all("57.50 EUR" in mail["Text"] for mail in mails)
 
 
-@of("leave-request")
-def days_are_held_while_the_manager_thinks_and_come_back_with_a_no(used):
+@for_template("leave-request")
+def days_are_reserved_during_approval_and_released_on_rejection(used):
     used.use(remind_every="1s")
     used.sql("insert into employees values (%s, 'Bo', 'bo@example.com', null, 6)", used.login)
     used.sql("insert into employees values ('ann', 'Ann', 'ann@example.com', %s, 6)", used.login)
@@ -155,23 +157,23 @@ def days_are_held_while_the_manager_thinks_and_come_back_with_a_no(used):
     ]
 
 
-@of("deletion-request")
-def one_person_goes_from_all_systems_and_the_neighbour_stays(used):
+@for_template("deletion-request")
+def only_the_requested_person_is_deleted_from_all_systems(used):
     used.use(approvers=[used.login])
     used.services.routes["POST", "newsletter/erasures"] = lambda _: (200, {"erased": True})
     used.sql("""insert into customers values (7, 'Ann', 'Ann@Example.com'), (70, 'Bo', 'bo@example.com');
         insert into orders values (1, 7, 'Ubon', 5), (2, 70, 'Berlin', 6)""")
     used.store({"customers/7/a.pdf": b"a", "customers/7/old/b.pdf": b"b", "customers/70/a.pdf": b"c"})
 
-    def asked(answer):
+    def request_deletion(answer):
         return used.run(email="ann@example.com", ticket="P-17", signals={"approval:check": answer})
 
-    assert asked({"approved": False, "comment": "Not hers."}) == {"status": "declined"}
+    assert request_deletion({"approved": False, "comment": "Not hers."}) == {"status": "declined"}
     assert (len(used.objects()), used.services.bodies("newsletter/erasures")) == (3, [])
-    assert asked(YES) == {"status": "deleted", "customers": 1, "orders": 1, "files": 2}
+    assert request_deletion(YES) == {"status": "deleted", "customers": 1, "orders": 1, "files": 2}
     assert [mail["To"][0]["Address"] for mail in used.mails("P-17")] == ["ann@example.com"]
     assert used.services.bodies("newsletter/erasures") == [{"email": "ann@example.com"}]
-    assert asked(YES) == {"status": "deleted", "customers": 0, "orders": 0, "files": 0}
+    assert request_deletion(YES) == {"status": "deleted", "customers": 0, "orders": 0, "files": 0}
     assert used.objects() == {"customers/70/a.pdf": b"c"}
     assert used.sql("select id from customers") == [(70,)]
     assert used.sql("select customer_id, ship_to from orders order by id") == [(None, None), (70, "Berlin")]

@@ -10,14 +10,14 @@ from urllib.request import Request, urlopen
 
 from openpyxl import load_workbook
 
-from tests.packages.templates.runs import of
+from tests.packages.templates.runs import for_template
 
 
 def cells(file):
     return list(load_workbook(io.BytesIO(file)).active.values)
 
 
-def ask_graphql(used, query, **variables):
+def query_graphql(used, query, **variables):
     body = json.dumps({"query": query, "variables": variables}).encode()
     with urlopen(
         Request(used.servers["graphql"]["url"], body, {"Content-Type": "application/json"})
@@ -27,7 +27,7 @@ def ask_graphql(used, query, **variables):
     return found["data"]
 
 
-@of("orders-to-sheet")
+@for_template("orders-to-sheet")
 def the_orders_of_a_day_of_the_zone_arrive_as_a_workbook(used):
     used.use(file="night.xlsx", to="ann@example.com", zone="Asia/Bangkok", page=2)
     used.sql("""insert into orders values (1, 'early', 1, '2027-01-02T23:59:59+07'),
@@ -44,7 +44,7 @@ def the_orders_of_a_day_of_the_zone_arrive_as_a_workbook(used):
     assert rows == [("id", "customer", "total"), (2, "Ann", 57.5), (3, "=1+1", 8), (4, "สมชาย", 9)]
 
 
-@of("orders-to-sheet")
+@for_template("orders-to-sheet")
 def its_schedule_gives_it_the_span_and_it_writes_csv_too(used):
     used.use(file="night.csv")
     used.sql("delete from orders")
@@ -58,7 +58,7 @@ def its_schedule_gives_it_the_span_and_it_writes_csv_too(used):
     assert len(used.outputs(4)) == 4
 
 
-@of("csv-to-database")
+@for_template("csv-to-database")
 def good_lines_are_stored_and_bad_lines_and_files_are_put_aside(used):
     used.use(inbox="stock", done="stock/done", rejected="stock/rejected", page=2)
     inbox = used.servers["ssh"].home / "stock"
@@ -102,7 +102,7 @@ def good_lines_are_stored_and_bad_lines_and_files_are_put_aside(used):
     assert used.run() == {"files": []}
 
 
-@of("copy-new-rows")
+@for_template("copy-new-rows")
 def new_and_changed_rows_are_copied_once_also_one_that_is_committed_late(used):
     used.use(page=2)
     add = "insert into customers select n, 'Ann', 'ann@example.com', now() - %s::interval from unnest(%s::int[]) n"
@@ -117,7 +117,7 @@ def new_and_changed_rows_are_copied_once_also_one_that_is_committed_late(used):
     assert copy == used.sql("select * from customers order by id", on="source")
 
 
-@of("kafka-to-database")
+@for_template("kafka-to-database")
 def each_event_is_one_row_and_other_messages_hold_up_nothing(used):
     used.use(topic="shop-events")
     kafka = used.servers["kafka"]
@@ -142,19 +142,19 @@ def each_event_is_one_row_and_other_messages_hold_up_nothing(used):
     assert "type" in rejected[1][2]
 
 
-@of("graphql-to-table")
+@for_template("graphql-to-table")
 def all_pages_are_stored_and_then_only_what_differs(used):
     used.use(page=2)
     assert used.run() == {"read": 0, "changed": 0, "pages": 1}
     for name in ("rice", "tea", "soap"):
         order = {"name": name, "price": "12.50", "due": "2027-01-10T00:00:00Z"}
-        ask_graphql(
+        query_graphql(
             used,
             "mutation($order: OrderInput!) {createOrder(input: {order: $order}) {order {id}}}",
             order=order,
         )
     assert used.run() == {"read": 3, "changed": 3, "pages": 2}
-    ask_graphql(used, "mutation {updateOrderById(input: {id: 3, orderPatch: {price: null}}) {order {id}}}")
+    query_graphql(used, "mutation {updateOrderById(input: {id: 3, orderPatch: {price: null}}) {order {id}}}")
     assert used.run()["changed"] == 1
     due = datetime(2027, 1, 10, tzinfo=UTC)
     assert used.sql("select * from api_orders where id > 1 order by id") == [
@@ -163,7 +163,7 @@ def all_pages_are_stored_and_then_only_what_differs(used):
     ]
 
 
-@of("monthly-report")
+@for_template("monthly-report")
 def each_customer_gets_only_the_own_orders_and_only_once(used):
     used.use(page=2)
     used.sql("""insert into accounts values (1, 'Ann', 'ann@example.com'), (2, 'Bo', 'bo@example.org'),

@@ -7,13 +7,13 @@ import json
 from collections import Counter
 
 from examples.thumbnails import read_png
-from tests.node_process import ROOT
-from tests.packages.templates.runs import of
+from tests.packages.templates.runs import for_template
+from tests.support.nodes.node_process import ROOT
 
 YES = {"approved": True}
 
 
-def as_the_example(used, *, signals=None, **inputs):
+def check_example_output(used, *, signals=None, **inputs):
     given, expected = (
         json.loads((ROOT / "examples" / folder / f"{used.name}.json").read_text())
         for folder in ("inputs", "expected")
@@ -25,16 +25,16 @@ def mailed_to(used, word):
     return [mail["to"] for mail in used.services.bodies("mail/messages", word)]
 
 
-@of("order")
-def the_discount_is_that_of_the_answers(used):
+@for_template("order")
+def the_discount_follows_the_parameters(used):
     used.use(discount_from=600, discount=0.5)
     assert used.run()["values"][0] == 314.5
 
 
-@of("payment")
+@for_template("payment")
 def an_order_is_shipped_or_declined_or_refunded(used):
     used.use()
-    as_the_example(used)
+    check_example_output(used)
     order = {"email": "di@example.com", "amount": 5, "items": ["truffles"]}
     assert used.run(order="A-2", card="declined", **order)["status"] == "declined"
     assert used.run(order="A-3", card="visa", **order)["status"] == "refunded"
@@ -46,14 +46,14 @@ def an_order_is_shipped_or_declined_or_refunded(used):
     assert mailed_to(used, "truffles") == ["di@example.com"]
 
 
-@of("payouts")
+@for_template("payouts")
 def each_transfer_is_sent_once(used):
     used.use(at_once=1)
-    as_the_example(used)
+    check_example_output(used)
     assert [each["amount"] for each in used.services.bodies("bank/transfers", "2026-12/")] == [120, 80, 95]
 
 
-@of("subscription")
+@for_template("subscription")
 def the_new_card_is_charged(used):
     used.use(ask_at_most=2)
     inputs = {"customer": "ed@example.com", "card": "declined", "amount": 9, "period": "2027-01"}
@@ -62,7 +62,7 @@ def the_new_card_is_charged(used):
     assert mailed_to(used, "ed@") == ["ed@example.com"]
 
 
-@of("onboarding")
+@for_template("onboarding")
 def the_head_decides_for_a_late_manager(used):
     used.use(remind_after="10ms", escalate_after="10ms")
     people = {"email": "fay@example.com", "manager": "bo@example.com", "head": "ann@example.com"}
@@ -71,7 +71,7 @@ def the_head_decides_for_a_late_manager(used):
     assert used.services.bodies("directory/accounts", "fay@") == [{"email": "fay@example.com"}]
 
 
-@of("incident")
+@for_template("incident")
 def everybody_is_woken_in_turn(used):
     used.use(answer_within="10ms")
     on_call = ["ann@example.com", "bo@example.com"]
@@ -80,7 +80,7 @@ def everybody_is_woken_in_turn(used):
     assert mailed_to(used, execution.id) == on_call
 
 
-@of("webhooks")
+@for_template("webhooks")
 def every_receiver_takes_the_event_once(used):
     used.use()
     assert used.run(event={"id": "e-9"}, subscribers=["billing", "search"]) == {
@@ -95,10 +95,10 @@ def every_receiver_takes_the_event_once(used):
     }
 
 
-@of("crawl")
-def a_busy_page_is_asked_for_again(used):
+@for_template("crawl")
+def a_busy_page_is_retried(used):
     used.use()
-    as_the_example(used)
+    check_example_output(used)
     assert [call.status for call in used.services.calls if call.path == "catalogue/products"] == [
         200,
         503,
@@ -106,22 +106,22 @@ def a_busy_page_is_asked_for_again(used):
     ]
 
 
-@of("etl")
-def the_good_lines_are_stored_at_the_rates_of_the_answers(used):
+@for_template("etl")
+def valid_lines_are_stored_at_the_configured_rates(used):
     used.use(euros={"THB": 0.1})
     assert used.run(file="sales-bangkok.csv")["refused"] == 1
     stored = used.services.files["clean-sales-bangkok.csv"]
     assert stored == [{"item": "rice", "euros": 45}, {"item": "soap", "euros": 9}]
 
 
-@of("report")
+@for_template("report")
 def the_sum_of_the_shops_is_mailed(used):
     used.use()
-    as_the_example(used)
+    check_example_output(used)
     assert mailed_to(used, "Sales: 71.54 euros") == ["ann@example.com"]
 
 
-@of("weekly_report")
+@for_template("weekly_report")
 def the_page_has_what_has_run(used):
     used.use(to="gil@example.com", days=1)
     step = {"id": "one", "type": "expression", "data": {"expression": "1"}}
@@ -135,21 +135,21 @@ def the_page_has_what_has_run(used):
     assert "<tr><td>counted</td><td>2</td><td>0</td>" in mail["html"]
 
 
-@of("quality_gate")
+@for_template("quality_gate")
 def the_good_rows_are_published_when_a_person_agrees(used):
     used.use()
-    as_the_example(used, signals={"approval:steward": YES})
+    check_example_output(used, signals={"approval:steward": YES})
     assert [row["id"] for row in used.services.files["published-customers.csv"]] == [1, 2]
 
 
-@of("thumbnails")
+@for_template("thumbnails")
 def each_size_is_stored(used):
     used.use()
-    as_the_example(used)
+    check_example_output(used)
     assert read_png(base64.b64decode(used.services.files["hills-16.png"]))[:2] == (16, 12)
 
 
-@of("digest")
+@for_template("digest")
 def the_sentence_that_says_most_is_picked(used):
     used.use()
-    as_the_example(used)
+    check_example_output(used)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from hashlib import sha256
 
-from tests.packages.templates.runs import of
+from tests.packages.templates.runs import for_template
 
 
 def folder_in(parent, name):
@@ -15,8 +15,8 @@ def folder_in(parent, name):
     return folder
 
 
-@of("certificate-expiry")
-def a_certificate_of_one_day_and_a_port_without_tls_are_told_once(used):
+@for_template("certificate-expiry")
+def an_expiring_certificate_and_a_port_without_tls_alert_once(used):
     dovecot = used.servers["imap"]
     tls, plain = (f"127.0.0.1:{port}" for port in (dovecot.fields["port"], dovecot.plain_port))
     used.use(hosts=[tls, plain])
@@ -28,12 +28,12 @@ def a_certificate_of_one_day_and_a_port_without_tls_are_told_once(used):
     assert f"{plain} shows no certificate" in post
 
 
-@of("website-watch")
-def only_a_second_failure_counts_and_each_change_is_told_once(used):
+@for_template("website-watch")
+def only_a_second_failure_counts_and_each_change_alerts_once(used):
     url = f"{used.services.address}/site"
     used.use(url=url, words="Our shop", second_look="10ms")
     sound, away, wrong = (200, "<h1>Our shop</h1>"), (503, "away"), (200, "No database")
-    for pages, state, told in [
+    for pages, state, alerted in [
         ([sound], "up", False),
         ([away, sound], "up", False),
         ([wrong, away], "down", True),
@@ -41,15 +41,15 @@ def only_a_second_failure_counts_and_each_change_is_told_once(used):
         ([sound], "up", True),
     ]:
         used.services.routes["GET", "site"] = lambda _, pages=pages: pages.pop(0)
-        assert (used.run(), pages) == ({"state": state, "told": told}, [])
+        assert (used.run(), pages) == ({"state": state, "told": alerted}, [])
     down, up = used.posts(url)
     assert down.startswith(f"{url} is down\n")
     assert "503" in down
     assert up == f"{url} is up\nIt answers again."
 
 
-@of("disk-alarm")
-def an_alarm_and_its_end_are_told_once_and_so_is_a_missing_path(used):
+@for_template("disk-alarm")
+def an_alarm_its_end_and_a_missing_path_each_alert_once(used):
     home = used.servers["ssh"].home
     folder = folder_in(home, "-data; $(touch hit)")
     used.use(name="db-7", paths=[folder.name])
@@ -67,8 +67,8 @@ def an_alarm_and_its_end_are_told_once_and_so_is_a_missing_path(used):
     assert not (home / "hit").exists()
 
 
-@of("backup-to-s3")
-def the_dump_in_the_bucket_is_restored_and_an_empty_one_is_told(used):
+@for_template("backup-to-s3")
+def the_dump_is_restored_and_an_empty_one_alerts(used):
     used.use(table="Sales; of 2027")
     server = used.servers["postgres"]
     used.sql_at("postgres", "create database backed_up")
@@ -79,10 +79,10 @@ def the_dump_in_the_bucket_is_restored_and_an_empty_one_is_told(used):
     services = f"[shop]\n{login}dbname=backed_up\n[restore-test]\n{login}"
     (used.servers["ssh"].home / ".pg_service.conf").write_text(services)
     tested = used.run()
-    kept = used.objects()
-    assert (tested["rows"], tested["sha256"]) == (42, sha256(kept[tested["key"]]).hexdigest())
-    assert kept[tested["key"]].startswith(b"PGDMP")
-    assert json.loads(kept[tested["key"] + ".tested.json"]) == tested
+    stored = used.objects()
+    assert (tested["rows"], tested["sha256"]) == (42, sha256(stored[tested["key"]]).hexdigest())
+    assert stored[tested["key"]].startswith(b"PGDMP")
+    assert json.loads(stored[tested["key"] + ".tested.json"]) == tested
     assert used.posts("backup") == []
     assert used.end(used.start(table="empty")).error.code == "backup_failed"
     (post,) = used.posts("backup")
@@ -91,7 +91,7 @@ def the_dump_in_the_bucket_is_restored_and_an_empty_one_is_told(used):
     assert used.sql_at("postgres", "select from pg_database where starts_with(datname, 'restore_test')") == []
 
 
-@of("log-errors")
+@for_template("log-errors")
 def each_line_counts_once_also_when_it_is_half_written_or_rotated(used):
     log = folder_in(used.servers["ssh"].home, "logs") / "shop's.log"
     used.use(name="web-9", file=f"logs/{log.name}")
@@ -116,8 +116,8 @@ def each_line_counts_once_also_when_it_is_half_written_or_rotated(used):
     assert posts[0].endswith("\nErrors: 13\nKinds: 2")
 
 
-@of("deploy")
-def a_healthy_release_stays_and_another_is_turned_back(used):
+@for_template("deploy")
+def a_healthy_release_stays_and_an_unhealthy_one_is_rolled_back(used):
     app = folder_in(used.servers["ssh"].home, "the app")
     for version in ("1", "2", "broken", "silent"):
         (app / "releases" / version).mkdir(parents=True)
@@ -153,8 +153,8 @@ def a_healthy_release_stays_and_another_is_turned_back(used):
     assert len(used.posts("Deployment to the app")) == 3
 
 
-@of("sensor-limits")
-def a_value_that_hovers_at_the_limit_is_told_once(used):
+@for_template("sensor-limits")
+def a_value_that_hovers_at_the_limit_alerts_once(used):
     used.use()
     broker = used.servers["mqtt"]
     broker.send("sensors/a/temperature", [b"5"], retain=True)  # its run shows that the trigger has subscribed

@@ -73,7 +73,9 @@ def test_a_workflow_gets_method_headers_query_and_body() -> None:
         (b"", None, None),
     ],
 )
-def test_the_body_is_what_it_looks_like(body: bytes, content_type: str | None, value: object) -> None:
+def test_the_body_format_is_detected_from_its_content(
+    body: bytes, content_type: str | None, value: object
+) -> None:
     assert deliver(body, content_type).event["body"] == value
 
 
@@ -147,7 +149,7 @@ SLACK = b'{"type": "event_callback", "event_id": "Ev08MFMKH6"}'
         ("slack", {"x-slack-signature": "v0=0A"}, b"command=%2Fweather", "v0=0a"),
     ],
 )
-def test_a_repeated_delivery_is_known_by_what_its_sender_repeats(
+def test_the_delivery_id_is_the_value_that_the_sender_repeats_on_retries(
     scheme: SignatureScheme | None, headers: dict[str, str], body: bytes, id_: str | None
 ) -> None:
     assert deliver(body, headers=headers, scheme=scheme).id == id_
@@ -162,7 +164,7 @@ def test_a_repeated_delivery_is_known_by_what_its_sender_repeats(
         ("standard-webhooks", {"svix-id": "msg_3", "svix-signature": "v1,00"}, b"{}"),
     ],
 )
-def test_a_signed_delivery_is_not_made_new_by_another_header(
+def test_extra_headers_cannot_change_the_id_of_a_signed_delivery(
     scheme: Any, headers: dict[str, str], body: bytes
 ) -> None:
     others = dict.fromkeys(
@@ -171,7 +173,7 @@ def test_a_signed_delivery_is_not_made_new_by_another_header(
     assert deliver(body, headers=others | headers, scheme=scheme).id == deliver(body, headers=headers).id
 
 
-def test_a_long_id_or_one_that_nobody_can_type_is_a_hash_of_it() -> None:
+def test_a_long_or_unprintable_id_is_hashed() -> None:
     longest = "x" * delivery_id_chars_max
     assert deliver(headers={"idempotency-key": longest}).id == longest
     for long in (f"{longest}x", "a\tb"):

@@ -113,7 +113,7 @@ def test_a_body_that_differs_by_one_byte_is_refused(request_: Request) -> None:
 
 
 @pytest.mark.parametrize("request_", ALL, ids=named)
-def test_another_secret_an_empty_one_and_none_let_nobody_in(request_: Request) -> None:
+def test_verification_fails_with_a_wrong_empty_or_missing_secret(request_: Request) -> None:
     for secrets in (["b3RoZXI="], [], [""], ["\n"]):
         with pytest.raises(SignatureInvalid):
             request_.check(secrets=secrets)
@@ -157,12 +157,12 @@ def test_an_hmac_where_the_secret_is_expected_is_refused_with_the_setting_that_f
     GITHUB.check(scheme={"header": "X-Hub-Signature-256", "hmac": "sha256"})
 
 
-def test_github_does_not_tell_when_it_has_signed() -> None:
+def test_a_github_signature_has_no_timestamp() -> None:
     GITHUB.check(late_s=10**9)
 
 
 @pytest.mark.parametrize("request_", ALL, ids=named)
-def test_a_header_that_is_missing_there_twice_or_huge_is_named(request_: Request) -> None:
+def test_a_missing_duplicate_or_oversized_header_is_rejected(request_: Request) -> None:
     for name, value in request_.headers.items():
         with pytest.raises(SignatureInvalid, check=transcribed()):
             request_.check(headers=dict.fromkeys(request_.headers))
@@ -176,7 +176,7 @@ def test_a_header_that_is_missing_there_twice_or_huge_is_named(request_: Request
 
 @pytest.mark.parametrize("request_", SIGNED, ids=named)
 @pytest.mark.parametrize("other", SIGNED, ids=named)
-def test_the_signature_of_another_scheme_is_told(request_: Request, other: Request) -> None:
+def test_a_signature_of_another_scheme_is_identified_in_the_error(request_: Request, other: Request) -> None:
     if request_ is not other:
         with pytest.raises(
             SignatureInvalid,
@@ -208,7 +208,7 @@ def test_the_signature_of_another_scheme_is_told(request_: Request, other: Reque
     ],
     ids=str,
 )
-def test_what_is_no_signature_or_another_one_is_refused(request_: Request, headers: dict[str, str]) -> None:
+def test_a_malformed_or_wrong_signature_is_rejected(request_: Request, headers: dict[str, str]) -> None:
     with pytest.raises(SignatureInvalid):
         request_.check(headers=headers)
 
@@ -257,7 +257,7 @@ def test_a_secret_in_the_header_authorization_may_follow_bearer() -> None:
         ("standard-webhooks", ["whsec_"], transcribed()),
     ],
 )
-def test_what_no_hook_can_be_signed_with_is_refused_when_it_is_written(
+def test_invalid_webhook_signature_settings_are_rejected_on_save(
     scheme: Any, secrets: list[str], told: Transcribed
 ) -> None:
     with pytest.raises(ValueError, check=told):

@@ -46,8 +46,8 @@ from node.values.references import (
 from node.values.runner_payloads import PayloadLost, RunnerPayloads, outbox_path
 from node.worker.messages import LostCode, TaskFrame, TaskKey, TaskOutcome
 from tests.formats import sample
-from tests.forward_rig import Wires
-from tests.payload_rig import value
+from tests.support.rigs.forwarding_rig import Wires
+from tests.support.rigs.payload_rig import value
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import chain, done
 from tests.unit.coordinator.rig import Rig, running
@@ -83,7 +83,7 @@ def result(**outputs: bytes) -> SegmentResult:
 # ---- runners -----------------------------------------------------------------------------------------------------
 
 
-def test_a_task_is_filled_wherever_it_names_a_payload(tmp_path: Path) -> None:
+def test_every_payload_reference_in_a_task_is_resolved(tmp_path: Path) -> None:
     named = stored(tmp_path, BIG).encoded()
     runner = RunnerPayloads(tmp_path)
     inside = b"\x81\xa7payload" + named
@@ -97,7 +97,7 @@ def test_a_task_is_filled_wherever_it_names_a_payload(tmp_path: Path) -> None:
     assert runner.resolve_references(plain) is plain
 
 
-def test_a_damaged_or_missing_piece_is_told_and_removed(tmp_path: Path) -> None:
+def test_a_damaged_or_missing_chunk_is_reported_and_removed(tmp_path: Path) -> None:
     reference = stored(tmp_path, BIG)
     path = object_path(tmp_path / "objects", manifest_of(pieces(BIG)).chunks[1])
     path.write_bytes(b"x" * CHUNK_BYTES)
@@ -121,11 +121,11 @@ def test_big_outputs_go_to_the_outbox_and_small_ones_stay(tmp_path: Path) -> Non
     assert RunnerPayloads(tmp_path).offload(small, "default") is small
 
 
-def test_big_inputs_of_another_execution_go_to_the_outbox_too(tmp_path: Path) -> None:
+def test_large_inputs_of_a_child_execution_go_to_the_outbox_too(tmp_path: Path) -> None:
     stored(tmp_path, b"x")
     request = {"workflow_id": "w", "inputs": {"big": "x" * 70_000, "small": 1.0}, "on_cancel": "cancel"}
-    asked = msgspec.structs.replace(result(), wait=Wait(0, "child", data=codec.encode(request)))
-    wait = RunnerPayloads(tmp_path).offload(asked, "default").wait
+    child_request = msgspec.structs.replace(result(), wait=Wait(0, "child", data=codec.encode(request)))
+    wait = RunnerPayloads(tmp_path).offload(child_request, "default").wait
     assert wait is not None
     assert wait.data is not None
     [reference] = find_references(wait.data)
@@ -137,7 +137,7 @@ def test_big_inputs_of_another_execution_go_to_the_outbox_too(tmp_path: Path) ->
 # ---- names and declared inputs -------------------------------------------------------------------------------------
 
 
-def test_answers_name_what_they_do_not_hold() -> None:
+def test_responses_show_references_for_values_that_are_not_inlined() -> None:
     reference = PayloadReference(b"a" * 32, 70_000, 0xDB)
     data = object_of([(codec.encode("a"), reference.encoded()), (codec.encode("b"), codec.encode(1.0))])
     name = {"$payload": "61" * 32, "bytes": 70_000.0}
@@ -145,7 +145,7 @@ def test_answers_name_what_they_do_not_hold() -> None:
     assert value_json(reference.encoded()) == b'{"$payload":"%s","bytes":70000}' % (b"61" * 32)
 
 
-def test_declared_inputs_are_checked_by_type_and_kept_by_name() -> None:
+def test_declared_inputs_are_type_checked_and_stay_references() -> None:
     text, items = PayloadReference(b"a" * 32, 70_000, 0xDB), PayloadReference(b"b" * 32, 70_000, 0xDD)
     given = object_of(
         [(codec.encode("text"), text.encoded()), (codec.encode("list"), b"\x91" + items.encoded())]
@@ -262,7 +262,9 @@ def frame(effect: Any = "read", **fields: Any) -> TaskFrame:
     return TaskFrame(task(**fields), effect)
 
 
-async def test_a_task_runs_once_what_it_names_is_here_and_is_running_all_the_while(tmp_path: Path) -> None:
+async def test_a_task_starts_once_its_payloads_are_fetched_and_counts_as_running_meanwhile(
+    tmp_path: Path,
+) -> None:
     bench = Bench(tmp_path)
     named = frame(context=NAMED.encoded())
     bench.pool.submit([named])
@@ -294,7 +296,7 @@ async def test_a_task_whose_values_cannot_be_fetched_goes_back_unstarted(tmp_pat
     assert bench.pool.running() == []
 
 
-async def test_a_task_that_is_cancelled_while_it_waits_ends_as_the_pool_ends_it(tmp_path: Path) -> None:
+async def test_a_task_cancelled_during_its_fetch_is_cancelled_by_the_inner_pool(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
     bench.pool.submit([frame(context=NAMED.encoded())])
     await bench.settle()
@@ -323,7 +325,9 @@ async def test_a_pool_that_is_full_refuses_new_tasks_and_returns_a_cancelled_one
     assert not bench.pool._tenants
 
 
-async def test_a_write_that_waits_is_lost_unstarted_with_the_leader(tmp_path: Path) -> None:
+async def test_a_write_that_is_still_fetching_is_dropped_unstarted_when_the_leader_is_lost(
+    tmp_path: Path,
+) -> None:
     bench = Bench(tmp_path)
     bench.pool.submit([frame("write", context=NAMED.encoded())])
     await bench.settle()
@@ -336,21 +340,21 @@ async def test_a_write_that_waits_is_lost_unstarted_with_the_leader(tmp_path: Pa
     assert not bench.inner.tasks
 
 
-def left_value(bench: Bench, data: bytes) -> bytes:
+def write_to_outbox(bench: Bench, data: bytes) -> bytes:
     """What a runner names that left this in the outbox."""
     reference = manifest_of(pieces(data)).reference
     bench.service.outbox.path(reference.hash).write_bytes(data)
     return reference.encoded()
 
 
-def left(bench: Bench) -> TaskOutcome:
+def large_outcome(bench: Bench) -> TaskOutcome:
     """The outcome of a runner that left a big result."""
-    return TaskOutcome(*KEY, encode(result(s1=left_value(bench, BIG))))
+    return TaskOutcome(*KEY, encode(result(s1=write_to_outbox(bench, BIG))))
 
 
-async def test_an_outcome_goes_out_once_what_it_names_is_stored(tmp_path: Path) -> None:
+async def test_an_outcome_is_sent_once_its_payloads_are_stored(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
-    outcome = left(bench)
+    outcome = large_outcome(bench)
     small = TaskOutcome("y", 0, (), 1, encode(result(s1=b"\xc0")))
     bench.pool.take([outcome, small])
     await bench.settle()
@@ -376,10 +380,10 @@ async def test_a_result_is_stored_for_the_tenant_of_its_task(tmp_path: Path) -> 
     assert not bench.pool._tenants
 
 
-async def test_the_same_result_of_two_tasks_is_stored_whoever_is_first(tmp_path: Path) -> None:
+async def test_two_tasks_with_the_same_result_both_succeed(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
     bench.service.gate.set()
-    first = left(bench)
+    first = large_outcome(bench)
     bench.pool.take([first])
     await bench.until_told(1)
     second = msgspec.structs.replace(first, execution_id="y")  # its file was taken with the first one
@@ -395,7 +399,7 @@ async def test_a_result_is_stored_as_soon_as_there_is_a_majority_again(
     bench = Bench(tmp_path)
     bench.service.errors = [Unavailable("no majority")] * 5 + [StorageFull("full")] * 5
     bench.service.gate.set()
-    outcome = left(bench)
+    outcome = large_outcome(bench)
     bench.pool.take([outcome])
     await bench.until_told(1)
     assert bench.outcomes == [outcome]
@@ -408,7 +412,7 @@ async def test_a_result_that_cannot_be_stored_fails_its_step(
     bench = Bench(tmp_path)
     bench.service.errors = [StorageFull("the disk is full")] * 31
     bench.service.gate.set()
-    both = {"s1": left_value(bench, BIG), "s2": left_value(bench, value(1.5))}
+    both = {"s1": write_to_outbox(bench, BIG), "s2": write_to_outbox(bench, value(1.5))}
     bench.pool.take([TaskOutcome(*KEY, encode(result(**both)))])
     await bench.until_told(1)
     found = msgspec.msgpack.decode(bench.outcomes[0].result or b"", type=SegmentResult)
@@ -418,9 +422,9 @@ async def test_a_result_that_cannot_be_stored_fails_its_step(
     assert list(tmp_path.iterdir()) == []  # nobody will store them any more
 
 
-async def test_a_value_that_another_result_names_too_stays_until_that_one_is_stored(tmp_path: Path) -> None:
+async def test_a_shared_outbox_file_stays_until_the_last_result_is_stored(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
-    first = left(bench)
+    first = large_outcome(bench)
     second = msgspec.structs.replace(first, execution_id="y")
     bench.service.errors = [TooLarge("too large")]
     bench.pool.take([first, second])
@@ -431,7 +435,7 @@ async def test_a_value_that_another_result_names_too_stays_until_that_one_is_sto
     assert list(tmp_path.iterdir()) == []
 
 
-async def test_a_runner_that_names_what_it_did_not_leave_fails_its_step(tmp_path: Path) -> None:
+async def test_a_reference_without_an_outbox_file_fails_the_step(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
     bench.service.gate.set()
     bench.pool.take([TaskOutcome(*KEY, encode(result(s1=NAMED.encoded())))])
@@ -469,12 +473,12 @@ class Unreadable:
         return False
 
     async def answer(self, found: Any, values: list[bytes], tenant: str, **_: bool) -> Any:
-        if any(value == SEALED for value in values):
+        if any(value == ENCRYPTED for value in values):
             raise KeyMissing("this node has no key")
         return found, values
 
 
-SEALED = wrap_encrypted_body(b"\xa0\x7fTNS" + bytes(60))
+ENCRYPTED = wrap_encrypted_body(b"\xa0\x7fTNS" + bytes(60))
 
 
 @contextlib.asynccontextmanager
@@ -497,7 +501,7 @@ async def edge(directory: Path, output: bytes) -> AsyncIterator[tuple[Rig, Paylo
         )
 
 
-async def test_a_tenant_whose_key_is_missing_keeps_no_other_from_starting(tmp_path: Path) -> None:
+async def test_a_missing_tenant_key_does_not_block_starts_of_other_tenants(tmp_path: Path) -> None:
     async with edge(tmp_path, b"\x01") as (rig, engine):
         tenants = ("locked", "open", "locked", "other")
         answers = await engine.start([rig.request(tenant=tenant) for tenant in tenants])
@@ -508,7 +512,7 @@ async def test_a_tenant_whose_key_is_missing_keeps_no_other_from_starting(tmp_pa
         ]
 
 
-async def test_a_start_whose_result_cannot_be_read_now_is_no_failed_start(tmp_path: Path) -> None:
+async def test_a_start_succeeds_even_if_its_result_is_temporarily_unreadable(tmp_path: Path) -> None:
     big = manifest_of(pieces(BIG))
     async with edge(tmp_path, big.reference.encoded()) as (rig, engine):
         await rig.engine.pin_payload(big, 100.0)
@@ -519,17 +523,17 @@ async def test_a_start_whose_result_cannot_be_read_now_is_no_failed_start(tmp_pa
         assert big.reference.hash.hex().encode() in value_json(view.node_results["s0"])
 
 
-async def test_a_start_whose_result_cannot_be_opened_is_not_said_to_have_had_no_effect(
+async def test_a_start_whose_result_cannot_be_decrypted_has_an_unknown_outcome(
     tmp_path: Path,
 ) -> None:
-    async with edge(tmp_path, SEALED) as (rig, engine):
+    async with edge(tmp_path, ENCRYPTED) as (rig, engine):
         request = rig.request()
         (answer,) = await engine.start([request], wait_s=10)
         assert isinstance(answer, OutcomeUnknown)
         assert request.execution_id in answer.message
 
 
-async def test_a_change_whose_answer_cannot_be_read_is_not_said_to_have_had_no_effect(
+async def test_a_mutation_with_an_unreadable_response_is_not_reported_as_having_no_effect(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     big = manifest_of(pieces(BIG)).reference.encoded()
@@ -544,12 +548,12 @@ async def test_a_change_whose_answer_cannot_be_read_is_not_said_to_have_had_no_e
 
         monkeypatch.setattr(ClusterEngine, "call_leader", ask)
         assert (await engine.call_leader(CancelExecution(view.id))).node_results == results
-        results = {"s0": SEALED}
+        results = {"s0": ENCRYPTED}
         with pytest.raises(OutcomeUnknown, match=view.id):
             await engine.call_leader(CancelExecution(view.id))
 
 
-async def test_a_big_signal_is_one_name_and_a_decision_can_be_judged_without_what_is_big_in_it(
+async def test_a_large_signal_is_one_reference_and_an_approval_offloads_only_large_fields(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     sent: list[bytes] = []
@@ -571,7 +575,7 @@ async def test_a_big_signal_is_one_name_and_a_decision_can_be_judged_without_wha
     assert len(find_references(decision)) == 1
 
 
-async def test_what_a_question_is_answered_is_filled_in(
+async def test_references_in_a_query_response_are_resolved(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     reference = manifest_of(pieces(BIG)).reference

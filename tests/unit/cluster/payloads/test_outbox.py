@@ -17,7 +17,7 @@ def leave(outbox: ResultOutbox, name: bytes, *, is_old: bool) -> Path:
     return path
 
 
-def test_a_sweep_removes_what_is_old_and_held_by_no_result(tmp_path: Path) -> None:
+def test_a_sweep_removes_old_unreferenced_files(tmp_path: Path) -> None:
     outbox = ResultOutbox(tmp_path)
     held, young, lost = (leave(outbox, name, is_old=name != b"b") for name in (b"a", b"b", b"c"))
     with outbox.holding([b"a"]):
@@ -37,7 +37,7 @@ def test_a_file_that_two_results_hold_stays_until_the_second_is_stored(tmp_path:
     assert not path.exists()
 
 
-def test_what_a_step_has_put_there_that_is_no_file_does_not_stop_a_sweep(tmp_path: Path) -> None:
+def test_a_folder_or_broken_symlink_does_not_stop_a_sweep(tmp_path: Path) -> None:
     outbox = ResultOutbox(tmp_path)
     (tmp_path / "a folder").mkdir()
     os.utime(tmp_path / "a folder", (1.0, 1.0))

@@ -32,7 +32,7 @@ from node.values.references import (
     manifest_of,
     object_of,
 )
-from tests.cluster_rig import Links, MemoryCalls
+from tests.support.rigs.cluster_rig import Links, MemoryCalls
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, Seg, chain, done, image, make_plan, spawns, start, waits
 from tests.unit.coordinator.rig import running
@@ -63,7 +63,7 @@ def drop(machine: Machine, *references: PayloadReference, after: float = 0.0) ->
     return found
 
 
-def test_a_pin_and_its_end() -> None:
+def test_a_payload_is_pinned_stored_and_dropped_after_it_expires() -> None:
     machine = Machine()
     m = manifest(chunks=3)
     answer = machine.do(pin(m)).answers[0]
@@ -91,21 +91,21 @@ IMPOSSIBLE = [
 
 
 @pytest.mark.parametrize("fields", IMPOSSIBLE)
-def test_a_payload_that_cannot_be_is_refused(fields: dict[str, object]) -> None:
+def test_an_invalid_pin_is_rejected(fields: dict[str, object]) -> None:
     machine = Machine()
     answer = machine.do(replace(pin(manifest()), **fields)).answers[0]
     assert isinstance(answer, CommandRefused)
     assert not machine.state.payloads.rows
 
 
-def test_a_time_that_is_no_number_keeps_nothing() -> None:
+def test_a_nan_retention_expires_immediately() -> None:
     machine = Machine()
     m = manifest()
     machine.do(pin(m, math.nan), c.PayloadStored(m.reference.hash, math.nan))
     assert drop(machine, m.reference) == 1
 
 
-async def test_what_no_payload_can_be_is_not_even_proposed(tmp_path: Path) -> None:
+async def test_an_invalid_payload_is_not_proposed(tmp_path: Path) -> None:
     links = Links()
     async with running(tmp_path, {}) as rig:
         calls = MemoryCalls(links, "n1")
@@ -141,7 +141,7 @@ def test_chunks_that_payloads_share_are_needed_until_the_last_one_goes() -> None
     assert not machine.state.payloads.needs(two.chunks[0])
 
 
-def test_a_start_that_names_what_is_not_stored_is_refused() -> None:
+def test_a_start_that_references_an_unstored_payload_is_rejected() -> None:
     plan = chain(1)
     machine = Machine(plan)
     m = manifest()
@@ -189,7 +189,7 @@ def test_no_command_brings_a_payload_into_an_execution_of_another_tenant() -> No
     )
 
 
-def test_a_reference_that_lies_about_its_size_or_is_no_value_is_refused() -> None:
+def test_a_malformed_reference_or_one_with_a_wrong_size_is_rejected() -> None:
     plan = chain(1)
     machine = Machine(plan)
     reference = put(machine)
@@ -199,7 +199,7 @@ def test_a_reference_that_lies_about_its_size_or_is_no_value_is_refused() -> Non
         assert answer.code == "payload_unknown"
 
 
-def test_an_execution_keeps_what_it_names_and_its_history_keeps_it_longer() -> None:
+def test_payloads_are_retained_for_the_execution_and_its_history() -> None:
     plan = chain(1)
     machine = Machine(plan)
     reference = put(machine)
@@ -211,7 +211,7 @@ def test_an_execution_keeps_what_it_names_and_its_history_keeps_it_longer() -> N
     assert drop(machine, reference, after=1.0) == 1
 
 
-def test_outputs_signals_items_and_outcomes_of_children_are_kept() -> None:
+def test_payloads_of_outputs_and_signals_are_retained() -> None:
     plan = make_plan([Seg(effect="wait"), Seg(after=[0])])
     machine = Machine(plan)
     early, late, output = (put(machine, text) for text in (b"early", b"late", b"output"))
@@ -224,7 +224,7 @@ def test_outputs_signals_items_and_outcomes_of_children_are_kept() -> None:
     assert drop(machine, early, late, output, after=DAY) == 0
 
 
-def test_items_and_results_of_a_loop_are_kept() -> None:
+def test_payloads_of_loop_items_and_results_are_retained() -> None:
     plan = make_plan([Seg(body=1), Seg(scope=1)])
     machine = Machine(plan)
     item, result = put(machine, b"item"), put(machine, b"result")
@@ -235,7 +235,7 @@ def test_items_and_results_of_a_loop_are_kept() -> None:
     assert set(x.payloads or ()) == {item.hash, result.hash}
 
 
-def test_a_result_or_a_signal_that_names_what_is_not_stored_is_refused() -> None:
+def test_a_result_or_signal_that_references_an_unstored_payload_is_rejected() -> None:
     plan = chain(1)
     machine = Machine(plan)
     x = machine.start(plan)
@@ -258,7 +258,7 @@ def test_a_result_or_a_signal_that_names_what_is_not_stored_is_refused() -> None
         (PayloadLimits(count_max=1), "storage_full"),
     ],
 )
-def test_limits_refuse(limits: PayloadLimits, code: str) -> None:
+def test_payload_limits_are_enforced(limits: PayloadLimits, code: str) -> None:
     machine = Machine()
     if code == "storage_full":
         put(machine)
@@ -269,7 +269,7 @@ def test_limits_refuse(limits: PayloadLimits, code: str) -> None:
     assert answer.limit or code == "too_large"
 
 
-def test_a_tenant_has_no_more_than_its_quota_and_the_others_as_much_as_before() -> None:
+def test_a_tenant_quota_does_not_affect_other_tenants() -> None:
     machine = Machine()
     machine.do(c.SetQuota("acme", Quota(payload_bytes_max=9)))
     first = put(machine, b"12345", tenant="acme")
@@ -282,7 +282,7 @@ def test_a_tenant_has_no_more_than_its_quota_and_the_others_as_much_as_before() 
     assert isinstance(machine.do(pin(second)).answers[0], PayloadView)
 
 
-def test_a_manifest_that_does_not_fit_its_size_is_refused_and_an_unknown_pin_cannot_end() -> None:
+def test_a_manifest_with_a_wrong_size_and_an_unknown_pin_are_rejected() -> None:
     machine = Machine()
     for command in (
         c.PinPayload(5, 0, b"", 1.0),
@@ -295,7 +295,7 @@ def test_a_manifest_that_does_not_fit_its_size_is_refused_and_an_unknown_pin_can
     assert answer.code == "not_found"
 
 
-async def test_a_store_and_a_snapshot_keep_all_of_it(tmp_path: Path) -> None:
+async def test_the_payload_table_survives_a_store_and_a_snapshot(tmp_path: Path) -> None:
     plan = chain(2)
     machine = Machine(plan)
     used, idle, gone = (put(machine, text, 10.0) for text in (b"used", b"idle", b"gone"))
@@ -322,7 +322,7 @@ async def test_a_store_and_a_snapshot_keep_all_of_it(tmp_path: Path) -> None:
         assert state.payloads.bytes_total == machine.state.payloads.bytes_total
 
 
-def test_what_a_runner_makes_of_a_reference_stops_no_replica() -> None:
+def test_a_malformed_reference_from_a_runner_does_not_crash_a_replica() -> None:
     """A value of the cache comes from a runner and goes into an execution unread."""
     plan = make_plan([Seg(effect="wait"), Seg(after=[0])])
     machine = Machine(plan)
@@ -334,7 +334,7 @@ def test_what_a_runner_makes_of_a_reference_stops_no_replica() -> None:
     assert not x.payloads
 
 
-def test_expired_rows_are_looked_for_piece_by_piece() -> None:
+def test_expired_rows_are_scanned_in_batches() -> None:
     machine = Machine()
     references = [put(machine, b"%d" % number, float(number % 2)) for number in range(10)]
     table = machine.state.payloads
@@ -345,13 +345,13 @@ def test_expired_rows_are_looked_for_piece_by_piece() -> None:
     assert found == [each.hash for each in references[::2]]
 
 
-def test_inputs_of_a_sub_workflow_may_name_payloads_and_the_child_keeps_them() -> None:
+def test_a_child_workflow_retains_the_payloads_that_its_inputs_reference() -> None:
     plan, child = make_plan([Seg(effect="wait")], name="parent"), chain(1)
     machine = Machine(plan, child)
     machine.do(c.RegisterWorkflow("child", child.hash, "", ""))
     reference = put(machine)
 
-    def asked(named: PayloadReference) -> SegmentResult:
+    def child_request(named: PayloadReference) -> SegmentResult:
         inputs = object_of(
             [(codec.encode("big"), named.encoded()), (codec.encode("small"), codec.encode(1.0))]
         )
@@ -359,19 +359,19 @@ def test_inputs_of_a_sub_workflow_may_name_payloads_and_the_child_keeps_them() -
         return waits(plan, 0, "child", data=object_of(fields))
 
     machine.start(plan)
-    machine.report(machine.state.executions["x"], 0, asked(reference))
+    machine.report(machine.state.executions["x"], 0, child_request(reference))
     [started] = [x for x in machine.state.executions.values() if x.parent is not None]
     assert started.context is not None
     assert find_references(started.context) == [reference]
     assert set(started.payloads or ()) == {reference.hash}
     assert drop(machine, reference, after=DAY) == 0
     other = machine.start(plan, id="y")
-    machine.report(other, 0, asked(manifest(b"gone").reference))
+    machine.report(other, 0, child_request(manifest(b"gone").reference))
     assert other.error is not None
     assert other.error.code == "result_invalid"
 
 
-def test_a_request_for_another_execution_that_only_looks_like_a_reference_stops_no_replica() -> None:
+def test_a_child_request_that_resembles_a_reference_does_not_crash_a_replica() -> None:
     plan, child = make_plan([Seg(effect="wait")], name="parent"), chain(1)
     machine = Machine(plan, child)
     machine.do(c.RegisterWorkflow("child", child.hash, "", ""))

@@ -26,7 +26,7 @@ def opened(path: Path, **options: int) -> ObjectStore:
     return ObjectStore(path, **{"reserve_bytes": 0, **options})  # type: ignore[arg-type]
 
 
-def test_what_was_put_is_there_after_a_restart(tmp_path: Path) -> None:
+def test_objects_survive_a_restart(tmp_path: Path) -> None:
     store = opened(tmp_path)
     assert store.put(DATA) == DIGEST
     again = opened(tmp_path)
@@ -42,7 +42,7 @@ def test_putting_twice_keeps_one(tmp_path: Path) -> None:
     assert (len(store), store.bytes_stored) == (1, len(DATA))
 
 
-def test_what_was_deleted_is_gone_and_an_unknown_one_is_nothing(tmp_path: Path) -> None:
+def test_delete_removes_an_object_and_is_idempotent(tmp_path: Path) -> None:
     store = opened(tmp_path)
     store.put(DATA)
     store.delete(DIGEST)
@@ -80,7 +80,7 @@ def test_half_written_objects_are_removed_at_the_start(tmp_path: Path) -> None:
     assert list((tmp_path / "partial").iterdir()) == []
 
 
-def test_the_limit_and_the_reserve_refuse(tmp_path: Path) -> None:
+def test_the_size_limit_and_the_disk_reserve_are_enforced(tmp_path: Path) -> None:
     with pytest.raises(StorageFull, check=transcribed("100")):
         opened(tmp_path, bytes_max=100).put(DATA)
     with pytest.raises(StorageFull, match=str(1 << 60)):
@@ -100,7 +100,7 @@ def test_a_full_disk_refuses_and_leaves_nothing(tmp_path: Path, monkeypatch: pyt
     assert list((tmp_path / "partial").iterdir()) == []
 
 
-def test_the_file_is_synced_before_its_name_and_its_name_before_the_answer(
+def test_put_syncs_the_file_renames_it_and_syncs_the_directories(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     calls: list[str] = []
@@ -137,7 +137,7 @@ def test_threads_that_put_the_same_objects_keep_each_once(tmp_path: Path) -> Non
     assert all(store.get(hashlib.sha256(piece).digest()) == piece for piece in pieces)
 
 
-def test_use_is_remembered_for_a_cache(tmp_path: Path) -> None:
+def test_access_times_are_tracked_for_cache_eviction(tmp_path: Path) -> None:
     store = opened(tmp_path)
     first, second = store.put(b"first"), store.put(b"second")
     for digest in (first, second):
@@ -158,7 +158,7 @@ for number in range(1 << 30):
 """
 
 
-def test_every_object_that_was_told_survives_kill_9_and_nothing_is_half_there(tmp_path: Path) -> None:
+def test_acknowledged_objects_survive_kill_9_and_none_is_partial(tmp_path: Path) -> None:
     """kill -9 at three moments; power loss is what the order of syncs (above) is for."""
     for round_number in range(3):
         directory = tmp_path / str(round_number)
@@ -166,13 +166,13 @@ def test_every_object_that_was_told_survives_kill_9_and_nothing_is_half_there(tm
             [sys.executable, "-c", WRITER, str(directory)], stdout=subprocess.PIPE, text=True
         )
         assert process.stdout is not None
-        told = [process.stdout.readline().strip() for _ in range(10 + 17 * round_number)]
+        acknowledged = [process.stdout.readline().strip() for _ in range(10 + 17 * round_number)]
         process.send_signal(signal.SIGKILL)
-        told += process.stdout.read().split("\n")[:-1]
+        acknowledged += process.stdout.read().split("\n")[:-1]
         process.stdout.close()
         process.wait()
         store = opened(directory)
-        for line in told:
+        for line in acknowledged:
             assert store.get(bytes.fromhex(line)) is not None
         for digest in store.objects():
             store.get(digest)  # raises for a torn one

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from node.worker.connections import virtual_addresses
 from node.worker.connections.dns import reply_to
 from node.worker.connections.virtual_addresses import VirtualAddressTable
-from tests.passage_rig import question
+from tests.support.rigs.egress_proxy_rig import dns_query
 
 KNOWN = {"api.bank.example": "127.64.0.1"}.get
 
@@ -26,44 +26,48 @@ def outcome(packet: bytes) -> tuple[int, int]:
     return flags & 15, answers
 
 
-def test_a_known_name_gets_its_address_and_its_question_back_as_it_was_spelled() -> None:
-    asked = question("API.bank.Example")
-    reply = reply_to(asked + b"\0\0\x29\x04\xd0" + bytes(6), KNOWN)  # with an option of EDNS
+def test_a_known_name_resolves_and_the_query_is_echoed_with_its_spelling() -> None:
+    query = dns_query("API.bank.Example")
+    reply = reply_to(query + b"\0\0\x29\x04\xd0" + bytes(6), KNOWN)  # with an option of EDNS
     assert reply is not None
-    assert reply[12:] == asked[12:] + b"\xc0\x0c\0\1\0\1\0\0\0\0\0\4" + socket.inet_aton("127.64.0.1")
-    assert outcome(asked) == (0, 1)
+    assert reply[12:] == query[12:] + b"\xc0\x0c\0\1\0\1\0\0\0\0\0\4" + socket.inet_aton("127.64.0.1")
+    assert outcome(query) == (0, 1)
 
 
 def test_a_known_name_has_no_ipv6_address_and_all_else_is_unknown() -> None:
-    assert outcome(question("api.bank.example", 28)) == (0, 0)
-    for asked in (question("other.example"), question("other.example", 28), question("api.bank.example", 16)):
-        assert outcome(asked) == (3, 0)
+    assert outcome(dns_query("api.bank.example", 28)) == (0, 0)
+    for query in (
+        dns_query("other.example"),
+        dns_query("other.example", 28),
+        dns_query("api.bank.example", 16),
+    ):
+        assert outcome(query) == (3, 0)
 
 
 def test_a_dot_inside_one_part_of_a_name_does_not_make_it_another() -> None:
-    assert outcome(question("api-bank.example").replace(b"-", b".")) == (3, 0)
+    assert outcome(dns_query("api-bank.example").replace(b"-", b".")) == (3, 0)
 
 
 @pytest.mark.parametrize(
     "packet",
     [
-        question("a")[:12],
-        question("a")[:-1],
-        question("a")[:12] + b"\xc0\x0c\0\1\0\1",
-        question("a." * 130 + "a"),
+        dns_query("a")[:12],
+        dns_query("a")[:-1],
+        dns_query("a")[:12] + b"\xc0\x0c\0\1\0\1",
+        dns_query("a." * 130 + "a"),
     ],
 )
-def test_what_is_no_question_is_called_malformed(packet: bytes) -> None:
+def test_an_invalid_query_gets_a_format_error(packet: bytes) -> None:
     assert outcome(packet) == (1, 0)
 
 
-def test_an_answer_is_not_answered() -> None:
-    assert reply_to(reply_to(question("a"), KNOWN) or b"", KNOWN) is None
+def test_a_response_packet_is_ignored() -> None:
+    assert reply_to(reply_to(dns_query("a"), KNOWN) or b"", KNOWN) is None
 
 
 @given(st.integers(0, 40), st.binary(max_size=60))
-def test_no_bytes_make_it_fail_or_say_much_more_than_it_heard(kept: int, rest: bytes) -> None:
-    packet = question("api.bank.example")[:kept] + rest
+def test_arbitrary_bytes_cause_no_crash_or_amplification(kept: int, rest: bytes) -> None:
+    packet = dns_query("api.bank.example")[:kept] + rest
     assert len(reply_to(packet, KNOWN) or b"") <= len(packet) + 16
 
 
@@ -74,7 +78,7 @@ def test_no_name_gets_an_address_that_a_rule_names() -> None:
     assert names.hosts_for("127.0.0.1") == ("localhost", "127.0.0.1")
 
 
-def test_the_address_of_a_forgotten_name_means_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_address_of_an_evicted_name_maps_to_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(virtual_addresses, "remembered_names_max", 2)
     names = VirtualAddressTable()
     first, second = names.address_of("a"), names.address_of("b")

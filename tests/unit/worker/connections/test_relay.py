@@ -12,16 +12,22 @@ from collections.abc import AsyncIterator
 import pytest
 
 from node.worker.connections import relay
-from tests.passage_rig import PassageRig, Streams, on_a_nodes_loop, passage, permit
+from tests.support.rigs.egress_proxy_rig import (
+    EgressProxyRig,
+    Streams,
+    on_a_nodes_loop,
+    permit,
+    running_egress_proxy,
+)
 from tests.waiting import until
 
 MIB = 1024 * 1024
 
 
 @contextlib.asynccontextmanager
-async def connected() -> AsyncIterator[tuple[PassageRig, Streams, Streams]]:
+async def connected() -> AsyncIterator[tuple[EgressProxyRig, Streams, Streams]]:
     """With the step's end of it, and the server's."""
-    async with passage(permit('Host::"bank.test:PORT"')) as rig:
+    async with running_egress_proxy(permit('Host::"bank.test:PORT"')) as rig:
         rig.visit("pay")
         yield rig, await rig.connect("bank.test"), await rig.arrived.get()
 
@@ -52,22 +58,22 @@ async def test_a_server_may_speak_first() -> None:
 
 @pytest.mark.parametrize("first", [0, 1])
 @on_a_nodes_loop
-async def test_when_one_side_has_said_all_the_other_still_speaks(first: int) -> None:
+async def test_a_half_closed_connection_still_carries_data_the_other_way(first: int) -> None:
     async with connected() as (rig, *ends):
         (one_reads, one), (other_reads, other) = ends[first], ends[1 - first]
-        said = os.urandom(3 * MIB)
-        one.write(said)
+        data = os.urandom(3 * MIB)
+        one.write(data)
         one.write_eof()
-        assert await other_reads.read() == said
-        other.write(said[::-1])
+        assert await other_reads.read() == data
+        other.write(data[::-1])
         other.close()
-        assert await one_reads.read() == said[::-1]
+        assert await one_reads.read() == data[::-1]
         await until(lambda: not rig.passage.open_connections)
 
 
 @pytest.mark.parametrize("first", [0, 1])
 @on_a_nodes_loop
-async def test_who_sends_waits_for_who_does_not_read(first: int) -> None:
+async def test_a_slow_reader_applies_backpressure_to_the_sender(first: int) -> None:
     async with connected() as (_, *ends):
         (_, one), (other_reads, _) = ends[first], ends[1 - first]
         written = await fill(one)
@@ -97,7 +103,7 @@ async def test_a_step_that_closes_without_reading_loses_nothing_that_it_sent() -
 
 
 @on_a_nodes_loop
-async def test_what_was_on_its_way_when_the_attempt_ended_arrives_and_then_the_end(
+async def test_data_in_flight_when_the_attempt_ends_is_delivered_before_eof(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     looked, look = asyncio.Event(), relay.ConnectionRelay._check_drained
@@ -112,7 +118,7 @@ async def test_what_was_on_its_way_when_the_attempt_ended_arrives_and_then_the_e
 
 
 @on_a_nodes_loop
-async def test_a_server_that_takes_nothing_does_not_keep_a_connection_of_an_attempt_that_is_over(
+async def test_a_stalled_server_cannot_keep_a_connection_open_after_the_attempt(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(relay, "linger_s", 0.01)
@@ -123,7 +129,7 @@ async def test_a_server_that_takes_nothing_does_not_keep_a_connection_of_an_atte
 
 
 @on_a_nodes_loop
-async def test_a_download_that_the_step_gives_up_is_not_read_on(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_aborted_download_is_not_read_further(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(relay, "linger_s", 1000.0)
     async with connected() as (rig, (_, step), (_, server)):
         await fill(server)
@@ -132,7 +138,7 @@ async def test_a_download_that_the_step_gives_up_is_not_read_on(monkeypatch: pyt
         await until(lambda: not rig.passage.open_connections)
 
 
-async def send_last_to_a_slow_server(rig: PassageRig, step: Streams, server: Streams) -> int:
+async def send_last_to_a_slow_server(rig: EgressProxyRig, step: Streams, server: Streams) -> int:
     """The server has said all, and reads nothing. The step closes when the node holds some of what it has sent."""
     [open_one] = rig.passage._open
     inner, outer = open_one._inner, open_one._outer
@@ -150,7 +156,7 @@ async def send_last_to_a_slow_server(rig: PassageRig, step: Streams, server: Str
 
 
 @on_a_nodes_loop
-async def test_while_its_attempt_runs_a_server_has_all_the_time_for_the_last_bytes(
+async def test_there_is_no_linger_timeout_while_the_attempt_runs(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(relay, "linger_s", 0.0)

@@ -15,14 +15,14 @@ from node.worker.http_steps import client
 from node.worker.http_steps.client import AiohttpClient
 from node.worker.http_steps.proxies import read_proxies
 from node.worker.settings import WorkerSettings
-from tests.http_proxy import running_proxy
-from tests.passage_rig import LOCAL, SERVER, DoorRig, forbid, permit
+from tests.support.rigs.egress_proxy_rig import LOCAL, SERVER, AccessBrokerRig, forbid, permit
+from tests.support.servers.http_proxy import running_proxy
 from tests.transcripts import transcribed
 
 OTHER = "127.0.0.5"
 
 
-class Rig(DoorRig):
+class Rig(AccessBrokerRig):
     """Its server listens on SERVER and OTHER, and says where it was reached and from which port."""
 
     port = 0
@@ -71,7 +71,7 @@ async def rig() -> AsyncIterator[Rig]:
     await runner.cleanup()
 
 
-async def test_the_rules_are_asked_at_every_redirect_and_a_refused_name_is_not_looked_up(rig: Rig) -> None:
+async def test_every_redirect_is_authorized_and_a_denied_name_is_not_looked_up(rig: Rig) -> None:
     assert (await rig.get("BANK.test.", "to=api.bank.test"))[0] == SERVER
     with pytest.raises(
         StepRefused,
@@ -83,7 +83,7 @@ async def test_the_rules_are_asked_at_every_redirect_and_a_refused_name_is_not_l
     assert (rig.looked_up, rig.requests) == (["bank.test", "api.bank.test"], 3)
 
 
-async def test_connections_are_used_again_but_not_past_the_rules(rig: Rig) -> None:
+async def test_connection_reuse_does_not_bypass_the_policy(rig: Rig) -> None:
     assert await rig.get("bank.test") == await rig.get("bank.test")
     rig.rule(permit('Host::"other.test:PORT"'))
     with pytest.raises(StepRefused):
@@ -105,7 +105,7 @@ async def test_a_name_is_looked_up_again_after_a_while(rig: Rig, monkeypatch: py
     assert (await rig.get("bank.test"))[0] == OTHER
 
 
-async def test_behind_a_proxy_the_rules_are_asked_about_the_host_and_not_about_the_proxy(rig: Rig) -> None:
+async def test_with_a_proxy_the_policy_applies_to_the_target_host(rig: Rig) -> None:
     async with running_proxy((SERVER, rig.port)) as proxy:
         rig.use(WorkerSettings(language=LOCAL, proxies=read_proxies(f"127.0.0.1:{proxy.port}", {})))
         rig.names["bank.test"] = []
@@ -115,12 +115,12 @@ async def test_behind_a_proxy_the_rules_are_asked_about_the_host_and_not_about_t
 
 
 @pytest.mark.parametrize("step", ["prepare", ""])
-async def test_only_the_http_step_of_a_task_is_told_addresses(rig: Rig, step: str) -> None:
+async def test_only_the_http_step_of_a_task_receives_addresses(rig: Rig, step: str) -> None:
     with pytest.raises(StepRefused, check=transcribed()):
         await rig.door.handle_request(rig.visit("prepare"), step, "connect", f"http://bank.test:{rig.port}")
 
 
-async def test_behind_a_wall_an_inner_address_is_not_taken_for_localhost(
+async def test_a_virtual_address_in_the_sandbox_is_not_treated_as_localhost(
     rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(client, "_lookup_in_sandbox", rig.lookup)

@@ -1,0 +1,220 @@
+"""A long audit log: how fast it is written and packed, its bytes for a record, searches, a proof, and both checks.
+
+    python -m benchmarks.audit_log [--records 100000000] [--logged 5000000] [--directory DIR]
+
+A node runs in this process, with an archive. The first `--logged` records, which look like starts, go through its Raft
+log and history.db, as all do; only no execution is behind them. To save two thirds of the time the others are handed to
+its packer. Searches are the command's, over HTTP, from the newest record on; what they look for is among the first. The
+baseline is `gzip -dc | grep -c` over the archive's files.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import json
+import os
+import random
+import subprocess
+import sys
+import tempfile
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from time import perf_counter, process_time, thread_time
+from typing import Any, Final
+
+import uvloop
+
+from benchmarks.harness.report import machine, print_table
+from node.caller import Caller
+from node.coordinator.audit_log.index import BLOCK_RECORDS
+from node.coordinator.audit_log.segment_writer import write_segment
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.run import commands as c
+from node.coordinator.state.audit.audit_records import ReportedCall
+from node.coordinator.state.audit.audit_segments import RECORDS_MAX
+from node.features.audit.log.maintenance import get_audit_maintenance
+from node.features.audit.log.state import AddFinalizedSegment
+from node.process.peer import Peer
+from node.process.settings import NodeSettings
+
+BATCH: Final = 2_000
+FLUSHED: Final = 40_000
+FINALIZED_RECORDS: Final = 500_000
+BACKLOG_MAX: Final = 2_200_000  # records that wait to be packed
+ENCLOSED: Final = Path(__file__).parents[2] / "node/features/audit/log/enclosed/verify.py"
+RARE: Final = "payroll-admin"
+TARGET: Final = "0001a282b2adf30144366f47a0"
+RECORD_TEMPLATES: Final = [
+    f'{{"number":%d,"at":%d,"tenant":"t{who % 4}","who":"token:4f1c9a{who:02} (ci-{who})","action":"startExecution",'
+    f'"target":"00%012x%012x","how":"token","role":"operator","from":"10.0.3.{who}","request":"5f0c77a1-%x",'
+    f'"node":"n1","salt":"%016x"}}'.encode()
+    for who in range(40)
+]
+
+
+def starts(rng: random.Random, first: int, count: int) -> list[ReportedCall]:
+    """Of 40 callers in 4 tenants, each with an id and a request of its own."""
+    found = []
+    for number in range(first, first + count):
+        who = rng.randrange(40)
+        login = (f"token:4f1c9a{who:02} (ci-{who})", f"t{who % 4}", "operator", "token", f"10.0.3.{who}")
+        id = f"00{0x1A282B2ADF3 + number:012x}{rng.getrandbits(48):012x}"
+        found.append(ReportedCall(Caller(*login, f"5f0c77a1-{number:x}"), "startExecution", id, "done"))
+    return found
+
+
+async def write(coordinator: Coordinator, records: int) -> None:
+    """Through the log."""
+    rng, me, log = random.Random(1), Caller("node:bench", "", "", "node"), coordinator.audit_log
+    rare = ReportedCall(Caller(f"token:77 ({RARE})", "t1", "admin", "token"), "putSecret", TARGET, "done")
+    if coordinator.state.audit.number < BATCH:
+        await coordinator.propose(c.ReportCalls("n1", [rare]), caller=me)
+    while (number := coordinator.state.audit.number) < records:
+        calls = starts(rng, number, min(BATCH, records - number))
+        await coordinator.propose(c.ReportCalls("n1", calls), size=150 * len(calls), caller=me)
+        if number // FLUSHED != (number + len(calls)) // FLUSHED:
+            await log.head()  # as admission holds starts back for the store
+        while number - log.segments.newest.last > BACKLOG_MAX:
+            await asyncio.sleep(0.2)
+        if number // 1_000_000 != (number + len(calls)) // 1_000_000:
+            print(f"{number + len(calls)} records", file=sys.stderr)
+    await log.head()
+
+
+async def pack(coordinator: Coordinator, records: int) -> None:
+    """Segments like those of `write`. The chain's head is moved by hand, which only a cluster of one can bear."""
+    rng, log, custody = random.Random(2), coordinator.audit_log, get_audit_maintenance(coordinator)
+
+    async def blocks(first: int, count: int) -> AsyncIterator[list[bytes]]:
+        for begin in range(first, first + count, BLOCK_RECORDS):
+            at, bits = int(coordinator.cluster_clock.now() * 1000), rng.getrandbits
+            numbers = range(begin, min(begin + BLOCK_RECORDS, first + count))
+            yield [
+                RECORD_TEMPLATES[bits(16) % 40] % (n, at, 0x1A282B2ADF3 + n, bits(48), n, bits(64))
+                for n in numbers
+            ]
+
+    while (count := min(RECORDS_MAX, records - coordinator.state.audit.number)) > 0:
+        before = await custody.finalize_open_segment()
+        async with write_segment(log.files, before, count, blocks(before.last + 1, count)) as segment:
+            assert coordinator.state.audit.number == before.last, "a record came between"
+        chore = custody.jobs["cutting"]
+        chore.is_running = True
+        coordinator.state.audit.number, coordinator.state.audit.hash = segment.last, segment.hash
+        await coordinator.propose(AddFinalizedSegment(segment))
+        chore.is_running = False
+        await log.head()
+        print(f"{segment.last} records", file=sys.stderr)
+
+
+async def finalization_cost(coordinator: Coordinator) -> list[tuple[str, Any]]:
+    """All that a record costs after it was written: it is read, packed, archived, and its row deleted."""
+    log, custody = coordinator.audit_log, get_audit_maintenance(coordinator)
+
+    async def seal() -> int:
+        segment = await custody.finalize_open_segment()
+        while log.segments.unarchived or custody.disk.is_due() or custody.jobs["disk"].is_running:
+            await asyncio.sleep(0.5)
+        return segment.count
+
+    await seal()
+    await write(coordinator, coordinator.state.audit.number + FINALIZED_RECORDS)
+    began = process_time(), thread_time(), sum(os.times()[2:4])
+    count = await seal()
+    node, loop, apart = process_time() - began[0], thread_time() - began[1], sum(os.times()[2:4]) - began[2]
+    return [
+        ("processor µs to seal and archive one", (node + apart) / count * 1e6),
+        ("of that in the node's process", node / count * 1e6),
+        ("of that on the loop", loop / count * 1e6),
+    ]
+
+
+async def timed(*command: str | Path) -> tuple[float, str]:
+    """Seconds, and what it has printed."""
+    began = perf_counter()
+    done = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True, check=True)
+    return perf_counter() - began, done.stdout
+
+
+@asynccontextmanager
+async def running(settings: NodeSettings) -> AsyncIterator[tuple[Coordinator, str]]:
+    """A node that cuts segments, and the address of its API."""
+    peer = Peer(settings)
+    await peer.start()
+    try:
+        assert peer._running is not None
+        assert peer._running.node.voter is not None
+        yield peer._running.node.voter.coordinator, f"{peer.address[0]}:{peer.address[1]}"
+    finally:
+        await peer.stop()
+
+
+async def measure(directory: Path, records: int, logged: int) -> list[tuple[str, Any]]:
+    """All of it, with one node."""
+    archive, data = directory / "archive", directory / "data"
+    settings = NodeSettings.from_options(
+        data_dir=data, api_port=0, cluster_port=0, slots=1, audit_archive=str(archive)
+    )
+    async with running(settings) as (coordinator, address):
+        began, before = process_time(), coordinator.state.audit.number
+        await write(coordinator, min(logged, records))
+        rows: list[tuple[str, Any]] = []
+        if (count := coordinator.state.audit.number - before) > BATCH:
+            rows.append(("processor µs for a record through the log", (process_time() - began) / count * 1e6))
+        rows += await finalization_cost(coordinator)
+        await pack(coordinator, records)
+        cli, node = (Path(sys.executable).with_name("thaiyyal-node"),), ("--node", address)
+        while coordinator.state.audit.number - coordinator.audit_log.segments.newest.last > 1_000_000:
+            await asyncio.sleep(1)
+        for option, value, count in (("--who", RARE, 1), ("--target", TARGET, 1), ("--target", "nothing", 0)):
+            took, text = await timed(*cli, "audit", "list", "--json", option, value, *node)
+            assert len(json.loads(text)["records"]) == count
+            rows.append((f"audit list {option} {value}, s", took))
+        rows.append(
+            ("of that the command's start (status), s", (await timed(*cli, "audit", "status", *node))[0])
+        )
+        await timed(*cli, "audit", "seal", *node)
+        while coordinator.audit_log.segments.unarchived:
+            await asyncio.sleep(1)
+        took, proof = await timed(*cli, "audit", "prove", str(records // 2), *node)
+        rows += [("audit prove, s", took), ("bytes of the proof", len(proof))]
+        texts = (await coordinator.audit_log.read(records // 2, records)).texts
+        finalized = coordinator.audit_log.segments.newest.last
+    rows.append(("bytes of a record's text", sum(map(len, texts)) / len(texts)))
+    for end in (".jsonl.gz", ".index"):
+        rows.append(
+            (
+                f"bytes of it in {end}",
+                sum(each.stat().st_size for each in archive.rglob(f"*{end}")) / finalized,
+            )
+        )
+    grep = f"gzip -dc '{archive}'/*/segments/*.gz | grep -c {RARE}"
+    rows.append(("baseline: gzip -dc | grep, s", (await timed("sh", "-c", grep))[0]))
+    ca = ("--ca", data / "security" / "ca.crt")
+    for name, check in (
+        ("audit verify", (*cli, "audit", "verify")),
+        ("verify.py", (sys.executable, ENCLOSED)),
+    ):
+        took, text = await timed(*check, archive, *ca)
+        rows += [(f"{name}, s", took), (f"{name} says", text.splitlines()[0])]
+    return rows
+
+
+def main() -> None:
+    """See the module."""
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--records", type=int, default=5_000_000)
+    parser.add_argument("--logged", type=int, default=5_000_000)
+    parser.add_argument("--directory", type=Path, help="kept, and gone on with: 100 bytes for each record")
+    given = parser.parse_args()
+    with tempfile.TemporaryDirectory() as temporary:
+        rows = uvloop.run(measure(given.directory or Path(temporary), given.records, given.logged))
+    print_table(f"An audit log of {given.records} records", [*rows, *machine().items()])
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,174 @@
+"""Real nodes, started for a run: each with a data directory of its own. From what: nodes_from.py."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import shutil
+import signal
+import subprocess
+import tempfile
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from time import monotonic
+from typing import Any
+
+from benchmarks.harness.load_client import get, post, send_request
+from benchmarks.harness.node_source import program_and_folder
+from benchmarks.harness.report import children_of
+from node.process.bootstrap import free_port
+
+START_S_MAX = 120.0
+FORM_S_MAX = 90.0
+STOP_S_MAX = 30.0
+
+
+class NodeFailed(Exception):
+    """The node does not run; the text has what it printed last."""
+
+
+@dataclass(frozen=True, slots=True)
+class Node:
+    """Where the load goes, and the processes; `pids` is empty for a node that somebody else started."""
+
+    host: str
+    port: int
+    pids: tuple[int, ...]
+    started_s: float
+    others: tuple[int, ...] = ()
+    """API ports of the other nodes of the cluster."""
+
+    def groups(self) -> dict[str, list[int]]:
+        """Processes by part, for a CpuMeter."""
+        groups = {"client": [os.getpid()]}
+        names = (
+            ["node"] if len(self.pids) == 1 else ["asked", *(f"other_{n}" for n in range(1, len(self.pids)))]
+        )
+        for name, pid in zip(names, self.pids, strict=True):
+            groups[name] = [pid]
+        if self.pids:
+            groups["runners"] = [child for pid in self.pids for child in children_of(pid)]
+        return groups
+
+
+class _Process:
+    """One node's process and where it listens."""
+
+    def __init__(self, directory: Path, name: str, options: Sequence[str], tree: Path | None) -> None:
+        self.api_port, self.cluster_port = free_port("127.0.0.1"), free_port("127.0.0.1")
+        while self.cluster_port == self.api_port:
+            self.cluster_port = free_port("127.0.0.1")
+        self.log = directory / f"{name}.log"
+        program, folder = program_and_folder(tree)
+        with self.log.open("wb") as output:
+            self.process = subprocess.Popen(
+                [
+                    *(*program, "start", "--data-dir", str(directory / name)),
+                    *("--api", f"127.0.0.1:{self.api_port}", "--cluster", f"127.0.0.1:{self.cluster_port}"),
+                    *("--load", "benchmarks.steps", "--log-level", "warning", *options),
+                ],
+                cwd=folder,
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=subprocess.STDOUT,
+            )
+
+    async def wait_ready(self) -> None:
+        """Raises NodeFailed."""
+        await _wait_ready(self.process, self.api_port, self.log)
+
+    async def json(self, request: bytes) -> Any:
+        """The answer to one request of the API."""
+        status, body = await send_request("127.0.0.1", self.api_port, request)
+        if status >= 300:
+            raise NodeFailed(f"status {status}: {body[:1000].decode(errors='replace')}")
+        return json.loads(body)
+
+
+@asynccontextmanager
+async def running_nodes(
+    *,
+    nodes: int,
+    workers: int = 0,
+    data_parent: Path | None,
+    slots: str = "auto",
+    ask: str = "leader",
+    options: Sequence[str] = (),
+    tree: Path | None = None,
+) -> AsyncIterator[Node]:
+    """A fresh cluster, formed: all of `nodes` vote, `workers` come after them. `ask`: whether the load goes to the
+    leader or to a follower; `options`: more of `start`; `tree`: the checkout whose code runs."""
+    directory = Path(tempfile.mkdtemp(prefix="thaiyyal-bench-", dir=data_parent))
+    started = monotonic()
+    running: list[_Process] = []
+    try:
+        for number in range(nodes + workers):
+            more = ["--slots", slots, *options, "--role", "voter" if number < nodes else "worker"]
+            if nodes > 1:
+                more += ["--voters", str(nodes)]
+            if running:
+                token = await running[0].json(post("/v1/cluster/tokens", b"{}"))
+                more += ["--join", f"127.0.0.1:{running[0].cluster_port}", "--token", token["text"]]
+            running.append(_Process(directory, f"node{number}", more, tree))
+            await running[-1].wait_ready()
+        leads = await _wait_formed(running[:nodes])
+        first = leads if ask == "leader" or nodes == 1 else (leads + 1) % nodes
+        order = running[first:nodes] + running[:first] + running[nodes:]
+        yield Node(
+            "127.0.0.1",
+            order[0].api_port,
+            tuple(node.process.pid for node in order),
+            monotonic() - started,
+            tuple(node.api_port for node in order[1:]),
+        )
+        for node in running:
+            if node.process.poll() is not None:
+                raise NodeFailed(f"a node ended during the run:\n{node.log.read_text()[-4000:]}")
+    finally:
+        loop = asyncio.get_running_loop()
+        for node in running:
+            await loop.run_in_executor(None, _stop, node.process)
+        shutil.rmtree(directory, ignore_errors=True)
+
+
+async def _wait_formed(running: list[_Process]) -> int:
+    """Until all nodes vote; which one leads."""
+    deadline = monotonic() + FORM_S_MAX
+    while True:
+        view = await running[0].json(get("/v1/cluster"))
+        if view["voters_live"] == len(running):
+            break
+        if monotonic() > deadline:
+            raise NodeFailed(f"the cluster has not formed after {FORM_S_MAX:g} s: {view['next']}")
+        await asyncio.sleep(0.2)
+    for number, node in enumerate(running):
+        if (await node.json(get("/v1/status")))["node_id"] == view["leader_id"]:
+            return number
+    raise NodeFailed("none of the nodes leads")
+
+
+async def _wait_ready(process: subprocess.Popen[bytes], port: int, log: Path) -> None:
+    deadline = monotonic() + START_S_MAX
+    while monotonic() < deadline:
+        if process.poll() is not None:
+            raise NodeFailed(f"the node does not start:\n{log.read_text()[-4000:]}")
+        try:
+            if (await send_request("127.0.0.1", port, get("/readyz")))[0] == 200:
+                return
+        except OSError:
+            pass
+        await asyncio.sleep(0.05)
+    raise NodeFailed(f"the node is not ready after {START_S_MAX:g} s:\n{log.read_text()[-4000:]}")
+
+
+def _stop(process: subprocess.Popen[bytes]) -> None:
+    if process.poll() is None:
+        process.send_signal(signal.SIGTERM)
+        try:
+            process.wait(STOP_S_MAX)
+        except subprocess.TimeoutExpired:
+            process.kill()
+            process.wait()

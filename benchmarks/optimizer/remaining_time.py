@@ -1,0 +1,91 @@
+"""The time left of the cases of a log, predicted from the cases that had ended before each began."""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
+from statistics import fmean, median
+from typing import Final, NamedTuple
+
+from benchmarks.optimizer.public_data import Case
+from node.coordinator.prediction.remaining_time import OpenStep, RemainingTime, time_left
+from node.coordinator.prediction.run_sample import FinishedRun, TimedStepVisit, sample_runs
+
+DAY_S: Final = 86_400.0
+_HISTORY_SHARE: Final = 1 / 3
+_BATCHES: Final = 50
+_SAMPLES_MAX: Final = 20_000
+
+
+class Errors(NamedTuple):
+    """Of `asked` moments, `told` had an answer; the rest is of those. The errors are mean absolute differences in days:
+    of our median, and of the median and the mean duration less the case's age, but at least 0."""
+
+    asked: int
+    told: int
+    ours: float
+    less_median: float
+    less_mean: float
+    within: float
+
+
+class _Prediction(NamedTuple):
+    left_s: float
+    ours: RemainingTime | None
+    less_median_s: float
+    less_mean_s: float
+
+
+def errors_of(cases: Sequence[Case], *, daily: bool) -> Errors | None:
+    """The first third of the cases is only history. The others are asked about after each event but their last; or
+    `daily`, at each noon (UTC) at which they are under way, as by somebody who looks. None: nothing could be told."""
+    answers = list(_predictions(cases, daily))
+    predicted = [(each, each.ours) for each in answers if each.ours is not None]
+    if not predicted:
+        return None
+    return Errors(
+        len(answers),
+        len(predicted),
+        fmean(abs(ours.median_s - each.left_s) for each, ours in predicted) / DAY_S,
+        fmean(abs(each.less_median_s - each.left_s) for each, _ in predicted) / DAY_S,
+        fmean(abs(each.less_mean_s - each.left_s) for each, _ in predicted) / DAY_S,
+        fmean(ours.low_s <= each.left_s <= ours.high_s for each, ours in predicted),
+    )
+
+
+def _predictions(cases: Sequence[Case], daily: bool) -> Iterator[_Prediction]:
+    """History is taken anew 50 times. Of a big log, every so-manieth case is asked about."""
+    later = cases[int(len(cases) * _HISTORY_SHARE) :]
+    moments = sum(len(_sample_times(case, daily)) for case in later)
+    later = later[:: math.ceil(moments / _SAMPLES_MAX) or 1]
+    newest_first = [(case[-1][0], _run(case)) for case in sorted(cases, key=lambda case: -case[-1][0])]
+    size = math.ceil(len(later) / _BATCHES) or 1
+    for first in range(0, len(later), size):
+        history = [run for ended_at, run in newest_first if ended_at < later[first][0][0]]
+        runs, durations_s = sample_runs(history), [run.duration_s for run in history] or [0.0]
+        usuals_s = median(durations_s), fmean(durations_s)
+        for case in later[first : first + size]:
+            for now in _sample_times(case, daily):
+                *before, (since, last) = case[: bisect_right(case, now, key=lambda event: event[0])]
+                age_s = now - case[0][0]
+                ours = time_left(runs, age_s, [OpenStep(last, now - since)], [name for _, name in before])
+                yield _Prediction(
+                    case[-1][0] - now, ours, *(max(usual_s - age_s, 0.0) for usual_s in usuals_s)
+                )
+
+
+def _sample_times(case: Case, daily: bool) -> list[float]:
+    began, ended = case[0][0], case[-1][0]
+    if daily:
+        days = range(math.ceil(began / DAY_S - 0.5), math.ceil(ended / DAY_S - 0.5))
+        return [(day + 0.5) * DAY_S for day in days]
+    return sorted({at for at, _ in case if at < ended})
+
+
+def _run(case: Case) -> FinishedRun:
+    """A step lasts from an event to the next one, and has the name of the first."""
+    began = case[0][0]
+    visits = [TimedStepVisit(name, at - began, until - began) for (at, name), (until, _) in pairwise(case)]
+    return FinishedRun(case[-1][0] - began, visits)

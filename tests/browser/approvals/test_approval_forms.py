@@ -1,0 +1,208 @@
+"""The question of an approval, as those see it who answer: in Decisions, and by a link without a login."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.browser.conftest import WAIT_MS, Scene
+from tests.browser.support.approval_scene import REFUND, photo, start_approval
+from tests.browser.support.login_link import log_in
+from thaiyyal.client import SyncClient
+
+playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
+axe = pytest.importorskip(
+    "axe_playwright_python.sync_playwright", reason="axe-playwright-python is not installed"
+)
+expect = playwright.expect
+pytestmark = pytest.mark.timeout(300)
+
+PHONE = {"width": 390, "height": 760}
+TITLE = "Refund 120 € to Bo Lind?"
+FORM = REFUND["form"] | {
+    "receipt": {"type": "bytes"},
+    "kind": {"type": "string", "choices": ["late", "broken"]},
+    "from": {"type": "string", "format": "datetime"},
+}
+
+
+class Office:
+    """A tenant of one test, in which art starts what ann and bob are asked."""
+
+    def __init__(self, browser: Any, studio: Scene, tenant: str) -> None:
+        self._browser, self._address = browser, studio.address
+        self._contexts: list[Any] = []
+        with studio.cluster.client() as root:
+            self._tokens = {
+                name: str(root.access.create_token(name, role=role, tenant=tenant).text)  # type: ignore[arg-type]
+                for name, role in {"art": "author", "ann": "operator", "bob": "operator"}.items()
+            }
+        self.client = SyncClient(studio.address, token=self._tokens["art"])
+
+    def page(self, name: str | None, **options: Any) -> Any:
+        """Of somebody who has opened Decisions; None: of a stranger."""
+        context = self._browser.new_context(base_url=self._address, reduced_motion="reduce", **options)
+        context.set_default_timeout(WAIT_MS)
+        self._contexts.append(context)
+        page = context.new_page()
+        if name is not None:
+            log_in(page, f"/#/login?token={self._tokens[name]}")
+            page.get_by_role("link", name="Decisions").click()
+        return page
+
+    def close(self) -> None:
+        for context in self._contexts:
+            context.close()
+        self.client.close()
+
+
+@pytest.fixture
+def office(browser: Any, studio: Scene) -> Iterator[Office]:
+    office = Office(browser, studio, f"office-{os.urandom(4).hex()}")
+    yield office
+    office.close()
+
+
+def violations(page: Any) -> list[Any]:
+    """Of axe, in light and in dark."""
+    found = []
+    for theme, rules in (("dark", {"runOnly": ["color-contrast"]}), ("light", {})):
+        page.emulate_media(color_scheme=theme)
+        page.evaluate("theme => { document.documentElement.dataset.theme = theme }", theme)
+        seen = axe.Axe().run(page, options={"resultTypes": ["violations"], **rules}).response["violations"]
+        found += [(theme, each["id"], [node["html"][:200] for node in each["nodes"]]) for each in seen]
+    return found
+
+
+def check_touch_targets(page: Any) -> None:
+    """Without scrolling, and nothing sticks out at the side."""
+    for name in ("Refund", "Voucher", "Nothing"):
+        box = page.get_by_role("button", name=name, exact=True).bounding_box()
+        assert min(box["width"], box["height"]) >= 44
+        assert PHONE["height"] * 0.7 < box["y"] <= PHONE["height"] - box["height"]
+    assert page.evaluate("[...document.querySelectorAll('html, main')].every(e => e.scrollWidth <= 390)")
+
+
+def test_on_a_phone_an_approval_is_read_validated_per_field_and_submitted(
+    office: Office, tmp_path: Path
+) -> None:
+    approval = start_approval(office.client, form=FORM, approvers=["ann"], text="<b>Late</b> and\ncracked")
+    page = office.page("ann", viewport=PHONE, has_touch=True, timezone_id="Europe/Berlin")
+    expect(page.locator("nav .waiting")).to_have_text("1 for you")
+    expect(page.locator(".requests .extent .row")).to_contain_text("ends in 2 d 23 h")
+    assert violations(page) == []
+    page.get_by_role("link", name=TITLE).tap()
+    expect(page.get_by_text("<b>Late</b> and")).to_be_visible()
+    expect(page.get_by_label("What it is about")).to_contain_text("A-1042")
+    expect(page.get_by_role("img", name="lamp.png")).to_have_js_property("naturalWidth", 240)
+    check_touch_targets(page)
+
+    (tmp_path / "receipt.pdf").write_bytes(receipt := os.urandom(2_000_000))
+    page.get_by_label("Receipt").set_input_files(tmp_path / "receipt.pdf")
+    expect(page.get_by_text("receipt.pdf, 1.9 MiB")).to_be_visible()
+    page.get_by_label("Kind").select_option("broken")
+    page.get_by_role("button", name="Voucher").tap()
+    worth = page.get_by_label("Worth of the voucher")
+    expect(worth).to_have_accessible_description("This is required for voucher.")
+    expect(worth).to_be_focused()
+    assert violations(page) == []
+    assert office.client.get(approval.id).status == "waiting"
+
+    worth.fill("80")
+    page.get_by_role("button", name="Voucher").tap()
+    expect(page.get_by_label("Answer of ann")).to_contain_text("ann chose Voucher")
+    expect(page.locator(".asking .status", has_text="completed")).to_be_visible()
+    expect(page.locator("nav .waiting")).to_have_count(0)
+    result = office.client.wait(approval.id).final_output
+    assert (result["choice"], result["worth"], result["kind"]) == ("voucher", 80, "broken")
+    assert (result["receipt"], result["receipt"].name) == (receipt, "receipt.pdf")
+    assert violations(page) == []
+
+
+def tab_to(page: Any, name: str) -> None:
+    """The next thing that is called so."""
+    called = "() => (document.activeElement.labels?.[0] ?? document.activeElement).textContent.trim()"
+    for _ in range(40):
+        page.keyboard.press("Tab")
+        if page.evaluate(called) == name:
+            return
+    raise AssertionError(f"Tab does not lead to {name}")
+
+
+def test_an_approval_is_queried_replied_to_delegated_and_submitted_by_keyboard(office: Office) -> None:
+    approval = start_approval(office.client, approvers=["ann"])
+
+    def opened(name: str) -> Any:
+        page = office.page(name)
+        expect(page.get_by_role("link", name=TITLE)).to_be_visible()
+        tab_to(page, TITLE)
+        page.keyboard.press("Enter")
+        expect(page.get_by_role("heading", name=TITLE)).to_be_focused()
+        return page
+
+    def says(page: Any, button: str, text: str) -> None:
+        tab_to(page, button)
+        page.keyboard.press("Enter")
+        expect(page.get_by_role("dialog")).to_be_visible()
+        page.keyboard.type(text)
+        page.keyboard.press("Control+Enter")
+        expect(page.get_by_role("dialog")).to_have_count(0)
+
+    ann = opened("ann")
+    says(ann, "Ask back…", "Was it insured?")
+    art = opened("art")
+    expect(art.get_by_role("button", name="Voucher")).to_have_count(0)
+    says(art, "Reply…", "It was not.")
+    expect(ann.get_by_label("What was said")).to_contain_text("It was not.")
+    says(ann, "Hand on…", "bob")
+    bob = opened("bob")
+    expect(bob.get_by_label("What was said")).to_contain_text("ann handed it on to bob")
+    tab_to(bob, "Worth of the voucher")
+    bob.keyboard.type("80\n")  # decides nothing
+    tab_to(bob, "Voucher")
+    bob.keyboard.press("Enter")
+    expect(ann.get_by_label("Answer of bob")).to_contain_text("bob chose Voucher")
+    assert office.client.wait(approval.id).final_output["worth"] == 80
+
+
+def test_a_signed_link_works_once_without_a_login_or_javascript(office: Office, tmp_path: Path) -> None:
+    approval = start_approval(office.client, form=FORM, approvers=["ann"])
+    page = office.page(None, viewport=PHONE, java_script_enabled=False)
+    page.goto(approval.link)
+    expect(page.get_by_role("heading")).to_have_text(TITLE)
+    check_touch_targets(page)
+
+    (tmp_path / 'the "box".png').write_bytes(photo())
+    page.get_by_label("Receipt").set_input_files(tmp_path / 'the "box".png')
+    page.get_by_label("Comment").fill("\n5 > 4 </textarea>")
+    page.get_by_label("From", exact=True).fill("2027-07-01T09:30")
+    page.get_by_label("Time zone of From").select_option("Europe/Berlin")
+    worth = page.get_by_label("Worth of the voucher")
+    worth.fill("4,5")
+    worth.press("Enter")  # decides nothing
+    page.get_by_role("button", name="Voucher").click()
+    expect(worth).to_have_accessible_description("This must be a number; decimals have a point: 4.5.")
+    expect(worth).to_have_value("4,5")
+    expect(page.get_by_label('Keep the "box".png')).to_be_checked()
+
+    other = office.page(None, viewport=PHONE)  # axe is a script
+    other.goto(approval.link)
+    expect(other.get_by_role("img", name="Photo")).to_have_js_property("naturalWidth", 240)
+    other.get_by_role("button", name="Nothing").click()
+    expect(other.get_by_role("alert")).to_contain_text("Comment is required for nothing.")
+    assert violations(other) == []
+
+    worth.fill("4.5")
+    page.get_by_role("button", name="Voucher").click()
+    expect(page.get_by_role("heading")).to_have_text("Thank you")
+    result = office.client.wait(approval.id).final_output
+    assert (result["by"], result["worth"]) == ("link (ann@example.org)", 4.5)
+    assert (result["comment"], result["from"]) == ("\n5 > 4 </textarea>", "2027-07-01T09:30:00+02:00")
+    assert (result["receipt"], result["receipt"].name) == (photo(), 'the "box".png')
+    other.get_by_role("button", name="Refund").click()
+    expect(other.get_by_text("ann@example.org, by link, chose “Voucher”.")).to_be_visible()
+    assert violations(other) == []

@@ -1,0 +1,487 @@
+"""The console as people use it: a real Chromium, three real nodes. What is looked for is what they read."""
+
+from __future__ import annotations
+
+import getpass
+import re
+from typing import Any
+
+import pytest
+
+from tests.browser.conftest import Scene, login
+from tests.browser.support.login_link import log_in
+from tests.support.nodes.node_process import run_cli
+from tests.support.servers.nginx import NGINX
+from tests.waiting import eventually
+
+playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
+axe = pytest.importorskip(
+    "axe_playwright_python.sync_playwright", reason="axe-playwright-python is not installed"
+)
+Page = playwright.Page
+expect = playwright.expect
+pytestmark = pytest.mark.timeout(300)
+
+
+def status(page: Page, text: str) -> None:
+    """Wait for the status in the head of an execution's page."""
+    expect(page.locator("header.top .status")).to_have_text(text)
+
+
+def test_a_user_logs_in_with_a_token_and_sees_only_what_it_permits(stranger: Page, scene: Scene) -> None:
+    with scene.cluster.client() as client:
+        token = client.access.create_token("a guest", role="viewer")
+    stranger.goto("/")
+    field = stranger.get_by_label("API token")
+    field.fill("tna1-wrong")
+    stranger.get_by_role("button", name="Log in").click()
+    expect(stranger.get_by_text("This token is not valid")).to_be_visible()
+    field.fill(token.text)
+    stranger.get_by_role("button", name="Log in").click()
+    stranger.get_by_role("link", name="Workflows").click()
+    stranger.get_by_role("link", name="checkout", exact=True).click()
+    expect(stranger.get_by_role("heading", name="Latest executions")).to_be_visible()
+    expect(stranger.get_by_role("button", name="Start…")).to_have_count(0)
+    expect(stranger.get_by_role("link", name="Cluster")).to_have_count(0)
+    stranger.evaluate("sessionStorage.setItem('thaiyyal.tenant', 'acme')")  # chosen with another login
+    stranger.reload()
+    expect(stranger.get_by_text("the caller has no role in tenant acme")).to_be_visible()
+    field.fill(token.text)
+    stranger.get_by_role("button", name="Log in").click()
+    expect(stranger.get_by_role("heading", name="Latest executions")).to_be_visible()
+
+
+def test_the_cli_login_link_also_works_in_an_open_console(stranger: Page, scene: Scene) -> None:
+    stranger.goto("/")
+    expect(stranger.get_by_text("thaiyyal-node console")).to_be_visible()
+    log_in(stranger, login(scene.address))  # the same page: only what stands behind the # changes
+    expect(stranger.get_by_role("heading", name="Executions")).to_be_visible()
+    assert "token" not in stranger.url
+
+
+def test_a_login_link_needs_confirmation_and_logout_leaves_nothing(stranger: Page, scene: Scene) -> None:
+    with scene.cluster.client() as client:
+        token = client.access.create_token("mallory", role="viewer")
+    link, stored = f"/#/login?token={token.text}", "sessionStorage.getItem('thaiyyal.token')"
+    stranger.goto(link)
+    expect(stranger.get_by_role("status")).to_contain_text("mallory")
+    assert ("token" in stranger.url, stranger.evaluate(stored)) == (False, None)
+    stranger.get_by_role("button", name="Cancel").click()
+    expect(stranger.get_by_label("API token")).to_be_visible()
+    assert stranger.evaluate(stored) is None
+
+    def wait_until_rejected(session: str) -> None:
+        headers = {"Authorization": f"Bearer {session}"}
+        eventually(lambda: stranger.request.get("/v1/whoami", headers=headers).status == 401)
+
+    log_in(stranger, link)
+    first = stranger.evaluate(stored)
+    log_in(stranger, link)
+    second = stranger.evaluate(stored)
+    assert (first[:5], second[:5]) == ("tns1-", "tns1-")
+    wait_until_rejected(first)
+
+    stranger.evaluate("localStorage.setItem('thaiyyal.filters', '{}')")
+    stranger.get_by_role("button", name="Log out").click()
+    expect(stranger.get_by_label("API token")).to_be_visible()
+    wait_until_rejected(second)
+    assert stranger.evaluate("Object.keys({...localStorage, ...sessionStorage})") == ["thaiyyal.active"]
+
+
+def test_a_workflow_is_started_from_its_form_and_turns_green(page: Page) -> None:
+    page.goto("/")
+    page.get_by_role("link", name="Workflows").click()
+    page.get_by_role("link", name="checkout", exact=True).click()
+    page.get_by_role("button", name="Start…").click()
+    page.get_by_label("customer").fill("Ann")
+    page.get_by_role("button", name="Start", exact=True).click()
+    status(page, "completed")
+    expect(page.locator(".step.is-completed", has_text="charge_card")).to_be_visible()
+    expect(page.locator(".step.is-skipped", has_text="manager")).to_be_visible()
+    page.get_by_role("tab", name="Input and result").click()
+    expect(page.get_by_label("inputs", exact=True)).to_contain_text('"Ann"')
+
+
+def test_a_step_that_failed_says_why_and_is_redriven_with_another_input(page: Page) -> None:
+    page.goto("/#/workflows/checkout")
+    page.get_by_role("button", name="Start…").click()
+    page.get_by_label("customer").fill("Bo")
+    page.get_by_label("card").fill("4242 01/20")
+    page.get_by_role("button", name="Start", exact=True).click()
+    why = page.get_by_label("Why it waits")
+    expect(why).to_contain_text("charge failed for good")
+    execution = page.url
+    why.get_by_role("link", name="Look at the dead letter").click()
+    page.locator(".letters .extent .row").click()
+    expect(page.locator(".panel")).to_contain_text("the card 4242 01/20 has expired")
+    page.get_by_role("button", name="Edit and redrive…").click()
+    field = page.get_by_label("Input", exact=True)
+    field.fill(field.input_value().replace("01/20", "01/29"))
+    page.get_by_role("button", name="Redrive", exact=True).last.click()
+    expect(page.get_by_text("It is tried again with this input")).to_be_visible()
+    page.goto(execution)
+    status(page, "completed")
+
+
+ECHO: dict[str, Any] = {
+    "language": 2,
+    "inputs": {"letter": {"type": "string"}, "more": {"type": "any"}},
+    "nodes": [{"id": "echo", "type": "set", "data": {"values": {"all": "{{ inputs }}"}}}],
+    "edges": [],
+}
+LETTER = "Grüße an தமிழ்,\n\nwith an empty line and 5 €\n"
+BIG = "one of many lines\n" * 20_000  # more than a field shows, and than a log takes
+
+
+def drop(field: playwright.Locator, name: str, content: bytes) -> None:
+    """A file, as it comes from the desktop."""
+    field.evaluate(
+        """(field, [name, content]) => {
+            const files = new DataTransfer()
+            files.items.add(new File([new Uint8Array(content)], name))
+            for (const type of ["dragover", "drop"])
+                field.dispatchEvent(new DragEvent(type, { dataTransfer: files, bubbles: true, cancelable: true }))
+        }""",
+        [name, list(content)],
+    )
+
+
+def test_inputs_accept_multiline_text_and_common_file_encodings(page: Page, scene: Scene) -> None:
+    with scene.cluster.client() as client:
+        client.register_workflow(ECHO, workflow_id="echo")
+        page.goto("/#/workflows/echo")
+        page.get_by_role("button", name="Start…").click()
+        letter = page.get_by_label("letter")
+        letter.fill(LETTER)
+        expect(letter).to_have_value(LETTER)
+        for encoding in "utf-8-sig", "utf-16":
+            letter.fill("")
+            drop(letter, "letter.txt", LETTER.encode(encoding))
+            expect(letter).to_have_value(LETTER)
+        drop(letter, "old.txt", b"5 \x80 f\xfcr alle")
+        expect(letter).to_have_value("5 € für alle")
+        expect(page.get_by_text("it was read as Windows-1252")).to_be_visible()
+        drop(letter, "picture.png", b"\x89PNG\r\n\x1a\n\0\0\0")
+        expect(page.get_by_text("picture.png was not taken: it is no text")).to_be_visible()
+        letter.evaluate(
+            """(field) => {
+                const files = new DataTransfer()
+                files.items.add(new File([new Uint8Array(70 * 2 ** 20)], "film.mp4"))
+                field.dispatchEvent(new DragEvent("drop", { dataTransfer: files, bubbles: true }))
+            }"""
+        )
+        expect(page.get_by_text("film.mp4 was not taken: it has 70.0 MiB")).to_be_visible()
+        with page.expect_file_chooser() as chooser:
+            page.get_by_role("button", name="From a file").first.click()
+        chooser.value.set_files({"name": "big.txt", "mimeType": "text/plain", "buffer": BIG.encode()})
+        expect(page.get_by_text("big.txt, 351.6 KiB")).to_be_visible()
+        more = page.get_by_label("more")
+        drop(more, "more.json", b'{"a": [1, ')
+        page.get_by_role("button", name="Start", exact=True).click()
+        expect(page.get_by_text("This is no JSON yet")).to_be_visible()  # and nothing is started without it
+        drop(more, "more.json", b'{"a": [1, "\xc3\xbc"]}')
+        page.get_by_role("button", name="Start", exact=True).click()
+        status(page, "completed")
+        result = client.get(page.url.rpartition("/")[2]).node_results["echo"]
+    assert result == {"all": {"letter": BIG, "more": {"a": [1, "ü"]}}}
+
+
+def test_form_input_survives_a_revoked_token(stranger: Page, scene: Scene) -> None:
+    with scene.cluster.client() as client:
+        old, new = (client.access.create_token(name, role="author") for name in ("old", "new"))
+        log_in(stranger, f"/#/login?token={old.text}")
+        stranger.goto("/#/workflows/checkout")
+        stranger.get_by_role("button", name="Start…").click()
+        stranger.get_by_label("customer").fill("Dana")
+        client.access.revoke_token(old.id)
+    stranger.get_by_label("API token").fill(new.text)
+    stranger.get_by_role("button", name="Log in").click()
+    expect(stranger.get_by_label("customer")).to_have_value("Dana")
+    stranger.get_by_role("button", name="Start", exact=True).click()
+    status(stranger, "completed")
+
+
+def test_a_workflow_is_built_validated_run_and_saved(page: Page) -> None:
+    page.goto("/#/editor")
+    canvas = page.locator(".react-flow__pane")
+    for name, place in (("number", {"x": 60, "y": 200}), ("expression", {"x": 420, "y": 200})):
+        page.get_by_role("button", name=name, exact=True).drag_to(canvas, target_position=place)
+    page.get_by_label("expression *").fill("input * ")
+    expect(page.locator(".step.faulty")).to_contain_text("expression")
+    page.get_by_label("expression *").fill("input * 2 + 1")
+    expect(page.locator(".verdict")).to_contain_text("no edge leads to 'expression'")
+    source = page.locator(".react-flow__node", has_text="number").locator(".source").first
+    source.drag_to(page.locator(".react-flow__node", has_text="expression").locator(".target"))
+    expect(page.locator(".react-flow__edge")).to_have_count(1)
+    expect(page.locator(".verdict")).to_have_text("It runs")
+    page.locator(".react-flow__node", has_text="number").click()
+    page.get_by_label("value *").fill("20")
+
+    page.get_by_role("button", name="Save…").click()
+    page.get_by_label("Id", exact=True).last.fill("drawn")
+    page.get_by_role("button", name="Save", exact=True).click()
+    page.get_by_role("button", name="Start…").click()
+    page.get_by_role("button", name="Start", exact=True).click()
+    status(page, "completed")
+    page.get_by_role("tab", name="Input and result").click()
+    expect(page.get_by_label("result", exact=True)).to_contain_text("41")
+
+
+def test_settings_of_a_step_mean_what_was_typed(page: Page, scene: Scene) -> None:
+    settings = {
+        "approvers": ("ann\ngroup:bosses\n", ["ann", "group:bosses"]),
+        "timeout": ("90", 90),  # seconds; the text "90" would be milliseconds
+        "name": ("approval:{{ inputs.customer }}", "approval:{{ inputs.customer }}"),
+    }
+    page.goto("/#/editor/checkout")
+    page.locator(".react-flow__node", has_text="manager").click()
+    page.locator("summary", has_text="More").click()
+    for name, (typed, _) in settings.items():
+        page.get_by_label("Properties").get_by_label(name, exact=True).fill("")
+        page.get_by_label("Properties").get_by_label(name, exact=True).press_sequentially(typed)
+    page.get_by_role("link", name="Executions").first.click()  # a look elsewhere loses nothing
+    page.go_back()
+    expect(page.get_by_text("not saved")).to_be_visible()
+    page.get_by_role("button", name="Save…").click()
+    page.get_by_label("Id", exact=True).last.fill("checkout-by-ann")
+    with page.expect_request("**/v1/workflows") as saved:
+        page.get_by_role("button", name="Save", exact=True).click()
+    [manager] = [node for node in saved.value.post_data_json["workflow"]["nodes"] if node["id"] == "manager"]
+    assert manager["data"] == {name: meant for name, (_, meant) in settings.items()}
+
+
+BY_HAND = """\
+# an order, written by hand
+language: 2
+inputs:
+  n: {type: number, required: true}
+nodes:
+  - {id: big, type: condition, data: {condition: inputs.n > 10}}
+  - {id: small, type: expression, data: {expression: "{n: inputs.n}"}}
+  - {id: both, type: expression, data: {expression: input}}
+edges:
+  - {source: big, target: both, sourceHandle: "true"}
+  - {source: big, target: small, sourceHandle: "false"}
+  - {source: small, target: both}
+"""
+
+
+def test_a_yaml_file_is_opened_and_warnings_appear_beside_its_steps(page: Page) -> None:
+    page.goto("/#/workflows")
+    for name, text in (("broken.yaml", "nodes: [\n"), ("order.yaml", BY_HAND)):
+        with page.expect_file_chooser() as chooser:
+            page.get_by_role("button", name="Open a file").click()
+        file = {"name": name, "mimeType": "application/yaml", "buffer": text.encode()}
+        chooser.value.set_files(file)  # type: ignore[arg-type]
+        if name == "broken.yaml":
+            expect(page.get_by_text("broken.yaml was not opened: line")).to_be_visible()
+            page.get_by_role("link", name="Workflows").first.click()
+    doubt = re.compile("its input is what the first live edge brings")
+    expect(page.locator(".verdict")).to_have_text(re.compile("It runs, but look at this"))
+    expect(page.locator(".verdict")).to_have_text(doubt)
+    expect(page.locator(".step.doubtful")).to_have_text(re.compile("both"))
+    page.get_by_role("button", name="Save…").click()
+    page.get_by_label("Id", exact=True).last.fill("by-hand")
+    page.get_by_role("button", name="Save", exact=True).click()
+    expect(page.get_by_role("heading", name="Versions")).to_be_visible()
+    expect(page.locator(".verdict")).to_have_text(doubt)
+    page.locator(".verdict").get_by_role("button", name="both").click()
+    expect(page.locator(".panel .note")).to_contain_text("its input is what the first live edge brings")
+
+
+ASKS: dict[str, Any] = {
+    "language": 2,
+    "nodes": [
+        {"id": "boss", "type": "approval", "data": {}},
+        {"id": "order", "type": "expression", "data": {"expression": "input"}},
+    ],
+    "edges": [{"source": "boss", "target": "order", "sourceHandle": "approved"}],
+}
+
+
+@pytest.mark.skipif(NGINX is None, reason="no nginx: install nginx-light")
+def test_login_start_approve_and_cancel_work_behind_a_default_nginx(stranger: Page, scene: Scene) -> None:
+    """`proxy_pass` alone, so the nodes see a `Host` that no browser has named."""
+    with scene.cluster.client() as client:
+        client.register_workflow(ASKS, workflow_id="asks")
+    link = run_cli("console", node=scene.cluster.alive()[0]).stdout.strip()
+    assert link.startswith(f"{scene.proxy}/")
+    log_in(stranger, link)
+    for decision, ending in (("Approve", "completed"), ("Cancel it", "cancelled")):
+        stranger.get_by_role("link", name="Workflows").first.click()
+        stranger.get_by_role("link", name="asks", exact=True).click()
+        stranger.get_by_role("button", name="Start…").click()
+        stranger.get_by_role("button", name="Start", exact=True).click()
+        status(stranger, "waiting")
+        stranger.get_by_role("button", name="Decide…" if ending == "completed" else "Stop…").click()
+        stranger.get_by_role("textbox").fill(f"{decision}, says the boss")
+        stranger.get_by_role("button", name=decision).click()
+        status(stranger, ending)
+        if ending == "completed":
+            stranger.get_by_role("tab", name="Input and result").click()
+            result = stranger.get_by_label("result", exact=True)
+            expect(result).to_contain_text(getpass.getuser())
+            expect(result).to_contain_text("Approve, says the boss")
+    stranger.get_by_role("button", name="Copy the id").click()
+    expect(stranger.get_by_text("Copied")).to_be_visible()  # plain HTTP: the page gets no clipboard
+
+
+def test_an_approval_shows_its_approvers_and_a_signal_shows_whether_it_was_consumed(
+    stranger: Page, scene: Scene
+) -> None:
+    with scene.cluster.client() as client:
+        carol = client.access.create_token("carol", role="operator")
+        pays = {"id": "order", "type": "wait_signal", "data": {"name": "paid"}}
+        later = client.start(workflow=ASKS | {"nodes": [ASKS["nodes"][0], pays]})
+    log_in(stranger, f"/#/login?token={carol.text}")
+    stranger.goto(f"/#/executions/{scene.stuck['signal'][-10:]}")  # as lists show it
+    stranger.get_by_role("button", name="Decide…").click()
+    expect(stranger.get_by_text("You cannot answer it")).to_contain_text("that is for ann")
+    expect(stranger.get_by_role("button", name="Approve")).to_have_count(0)
+    stranger.go_back()
+    stranger.get_by_role("button", name="Signal…").click()
+    stranger.get_by_label("Name").fill("paid")
+    stranger.get_by_role("button", name="Send").click()
+    expect(stranger.get_by_role("alert")).to_contain_text("it waits for approval:manager now")
+
+    stranger.goto(f"/#/executions/{later.id}")
+    stranger.get_by_role("button", name="Signal…").click()
+    stranger.get_by_label("Name").fill("paid")
+    stranger.get_by_label("Payload").fill("in cash")
+    stranger.get_by_role("button", name="Send").click()
+    said = "No step waits for paid: it is kept until one does; what waits now is approval:boss."
+    expect(stranger.get_by_text(said)).to_be_visible()
+
+
+def test_a_quorum_approval_shows_who_has_approved_and_how_many_are_missing(
+    stranger: Page, scene: Scene
+) -> None:
+    boss = {"id": "boss", "type": "approval", "data": {"needed": 3}}
+    with scene.cluster.client() as client:
+        tokens = [client.access.create_token(name, role="operator") for name in ("dora", "emil")]
+        asked = client.start(workflow=ASKS | {"nodes": [boss, ASKS["nodes"][1]]})
+    why = stranger.get_by_label("Why it waits")
+    for token, missing in zip(tokens, (2, 1), strict=True):
+        log_in(stranger, f"/#/login?token={token.text}")
+        stranger.get_by_role("heading", name="Executions").wait_for()
+        stranger.goto(f"/#/executions/{asked.id}")
+        stranger.get_by_role("button", name="Decide…").click()
+        stranger.get_by_role("button", name="Approve").click()
+        expect(why).to_contain_text(f"agreed, and {missing} more must")
+    why.get_by_role("button", name="boss").click()
+    expect(stranger.get_by_label("Step boss")).to_contain_text("dora, emil agreed, 1 more must")
+
+
+REASONS = {
+    "signal": r"manager waiting for an answer since .*Decide…",
+    "no_worker": r"render no live worker takes queue gpu with gpu=yes",
+    "breaker": r"carrier breaker open for host 127\.0\.0\.1:",
+    "rate": r"send .*rate",
+}
+
+
+@pytest.mark.parametrize("code", REASONS)
+def test_it_says_why_an_execution_is_stuck(page: Page, scene: Scene, code: str) -> None:
+    page.goto(f"/#/executions/{scene.stuck[code]}")
+    expect(page.get_by_label("Why it waits")).to_have_text(re.compile(REASONS[code]))
+
+
+def test_lists_update_live_and_work_by_keyboard(page: Page, scene: Scene) -> None:
+    page.goto("/#/executions?tag=seen:live")
+    expect(page.get_by_text("Nothing matches these filters")).to_be_visible()
+    with scene.cluster.client() as client:
+        started = client.start(workflow_id="checkout", inputs={"customer": "Cleo"}, tags={"seen": "live"})
+    row = page.locator(".executions .extent .row")
+    expect(row).to_contain_text("completed")
+    for key in "j", "x":
+        page.keyboard.press(key)
+    expect(page.get_by_role("toolbar")).to_contain_text("1 marked")
+    page.keyboard.press("Enter")
+    expect(page).to_have_url(re.compile(started.id))
+    expect(page.locator(".executions")).to_have_count(0)  # keys go to the page that is there
+
+    held: list[Any] = []
+    page.route("**/v1/workflows?limit=500", held.append)
+    with page.expect_request("**/v1/workflows?limit=500"):
+        page.keyboard.press("Control+k")
+    page.keyboard.type("shipp")
+    page.keyboard.press("Enter")
+    held[0].continue_()  # whoever types faster than the list comes gets there, too
+    expect(page.locator("main h1")).to_have_text("shipping")
+
+    with page.context.expect_page() as opened:
+        page.get_by_role("link", name="Dead letters").click(modifiers=["Control"])
+    expect(opened.value.locator("main h1")).to_have_text("Dead letters")  # logged in there as well
+    expect(page.locator("main h1")).to_have_text("shipping")
+
+
+def test_every_page_fits_a_phone(page: Page, scene: Scene) -> None:
+    page.set_viewport_size({"width": 390, "height": 800})
+    for path in PAGES:
+        page.goto(f"/#/{path.format(**scene.stuck)}")
+        expect(page.locator("main h1").first).to_be_visible()
+        too_wide = page.evaluate("document.documentElement.scrollWidth - innerWidth")
+        assert too_wide <= 0, path
+        cut_off = page.locator(".row.head > *").evaluate_all(
+            "(all) => all.filter((one) => one.getBoundingClientRect().right > innerWidth).map((one) => one.innerText)"
+        )
+        assert not cut_off, path
+    long = "an_id_that_a_program_has_made_" * 3
+    with scene.cluster.client() as client:
+        client.register_workflow(ECHO | {"inputs": {long: {"type": "string"}}}, workflow_id=long)
+    page.goto(f"/#/workflows/{long}")
+    page.get_by_role("button", name="Start…").click()
+    expect(page.get_by_role("textbox", name=long)).to_be_visible()
+    assert page.locator("dialog").evaluate("(dialog) => dialog.scrollWidth - dialog.clientWidth") <= 0
+
+
+PAGES = (
+    "executions",
+    "executions/{signal}?step=manager",
+    "workflows",
+    "workflows/checkout?against=1",
+    "editor/checkout",
+)
+PAGES += ("queues", "dead-letters", "decisions", "cluster", "audit", "analytics", "cost")
+PAGES += tuple(f"access?tab={tab}" for tab in ("tokens", "roles", "rules", "question"))
+
+
+@pytest.mark.parametrize("theme", ["light", "dark"])
+def test_no_page_has_serious_accessibility_violations(page: Page, scene: Scene, theme: str) -> None:
+    """axe-core, on every page."""
+    page.emulate_media(color_scheme=theme, reduced_motion="reduce")
+    found = []
+
+    def look(place: str) -> None:
+        for violation in axe.Axe().run(page).response["violations"]:
+            if violation["impact"] in ("serious", "critical"):
+                nodes = [
+                    f"{node['html'][:160]} {node['failureSummary'][:300]}" for node in violation["nodes"][:3]
+                ]
+                found.append((place, violation["id"], nodes))
+
+    for path in PAGES:
+        page.goto("about:blank")
+        page.goto(f"/#/{path.format(**scene.stuck)}")
+        expect(page.locator("main h1").first).to_be_visible()
+        page.wait_for_load_state("load")
+        look(path)
+    page.goto("/#/workflows/checkout")
+    page.get_by_role("button", name="Start…").click()
+    page.get_by_label("lines").fill("[")
+    look("a form with an error")
+    assert not found
+
+
+def test_a_node_that_dies_goes_red_and_comes_back(page: Page, scene: Scene) -> None:
+    """Last: the others want all of them."""
+    victim = scene.cluster.nodes["v2"]
+    address = scene.cluster.cluster_address(victim)
+    page.goto("/#/cluster")
+    card = page.locator(".card", has_text=address)
+    expect(card.locator("header .status")).to_have_text("up")
+    victim.kill()
+    expect(card.locator("header .status")).to_have_text("down")
+    expect(page.locator("nav .pill")).to_have_text("1 of 3 nodes down")
+    victim.start()
+    expect(card.locator("header .status")).to_have_text("up")

@@ -1,0 +1,107 @@
+"""The examples of the Thaiyyal editor are opened, get one step more, are saved, and give what the original recorded.
+
+CI takes one in twenty-five; `THAIYYAL_SOAK=1` all. What was saved runs in this process, with the settings of its
+recording: many name hosts outside, and were recorded without leave to ask them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import re
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from tests.browser.conftest import Scene
+from tests.browser.editor.test_canvas import downloaded, open_file, step
+from tests.conformance.cases import Case, load_family, missing_reason
+from tests.conformance.local import LocalRunner
+
+playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
+Page = playwright.Page
+expect = playwright.expect
+
+SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
+PARTS = 25
+MISSING = missing_reason("examples")
+pytestmark = [pytest.mark.timeout(300), pytest.mark.skipif(MISSING is not None, reason=str(MISSING))]
+
+NEW = "renderer"
+"""It gives on what it gets."""
+
+
+def last_of(case: Case) -> str:
+    """The step that the new one is to follow: that which fails, or that whose result is the workflow's."""
+    nodes, recorded = case.workflow["nodes"], case.expect
+    if not recorded["ok"]:
+        return str(recorded["node"])
+    sources = {edge["source"] for edge in case.workflow["edges"]}
+    ran = [node for node in nodes if node["id"] in recorded["node_results"]]
+    plain = [node["id"] for node in ran if node.get("type") not in ("condition", "switch")]
+    ends = [one for one in plain if one not in sources]
+    ends = [one for one in ends if recorded["node_results"][one] == recorded["final_output"]]
+    return str((ends or plain)[-1])
+
+
+def add_step_and_save(page: Page, studio: Scene, case: Case, name: str) -> dict[str, Any]:
+    """As the cluster has kept it; as a file, where the editor says why the cluster would not take it."""
+    if "#/editor" not in page.url:
+        page.goto("/#/editor")
+    open_file(page, case.workflow)
+    expect(step(page, NEW)).to_have_count(0)  # of the one before
+    expect(page.locator(".react-flow__node")).to_have_count(len(case.workflow["nodes"]))
+    step(page, last_of(case)).press("Space")  # in some files the steps cover each other
+    page.get_by_role("complementary", name="Types of steps").get_by_role(
+        "button", name=NEW, exact=True
+    ).click()
+    expect(page.get_by_label(f"Edge from {last_of(case)} to {NEW}")).to_be_attached()
+    verdict = page.locator(".verdict[aria-busy=false]")
+    if "To be mended" in verdict.inner_text():
+        assert not case.expect["ok"], f"{case.id}: {verdict.inner_text()}"
+        return dict(json.loads(downloaded(page)))
+    page.get_by_role("button", name="Save…").click()
+    page.get_by_role("dialog").get_by_label("Id", exact=True).fill(name)
+    page.get_by_role("button", name="Save", exact=True).click()
+    expect(page).to_have_url(re.compile(f"/workflows/{name}"))
+    with studio.cluster.client() as client:
+        return dict(client.get_workflow(name).payload)
+
+
+def check_preserved(case: Case, saved: dict[str, Any]) -> None:
+    *nodes, node = saved["nodes"]
+    *edges, edge = saved["edges"]
+    placed = [
+        {"position": now["position"]} | was for was, now in zip(case.workflow["nodes"], nodes, strict=True)
+    ]
+    assert saved | {"nodes": nodes, "edges": edges} == case.workflow | {"nodes": placed}, case.id
+    assert node.keys() == {"id", "type", "data", "position"}
+    assert node["data"]["label"] == node["id"]
+    assert edge.keys() == {"id", "source", "target", "sourceHandle", "targetHandle"}
+    assert edge["id"] not in [other.get("id") for other in edges]
+
+
+async def differences(case: Case, saved: dict[str, Any]) -> list[str]:
+    recorded = dict(case.expect)
+    if recorded["ok"]:
+        results = recorded["node_results"]
+        recorded["node_results"] = results | {saved["nodes"][-1]["id"]: results[last_of(case)]}
+    runner = LocalRunner("segments")
+    try:
+        return await runner.run(replace(case, workflow=saved, expect=recorded))
+    finally:
+        await runner.close()
+
+
+@pytest.mark.parametrize("part", range(PARTS if SOAK else 1))
+def test_an_example_with_an_added_step_is_otherwise_unchanged_and_gives_its_recorded_result(
+    editor: Page, studio: Scene, part: int
+) -> None:
+    with ThreadPoolExecutor(1) as beside:  # Playwright has this thread's event loop
+        for number, case in enumerate(load_family("examples")[part::PARTS]):
+            saved = add_step_and_save(editor, studio, case, f"original-{part}-{number}")
+            check_preserved(case, saved)
+            assert not beside.submit(asyncio.run, differences(case, saved)).result(), case.id

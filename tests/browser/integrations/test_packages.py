@@ -1,0 +1,362 @@
+"""Packages, connections and triggers in the console, on a node that may reach no private address by itself."""
+
+from __future__ import annotations
+
+import os
+import re
+
+import pytest
+from playwright.sync_api import expect
+
+from node.identity.master_keys import new_key_text
+from tests.browser.conftest import WAIT_MS, login
+from tests.browser.support.editor_actions import choose, last_run, open_workflow, panel, press, step_on
+from tests.browser.support.input_devices import Keys, Mouse
+from tests.browser.support.login_link import log_in
+from tests.packages.wheel_folders import wheels_of
+from tests.support.nodes.cluster_process import running_cluster
+from tests.support.samples.wheels import make_wheel
+from tests.support.servers.ledger import ledger
+from tests.support.servers.postgres import POSTGRES, Postgres, postgres
+
+axe = pytest.importorskip(
+    "axe_playwright_python.sync_playwright", reason="axe-playwright-python is not installed"
+)
+pytestmark = pytest.mark.timeout(300)
+
+MARKUP = "<img src=x alt=markup>"
+KEY = "-----BEGIN-----\nxyzzy-xyzzy\n-----END-----\n"
+ACME = f'''
+from thaiyyal import Connection, Secret, step_type, trigger, Event
+
+class Acme(Connection):
+    """{MARKUP}"""
+    key: Secret
+    tries_max: int = 1
+    async def test(self):
+        return f"{{len(self.key.splitlines())}} lines, {{self.tries_max}} tries {MARKUP}"
+
+@step_type("acme.greet", effect="pure")
+async def greet(*, whom: str = "you") -> str:
+    """Greets {MARKUP}"""
+    return whom
+
+@trigger("acme.knocks")
+async def knocks():
+    yield Event(1)
+
+for number in range(9):
+    step_type(f"acme.other{{number}}")(lambda: None)
+'''
+
+
+@pytest.fixture(scope="module")
+def cluster(browser, tmp_path_factory):
+    key = tmp_path_factory.mktemp("keys") / "master.key"
+    key.write_text(new_key_text(os.urandom(32)))
+    options = ("--slots", "1", "--allow-http", "--master-key-file", str(key))
+    with running_cluster(tmp_path_factory.mktemp("packages"), voters=1, options=options) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def client(cluster):
+    with cluster.client() as found:
+        yield found
+
+
+@pytest.fixture(scope="module")
+def acme(client, tmp_path_factory):
+    """Two versions; the step of the second has another field."""
+    folder = tmp_path_factory.mktemp("acme")
+    for version, source in {"1.0": ACME, "2.0": ACME.replace("*, ", "*, loudly: bool = False, ")}.items():
+        client.packages.add([make_wheel(folder, "acme", source, version=version)])
+
+
+@pytest.fixture
+def page(browser, cluster):
+    """At its end: no script has failed, and no secret was in an address or is in the browser's storage."""
+    address = cluster.leader().address
+    context = browser.new_context(base_url=address, viewport={"width": 1400, "height": 900})
+    context.set_default_timeout(WAIT_MS)
+    page, errors, kept = context.new_page(), [], []
+    page.on("pageerror", lambda error: errors.append(str(error)))
+    page.on("request", lambda request: kept.append(request.url))
+    log_in(page, login(address))
+    page.get_by_role("heading", name="Executions").wait_for()
+    yield page
+    kept += [page.evaluate("JSON.stringify(sessionStorage)"), str(context.storage_state(indexed_db=True))]
+    context.close()
+    assert not errors
+    assert not [each for each in kept if Postgres.password in each or "xyzzy" in each]
+
+
+@pytest.fixture
+def database():
+    if POSTGRES is None:
+        pytest.skip("no PostgreSQL: install postgresql")
+    psycopg = pytest.importorskip("psycopg")
+    with postgres() as server:
+        place = {"host": "127.0.0.1", "port": server.port, "user": server.user, "password": server.password}
+        with psycopg.connect(**place, autocommit=True) as session:
+            session.execute("create table orders (id bigserial primary key, amount jsonb)")
+            session.execute("""insert into orders (amount) values ('21'), ('"many"')""")
+            yield session
+
+
+def check_page(page):
+    """It is accessible, and has no secret in it."""
+    found = axe.Axe().run(page).response["violations"]
+    assert [f"{one['id']}: {one['nodes'][0]['html']}" for one in found] == []
+    assert not re.search(f"{Postgres.password}|xyzzy", page.content())
+
+
+def outcome(within):
+    return within.get_by_role("status", name="Result of the test")
+
+
+def fact(page, name):
+    return page.locator(".fact", has=page.get_by_text(name, exact=True)).locator("dd")
+
+
+def add_package(page, wheels):
+    page.get_by_role("link", name="Packages").click()
+    press(page, "Add…")
+    page.get_by_label("Wheels").set_input_files(list(wheels.glob("thaiyyal_*")))
+    press(page, "Add it")
+    expect(page.get_by_role("alert")).to_contain_text("psycopg")
+    page.get_by_label("Wheels").set_input_files(list(wheels.glob("*.whl")))
+    press(page, "Add it")
+    expect(page.get_by_role("region", name="Nodes")).to_contain_text("ready")
+    query = page.get_by_role("article", name="postgres.query")
+    query.get_by_text("Fields").click()
+    expect(query.get_by_role("row", name="sql")).to_contain_text("code, required")
+    check_page(page)
+
+
+def connect(page, port):
+    hand, dialog = Mouse(page), page.get_by_role("dialog")
+    press(page, "New connection…")
+    typed = {"Name": "shop", "host *": "127.0.0.1", "port": f"{port}", "password": "not-the-one"}
+    for label, text in (typed | {"database *": Postgres.database, "user *": Postgres.user}).items():
+        hand.field(label).fill(text)
+    hand.pick("tls", "off")
+    hand.press("Test")
+    expect(outcome(dialog)).to_contain_text("Fails")
+    hand.press(f"Save it, and allow 127.0.0.1:{port}")
+    expect(hand.field("password")).to_have_attribute("aria-invalid", "true")
+    expect(hand.field("password")).to_be_focused()
+    hand.field("password").fill(Postgres.password)
+    hand.press("Test")
+    expect(outcome(dialog)).to_contain_text(re.compile("Works from .* PostgreSQL"))
+    check_page(page)
+    hand.press("Save")
+    expect(page.get_by_role("region", name="Allowed")).to_contain_text(f"127.0.0.1:{port}")
+
+
+def build_workflow(page):
+    hand = Mouse(page)
+    page.goto("/#/editor?draft=new")
+    hand.declare("amount", "number")
+    page.get_by_label("Find a type of step").fill("postgres query")
+    page.keyboard.press("Enter")
+    hand.pick("connection *", "shop")
+    hand.press("Test")
+    expect(outcome(page)).to_contain_text("Works")
+    hand.field("sql *").fill("select {{ inputs.amount }}")
+    expect(hand.field("sql *")).to_have_attribute("aria-invalid", "true")
+    hand.field("sql *").fill("select %(amount)s * 2 as twice")
+    hand.press("Add to parameters")
+    page.keyboard.type("amount")
+    hand.field("Value of amount").fill("{{ inputs.amount }}")
+    check_page(page)
+
+    hand.add("expression", "expression", "twice")
+    expect(page.get_by_role("treeitem", name="rows array")).to_be_visible()  # though nothing has run
+    hand.write("expression *", "node.postgres_query.ro")
+    page.get_by_role("option", name=re.compile("^rows")).click()
+    page.keyboard.insert_text("[0].twice")
+    hand.press("Save…")
+    hand.field("Id").fill("order")
+    hand.press("Save")
+    expect(page).to_have_url(re.compile("workflows/order"))
+
+
+def create_trigger(page):
+    hand = Mouse(page)
+    page.goto("/#/packages/thaiyyal-postgres")
+    page.get_by_role("link", name="New schedule").click()
+    hand.field("Name").fill("orders")
+    hand.pick("Workflow", "order")
+    hand.pick("connection *", "shop")
+    hand.field("table *").fill("orders")
+    hand.field("Begin at").fill("earliest")
+    hand.press("Edit the connection shop")
+    hand.press("Save")  # sends its own form, and not the schedule's
+    expect(page.get_by_role("dialog")).to_have_count(0)
+    hand.press("Dry run")
+    coming = page.get_by_role("complementary", name="Next messages")
+    expect(coming.locator(".status")).to_have_text(["would start", "refused"])
+    check_page(page)
+    hand.press("Make it")
+
+
+def test_from_a_package_to_the_execution_of_a_message(page, database, tmp_path):
+    add_package(page, wheels_of("postgres", tmp_path))
+    connect(page, database.info.port)
+    build_workflow(page)
+    create_trigger(page)
+
+    hand = Mouse(page)
+    expect(fact(page, "Refused")).to_have_text("1")
+    expect(page.get_by_role("group", name="Who reads it")).to_contain_text("reading")
+    check_page(page)
+    log = page.get_by_role("complementary", name="Log")
+    log.get_by_role("listitem").filter(has_text="completed").get_by_role("link").click()
+    step_on(page, "twice").click()
+    expect(page.locator(".panel .number").first).to_have_text("42")
+    page.goto("/#/schedules")
+    expect(page.get_by_role("row", name="orders")).to_contain_text("1 refused")
+    hand.press("orders", "link")
+    page.get_by_role("region", name="Refused messages").get_by_role("link").click()
+    expect(page.get_by_role("tabpanel")).to_contain_text("many")
+    hand.press("Fork…")
+    hand.field("Inputs").fill(hand.field("Inputs").input_value().replace('"many"', "4"))
+    hand.press("Fork")
+    expect(page.locator(".top .status")).to_have_text("completed")
+
+    page.goto("/#/schedules/orders?edit=1")
+    page.get_by_label("amount").fill("{{ schedule.event.id }}")
+    hand.field("table *").fill("public.orders")
+    hand.press("Save")
+    page.get_by_label("Its positions").select_option("keep")
+    hand.press("Save")
+    page.get_by_role("button", name="Take it again").click()
+    expect(page.locator(".top .status")).to_have_text("completed")
+    page.go_back()
+    expect(page.get_by_role("link", name="taken again")).to_be_visible()
+    hand.press("Begin elsewhere…")
+    hand.pick("Begin at", "earliest")
+    hand.press("Begin there")
+    expect(fact(page, "Messages")).to_have_text("4")
+
+    hand.press("shop", "link")
+    expect(page.get_by_role("region", name="Used by").get_by_role("link")).to_have_text(["order", "orders"])
+    page.get_by_role("button", name="Do not allow").click()
+    expect(page.get_by_text("Last error")).to_be_visible()
+    check_page(page)
+    hand.press("Remove this connection")
+    page.get_by_label("Do it all the same").check()
+    hand.press("Remove it")
+    expect(page.get_by_role("heading", name="Connections")).to_be_visible()
+    page.goto("/#/schedules/orders")
+    expect(fact(page, "State")).to_have_text("failing")
+
+
+def test_a_trigger_without_positions_has_a_setting_for_identical_messages(page, client, acme):
+    nodes = [{"id": "a", "type": "expression", "data": {"expression": "1"}}]
+    client.register_workflow({"language": 2, "nodes": nodes, "edges": []}, workflow_id="door")
+    client.schedules.put("knocks", {"workflow": "door", "when": {"acme.knocks": {}, "prefetch": 1}})
+    for shown, chosen, saved in (("", "true", True), ("true", "false", False), ("false", "", None)):
+        page.goto("/#/schedules/knocks?edit=1")
+        field = page.get_by_label("Messages without ids can be equal")
+        expect(field).to_have_value(shown)
+        field.select_option(chosen)
+        Mouse(page).press("Save")
+        expect(field).to_have_count(0)
+        assert client.schedules.get("knocks").definition["when"].get("equal_messages") is saved
+    client.schedules.delete("knocks")
+
+
+def test_a_workflow_keeps_its_package_version_until_it_is_upgraded(page, client, acme):
+    greeting = {"language": 2, "nodes": [{"id": "greet", "type": "acme.greet", "data": {}}], "edges": []}
+    client.register_workflow(greeting | {"packages": {"acme": "1.0"}}, workflow_id="greeting")
+    hand = Mouse(page)
+
+    def saved():
+        hand.press("Save…")
+        hand.press("Save")
+        expect(page).to_have_url(re.compile("workflows/greeting"))
+        return client.get_workflow("greeting").payload["packages"]
+
+    page.goto("/#/editor/greeting")
+    expect(panel(page)).to_contain_text("2.0 is newer")
+    types = page.get_by_role("group", name="Types")
+    press(types, "acme")
+    expect(types.get_by_role("button", name="acme.greet")).to_contain_text(MARKUP)
+    choose(page, "greet")
+    hand.field("whom").fill("Ann")
+    expect(hand.field("loudly")).to_have_count(0)
+    assert saved() == {"acme": "1.0"}
+
+    page.goto("/#/editor/greeting")
+    choose(page, "greet")
+    hand.press("Use 2.0")
+    hand.pick("loudly", "true")
+    assert saved() == {"acme": "2.0"}
+
+    page.goto("/#/packages/acme")
+    expect(page.get_by_role("article", name="acme.greet")).to_contain_text(MARKUP)
+    hand.press("1.0", "link")
+    expect(page.get_by_role("link", name="greeting@1")).to_be_visible()
+    hand.press("Remove this version")
+    expect(page.get_by_role("button", name="Remove it")).to_be_disabled()
+    page.get_by_label("Delete old versions of workflows").check()
+    hand.press("Remove it")
+    expect(page.get_by_role("row", name="acme")).to_have_text([re.compile(r"2\.0")])
+    assert client.get_workflow("greeting").payload["packages"] == {"acme": "2.0"}
+
+
+def test_a_key_stays_intact_and_hidden_and_a_viewer_has_read_only_access(page, client, acme):
+    page.set_viewport_size({"width": 390, "height": 800})
+    page.emulate_media(color_scheme="dark")
+    hand = Keys(page)
+    page.keyboard.type("go")
+    hand.press("New")
+    hand.write("Name", "keyed")
+    hand.field("Type").select_option("acme")
+    file = {"name": "id_acme", "mimeType": "text/plain", "buffer": KEY.encode()}
+    page.locator(".secret [type=file]").set_input_files(file)
+    expect(page.get_by_text("id_acme")).to_be_visible()
+    hand.write("tries max", "1.5\n")
+    expect(hand.field("tries max")).to_have_accessible_description(re.compile("whole number"))
+    check_page(page)
+    hand.write("tries max", "2\n")
+    expect(page.get_by_role("heading", name="keyed", exact=True)).to_be_visible()
+    hand.press("Edit…")
+    expect(hand.field("key *")).to_have_value("")
+    hand.write("tries max", "3\n")
+    expect(page.get_by_role("dialog")).to_have_count(0)
+    hand.press("Test")
+    expect(outcome(page)).to_contain_text(f"3 lines, 3 tries {MARKUP}")
+
+    log_in(page, f"/#/login?token={client.access.create_token('fay', role='viewer').text}")
+    expect(page.locator(".who")).to_contain_text("fay")
+    for place in ("connections", "connections/keyed", "packages", "packages/acme"):
+        page.goto(f"/#/{place}")
+        expect(page.locator("main h1")).to_have_text(place.split("/")[-1], ignore_case=True)
+        expect(page.get_by_role("main")).to_contain_text("acme")
+        expect(page.get_by_role("main").get_by_role("button")).to_have_count(0)
+        assert page.get_by_role("main").evaluate("(main) => main.scrollWidth <= main.clientWidth")
+
+
+def test_an_http_step_gets_the_connection_that_it_names(page):
+    hand = Mouse(page)
+    page.goto("/#/editor?draft=new")
+    ask = {"id": "ask", "type": "http", "data": {"client": "billing", "url": "bills"}}
+    open_workflow(page, {"language": 2, "nodes": [ask], "edges": []})
+    choose(page, "ask")
+    expect(hand.field("client")).to_have_attribute("aria-invalid", "true")
+    with ledger() as service:
+        hand.press("New connection")
+        expect(hand.field("Name")).to_have_value("billing")
+        hand.field("base url *").fill(service.url("v1"))
+        hand.field("token").fill("xyzzy-token")
+        hand.press("Save")
+        expect(page.get_by_role("dialog")).to_have_count(0)
+        hand.press("Test")
+        outcome(page).get_by_role("button", name="Allow 127.0.0.1").click()
+        expect(outcome(page)).to_contain_text("Works")
+        expect(hand.field("client")).to_have_attribute("aria-invalid", "false")
+        page.keyboard.press("Control+Enter")
+        expect(last_run(page)).to_have_text("completed")

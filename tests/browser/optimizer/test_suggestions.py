@@ -1,0 +1,249 @@
+"""Suggestions on the page of a workflow and expected ends on that of an execution, from real executions on one node.
+
+`THAIYYAL_SOAK=1` does it by keys alone, has axe-core look at each state, and sees a release to its end.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Any
+
+import pytest
+
+from tests.browser.conftest import WAIT_MS, login
+from tests.browser.support.analytics_scene import HOSTILE
+from tests.browser.support.input_devices import Keys, Mouse
+from tests.browser.support.login_link import log_in
+from tests.browser.support.page_checks import WIDE, check_page, fact, rows
+from tests.browser.support.suggestion_scene import OPTIONS, parcel, report, start, wait_for_rows
+from tests.support.nodes.cluster_process import running_cluster
+from tests.waiting import eventually
+from thaiyyal.client import SyncClient
+
+playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
+axe = pytest.importorskip(
+    "axe_playwright_python.sync_playwright", reason="axe-playwright-python is not installed"
+)
+Page = playwright.Page
+expect = playwright.expect
+pytestmark = pytest.mark.timeout(300)
+
+SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
+Hands = Keys if SOAK else Mouse
+Visit = Callable[[str], Page]
+HISTORIES: dict[str, list[dict[str, str]]] = {
+    "parcel": [{"address": "no_street"}] * 22 + [{"address": HOSTILE}] * 21,
+    "letter": [{"address": "no_street"}] * 20 if SOAK else [],
+    "report": [{}] * 24,
+}
+
+
+@dataclass
+class SeededNode:
+    address: str
+    client: SyncClient
+
+
+@pytest.fixture(scope="module")
+def planted(browser: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[SeededNode]:
+    options = (*OPTIONS, "--slots", "1")
+    with (
+        running_cluster(tmp_path_factory.mktemp("planted"), voters=1, options=options) as cluster,
+        cluster.client() as client,
+    ):
+        definitions = {"parcel": parcel(HOSTILE), "letter": parcel(), "report": report(), "unused": report()}
+        for id, definition in definitions.items():
+            client.register_workflow(definition, workflow_id=id)
+        for id, inputs in HISTORIES.items():
+            if inputs:
+                start(client, id, inputs)
+        wait_for_rows(client, sum(map(len, HISTORIES.values())))
+
+        def has_found_both() -> bool:
+            """On a busy machine a rule may run out of its time."""
+            found = client.optimizing.look("parcel")
+            assert len(found["suggestions"]) == 2, found
+            return True
+
+        eventually(has_found_both, what="the suggestions")
+        yield SeededNode(cluster.leader().address, client)
+
+
+@pytest.fixture(scope="module")
+def window(browser: Any, planted: SeededNode) -> Iterator[Page]:
+    """One for all tests: loading the console takes longer than most of what they do."""
+    context = browser.new_context(base_url=planted.address, viewport=WIDE, reduced_motion="reduce")
+    context.set_default_timeout(WAIT_MS)
+    page = context.new_page()
+    log_in(page, login(planted.address))
+    page.get_by_role("heading", name="Executions").wait_for()
+    page.evaluate(axe.Axe().axe_script)
+    yield page
+    context.close()
+
+
+@pytest.fixture
+def visit(window: Page) -> Iterator[Visit]:
+    """At the end no script has failed, and no request but a plan with wrong steps, or one that a new login met."""
+    found: list[str] = []
+
+    def answered(response: Any) -> None:
+        about = response.status, response.url.rpartition("/")[2]
+        if response.status >= 400 and about not in ((422, "plan"), (403, "cluster")):
+            found.append(f"{response.status} {response.url}")
+
+    def failed(error: Exception) -> None:
+        found.append(str(error))
+
+    def opened(place: str) -> Page:
+        window.goto(f"/#/{place}")
+        return window
+
+    window.on("response", answered)
+    window.on("pageerror", failed)
+    yield opened
+    window.goto("/#/nothing")
+    window.get_by_text("There is nothing here").wait_for()
+    window.remove_listener("response", answered)
+    window.remove_listener("pageerror", failed)
+    assert not found
+
+
+def listed(page: Page) -> Any:
+    return page.get_by_role("list", name="Open suggestions").get_by_role("button")
+
+
+def earlier(page: Page) -> Any:
+    return page.get_by_role("region", name="Earlier suggestions")
+
+
+def test_a_viewer_reads_all_and_changes_nothing(visit: Visit, planted: SeededNode) -> None:
+    page = visit("executions")
+    log_in(page, f"/#/login?token={planted.client.access.create_token('vera', role='viewer').text}")
+    try:
+        page.locator(".who", has_text="vera").wait_for()
+        visit("workflows/parcel?tab=suggestions")
+        expect(page.get_by_text("Auto is off.")).to_be_visible()
+        expect(page.locator(".mark-changed")).to_have_count(1)
+        expect(page.get_by_role("button", name=re.compile("^(Try|No)…"))).to_have_count(0)
+        expect(page.get_by_role("switch")).to_have_count(0)
+    finally:
+        log_in(page, login(planted.address))
+        page.locator(".who", has_not_text="vera").wait_for()
+
+
+def test_a_suggestion_is_read_checked_in_analytics_declined_and_another_one_tried_and_stopped(
+    visit: Visit, planted: SeededNode
+) -> None:
+    page = visit("workflows/parcel")
+    hands = Hands(page)
+    hands.enter(page.get_by_role("tab", name="Versions"))
+    page.keyboard.press("ArrowRight")
+    expect(listed(page)).to_contain_text(["address: do not retry no_street", f"do not retry {HOSTILE}"])
+    expect(page.get_by_role("tab", name="Suggestions 2")).to_be_visible()
+
+    hands.use(listed(page).last)
+    card = page.get_by_role("article", name="Suggestion 2")
+    expect(card).to_contain_text("-2 attempts for 49 % of executions")
+    expect(card).to_contain_text(re.compile("Assumes.+Auto.?leaves it out: .+retries: none has been tried"))
+    expect(card.locator(".mark-changed")).to_have_text(re.compile(re.escape(HOSTILE)))
+    expect(rows(page, "The change")).to_contain_text(["addresspolicy.retry.non_retryable"])
+    evidence = rows(page, "Rows of the evidence")
+    expect(evidence.last).to_contain_text(f"{HOSTILE}21420")
+    if SOAK:
+        check_page(page)
+
+    said = evidence.all_text_contents()
+    hands.press("Open in Analytics", "link")
+    expect(rows(page, "Rows")).to_have_text(said)
+    hands.press("suggestion 2 of parcel", "link")
+
+    hands.press("No…")
+    hands.field("Reason").fill(f"`{HOSTILE}`")
+    page.keyboard.press("Enter")
+    expect(earlier(page)).to_contain_text(re.compile(f"declined2 .+“`{re.escape(HOSTILE)}`”"))
+    expect(listed(page)).to_have_count(1)
+    expect(page.locator(".suggestions :focus")).to_have_count(1)
+
+    hands.press("Try…")
+    dialog = page.get_by_role("dialog")
+    expect(dialog.get_by_role("status")).to_contain_text(
+        re.compile("It takes at least .+ 5.%, 25.% and 100.%")
+    )
+    hands.use(dialog.locator("summary"))
+    hands.field("Steps").fill("100")
+    expect(dialog.get_by_role("alert")).to_contain_text("name a share below 100")
+    expect(dialog.get_by_role("button", name="Try it")).to_be_disabled()
+    hands.field("Steps").fill("10")
+    hands.field("Interval").fill("3d")
+    expect(dialog.get_by_role("status")).to_contain_text("It takes at least 6 days")
+    if SOAK:
+        check_page(page, "dialog")
+    assert planted.client.optimizing.suggestions("parcel")["trying"] is None
+    hands.press("Try it")
+    expect(page.get_by_role("region", name="Being tried")).to_contain_text("1 as version 2, on 10 % of")
+    expect(page.get_by_role("region", name="Release")).to_contain_text("A step takes at least 3 d")
+    expect(listed(page)).to_contain_text(["being tried"])
+    expect(page.get_by_role("button", name=re.compile("^(Try|No)…"))).to_have_count(0)
+    check_page(page)
+
+    hands.press("Roll back…")
+    hands.press("Roll back to version 1")
+    expect(earlier(page).get_by_role("listitem").first).to_contain_text("rolled back1 address")
+    expect(page.get_by_role("region", name="Being tried")).to_have_count(0)
+
+
+@pytest.mark.skipif(not SOAK, reason="a release to its end: THAIYYAL_SOAK=1")
+def test_a_successful_experiment_shows_its_measured_effect(visit: Visit, planted: SeededNode) -> None:
+    page, client = visit("workflows/letter?tab=suggestions"), planted.client
+    mouse = Mouse(page)
+    mouse.press("Try…")
+    page.get_by_text("Steps of the release").click()
+    for label, text in {"Steps": "50", "Interval": "1s", "Minimum": "5"}.items():
+        mouse.field(label).fill(text)
+    mouse.press("Try it")
+    expect(page.get_by_role("region", name="Being tried")).to_be_visible()
+
+    def is_over() -> bool:
+        start(client, "letter", HISTORIES["letter"][:6])
+        return client.optimizing.suggestions("letter")["trying"] is None
+
+    eventually(is_over, every_s=1, what="the end of the release")
+    expect(earlier(page)).to_contain_text(re.compile("kept1 address.+attempts of address 3 → 1"))
+    expect(earlier(page)).to_contain_text("retries: 1 of 1 promise kept")
+    earlier(page).get_by_role("link", name="version 2").click()
+    expect(page.locator("header.top")).to_contain_text("version 2live")
+
+
+def test_the_empty_page_says_why_and_enabling_auto_needs_confirmation(
+    visit: Visit, planted: SeededNode
+) -> None:
+    page = visit("workflows/unused?tab=suggestions")  # which has the rules look
+    expect(page.locator(".empty")).to_contain_text("Version 1 has had no executions in the last 14 days")
+    switch, hands = page.get_by_role("switch", name="Auto"), Hands(page)
+    hands.use(switch)
+    expect(switch).not_to_be_checked()
+    hands.press("Switch it on")
+    expect(switch).to_be_checked()
+    assert planted.client.optimizing.suggestions("unused")["auto"]["on"]
+    hands.use(switch)
+    expect(switch).not_to_be_checked()
+
+
+def test_an_execution_says_when_it_will_end_and_which_step_takes_unusually_long(
+    visit: Visit, planted: SeededNode
+) -> None:
+    client = planted.client
+    pausing = client.start(workflow_id="report", inputs={"pause": "15m"})
+    eventually(lambda: client.get(pausing.id).expected_end, what="an expected end")
+    page = visit(f"executions/{pausing.id}")
+    expect(fact(page, "Expected end")).to_have_text(re.compile(r"\d\d:\d\d.* to .*\d\d:\d\d"))
+    client.cancel(pausing.id)
+    expect(fact(page, "Expected end")).to_have_count(0)
+
+    hanging = client.start(workflow_id="report", inputs={"figures_s": 600})
+    visit(f"executions/{hanging.id}")
+    expect(page.get_by_role("status", name="Why it waits")).to_contain_text("takes longer than 9")

@@ -1,0 +1,37 @@
+"""What a page shows, and what is wrong with how it does. It has to have the script of axe-core."""
+
+from __future__ import annotations
+
+from typing import Any
+
+WIDE = {"width": 1280, "height": 720}
+FAULTS = """async (place) => {
+    const faults = [...document.querySelector(place).querySelectorAll("img")].map((image) => image.outerHTML)
+    const repeated = ["tbody tr:nth-child(n + 4):not(:has(.bad))", ".table-names button:nth-of-type(n + 3)"]
+    const context = { include: [place], exclude: repeated }
+    for (const [theme, only] of [["dark", { runOnly: ["color-contrast"] }], ["light", {}]]) {
+        document.documentElement.dataset.theme = theme
+        const options = { resultTypes: ["violations"], preload: false, ...only }
+        for (const { id, impact, nodes } of (await axe.run(context, options)).violations)
+            if (["serious", "critical"].includes(impact)) faults.push(`${theme}, ${id}: ${nodes[0].html}`)
+    }
+    return faults
+}"""
+
+
+def check_page(page: Any, place: str = "main") -> None:
+    """No name has become an element, axe-core finds nothing serious in the light nor in the colours of the dark, and
+    a phone has nothing beyond its edge."""
+    assert page.evaluate(FAULTS, place) == []
+    page.set_viewport_size(WIDE | {"width": 390})
+    beyond = page.locator(place).evaluate("(one) => one.scrollWidth - one.clientWidth")
+    page.set_viewport_size(WIDE)
+    assert beyond <= 0
+
+
+def rows(page: Any, name: str) -> Any:
+    return page.get_by_role("region", name=name, exact=True).locator("tbody tr:not([aria-hidden])")
+
+
+def fact(page: Any, name: str) -> Any:
+    return page.locator(f".fact:has(dt:text-is('{name}')) dd")

@@ -1,0 +1,46 @@
+"""Reports and reviews asked of nodes that do not lead, before and after the leader is lost."""
+
+from __future__ import annotations
+
+import os
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from node.features.audit.compliance.signed_files import verify_report_folder
+from node.features.audit.log.verification.export_verifier import read_authorities
+from tests.support.nodes.cluster_process import running_cluster
+from tests.transcripts import transcribed
+from thaiyyal.errors import ApiError
+
+pytestmark = [
+    pytest.mark.timeout(300),
+    pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="with --soak"),
+]
+
+
+def test_a_worker_answers_and_another_leader_makes_the_same_report(tmp_path):
+    today = datetime.now(UTC).date()
+    period = (today - timedelta(days=1), today + timedelta(days=1))
+    with running_cluster(tmp_path / "c", workers=1, options=("--slots", "1")) as cluster:
+        worker = cluster.nodes["w0"]
+        voter = next(each for each in cluster.alive() if each not in (worker, cluster.leader()))
+        with worker.client(attempts_max=30) as client, voter.client(attempts_max=30) as admin:
+            stays, goes = (f"token:{admin.access.create_token(name).id}" for name in "ab")
+            with pytest.raises(ApiError, check=transcribed()):
+                client.compliance.answer_review(keep=[stays])
+            admin.compliance.answer_review(keep=[stays], take_away=[goes])
+            before = client.compliance.report("soc2", *period)
+            cluster.leader().kill()
+            cluster.leader()
+            [entry] = [each for each in admin.compliance.review()["entries"] if each["who"] in ("a", "b")]
+            assert (entry["id"], entry["review"]["is_kept"]) == (stays, True)
+            assert client.compliance.report("soc2", *period) == before
+            for name, text in client.compliance.files("soc2", *period).items():
+                (tmp_path / name).write_bytes(text.encode())
+        head, report, _ = verify_report_folder(
+            tmp_path, read_authorities((worker.data_dir / "security/ca.crt").read_bytes())
+        )
+    assert head.cluster == report.cluster
+    results = {check.id: check.result for check in report.checks}
+    assert (results["three-voters"], results["own-login"]) == ("holds", "exceptions")

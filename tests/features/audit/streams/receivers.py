@@ -1,0 +1,237 @@
+"""Who takes streams in these tests, on loopback: a real rsyslog, and a server of HTTP for lines and for OTLP."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import shutil
+import socket
+import ssl
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import Any, BinaryIO, Final
+
+from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
+    ExportLogsServiceRequest,
+    ExportLogsServiceResponse,
+)
+
+from tests.waiting import eventually
+
+RSYSLOG: Final = shutil.which("rsyslogd") or shutil.which("rsyslogd", path="/usr/sbin")
+HAS_RSYSLOG: Final = RSYSLOG is not None and any(Path("/usr/lib").glob("*/rsyslog/lmnsd_gtls.so"))
+NO_RSYSLOG: Final = "no rsyslog with TLS: install rsyslog and rsyslog-gnutls"
+
+
+class Certificates:
+    """An authority, with certificates for `server` (127.0.0.1) and `client`."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self._make("ca")
+        for name in ("server", "client"):
+            signed = ("-CA", "ca.crt", "-CAkey", "ca.key", "-addext", "basicConstraints=CA:FALSE")
+            self._make(name, *signed, "-addext", f"subjectAltName=IP:127.0.0.1,DNS:{name}")
+        self.ca = (folder / "ca.crt").read_text()
+        self.client = (folder / "client.crt").read_text() + (folder / "client.key").read_text()
+
+    def _make(self, name: str, *more: str) -> None:
+        key = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", f"{name}.key")
+        command = ["openssl", "req", "-x509", *key, "-subj", f"/CN={name}", "-out", f"{name}.crt", *more]
+        subprocess.run(command, cwd=self.folder, check=True, capture_output=True)
+
+
+def free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        return taken.getsockname()[1]
+
+
+class Receiver:
+    """What a receiver has."""
+
+    def bodies(self) -> list[Any]:
+        raise NotImplementedError
+
+    def numbers(self) -> list[int]:
+        """As they came, with doubles."""
+        found = [each.get("number") or each.get("metadata", {}).get("sequence") for each in self.bodies()]
+        return [number for number in found if number]
+
+    def marks(self) -> list[Any]:
+        found = [each.get("unmapped", each).get("mark") for each in self.bodies()]
+        return [mark for mark in found if mark]
+
+
+_FIELDS: Final = (
+    "protocol-version syslogfacility syslogseverity timereported:::date-rfc3339 app-name procid msgid msg"
+)
+_CONFIGURATION: Final = """
+global(workDirectory="{folder}" maxMessageSize="64k" defaultNetstreamDriverCAFile="{papers}/ca.crt"
+       defaultNetstreamDriverCertFile="{papers}/server.crt" defaultNetstreamDriverKeyFile="{papers}/server.key")
+module(load="imtcp" streamDriver.name="gtls" streamDriver.mode="1" streamDriver.authMode="x509/certvalid")
+template(name="fields" type="string" string="{fields}\\n")
+ruleset(name="audit") {{ action(type="omfile" file="{folder}/audit.log" template="fields") }}
+input(type="imtcp" address="127.0.0.1" port="{port}" ruleset="audit")
+"""
+
+
+class Rsyslog(Receiver):
+    """It asks for a certificate, and writes each message as it has parsed it."""
+
+    def __init__(self, folder: Path, papers: Certificates) -> None:
+        folder.mkdir()
+        self._folder, self._port = folder, free_port()
+        self.address = f"syslog+tls://127.0.0.1:{self._port}"
+        fields = " ".join(f"%{name}%" for name in _FIELDS.split())
+        text = _CONFIGURATION.format(folder=folder, papers=papers.folder, port=self._port, fields=fields)
+        (folder / "conf").write_text(text)
+        (folder / "audit.log").touch()
+
+    def start(self) -> None:
+        with (self._folder / "said").open("ab") as said:
+            command = [str(RSYSLOG), "-n", "-iNONE", "-f", str(self._folder / "conf")]
+            self.process = subprocess.Popen(command, stdout=said, stderr=said)
+        _wait_for_port(self._port)
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+        with (self._folder / "audit.log").open("rb+") as file:  # it may have been in the middle of a line
+            file.truncate(file.read().rfind(b"\n") + 1)
+
+    def lines(self) -> list[list[str]]:
+        text = (self._folder / "audit.log").read_bytes().rpartition(b"\n")[0].decode()
+        return [line.split(" ", 7) for line in text.split("\n") if line]
+
+    def bodies(self) -> list[Any]:
+        return [json.loads(line[7]) for line in self.lines()]
+
+
+@contextlib.contextmanager
+def rsyslog(folder: Path, papers: Certificates) -> Iterator[Rsyslog]:
+    server = Rsyslog(folder, papers)
+    try:
+        server.start()
+        yield server
+    finally:
+        server.kill()
+
+
+def _wait_for_port(port: int) -> None:
+    eventually(lambda: socket.create_connection(("127.0.0.1", port)), what=f"port {port}").close()
+
+
+HttpReply = tuple[int, dict[str, str], bytes]
+"""Status, headers, body."""
+
+
+@dataclass
+class HttpReceiver(Receiver):
+    """Takes lines of JSON, and at /v1/logs what the definitions of OpenTelemetry can read."""
+
+    port: int = 0
+    judge: Callable[[list[Any]], HttpReply | None] = lambda bodies: None
+    """What is answered to a request; None: it is taken."""
+    taken: list[Any] = field(default_factory=list)
+    requests: list[tuple[float, int, dict[str, str]]] = field(default_factory=list)
+    """When, how many bytes, headers."""
+    logs: list[Any] = field(default_factory=list)
+    """Each `ResourceLogs`."""
+
+    def bodies(self) -> list[Any]:
+        return list(self.taken)
+
+
+def partial_success(rejected: int, why: str) -> HttpReply:
+    """A collector's success that is none for some."""
+    answer = ExportLogsServiceResponse()
+    answer.partial_success.rejected_log_records = rejected
+    answer.partial_success.error_message = why
+    return 200, {}, answer.SerializeToString()
+
+
+@contextlib.contextmanager
+def http_receiver(
+    papers: Certificates | None = None, port: int = 0, kept: BinaryIO | None = None
+) -> Iterator[HttpReceiver]:
+    """With `papers` over TLS, for clients with a certificate."""
+    found = HttpReceiver()
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            size = int(self.headers["Content-Length"])
+            content = self.rfile.read(size)
+            if len(content) < size:
+                return
+            found.requests.append((time.monotonic(), size, dict(self.headers)))
+            if self.path == "/v1/logs":
+                groups = ExportLogsServiceRequest.FromString(content).resource_logs
+                found.logs += groups
+                records = [one for each in groups for scope in each.scope_logs for one in scope.log_records]
+                bodies = [json.loads(record.body.string_value) for record in records]
+            else:
+                bodies = [json.loads(line) for line in content.split(b"\n")[:-1]]
+            status, headers, body = found.judge(bodies) or (200, {}, b"")
+            if status == 200:
+                if kept is not None:
+                    kept.write(json.dumps(bodies).encode() + b"\n")
+                found.taken += bodies
+            with contextlib.suppress(OSError):  # who has waited too long has gone
+                self.send_response(status)
+                for name, value in {**headers, "Content-Length": str(len(body))}.items():
+                    self.send_header(name, value)
+                self.end_headers()
+                self.wfile.write(body)
+
+        def log_message(self, format: str, *args: Any) -> None:
+            """Quiet."""
+
+    server = ThreadingHTTPServer(("127.0.0.1", port), Handler)
+    found.port = server.server_port
+    if papers is not None:
+        context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cadata=papers.ca)
+        context.verify_mode = ssl.CERT_REQUIRED
+        context.load_cert_chain(papers.folder / "server.crt", papers.folder / "server.key")
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+    thread = threading.Thread(target=server.serve_forever, args=(0.02,))
+    thread.start()
+    try:
+        yield found
+    finally:
+        server.shutdown()
+        thread.join()
+        server.server_close()
+
+
+class Collector(Receiver):
+    """`web` as a process that can be killed; what it has confirmed is in a file."""
+
+    def __init__(self, file: Path) -> None:
+        self._file, self._port = file, free_port()
+        self.address = f"otlp+http://127.0.0.1:{self._port}"
+        file.touch()
+
+    def start(self) -> None:
+        command = [sys.executable, "-P", __file__, str(self._port), str(self._file)]
+        self.process = subprocess.Popen(command)
+        _wait_for_port(self._port)
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+        with self._file.open("rb+") as file:
+            file.truncate(file.read().rfind(b"\n") + 1)
+
+    def bodies(self) -> list[Any]:
+        return [body for line in self._file.read_bytes().split(b"\n")[:-1] for body in json.loads(line)]
+
+
+if __name__ == "__main__":
+    with Path(sys.argv[2]).open("ab", buffering=0) as kept, http_receiver(port=int(sys.argv[1]), kept=kept):
+        threading.Event().wait()

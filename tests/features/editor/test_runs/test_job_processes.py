@@ -1,0 +1,75 @@
+"""The processes that compute for editors, when they die and when too much is asked of them."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import AsyncIterator
+from typing import Any
+
+import pytest
+
+from node.errors import Overloaded, Unavailable
+from node.features.editor.test_runs import background
+from node.features.editor.test_runs.background import EditorProcessPool, jobs_max, jobs_of_caller_max
+from node.features.editor.test_runs.messages import EditorJob, PreviewResponse, RunOutline, ValuesRequest
+from tests.features.editor.test_runs.builders import build_workflow
+from tests.transcripts import transcribed
+
+FLOW = json.dumps(build_workflow({"a": "1", "b": "2"}, "a>b")).encode()
+
+
+class Editors:
+    """`started`: all processes. One that asks for values of an execution is killed."""
+
+    def __init__(self) -> None:
+        self.computers = EditorProcessPool()
+        self.started: list[asyncio.subprocess.Process] = []
+
+    async def value(self, text: str, *runs: RunOutline, who: str = "ann") -> Any:
+        job = EditorJob(
+            task="expression", workflow=FLOW, step="b", runs=[*runs], item=(), inputs=None, own={}, text=text
+        )
+        answered = await self.computers.run_job(job, self._kill, who=who)
+        assert isinstance(answered, PreviewResponse)
+        return json.loads(answered.json)["value"]
+
+    async def _kill(self, want: ValuesRequest) -> Any:
+        self.started[-1].kill()
+        return want
+
+
+@pytest.fixture
+async def editors(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Editors]:
+    found, start = Editors(), background._start_process
+
+    async def started() -> asyncio.subprocess.Process:
+        found.started.append(await start())
+        return found.started[-1]
+
+    monkeypatch.setattr(background, "_start_process", started)
+    yield found
+    await found.computers.close()
+
+
+async def test_the_next_expression_is_computed_when_the_process_has_been_killed(editors: Editors) -> None:
+    assert await editors.value("input + 1") == 2
+    editors.started[0].kill()
+    assert await editors.value("input + 2") == 3
+    with pytest.raises(Unavailable, check=transcribed()):
+        await editors.value("input", RunOutline("0" * 26, {"a": "expression"}, True))
+    assert await editors.value("input + 3") == 4
+
+
+async def test_expressions_over_the_concurrency_limit_are_rejected_and_the_others_computed(
+    editors: Editors,
+) -> None:
+    callers = ["ann"] * (jobs_of_caller_max + 1) + ["bob"] * (jobs_max - jobs_of_caller_max) + ["eve"]
+    found = await asyncio.gather(*(editors.value("7", who=who) for who in callers), return_exceptions=True)
+    assert found.count(7) == jobs_max
+    refused = [(each.http_status, each.limit, each.message) for each in found if isinstance(each, Overloaded)]
+    assert refused == [
+        (429, "jobs_of_caller_max", transcribed('32')),
+        (429, "jobs_max", transcribed('64')),
+    ]  # fmt: skip
+    assert (await editors.value("8"), len(editors.started)) == (8, background.processes_max)

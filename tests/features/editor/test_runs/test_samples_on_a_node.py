@@ -1,0 +1,115 @@
+"""Trials on samples as executions of a real node, which may make requests; and docs/how-to/test-a-workflow.md."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from node.api.responses.render import to_json_data
+from node.coordinator.compiler import language_compiler
+from node.feature_levels import TEMPLATES_LEVEL
+from node.features.editor.test_runs.planning.sample_definition import build_sample_run
+from node.features.editor.test_runs.planning.samples import read_sample
+from node.features.editor.test_runs.sample_runs.local import run_sample
+from tests.features.editor.test_runs.conftest import EditorClient
+from tests.features.editor.test_runs.sampled_flows import NIGHT, ORDERS, flow, hostile, post, step
+from tests.support.nodes.node_process import ROOT
+from tests.support.servers.ledger import Ledger
+from tests.transcripts import transcribed
+from thaiyyal import SyncClient
+from thaiyyal.client import ApiError
+
+
+def tried(bench: EditorClient, workflow: Any, sample: Any, **more: Any) -> Any:
+    return bench.post("trials:sample", workflow=workflow, sample=sample, **more)
+
+
+def test_a_node_gives_the_result_of_a_local_test_run_and_omits_it_from_statistics(
+    bench: EditorClient,
+) -> None:
+    before = bench.node.request("GET", "/v1/statistics")["workflows"]
+    verdict = tried(bench, ORDERS, NIGHT)
+    id = verdict.pop("id")
+    assert verdict == to_json_data(run_sample(ORDERS, NIGHT).as_value())
+    assert verdict["passed"]
+    assert bench.node.request("GET", f"/v1/trials/{id}/verdict") == verdict | {"id": id}
+    assert bench.node.request("GET", f"/v1/executions/{id}")["tags"]["trial"] == "*"
+    assert bench.node.request("GET", f"/v1/executions/{id}/at/last?step=send")["step_values"]
+    counted = bench.node.request("GET", "/v1/statistics")["workflows"]
+    assert counted == before
+
+
+def test_no_workflow_can_make_a_test_run_send_a_request(bench: EditorClient, sink: Ledger) -> None:
+    sender = flow(post("out", sink.url("out")))
+    bench.post("workflows", id="sender", workflow=sender)
+    for name, workflow in hostile(sink.url("out")).items():
+        error = tried(bench, workflow, {})["error"]
+        assert (name, error["code"], error["node"]) == (name, "sample_missing", "out")
+    assert tried(bench, sender, {"results": {"out": 1}})["passed"]
+    assert sink.attempts == []
+    bench.run(sender)
+    assert len(sink.attempts) == 1  # it would have been heard
+
+
+def test_the_pure_python_steps_of_the_node_run(bench: EditorClient) -> None:
+    workflow = flow(post("get"), step("twice", "double", by=2), edges="get>twice")
+    with SyncClient(bench.node.address) as client:
+        sample = {"results": {"get": 4}, "expect": 9}
+        verdict = client.trials.on_sample(workflow, sample, idempotency_key="once")
+        assert client.trials.on_sample(workflow, sample, idempotency_key="once") == verdict
+    assert not verdict.passed
+    assert verdict.differences == [
+        {"place": "expect", "message": "expected 9, found 8", "expected": 9, "found": 8}
+    ]
+
+
+def test_big_values_are_compared_whole(bench: EditorClient) -> None:
+    big = "x" * 400_000
+    verdict = tried(bench, flow(post("get")), {"results": {"get": [big, 1]}, "expect": [big, 2]})
+    assert [each["place"] for each in verdict["differences"]] == ["expect[1]"]
+
+
+def test_an_invalid_sample_is_rejected_and_other_executions_have_no_verdict(bench: EditorClient) -> None:
+    problem = tried(bench, ORDERS, {"results": {"raed": 1}})
+    assert (problem["status"], problem["code"]) == (422, "sample_invalid")
+    assert problem["problems"][0]["message"] == transcribed("'read'")
+    assert tried(bench, ORDERS, [])["code"] == "wrong_type"
+    assert tried(bench, flow(step("s", "http")), {})["problems"][0]["path"] == "nodes[0].data.url"
+    tags = {"trial": "*", "sample": "-"}
+    other = bench.post("executions", workflow=flow(step("n", "number", value=1)), tags=tags, wait_s=30)
+    with SyncClient(bench.node.address) as client, pytest.raises(ApiError, check=transcribed()):
+        client.trials.verdict(other["id"])
+
+
+def test_a_sample_run_requires_the_templates_feature_level() -> None:
+    definition = json.dumps(build_sample_run(ORDERS, read_sample(NIGHT)).definition).encode()
+    assert max(need.level for need in language_compiler()(definition).needs) == TEMPLATES_LEVEL
+
+
+@pytest.mark.slow
+def test_the_guide_works_as_it_stands(bench: EditorClient, tmp_path: Path) -> None:
+    guide = (ROOT / "docs" / "how-to" / "test-a-workflow.md").read_text()
+    for name, text in re.findall(r'```\w+ title="(.*?)"\n(.*?)```', guide, re.DOTALL):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(text)
+    path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+
+    def shell(commands: str) -> subprocess.CompletedProcess[str]:
+        env = os.environ | {"PATH": path, "THAIYYAL_NODE": bench.node.address, "COLUMNS": "160"}
+        return subprocess.run(
+            ["/bin/bash", "-ec", commands], cwd=tmp_path, env=env, capture_output=True, text=True
+        )
+
+    ran = shell("".join(re.findall(r"```bash\n(.*?)```", guide, re.DOTALL)))
+    assert ran.returncode == 0, ran.stdout + ran.stderr
+    [shown] = re.findall(r"```text\n(.*?)```", guide, re.DOTALL)
+    assert shown in re.sub(r" +\n", "\n", ran.stdout)
+    wrong = shell("thaiyyal-node run refunds.json --samples samples/two.json --input limit=500 --local")
+    assert (wrong.returncode, wrong.stdout.splitlines()[-1]) == (1, transcribed())

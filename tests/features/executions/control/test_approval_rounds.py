@@ -1,0 +1,126 @@
+"""The CLI, signed links and `validate` protect the rounds of an approval in a loop."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from typing import Any
+from urllib.error import HTTPError
+from urllib.parse import urlsplit
+from urllib.request import Request, urlopen
+
+import pytest
+
+from node.features.debugging.replay.requests.services import ReplaySignedLinks
+from node.language import codec
+from node.language.analysis.lint import lint_workflow
+from node.language.loading.loader import load
+from node.language.plan import compile_plan
+from node.values.signed_links import LinkClaims, link_signer_for
+from tests.scenario.language_v2.test_execution import edges, node
+from tests.support.nodes.embedded_node import Tenant
+from tests.waiting import eventually
+from thaiyyal._transport.connection import ClusterConnection
+
+YES = '{"approved": true}'
+
+
+def refunds(**approval: Any) -> dict[str, Any]:
+    """Return a loop over three refunds. The step `outside` and each iteration create a link to the approval."""
+    link = "link('approval:boss')"
+    steps = [
+        node("outside", "expression", expression=link),
+        node("loop", "for_each", items=[10, 9000, 20], max_concurrency=1),
+        node("boss", "approval", **approval),
+        node("inside", "expression", expression=link),
+    ]
+    return {"language": 2, "nodes": steps, "edges": edges("outside>loop", "loop.item>inside", "inside>boss")}
+
+
+def reason_at(tenant: Tenant, id: str, index: int) -> Any:
+    """Wait until this round of the approval waits, and return its entry in `why`."""
+
+    def reason() -> Any:
+        reasons = tenant.request("GET", f"/v1/executions/{id}/why")["reasons"]
+        return next((each for each in reasons if (each["code"], each["path"]) == ("signal", [index])), None)
+
+    return eventually(reason, what="the round waits")
+
+
+def test_a_repeated_command_does_not_approve_the_next_item(tenant: Tenant) -> None:
+    with tenant.client() as client:
+        id = client.start(refunds()).id
+        reason_at(tenant, id, 0)
+        without_path = ("signal", id, "approval:boss", "--payload", YES)
+        assert tenant.cli(*without_path).returncode == 0
+        suggested = shlex.split(reason_at(tenant, id, 1)["to_change"])[1:]
+        assert tenant.cli(*without_path).returncode != 0
+        assert tenant.cli("decisions", "agree", f"{id}/boss").returncode != 0
+        assert tenant.cli(*suggested).returncode == 0
+        reason_at(tenant, id, 2)
+        assert tenant.cli(*suggested).returncode != 0
+        assert client.decisions.question(f"{id}/boss@2").status == "waiting"
+
+
+def post(tenant: Tenant, link: str, **decision: Any) -> int:
+    body, headers = json.dumps(decision).encode(), {"Content-Type": "application/json"}
+    try:
+        with urlopen(Request(tenant.address + urlsplit(link).path, body, headers), timeout=30) as response:
+            return int(response.status)
+    except HTTPError as error:
+        with error:
+            return error.code
+
+
+def test_a_link_to_a_plain_approval_decides_only_its_own_item(tenant: Tenant) -> None:
+    with tenant.client() as client:
+        id = client.start(refunds()).id
+
+        def link(index: int) -> str:
+            reason_at(tenant, id, index)
+            return str(client.at(id, path=[index], step="inside").step_values.gave)
+
+        first = link(0)
+        assert post(tenant, first, approved=True) == 200
+        second = link(1)
+        assert post(tenant, first, approved=True, comment="again") == 410
+        assert post(tenant, client.get(id).node_results["outside"], approved=True) == 403
+        assert post(tenant, second, approved=True) == 200
+        reason_at(tenant, id, 2)
+
+
+def test_validation_warns_only_about_rounds_that_share_a_signal() -> None:
+    def warned(workflow: dict[str, Any]) -> bool:
+        return "nodes[2]" in [each.path for each in lint_workflow(compile_plan(load(workflow)))]
+
+    assert warned(refunds())
+    assert not warned(refunds(name="refund-{{ item }}"))
+    assert not warned(refunds() | {"edges": edges("loop.item>inside", "loop.done>boss")})
+
+
+@pytest.mark.parametrize("bound", [LinkClaims(), LinkClaims(round=("boss", (1,)))], ids=["0.22.0", "current"])
+def test_a_replay_returns_the_recorded_link_of_a_round(bound: LinkClaims) -> None:
+    recorded = link_signer_for(b"key", "https://flows.example.org", "e1").url("approval:boss", bound)
+    plan = compile_plan(load(refunds()))
+    step = next(each.index for each in plan.steps if each.id == "inside")
+    assert (
+        ReplaySignedLinks("e1", lambda: [codec.encode(recorded)]).of(plan, step, (1,))("approval:boss")
+        == recorded
+    )
+
+
+def test_the_cli_sends_signals_to_a_node_without_require_path(
+    tenant: Tenant, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    call = ClusterConnection.call
+
+    async def as_before(self: ClusterConnection, method: str, path: str, **options: Any) -> Any:
+        if "require_path" in (options.get("body") or {}):
+            options["body"] = {**options["body"], "unknown": True}
+        return await call(self, method, path, **options)
+
+    with tenant.client() as client:
+        id = client.start({"language": 2, "nodes": [node("boss", "approval")], "edges": []}).id
+        monkeypatch.setattr(ClusterConnection, "call", as_before)
+        assert tenant.cli("signal", id, "approval:boss", "--payload", YES).returncode == 0
+        assert client.get(id, wait_s=20).status == "completed"

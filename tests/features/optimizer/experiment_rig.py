@@ -1,0 +1,165 @@
+"""A node in this process that tries suggestions: the real coordinator, judge, API and tables. Executions really run,
+and their rows say the times that a test wants. Nothing happens in the background: `settle` does what is due."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import Counter
+
+from node.analytics_query import AnalyticsResult, Freshness
+from node.api.shared.analytics import AnalyticsQueryService
+from node.features.optimizer.manager import OptimizerManager
+from node.features.optimizer.patches import set_field
+from node.features.optimizer.rows import AnalysisSummary
+from node.features.optimizer.state import RecordAnalysis, suggestions_row
+from node.features.optimizer.suggestion import Evidence, PredictedImprovement, RuleFinding
+from node.features.workflows.releases.background import check_releases
+from node.language.messages import Usage
+from node.tenants import key_of
+from tests.features.optimizer.rig import SINCE, History
+from tests.support.rigs.approvals_rig import approvals_node, request_as
+from thaiyyal.client import Start
+
+KEY = key_of("default", "order")
+TERMS = {"steps": [30, 60], "every_s": 60, "min": 10}
+WRITE = 'action == Action::"workflows:write"'
+
+
+def order(gives=1):
+    steps = [{"id": id, "type": "expression", "data": {"expression": str(gives)}} for id in "ab"]
+    return {"language": 2, "nodes": steps, "edges": [{"source": "a", "target": "b"}]}
+
+
+def found(step="a", field="policy.timeout_s", value=4, *, kind="timeouts", weight=10, share=1.0, **more):
+    """It promises that its step takes 0.4 to 0.5 s in the place of 1 s."""
+    promise = PredictedImprovement("mean_s", step, 1.0, 0.4, 0.5, share, "-0.5 s")
+    evidence = Evidence("seen", "SELECT 1 AS n", ("n",), "[[1]]", weight)
+    edits, more = (set_field(step, field, value),), {"needs_person": ""} | more
+    return RuleFinding(
+        kind, f"{step}:{field}", (step,), f"{step}: {field} -> {value}", edits, promise, evidence, **more
+    )
+
+
+FAILING = found("a", "data.expression", "inputs.nothing.more * 2")
+
+
+class SyntheticTables(AnalyticsQueryService):
+    """`failure`: raised in the place of an answer. `behind_s`: what they say of their freshness."""
+
+    def __init__(self):
+        self.history, self.asked = History(), Counter()
+        self.failure, self.behind_s, self.clock = None, 0.0, None
+
+    async def run_query(self, inquiry, whose):
+        self.asked[type(inquiry).__name__] += 1
+        await asyncio.sleep(0)
+        if self.failure is not None:
+            raise self.failure
+        with self.history.tables() as tables:
+            tables.now = self.clock.now()
+            return AnalyticsResult(inquiry.answer(tables), Freshness("n1", tables.now - self.behind_s))
+
+
+class ExperimentRig:
+    """Has `order`, live at version 1. `art` is an author."""
+
+    def __init__(self, node, art, tables):
+        self.node, self.art, self.tables, self.leader = node, art, tables, node.level2.engine
+        self.calls, self.has_processor = art.optimizing, True
+        tables.clock = self.leader.cluster_clock
+        self.office = OptimizerManager(self.leader, tables, self._has_room)
+
+    async def _has_room(self):
+        return self.has_processor
+
+    async def lead_anew(self):
+        """With nothing but the state."""
+        await self.office.close()
+        self.office = OptimizerManager(self.leader, self.tables, self._has_room)
+
+    @property
+    def book(self):
+        return suggestions_row(self.leader.state, KEY)
+
+    @property
+    def workflow(self):
+        return self.leader.state.workflows[KEY]
+
+    @property
+    def outcomes(self):
+        return [(each.result.number, each.result.outcome) for each in self.book.outcomes]
+
+    @property
+    def shares(self):
+        """That the last release has had, in percent."""
+        moves = [each for each in self.workflow.moves if each.number >= self.workflow.release.number]
+        return [each.share / 100 for each in moves if each.action in ("release", "grow")]
+
+    def wait(self, seconds):
+        self.leader.cluster_clock.not_before(self.leader.cluster_clock.now() + seconds)
+
+    async def find(self, *suggestions, rate=1.0, executions=1000):
+        """As a look does."""
+        seen = AnalysisSummary(self.workflow.current.version, (1, 1), executions, rate)
+        await self.leader.propose(RecordAnalysis(KEY, seen, list(suggestions), []))
+
+    async def open(self):
+        return {
+            each["number"]: each["state"] for each in (await self.calls.suggestions("order"))["suggestions"]
+        }
+
+    async def try_out(self, *numbers, **terms):
+        return await self.calls.try_out("order", numbers, **TERMS | terms)
+
+    async def run(self, count=80, **seconds):
+        """`seconds`: of a step in the new version; else each takes 1 s."""
+        began = self.leader.cluster_clock.now()
+        ended = await self.art.batch([Start(workflow_id="order")] * count, wait_s=20)
+        for place, x in enumerate(ended):
+            own = seconds if x.workflow_version != self.workflow.current.version else {}
+            attempts = [(id, own.get(id, 1.0) + place % 5 / 100) for id in "ab"]
+            self.tables.history.add(
+                *attempts, at=began + 1e-4 - SINCE, version=x.workflow_version, label="live", status=x.status
+            )
+            state = self.leader.state  # its workers tell no usage
+            state.usage.add(state.now, "default", "order", Usage(), state.limits.usage, is_first=True)
+        return ended
+
+    async def settle(self):
+        for _ in range(2):
+            await check_releases(self.leader)
+            await self.office.advance(KEY)
+
+    async def step(self, count=80, *, after_s=61, **seconds):
+        """Executions, the time of one step, and what follows from them."""
+        await self.run(count, **seconds)
+        self.wait(after_s)
+        await self.settle()
+
+    async def to_the_end(self, **seconds):
+        """Of the present round."""
+        began = self.book.trying.release
+        for _ in range(8):
+            if self.book.trying is not None and self.book.trying.release == began:
+                await self.step(**seconds)
+
+    async def rules(self, text):
+        assert (await request_as(self.node, "root admins", "PUT", "/v1/access/rules", {"text": text}))[
+            0
+        ] == 200
+
+
+@contextlib.asynccontextmanager
+async def experiment_rig(folder, **options):
+    tables = SyntheticTables()
+    async with (
+        approvals_node(folder, analytics=tables, **options) as node,
+        node.client("art", "authors") as art,
+    ):
+        await art.register_workflow(order(), workflow_id="order")
+        rig = ExperimentRig(node, art, tables)
+        try:
+            yield rig
+        finally:
+            await rig.office.close()

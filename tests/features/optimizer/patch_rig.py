@@ -1,0 +1,95 @@
+"""Patches are run: by the real coordinator and language, before a service that answers with what it was asked."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+
+from node.coordinator.compiler import language_compiler
+from node.features.optimizer.patches import apply_edits
+from node.language.steps.base import HttpResponse
+from node.language.steps.registry import LEVEL1
+from node.worker.python_steps.user_steps import current_attempt, load_step_types
+from tests.support.rigs.language_v2_rig import level2, output
+
+STEPS = "tests.features.optimizer.shaped_steps"
+TYPES = {name: each for name, each in load_step_types([STEPS]).items() if name in ("price_of", "rate_of")}
+
+
+def stored(payload):
+    """What the leader adds to an inquiry."""
+    compiled = language_compiler({**LEVEL1, **TYPES})(payload)
+    return {"control": compiled.control, "takes": dict(compiled.takes)}
+
+
+def get(id, path="", policy=None, **data):
+    step = {"id": id, "type": "http", "data": {"url": f"http://localhost/{id}/{path}", **data}}
+    return step | ({"policy": policy} if policy else {})
+
+
+def formula(id, expression, policy=None):
+    return {"id": id, "type": "expression", "data": {"expression": expression}} | (
+        {"policy": policy} if policy is not None else {}
+    )
+
+
+class Shop:
+    """It refuses an address with `bad` in it, some turns of the loop later than it answers others."""
+
+    def __init__(self):
+        self.calls, self.at_once, self.most_at_once = [], 0, 0
+
+    async def __call__(self, request):
+        asked = f"{request.method} {request.url} {(request.body or b'').decode()}"
+        self.calls.append(asked)
+        self.at_once += 1
+        self.most_at_once = max(self.most_at_once, self.at_once)
+        try:
+            for _ in range(60 if "bad" in request.url else 10):
+                await asyncio.sleep(0)
+        finally:
+            self.at_once -= 1
+        body = json.dumps(
+            {"asked": asked, "headers": dict(request.headers) if request.method == "GET" else {}}
+        )
+        return HttpResponse(
+            404 if "bad" in request.url else 200, {"content-type": "application/json"}, body.encode()
+        )
+
+
+class _Attempt:
+    step = ""
+
+
+class Runs:
+    """Of one cluster, whose cache lasts."""
+
+    def __init__(self, engine, shop):
+        self.engine, self.shop = engine, shop
+
+    async def result(self, payload, inputs):
+        """(status, output, writes)"""
+        seen = len(self.shop.calls)
+        view = await self.engine.run(json.loads(payload), inputs)
+        writes = sorted(call for call in self.shop.calls[seen:] if call.startswith("POST"))
+        return view.status, output(view), writes
+
+    async def compare(self, payload, found, all_inputs):
+        """The patched one gives what the other does; the answer is their statuses."""
+        after, statuses = apply_edits(payload, found.edits), []
+        for inputs in all_inputs:
+            was = await self.result(payload, inputs)
+            assert await self.result(after, inputs) == was, (inputs, after.decode())
+            statuses.append(was[0])
+        return statuses
+
+
+@contextlib.asynccontextmanager
+async def runs(**more):
+    shop, token = Shop(), current_attempt.set(_Attempt())
+    try:
+        async with level2(http=shop, step_types=TYPES, **more) as engine:
+            yield Runs(engine, shop)
+    finally:
+        current_attempt.reset(token)

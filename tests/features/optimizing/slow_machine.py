@@ -1,5 +1,0 @@
-"""A node that loads this takes longer for `grind`."""
-
-from tests.features.optimizing import shaped_steps
-
-shaped_steps.GRIND_S = 0.3

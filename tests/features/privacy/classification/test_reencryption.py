@@ -1,0 +1,287 @@
+"""Executions from before the marks are sealed: on real nodes."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Any
+from urllib.error import HTTPError
+
+import pytest
+
+from tests.process.privacy.test_encryption import found_in_files
+from tests.support.nodes.cluster_process import running_cluster
+from tests.support.nodes.embedded_node import EmbeddedNode, embedded_node, run_cli
+from tests.support.rigs.classification_rig import options, person, register, run, step
+from tests.transcripts import transcribed
+from tests.waiting import eventually
+from thaiyyal.client import ApiError
+
+pytestmark = pytest.mark.timeout(240)
+
+IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
+WHO = "xyzzy73915@example.org"
+ECHO = step("echo", "expression", expression="inputs.who")
+
+
+@pytest.fixture(scope="module", params=[(), pytest.param(("--encrypt-payloads",), marks=pytest.mark.slow)])
+def served(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[EmbeddedNode]:
+    folder = tmp_path_factory.mktemp("reseal")
+    with embedded_node(folder / "n", *options(folder), *request.param) as running:
+        yield running
+
+
+def get(node: EmbeddedNode, id: str, more: str = "?wait_s=20") -> Any:
+    return node.request("GET", f"/v1/executions/{id}{more}")
+
+
+def run_everything(node: EmbeddedNode) -> list[str]:
+    """One that fails with WHO in every kind of value, its child, and a fork of it."""
+    register(node, "inner", ECHO)
+    register(
+        node,
+        "all",
+        step("hello", "set", values={"text": "hello {{ inputs.who }}", "big": "{{ inputs.big }}"}),
+        ECHO | {"policy": {"concurrency": {"max": 1, "key": "inputs.who"}}},
+        step("keep", "cache", cache_op="set", cache_key="{{ inputs.who }}"),
+        step("note", "variable", var_op="set", var_name="v"),
+        step("say", "log", message="{{ inputs.who }}"),
+        step("child", "sub_workflow", workflow_id="inner", inputs={"who": "{{ inputs.who }}"}),
+        step("boss", "approval", name="boss", title="for {{ inputs.who }}", show={"who": "{{ inputs.who }}"}),
+        step("wrong", "always_fails", "none", message="it said {{ inputs.who }}"),
+        step("each", "for_each", items="{{ [1, 2] }}", max_concurrency=1),
+        step("body", "expression", expression="inputs.who"),
+        step("last", "expression", expression="item == 1 ? input : number(input)"),
+        step("late", "wait_signal", name="late"),
+        edges="hello>echo echo>keep keep>note note>say say>child child>boss boss>wrong wrong>each>error "
+        "each>body>item body>last each>late>done",
+    )
+    id = run(node, "all", 0, who=WHO, big=WHO + "." * 100_000, amount=40)["id"]
+    node.request("POST", f"/v1/executions/{id}/signals/late", {"payload": WHO})
+    node.request("POST", f"/v1/executions/{id}/signals/boss", {"payload": {"approved": True, "comment": WHO}})
+    view = get(node, id)
+    assert WHO in view["error"]["message"], view["error"]
+    fork = node.request("POST", f"/v1/executions/{id}/fork", {"from_step": "each"})["id"]
+    assert get(node, fork)["status"] == "failed"
+    eventually(lambda: get(node, id, "/logs")["lines"], what="its line")
+    return [id, fork, node.request("GET", "/v1/executions?workflow=inner")["executions"][0]["id"]]
+
+
+def test_reencrypted_values_read_the_same_and_leave_no_plaintext_on_disk(served: EmbeddedNode) -> None:
+    ids, viewer = run_everything(served), person(served, "viewer")
+    paths = [f"/v1/executions/{id}{more}" for id in ids for more in ("?steps=1", "/history", "/definition")]
+    paths.append(f"/v1/executions/{ids[0]}/questions/boss")
+    before = [served.request("GET", path) for path in paths]
+    with served.client() as client:
+        with pytest.raises(ApiError, check=transcribed()):
+            client.marks.reseal("all")
+        client.marks.put("all", subjects=["inputs.who"], inputs={"big": "health"})
+        assert client.marks.reseal("all", dry_run=True).sealed == 3
+        assert [viewer("GET", path) for path in paths] == before
+        assert get(served, ids[0], "/at/1")["inputs"]["who"] == WHO
+        done = run_cli("data", "reseal", "all", node=served)
+        assert (done.returncode, done.stdout) == (0, transcribed(3)), done.stderr
+        assert done.stderr.splitlines()[-1] == transcribed()
+        assert found_in_files(served.data_dir, WHO) == []
+        assert [served.request("GET", path) for path in paths] == before
+        assert WHO not in json.dumps([viewer("GET", path) for path in [*paths, "/v1/executions"]])
+        with pytest.raises(HTTPError, match="409"):
+            get(served, ids[0], "/at/1")
+        assert viewer("GET", paths[2])["inputs"] == {"who": "[personal]", "big": "[health]", "amount": 40}
+        again = client.marks.reseal("all")
+        assert (again.sealed, again.unchanged) == (0, 3)
+        client.erasure.erase(WHO, why="asked")
+    eventually(lambda: WHO not in json.dumps([served.request("GET", path) for path in paths]), what="erased")
+
+
+def test_a_retry_resumes_at_the_failed_item(served: EmbeddedNode, tmp_path: Path) -> None:
+    body = step(
+        "try", "fails_at_first", file=f"{tmp_path}/{{{{ index }}}}", times="{{ index }}", value="{{ item }}"
+    )
+    register(
+        served,
+        "loop",
+        step("each", "for_each", items="{{ inputs.all }}", max_concurrency=1),
+        body,
+        edges="each>try>item",
+    )
+    failed = run(served, "loop", all=["a", "b"])
+    assert failed["status"] == "failed"
+    once = (tmp_path / "0").read_bytes()
+    with served.client() as client:
+        client.marks.put("loop", inputs={"all": "health"})
+        assert client.marks.reseal("loop").sealed == 1
+    served.request("POST", f"/v1/executions/{failed['id']}/retry", {})
+    assert get(served, failed["id"])["final_output"]["results"] == ["a", "b"]
+    assert (tmp_path / "0").read_bytes() == once
+
+
+def test_a_retry_continues_a_while_loop_with_its_value(served: EmbeddedNode, tmp_path: Path) -> None:
+    name, who = "rounds", "plugh48213@example.org"
+    body = step("try", "fails_at_first", file=f"{tmp_path}/try", times=1, value="{{ item.who }}")
+    register(
+        served,
+        name,
+        step("first", "expression", expression="inputs.person"),
+        step("loop", "while_loop", condition="index < 1"),
+        body | {"policy": {"concurrency": {"max": 1, "key": "item.who"}}},
+        edges="first>loop loop>try>body",
+    )
+    failed = run(served, name, person={"who": who})
+    with served.client() as client:
+        client.marks.put(name, inputs={"person": "health"})
+    assert run_cli("data", "reseal", name, node=served).returncode == 0
+    assert found_in_files(served.data_dir, who) == []
+    served.request("POST", f"/v1/executions/{failed['id']}/retry", {})
+    assert get(served, failed["id"])["final_output"]["final_value"] == who
+
+
+def test_a_loop_value_is_encrypted_when_its_data_class_is_created_after_the_execution(
+    served: EmbeddedNode,
+) -> None:
+    each, body = (
+        step("each", "for_each", items="{{ [1] }}"),
+        step("pay", "expression", "wages", expression="7"),
+    )
+    register(served, "wages", each, body, edges="each>pay>item")
+    with served.client() as client:
+        client.marks.put("wages", subjects=["inputs.who"])
+        path, viewer = f"/v1/executions/{run(served, 'wages', who='eve')['id']}", person(served, "viewer")
+        assert viewer("GET", path)["final_output"]["results"] == [7]
+        client.erasure.put_class("wages")
+        assert client.marks.reseal("wages").sealed == 1
+        assert viewer("GET", path)["final_output"] == "[wages]"
+        assert client.marks.reseal("wages").unchanged == 1
+
+
+def test_items_and_their_sub_workflows_get_their_subjects(served: EmbeddedNode) -> None:
+    register(served, "letter", ECHO)
+    each = step("each", "for_each", items="{{ inputs.people }}")
+    send = step("send", "sub_workflow", workflow_id="letter", inputs={"who": "{{ item.mail }}"})
+    register(served, "batch", each, send, edges="each>send>item")
+    people = [{"mail": "ann@batch.example"}, {"mail": "bob@batch.example"}]
+    run(served, "batch", people=people)
+    inputs = {"people": {"type": "array", "class": "personal"}}
+    register(served, "batch", each | {"subject": "item.mail"}, send, edges="each>send>item", inputs=inputs)
+    run(served, "batch", people=[{"mail": "cy@batch.example"}, people[1]])
+    with served.client() as client:
+        done = client.marks.reseal("batch")
+        assert (done.sealed, done.unchanged, done.without_subject) == (3, 3, 0)
+        old, new = (client.erasure.preview(f"{name}@batch.example").found for name in ("ann", "cy"))
+    assert old == new
+    assert (old.executions, old.items) == (2, 1)
+
+
+def test_further_tags_are_applied_and_running_executions_are_skipped(served: EmbeddedNode) -> None:
+    register(
+        served,
+        "more",
+        step("go", "wait_signal", name="go"),
+        step("both", "expression", expression="[inputs.a, inputs.b]"),
+    )
+    with served.client() as client:
+        client.marks.put("more", inputs={"a": "health"})
+        id = run(served, "more", 0, a=1, b=2)["id"]
+        assert client.marks.reseal("more").later == 0
+        client.marks.put("more", subjects=["inputs.c"], inputs={"b": "payment"})
+        assert client.marks.reseal("more").later_ids == (id,)
+        served.request("POST", f"/v1/executions/{id}/signals/go", {})
+        get(served, id)
+        assert client.marks.reseal("more").without_subject_ids == (id,)
+    assert get(served, id)["node_results"]["both"] == [1, 2]
+    assert (
+        person(served, "viewer")("GET", f"/v1/executions/{id}")["node_results"]["both"] == "[health, payment]"
+    )
+
+
+def test_a_subject_is_added_when_all_values_are_already_encrypted(served: EmbeddedNode) -> None:
+    register(served, "late", ECHO)
+    with served.client() as client:
+        client.marks.put("late", inputs={"who": "personal"})
+        run(served, "late", who="ann@late.example")
+        client.marks.put("late", subjects=["inputs.who"])
+        assert [client.marks.reseal("late").sealed for _ in range(2)] == [1, 0]
+        assert client.erasure.preview("ann@late.example").found.executions == 1
+
+
+def test_a_large_payload_is_retained_while_another_execution_uses_it(served: EmbeddedNode) -> None:
+    big = "plugh41178" * 10_000
+    for name in ("one", "other"):
+        register(served, name, ECHO)
+        id = run(served, name, who=big)["id"]
+    with served.client() as client:
+        for name in ("one", "other"):
+            client.marks.put(name, inputs={"who": "health"})
+            assert client.marks.reseal(name).sealed == 1
+            assert get(served, id)["final_output"] == big
+    eventually(lambda: not found_in_files(served.data_dir, big[:100]), what="its file to go")
+
+
+def test_data_class_retention_counts_from_the_end_of_the_execution(served: EmbeddedNode) -> None:
+    register(served, "brief", ECHO)
+    id = run(served, "brief", who="ann", more="x")["id"]
+    served.request("PUT", "/v1/data/classes/brief", {"keep_s": 1})
+    with served.client() as client:
+        client.marks.put("brief", inputs={"who": "brief"})
+        eventually(lambda: client.marks.reseal("brief", dry_run=True).past_time, what="its time")
+        client.marks.reseal("brief")
+        eventually(lambda: "erased" in get(served, id)["final_output"], what="its end")
+        client.marks.put("brief", inputs={"who": "brief", "more": "health"})
+        assert client.marks.reseal("brief").sealed == 1
+    assert get(served, id, "/definition")["inputs"]["more"] == "x"
+
+
+def test_a_concurrent_retry_is_not_lost(served: EmbeddedNode, tmp_path: Path) -> None:
+    register(
+        served,
+        "race",
+        step("a", "fails_at_first", file="{{ inputs.file }}", times=1, value="{{ inputs.who }}"),
+    )
+    ids = [run(served, "race", who="ann", file=str(tmp_path / str(n)))["id"] for n in range(30)]
+
+    def retried(id: str) -> Any:
+        with suppress(HTTPError):
+            return served.request("POST", f"/v1/executions/{id}/retry", {})
+
+    with served.client() as client, ThreadPoolExecutor(1) as beside:
+        client.marks.put("race", inputs={"who": "health"})
+        reencrypting = beside.submit(client.marks.reseal, "race")
+        for id in ids:
+            eventually(partial(retried, id), what="its retry")
+        reencrypting.result()
+        assert {get(served, id)["final_output"] for id in ids} == {"ann"}
+        client.marks.reseal("race")
+    viewer = person(served, "viewer")
+    assert {viewer("GET", f"/v1/executions/{id}")["final_output"] for id in ids} == {"[health]"}
+
+
+@pytest.mark.skipif(not IS_SOAK, reason="three nodes; test_rewritten.py has the same of the stores")
+def test_reencryption_survives_a_killed_leader_that_recovers_from_a_snapshot(tmp_path: Path) -> None:
+    with running_cluster(tmp_path / "c", options=options(tmp_path)) as cluster:
+        leader = cluster.leader()
+        other = next(each for each in cluster.alive() if each is not leader)
+        register(other, "all", ECHO)
+        ids = [run(other, "all", who=WHO)["id"] for _ in range(300)] + run_everything(other)
+        viewer = person(other, "viewer")
+        with other.client() as client, ThreadPoolExecutor(1) as beside:
+            client.marks.put("all", subjects=["inputs.who"], inputs={"big": "health"})
+            reencrypting = beside.submit(client.marks.reseal, "all")
+            first = f"/v1/executions/{ids[0]}"
+            eventually(lambda: viewer("GET", first)["final_output"] != WHO, what="a seal", every_s=0.005)
+            leader.kill()
+            assert reencrypting.result().failed == 0
+            assert run_cli("data", "reseal", "all", node=other).returncode == 7
+            assert found_in_files(leader.data_dir, WHO)
+            leader.start()
+            leader.wait_event("coordinator.history_complete")
+            eventually(lambda: not client.erasure.last_scrub().waits_for, what="its scrub")
+            assert client.erasure.preview(WHO).found.executions == len(ids)
+        assert [each for voter in cluster.alive() for each in found_in_files(voter.data_dir, WHO)] == []
+        assert {get(leader, id)["node_results"]["echo"] for id in ids} == {WHO}

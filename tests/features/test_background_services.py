@@ -1,0 +1,93 @@
+"""What a feature does in the background of a node: found by its folder, and started and stopped with the node."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+import node.features
+from node.process.failures import PeerFailed
+from node.process.peer import Peer
+from node.process.settings import NodeSettings
+from tests.transcripts import transcribed
+
+SERVICE_SOURCE = """
+import asyncio
+from node.cluster.background import BackgroundService as Part
+
+heard = []
+
+class Notes(Part):
+    @classmethod
+    def of(cls, node):
+        heard.append(f"made for {node.data_dir.name}")
+        return cls()
+
+    async def run(self):
+        heard.append("runs")
+        await asyncio.Event().wait()
+
+    async def drain(self):
+        heard.append("told the rest")
+
+    async def close(self):
+        heard.append("closed")
+"""
+
+AddService = Callable[[str], list[str]]
+
+
+@pytest.fixture
+def add_part(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[AddService]:
+    """Adds `node/features/notes/background.py`; the list is what its part has heard."""
+
+    def add(text: str) -> list[str]:
+        folder = tmp_path / "features" / "notes"
+        folder.mkdir(parents=True)
+        (folder / "__init__.py").write_text('"""Notes."""\n')
+        (folder / "background.py").write_text(text)
+        monkeypatch.setattr(node.features, "__path__", [*node.features.__path__, str(folder.parent)])
+        [notes] = [feature for feature in node.features.features() if feature.name == "notes"]
+        heard: list[str] = notes.module("background")["heard"]
+        return heard
+
+    def forget() -> None:
+        node.features.features.cache_clear()
+        for module in [name for name in sys.modules if name.startswith("node.features.notes")]:
+            del sys.modules[module]
+
+    forget()
+    yield add
+    forget()
+
+
+def peer(tmp_path: Path) -> Peer:
+    return Peer(NodeSettings.from_options(data_dir=tmp_path / "data", api_port=0, cluster_port=0, slots=1))
+
+
+async def test_a_background_service_runs_as_long_as_its_node(tmp_path: Path, add_part: AddService) -> None:
+    heard = add_part(SERVICE_SOURCE)
+    node = peer(tmp_path)
+    await node.start()
+    assert heard == ["made for data", "runs"]
+    await node.stop()
+    assert heard[2:] == ["told the rest", "closed"]
+
+
+async def test_a_failed_background_service_stops_the_node_and_names_its_feature(
+    tmp_path: Path, add_part: AddService
+) -> None:
+    heard = add_part(SERVICE_SOURCE.replace("await asyncio.Event().wait()", "raise ValueError('ours')"))
+    node = peer(tmp_path)
+    with pytest.raises(PeerFailed, check=transcribed("notes", "ValueError", "ours")):
+        await _run_until_failure(node)
+    await node.stop()
+    assert heard[-1] == "closed"
+
+
+async def _run_until_failure(node: Peer) -> None:
+    await node.start()
+    await node.wait_failed()

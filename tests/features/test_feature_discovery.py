@@ -1,0 +1,107 @@
+"""A feature is a folder: one that is put there is all over the product, and one that is taken away leaves the rest."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from node.features import features
+from tests.seeds import some
+from tests.support.nodes.cluster_process import Cluster
+from tests.support.nodes.node_process import ROOT, NodeProcess
+
+SAMPLE_FEATURES = Path(__file__).parent / "rooms"
+PACKAGES = ("cli", "node", "raft", "gossip", "thaiyyal", "examples")
+DEPENDENTS = {"cost": ["optimizer"], "editor": ["templates"], "importers": ["templates"]}
+CHANGED = ("cli", "node", "node/features")
+
+
+def copy_of_the_tree(to: Path) -> Path:
+    """Of links, and so with its compiled modules. Only the folders that tests change are its own."""
+    for folder in (".", *CHANGED):
+        (to / folder).mkdir()
+        for name in PACKAGES if folder == "." else os.listdir(ROOT / folder):
+            if Path(folder, name).as_posix() not in CHANGED:
+                (to / folder / name).symlink_to(ROOT / folder / name)
+    return to
+
+
+def run(tree: Path, *arguments: str) -> str:
+    """A command of that tree: what it prints."""
+    done = subprocess.run(
+        [sys.executable, "-m", *arguments],
+        cwd=tree,
+        env={**os.environ, "PYTHONPATH": str(tree), "COLUMNS": "160"},
+        capture_output=True,
+        text=True,
+        timeout=60,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def test_a_folder_is_a_feature(tmp_path: Path):
+    tree = copy_of_the_tree(tmp_path / "tree")
+    shutil.copytree(SAMPLE_FEATURES / "notes", tree / "node" / "features" / "notes")
+    commands = tree / "cli/notes/commands"
+    commands.mkdir(parents=True)
+    for package in (commands.parent, commands):
+        (package / "__init__.py").touch()
+    shutil.copy(SAMPLE_FEATURES / "command.py", commands / "notes.py")
+
+    assert "  notes " in run(tree, "cli.main", "--help")
+    assert run(tree, "cli.main", "notes") == "a note\n"
+    (line,) = [line for line in run(tree, "node.features").splitlines() if line.startswith("notes")]
+    for part in ("Notes that people leave", "notes (tenant)", "/v1/notes", "thaiyyal-node notes"):
+        assert part in line
+
+    (tmp_path / "nodes").mkdir()
+    with closing(Cluster(tmp_path / "nodes", env={"PYTHONPATH": str(tree)})) as cluster:
+        nodes: list[NodeProcess] = []
+        for name in ("v0", "v1"):
+            node = cluster.add(name, start=False)
+            node.cwd = tree
+            node.start()
+            cluster.note(name)
+            nodes.append(node)
+        first, second = nodes
+        assert first.request("PUT", "/v1/notes/door", {"text": "it is open"})["text"] == "it is open"
+        assert second.request("GET", "/v1/notes/door")["text"] == "it is open"
+        document = second.request("GET", "/v1/openapi.json")
+        assert document["paths"]["/v1/notes/{name}"]["put"]["operationId"] == "putNote"
+        assert {"name": "notes", "description": "Notes that people leave for each other"} in document["tags"]
+        (record,) = [
+            each for each in first.request("GET", "/v1/audit")["records"] if each["action"] == "putNote"
+        ]
+        assert record["target"] == "door"
+        backup = tmp_path / "backup"
+        run(tree, "cli.main", "backup", str(backup), "--node", first.address)
+        first.stop()
+        second.stop()
+    run(tree, "cli.main", "restore", str(backup), "--data-dir", str(tmp_path / "restored"))
+    again = NodeProcess(tmp_path / "restored", env={"PYTHONPATH": str(tree)})
+    again.cwd = tree
+    try:
+        assert again.start().request("GET", "/v1/notes/door")["text"] == "it is open"
+    finally:
+        again.stop()
+
+
+@pytest.mark.parametrize("name", some(sorted({feature.name.partition(".")[0] for feature in features()}), 4))
+def test_a_node_starts_without_a_feature(name: str, tmp_path: Path):
+    tree = copy_of_the_tree(tmp_path / "tree")
+    for folder in (name, *DEPENDENTS.get(name, ())):
+        (tree / "node" / "features" / folder).unlink()
+    node = NodeProcess(tmp_path / "data", env={"PYTHONPATH": str(tree)})
+    node.cwd = tree
+    try:
+        node.start()
+    finally:
+        if node.process is not None and node.process.poll() is None:
+            node.stop()

@@ -1,0 +1,103 @@
+"""One execution for each message, while requests and answers are lost, late and repeated, two nodes hold the same
+partition, and holders, leaders and the broker are killed."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections import Counter
+
+import pytest
+
+from node.features.triggers.message_triggers import flow_control
+from node.features.triggers.message_triggers.rows import PARTITIONS
+from node.language import codec
+from tests.features.triggers.message_triggers.rig import world
+from tests.unit.coordinator.dispatch_rig import virtual
+
+SEEDS = range(40 if os.environ.get("THAIYYAL_SOAK") else 2)
+
+
+@pytest.fixture(autouse=True)
+def flow_control_for_odd_seeds(monkeypatch, seed):
+    if seed % 2:
+        monkeypatch.setattr(flow_control, "DELIVERY_LIMITED", {"acme.queue"})
+
+
+async def inject_fault(w, kind):
+    rng, node = w.rng, w.rng.choice(list(w.cluster.nodes))
+    match rng.randrange(7):
+        case 0:
+            w.restart(node)
+        case 1:
+            w.cluster.elect(node)
+        case 2:  # its partitions go to others, and it is not told
+            w.deaf, w.lacking = {node}, {node}
+        case 3:
+            w.servers.kill(forgets=rng.randrange(30) if kind == "ids" else 0)
+        case 4:
+            w.servers.acks_to_lose = 1
+        case 5:
+            w.servers.answers_to_lose = 1
+        case 6:
+            await w.schedules.pause()
+            await asyncio.sleep(rng.random() / 10)
+            await w.schedules.pause(pause=False)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("kind", ["positions", "ids", "contents"])
+@virtual
+async def test_each_message_starts_one_execution(tmp_path, caplog, kind, seed):
+    async with world(tmp_path, seed=seed, voters=3) as w:
+        when = {"begin": "earliest", "prefetch": 8, "batch": 1 + seed % 3, "batch_within": "50ms"}
+        inputs = {"all": "{{ schedule.event }}", "first": "{{ schedule.event[0].good }}"}
+        w.servers.topic["1"] = []
+        await w.put("topic" if kind == "positions" else "queue", when, inputs=inputs, concurrency={"max": 50})
+        w.trouble, sent = 0.2, 0
+        for _ in range(80):
+            for _ in range(w.rng.randrange(8)):
+                message, sent = {"n": sent, "good" if w.rng.random() < 0.9 else "bad": True}, sent + 1
+                w.servers.append(message, partition=str(sent % 2))
+                w.servers.publish(message, with_ids=kind == "ids")
+            await asyncio.sleep(w.rng.random() / 25)
+            if w.rng.random() < 0.3:
+                await inject_fault(w, kind)
+            await asyncio.sleep(0.05 + w.rng.random())
+        w.trouble, w.deaf, w.lacking = 0.0, set(), set()
+        await asyncio.sleep(40.0)
+
+        given = [codec.decode(x.context) for x in w.executions()]
+        numbers = [int(each["n"]) for one in given for each in one.get("all") or one["schedule_event"]]
+        assert Counter(numbers) == Counter(range(sent))
+        if kind == "positions":
+            assert [n for n in numbers if n % 2] == list(range(1, sent, 2)), "a partition keeps its order"
+        else:
+            assert (len(w.servers.acknowledged), w.ledger().unacked) == (sent, b"")
+        trigger = await w.trigger()
+        assert (trigger.messages, trigger.refused) == (
+            sent,
+            sum(len(one.get("schedule_event", ())) for one in given),
+        )
+        first, *others = [PARTITIONS.of(node.coordinator.state) for node in w.cluster.nodes.values()]
+        assert others == [first, first]
+        assert not [each for each in caplog.records if each.exc_info]
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@virtual
+async def test_no_more_equal_messages_are_acknowledged_than_were_started(tmp_path, seed):
+    async with world(tmp_path, seed=seed, voters=3) as w:
+        await w.put("queue", {"prefetch": 4, "equal_messages": True}, concurrency={"max": 50})
+        w.trouble = 0.2
+        for turn in range(25):  # each has its own content, so that no repetition makes up for another's loss
+            w.servers.publish(*[str(turn)] * 8)
+            await asyncio.sleep(w.rng.random() / 25)
+            await inject_fault(w, "contents")
+            await asyncio.sleep(0.3)
+            w.servers.kill()
+            await asyncio.sleep(2 * w.rng.random())
+        w.trouble, w.deaf, w.lacking = 0.0, set(), set()
+        started = Counter(await w.started(40.0))
+        assert len(w.servers.acknowledged) == 200
+        assert not Counter(each.value for each in w.servers.acknowledged) - started

@@ -1,0 +1,110 @@
+"""What comes along from Airflow."""
+
+from __future__ import annotations
+
+from node.features.importers.converters.airflow.library import WORK_MAX
+from tests.importers.airflow_files import EXAMPLES, examples, import_of, recorded
+from tests.importers.numbers import ImportCoverage, Row
+
+_TABLE = [
+    Row("`DAG`, `@dag`, `@asset`", "same", "One workflow each"),
+    Row(
+        "`>>`, `<<`, `chain`, `chain_linear`, `cross_downstream`, `set_upstream`, task groups, labels",
+        "same",
+        "Edges",
+    ),
+    Row("Python loops, conditions and functions over constants", "same", "Evaluated during the import"),
+    Row(
+        "Results as arguments, `params`, `{{ params.x }}` of a string or integer",
+        "same",
+        "`{{ node.ID }}`, declared inputs, templates",
+    ),
+    Row(
+        "`retries`, `retry_delay`, `execution_timeout`, `default_args`, `max_active_runs`", "same", "Policies"
+    ),
+    Row(
+        "A cron `schedule`, if the file shows its Airflow version",
+        "same",
+        "`ID.schedule.json`, in the time zone of `start_date`; each run gets `logical_date`",
+    ),
+    Row(
+        "Branches, short circuits, setup and teardown, trigger rules",
+        "same",
+        "Conditions, plus an outcome step per task if a rule depends on failures or skips",
+    ),
+    Row("`EmptyOperator`; a `TriggerDagRunOperator` that waits", "same", "`expression`; `sub_workflow`"),
+    Row(
+        "Parallel tasks in a DAG with only success rules",
+        "different",
+        "A failure also ends the parallel tasks",
+    ),
+    Row(
+        "`ds`, `ts`, `logical_date`, `data_interval_start`, `data_interval_end` and their variants",
+        "different",
+        "Computed from the schedule's inputs; in a manual run without them, the current time. Stubs get strings",
+    ),
+    Row("No `schedule` in Airflow 2", "different", "A daily schedule that counts from `start_date`"),
+    Row(
+        "`one_success`, `one_failed`, `one_done`, `always`",
+        "different",
+        "The task starts after all upstream tasks have ended",
+    ),
+    Row(
+        "`expand` of a task, `TimeDeltaSensor`, a `timedelta` schedule, `catchup`, exponential backoff",
+        "different",
+        "`for_each`, `delay`, `every`; see the report",
+    ),
+    Row(
+        "`@task`, `PythonOperator`, operators defined in the file",
+        "not_carried_over",
+        "A stub in the `FILE_tasks` package, with the original and its constants as a comment",
+    ),
+    Row(
+        "`BashOperator` and other operators",
+        "not_carried_over",
+        "A `fail` step with its edges, retries and evaluated arguments; `conn_id` values are listed",
+    ),
+    Row(
+        "Tasks or edges known only at run time; `expand` of a group",
+        "not_carried_over",
+        "An initial `fail` step that names the line",
+    ),
+    Row(
+        "Asset schedules, custom timetables, `@once`, `dagrun_timeout`, pools, callbacks, other Jinja",
+        "not_carried_over",
+        "Listed in the report",
+    ),
+]
+
+
+def numbers() -> ImportCoverage:
+    if not examples():
+        raise FileNotFoundError(EXAMPLES)
+    dags = [dag for name in examples() for dag in recorded("read")[name].values()]
+    run = sum(len(dag["tasks"]) for dag in recorded("run")["rules.py"].values())
+    return ImportCoverage(
+        engine="airflow",
+        title="Airflow",
+        files="the `example_dags` of the `apache-airflow-core` 3.3.2 wheel",
+        imports=[import_of(name) for name in examples()],
+        compared=len(examples()),
+        compared_with="Airflow's `DagBag`",
+        table=_TABLE,
+        notes=[
+            "In Airflow 2, the logical date is the start of the interval that has just ended, so `ds` of a daily run "
+            "is the day before. In Airflow 3, it is the scheduled time. The importer recognizes Airflow 2 by removed "
+            "options and modules, such as `schedule_interval` or `DummyOperator`, and Airflow 3 by `airflow.sdk`. "
+            "If the file fits both, the importer follows Airflow 3 and reports the schedule as different. "
+            "It assumes Airflow's default configuration.",
+            "An Airflow task that is written in Python becomes a stub function, which fails until you "
+            "implement it. The function cannot mark its task as skipped. "
+            "The importer does not read modules that the file imports, and reports calls into them. "
+            "A DAG file can be up to 1 MiB, and the importer evaluates its Python code "
+            f"for at most {WORK_MAX:,} operations.",
+            "Airflow strings with names such as `password` or `token` are removed, including from the comments in "
+            "stubs. Secrets with other names are not detected.",
+            f"The {len(dags)} imported example DAGs have the same {sum(map(len, dags))} tasks as in Airflow, "
+            f"with the same order, trigger rules and retries. In custom DAGs, {run} tasks downstream of "
+            "branches and trigger rules run, skip or fail as they do in Airflow.",
+        ],
+    )

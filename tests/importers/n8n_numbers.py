@@ -1,0 +1,114 @@
+"""What comes along from n8n, for docs/importing.md."""
+
+from __future__ import annotations
+
+from node.features.importers.converters.pipeline import import_source
+from tests.importers.n8n.cases import FILES, data
+from tests.importers.n8n_itself import VERSION
+from tests.importers.numbers import ImportCoverage, Row
+
+TABLE = [
+    Row("Manual Trigger, Execute Workflow Trigger", "same", "The `items` input, with one object per item"),
+    Row("IF, Filter, Switch 3", "same", "One `filter` per output"),
+    Row("Edit Fields, Rename Keys", "same", "`expression` or `javascript.run`"),
+    Row("Code, Function, Function Item", "same", "`javascript.run`; no Python, `require` or `this.helpers`"),
+    Row("Split Out, Aggregate, Sort, Limit, Remove Duplicates, Summarize", "same", "Within one execution"),
+    Row("Merge", "same", "Append, by position, by fields, all pairs or one branch; no SQL"),
+    Row(
+        "HTTP Request 3 and 4",
+        "different",
+        "`http` for each item, which stops at the first failure; no pagination or files",
+    ),
+    Row(
+        "Wait for a time, No Operation, Stop and Error, Execute Workflow",
+        "same",
+        "`delay`, `fail`, `sub_workflow`",
+    ),
+    Row("Template literals, `$ifEmpty`", "same", "No `?.` in a template literal"),
+    Row("`.first()`, `.last()`, `.parseJson()`, `.isEmpty()`, `.isNotEmpty()`", "same"),
+    Row(
+        "`$now`, `$today`, `DateTime.now()`, date conditions",
+        "same",
+        "In the workflow's time zone; *different*, and in UTC, if the file names none",
+    ),
+    Row("Disabled nodes, Execute Once, Always Output Data", "same"),
+    Row(
+        "Schedule Trigger, Webhook",
+        "different",
+        "Inputs and a file for `schedules put`; runs overlap as in n8n; fewer fields in the item",
+    ),
+    Row(
+        "Basic LLM Chain, AI Agent, OpenAI 1 text messages",
+        "different",
+        "`llm.chat` for each item, through an OpenAI-compatible API; no tools, memory or output parsers",
+    ),
+    Row(
+        "Newer minor versions",
+        "different",
+        "Converted like the last known version, if all parameters are known",
+    ),
+    Row("A missing trigger, dropped connections", "different", "Named in the report"),
+    Row("Loop Over Items", "different", "`for_each`, which continues after a batch that returns nothing"),
+    Row("Respond to Webhook", "different", "The workflow's result, sent when it ends, with status 200"),
+    Row(
+        "Postgres and MySQL queries, Send Email, Slack text messages",
+        "different",
+        "The project's package steps, for each item",
+    ),
+    Row("On Error", "different", "Different wording in the item's `error`"),
+    Row("Retry On Fail", "different", "Retries only the failed item"),
+    Row(
+        "Two edges into one input",
+        "different",
+        "One run with all items; *same* for nodes that process items individually",
+    ),
+    Row("Sticky notes, nodes unreachable from a trigger, settings", "different", "Stored under `_source`"),
+    Row("`$env`, `$vars`, other methods of n8n and Luxon", "not_carried_over"),
+    Row("Other node types and options, newer major versions, other backward edges", "not_carried_over"),
+]
+NOTES = [
+    "Each n8n trigger becomes a workflow. A step's result is a list of `{json}` items, which is empty if "
+    "n8n would not run the node. The "
+    "workflow's result is the `json` of the items from the last node that ran. Pinned data is not "
+    "imported.",
+    "A node that was not carried over becomes a placeholder step, which fails when an item reaches it. Replace "
+    "that step and keep its ID, because later steps read its result. The new step's `input` is a list of items, such "
+    'as `[{"json": {"id": 1}}]`, and it must return such a list. For a node with several inputs, `input` has one '
+    'list for each. To send an item to the second output, return `{"json": {…}, "output": 1}`. `$(\'Node\').item` '
+    "works after the new step if it returns its input items, receives one item, or returns one item for each input "
+    "item in the same order. If an item takes a connection that leads back to a placeholder, the execution fails. "
+    "Rebuild such a loop with [`for_each` or `while_loop`](reference/language/loops.md).",
+    "A node that uses `$now` reads the time once, in a step of its own, so all its items and retries see the same "
+    "time. Dates have their calendar fields, such as `year` and `weekday`, and the methods `plus`, `minus`, "
+    "`startOf`, `endOf`, `setZone`, `toUTC`, `toFormat`, `format`, `toISO`, `toISODate`, `toMillis`, `toSeconds`, "
+    "`toUnixInteger` and `toJSDate`. Formats and zones must be literals, and names of months and days are English.",
+    "In n8n nodes, literal fields and comparisons of a field with a value become native expressions. "
+    "Everything else runs as JavaScript, with `$json`, `$itemIndex`, `$input`, `$node`, `$items` and "
+    "`$('Node')`, including its paired `item`. Unlike in n8n, an undefined name fails the step. The "
+    "limits of `javascript.run` apply to all items of a step together: 10 s unless you raise "
+    "`time_limit`, and a result of 8 MiB.",
+    "An imported SQL query fails with `value_refused` if it returns a decimal with too many digits, such as the "
+    "result of `avg(x)`. Write `round(avg(x), 2)`, or cast the value to a string. See the "
+    "[postgres](../packages/postgres/README.md#values) and [mysql](../packages/mysql/README.md#values) packages.",
+    "Nodes with side effects run in n8n's order. Other nodes run in parallel, so a failure can end "
+    "the execution earlier or later than in n8n. HTTP requests have Thaiyyal Node's `Accept`, "
+    "`User-Agent` and `Idempotency-Key` headers. They run ten at a time, and stop at the first "
+    "failure. A response that is a single JSON number or string goes into the `data` field.",
+    "The importer's tests compare each imported workflow with the original in n8n. "
+    "They compare the items that each node outputs outside loops, the result, the failing node, and the"
+    " requests that a server receives. MySQL, email, Slack, AI Agent and schedule times are not compared with "
+    "n8n.",
+]
+
+
+def numbers() -> ImportCoverage:
+    return ImportCoverage(
+        engine="n8n",
+        title="n8n",
+        files="custom workflows with the most used n8n nodes",
+        imports=[import_source(file.read_bytes(), file.name) for file in FILES],
+        compared=sum(map(len, data("answers").values())),
+        compared_with=f"n8n {VERSION}",
+        table=TABLE,
+        notes=NOTES,
+    )

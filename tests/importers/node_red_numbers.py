@@ -1,0 +1,84 @@
+"""What comes along from Node-RED."""
+
+from __future__ import annotations
+
+import json
+
+from tests.importers.node_red import cases
+from tests.importers.node_red.node_red_flows import FLOWS
+from tests.importers.numbers import ImportCoverage, Row
+
+TABLE = [
+    Row(
+        "inject",
+        "same",
+        "A workflow; a repeat or crontab becomes a schedule to create, in whole minutes and UTC",
+    ),
+    Row("debug", "same", "A list in the result"),
+    Row(
+        "change, template",
+        "same",
+        "`expression` for fixed values, otherwise `javascript.run` or `jsonata.run`",
+    ),
+    Row(
+        "switch, range, split, sort, json, csv, xml",
+        "same",
+        "`javascript.run`, and `jsonata.run` for JSONata",
+    ),
+    Row("function", "same", "`javascript.run`; no modules, `Buffer`, `util` or `setInterval`"),
+    Row("delay", "same", "A `delay` step; reset and flush affect only the same execution"),
+    Row(
+        "catch, link nodes, junction, subflow",
+        "same",
+        "Edges; called nodes are copied into each calling workflow",
+    ),
+    Row(
+        "http in, http response", "different", "A webhook that accepts only POST and returns only the payload"
+    ),
+    Row(
+        "mqtt in, mqtt out, mqtt-broker", "different", "The mqtt package's trigger and step, and a connection"
+    ),
+    Row(
+        "join, batch",
+        "different",
+        "By count, they wait for later executions; by time, they group only their own execution's messages",
+    ),
+    Row("yaml", "different", "`parse` and `format`"),
+    Row("http request", "different", "An `http` step for each message; keys and credentials become secrets"),
+    Row(
+        "Node, flow and global context",
+        "different",
+        "One value in the cache; workflows that use it run one at a time",
+    ),
+    Row("comment, group, disabled or unreachable nodes", "different", "Omitted"),
+    Row("Wires to nodes that are not in the file", "different", "Omitted; the report names each target"),
+    Row("Wires that form a cycle", "not_carried_over", "Write a `while_loop` instead"),
+    Row(
+        "exec, file, watch, tcp, udp, websocket, html, trigger, rbe, status, complete, third-party nodes",
+        "not_carried_over",
+    ),
+]
+
+
+def numbers() -> ImportCoverage:
+    imports = [cases.imported_of(json.loads(text)) for text in cases.examples().values()]
+    workflows = [tree for each in imports for tree in each.workflows.values()]
+    whole = sum(map(cases.is_fully_imported, workflows))
+    return ImportCoverage(
+        engine="node_red",
+        title="Node-RED",
+        files=f"the example flows in npm's `@node-red/nodes` {cases.VERSION}",
+        imports=imports,
+        compared=len(json.loads(cases.RECORDED.read_text(encoding="utf-8")).keys() - FLOWS.keys()),
+        compared_with="Node-RED's `debug` output or HTTP response",
+        table=TABLE,
+        notes=[
+            f"The Node-RED examples have {len(workflows)} entry points, of which {whole} import completely. The "
+            f"other {len(workflows) - whole} reach a node that cannot be converted. "
+            "The importer's tests compare the imported flows with Node-RED, except for those incomplete "
+            "flows and anything downstream of `status` and `complete` nodes. Requests go to a local server. "
+            "Message IDs, times and stack traces are not compared, and neither is time-based grouping for "
+            f"{len(cases.TIMING_DEPENDENT)} entry points. Another {len(FLOWS)} custom flows cover subflows, catch "
+            "nodes, context and quoting.",
+        ],
+    )

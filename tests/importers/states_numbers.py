@@ -1,0 +1,89 @@
+"""What comes along from Amazon States Language."""
+
+from __future__ import annotations
+
+from node.features.importers.converters.pipeline import import_source
+from tests.importers.numbers import ImportCoverage, Row
+from tests.importers.states_cases import CANNOT_RUN, CORRECT_RESULTS, PUBLIC, cases, public
+from tests.importers.states_extra_cases import OWN
+
+_TABLE = [
+    Row("Pass, Succeed, Fail, Wait", "same", "`expression`, `fail`, `delay`"),
+    Row("Choice", "same", "A `switch`; `jq.run` for timestamps and for patterns with several `*`"),
+    Row(
+        "Parallel, Map, the state machine's `TimeoutSeconds`",
+        "same",
+        "Edges, `for_each`, a one-item `for_each` with a time limit",
+    ),
+    Row("Backward transitions in any graph", "same", "A `while_loop` of up to 25,000 iterations"),
+    Row("Retry, Catch", "same", "A `switch` on the error name, and a loop with a counter for each retrier"),
+    Row(
+        "`InputPath`, `Parameters`, `ItemSelector`, `ResultSelector`, `ResultPath`, `OutputPath`, "
+        "`Assign`, intrinsic functions",
+        "same",
+        "Expressions; `jsonata.run` for `States.UUID` and `States.MathRandom`",
+    ),
+    Row(
+        "Paths with `*`, `[0,2]` or a filter that compares a field with a constant",
+        "same",
+        "`jq.run`; filters follow RFC 9535",
+    ),
+    Row("JSONata", "same", "`jsonata.run`, with `$partition`, `$range` and `$uuid`"),
+    Row("`http:invoke`", "different", "`http` with a connection; no `StatusText` in the result"),
+    Row("`states:startExecution`", "different", "`sub_workflow`, which always waits; fewer result fields"),
+    Row("The context object", "different", "Thaiyyal Node IDs instead of ARNs"),
+    Row(
+        "Distributed Map, tolerated failures, batching by bytes, jitter, random seeds",
+        "different",
+        "See the report",
+    ),
+    Row(
+        "Lambda, activities, other services, `ItemReader`, `ResultWriter`, task tokens",
+        "not_carried_over",
+        "A `fail` step for you to replace, with the arguments, paths, Retry and Catch in place",
+    ),
+    Row(
+        "`..`, scripts and patterns in paths; hashes other than SHA-256; `$hash`, `$parse`",
+        "not_carried_over",
+        "Implementations disagree, or there is no equivalent",
+    ),
+]
+
+
+def numbers() -> ImportCoverage:
+    paths = sorted(PUBLIC.glob("valid-*.json"))
+    if not public():
+        raise FileNotFoundError(PUBLIC)
+    runs = sum(len(case.inputs) for case in cases())
+    not_run = "; ".join(f"`valid-{name}` ({why})" for name, why in CANNOT_RUN.items())
+    return ImportCoverage(
+        engine="states",
+        title="Amazon States Language",
+        files="the valid definitions in the tests of `asl-validator`",
+        imports=[import_source(path.read_bytes(), path.name) for path in paths],
+        compared=runs - len(CORRECT_RESULTS),
+        compared_with="The interpreter in `moto`",
+        table=_TABLE,
+        notes=[
+            "An imported state machine receives the execution's inputs as its input. "
+            "If that input is not an object, pass it as the only"
+            " input, named `$`: `-i '$=[1, 2]'`. In a Choice rule, a comparison with "
+            "a value of the wrong type does not match, "
+            "and a missing `Variable` is an error. A failing path or function raises `States.Runtime`, which "
+            "Retry and Catch do not handle.",
+            "In an imported state machine, the `Cause` messages of built-in errors are worded "
+            "differently than in AWS Step Functions, and Step Functions quotas do not "
+            "apply. As in Step Functions, a definition with an unreachable state is rejected.",
+            f"The importer's tests compare {runs} runs of imported state machines "
+            f"with the AWS emulator `moto`, using {len(paths) - len(CANNOT_RUN)} public "
+            f"definitions and {len(OWN)} custom ones. Nothing is compared with AWS itself. Both sides use the "
+            "same mock for all services, and `moto` uses npm's `jsonata` because it has no evaluator. "
+            "`http:invoke`, nested state machines and time limits are tested without `moto`. These "
+            f"definitions are not run: {not_run}.",
+            f"In {len(CORRECT_RESULTS)} test runs, the AWS emulator `moto` deviates from the "
+            "Amazon States Language specification or the Step Functions manual, so "
+            "the test states the expected result instead of taking it from `moto`. "
+            "`MOTO_DIFFERS` in `tests/importers/states_cases.py` lists these "
+            "cases.",
+        ],
+    )

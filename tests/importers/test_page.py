@@ -1,0 +1,15 @@
+"""docs/importing.md has the numbers of today."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.importers.page import PAGE, page
+
+
+def test_the_page_is_up_to_date():
+    try:
+        written = page()
+    except FileNotFoundError as error:
+        pytest.skip(f"the files of an engine are not there: {error}")
+    assert PAGE.read_text() == written, "run `python -m tests.importers.page`"

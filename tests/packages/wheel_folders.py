@@ -1,0 +1,66 @@
+"""A folder for `packages add`: the wheel of one of our packages, and those of its libraries. No index is asked."""
+
+from __future__ import annotations
+
+import base64
+import csv
+import hashlib
+import io
+import tomllib
+import zipfile
+from importlib.metadata import Distribution, distribution
+from pathlib import Path
+
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
+
+from packages.build import build
+from tests.packages import PACKAGES
+
+_INSTALLER_FILES = {"INSTALLER", "RECORD", "REQUESTED", "direct_url.json"}
+
+
+def wheels_of(name: str, parent: Path) -> Path:
+    """Makes the folder `parent/name`. The libraries are those that the tests run with, packed again."""
+    folder = parent / name
+    folder.mkdir(parents=True)
+    build(name, folder)
+    for library in libraries_of(name):
+        _pack(distribution(library), folder)
+    return folder
+
+
+def libraries_of(package: str) -> set[str]:
+    """Those that it declares, and theirs."""
+    project = tomllib.loads((PACKAGES / package / "pyproject.toml").read_text())["project"]
+    seen: set[tuple[str, str]] = set()
+    waiting = [(text, "") for text in project.get("dependencies", [])]
+    while waiting:
+        text, extra = waiting.pop()
+        wanted = Requirement(text)
+        if wanted.marker is None or wanted.marker.evaluate({"extra": extra}):
+            for name, each in {
+                (canonicalize_name(wanted.name), each) for each in ("", *wanted.extras)
+            } - seen:
+                seen.add((name, each))
+                waiting += [(text, each) for text in distribution(name).requires or ()]
+    return {name for name, _ in seen}
+
+
+def _pack(library: Distribution, folder: Path) -> None:
+    tags = [
+        line[5:].split("-") for line in library.read_text("WHEEL").splitlines() if line.startswith("Tag: ")
+    ]
+    tag = "-".join(".".join(sorted(set(parts))) for parts in zip(*tags, strict=True))
+    about = next(file.parts[0] for file in library.files if file.parts[0].endswith(".dist-info"))
+    record = io.StringIO()
+    path = folder / f"{about.removesuffix('.dist-info')}-{tag}.whl"
+    with zipfile.ZipFile(path, "w") as wheel:
+        for file in library.files:
+            is_added = file.suffix == ".pyc" or (file.parts[0] == about and file.name in _INSTALLER_FILES)
+            if file.parts[0] != ".." and not is_added:
+                content = file.read_binary()
+                wheel.writestr(zipfile.ZipInfo(str(file)), content, zipfile.ZIP_DEFLATED, 1)
+                digest = base64.urlsafe_b64encode(hashlib.sha256(content).digest()).rstrip(b"=").decode()
+                csv.writer(record).writerow([file, f"sha256={digest}", len(content)])
+        wheel.writestr(zipfile.ZipInfo(f"{about}/RECORD"), f"{record.getvalue()}{about}/RECORD,,\r\n")

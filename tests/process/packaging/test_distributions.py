@@ -1,0 +1,215 @@
+"""What `make dist` builds is installed by the tools that people have, on every Python of this machine, and runs.
+
+What is installed comes from the package registry, or from uv's cache of it.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+from urllib.request import Request, urlopen
+
+import pytest
+
+from tests.support.nodes import single_file
+from tests.support.nodes.node_process import ROOT, NodeProcess
+from tests.support.rigs.access_broker_rig import one_step, put_rules
+from tests.support.rigs.access_broker_rig import run as run_workflow
+from tests.support.rigs.sandbox_rig import NO_SANDBOX_REASON, SANDBOX_POLICY
+from tests.unit.test_lock_files import pins
+from tests.waiting import eventually
+
+# The first test includes the build, which takes about three minutes on an idle machine. This limit only ends a hang.
+pytestmark = pytest.mark.timeout(1200)
+
+ORDER = (ROOT / "examples" / "order.json").read_text()
+UV = (sys.executable, "-m", "uv")
+VALIDATE = """
+import sys
+from cyclonedx.schema import SchemaVersion
+from cyclonedx.validation.json import JsonStrictValidator
+for path in sys.argv[1:]:
+    with open(path, encoding="utf-8") as file:
+        if error := JsonStrictValidator(SchemaVersion.V1_6).validate_str(file.read()):
+            sys.exit(f"{path}: {str(error)[:2000]}")
+"""
+
+
+def run(*command: str | Path, cwd: Path | None = None) -> str:
+    done = subprocess.run(list(map(str, command)), capture_output=True, text=True, cwd=cwd)
+    if "error sending request" in done.stderr or "cannot fetch https:" in done.stderr:
+        pytest.skip("the package registry does not answer")
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def interpreter(version: str) -> Path:
+    """A Python of this version; skips the test where there is none."""
+    found = [Path(path) for path in [shutil.which(f"python{version}")] if path]
+    for path in found + sorted(Path.home().glob(f".pyenv/versions/{version}.*/bin/python{version}")):
+        if subprocess.run([path, "-c", ""], capture_output=True).returncode == 0:
+            return path
+    pytest.skip(f"Python {version} is not installed")
+
+
+@pytest.fixture(scope="module")
+def dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The folder that `make dist` fills."""
+    folder = tmp_path_factory.mktemp("dist")
+    run(sys.executable, ROOT / "deploy" / "dist.py", "--quick", "--to", folder)
+    return folder
+
+
+def assert_it_works(program: tuple[str | Path, ...], folder: Path, *options: str) -> None:
+    """A node of this installation runs a workflow in its runners, and has its console and its examples with it. Its
+    bill of materials is left in the folder."""
+    process = NodeProcess(folder / "data", "--slots", "1", *options, env={"SHIV_ROOT": str(folder)})
+    process.program, process.cwd = program, folder
+    written = run(*program, "examples", "write", "order", cwd=folder)
+    assert "examples/order.json" in written
+    assert (folder / "examples" / "order.json").read_text() == ORDER
+    try:
+        with process.start().client() as client:
+            assert client.run(ORDER).final_output["values"][0] == 566.1
+            made_of = client.sbom()
+        assert {"aiohttp", "react"} <= {each["name"] for each in made_of["components"]}
+        (folder / "node.cdx.json").write_text(json.dumps(made_of))
+        with urlopen(Request(process.address + "/", headers={"Accept": "text/html"})) as page:
+            assert b"<title>" in page.read()
+        assert process.stop() == 0
+    finally:
+        process.kill()
+
+
+def test_pip_installs_the_wheel(dist: Path, tmp_path: Path) -> None:
+    python = tmp_path / "venv" / "bin" / "python"
+    run(*UV, "venv", "-q", "--seed", "--python", interpreter("3.12"), tmp_path / "venv")
+    locked = ("--require-hashes", "-r", ROOT / "requirements-release.lock")
+    run(*UV, "pip", "install", "-q", "--python", python, *locked)
+    [wheel] = dist.glob("*.whl")
+    run(python, "-m", "pip", "install", "-q", "--no-index", "--no-compile", wheel)
+    assert_it_works((python.with_name("thaiyyal-node"),), tmp_path)
+
+
+def test_uv_installs_the_source_archive_with_the_otel_extra(dist: Path, tmp_path: Path) -> None:
+    python = tmp_path / "venv" / "bin" / "python"
+    run(*UV, "venv", "-q", "--python", interpreter("3.13"), tmp_path / "venv")
+    [source] = dist.glob("*.tar.gz")
+    lock = ("-c", ROOT / "requirements.lock")
+    run(*UV, "pip", "install", "-q", "--python", python, *lock, f"thaiyyal-node[otel] @ {source.as_uri()}")
+    assert_it_works((python.with_name("thaiyyal-node"),), tmp_path, "--otlp", "http://127.0.0.1:9")
+
+
+def test_the_zip_application_needs_only_python_and_matches_its_sbom(dist: Path, tmp_path: Path) -> None:
+    [file] = dist.glob("*.pyz")
+    assert os.access(file, os.X_OK)
+    (tmp_path / "own_steps.py").write_text("")
+    assert_it_works((interpreter("3.11"), "-S", file), tmp_path, "--load", "own_steps")
+    [release], running = dist.glob("thaiyyal-node-[0-9]*.cdx.json"), tmp_path / "node.cdx.json"
+    run(ROOT / "build" / "sbom" / "bin" / "python", "-c", VALIDATE, running, *dist.glob("*.cdx.json"))
+    assert release.name in (dist / "SHA256SUMS").read_text()
+    assert str(ROOT) not in release.read_text()
+    locked = {f"pkg:pypi/{name}@{version}" for name, version in pins("requirements-release.lock").items()}
+    listed = packages_in(json.loads(release.read_bytes()))
+    assert {each for each in listed if each.startswith("pkg:pypi/")} == locked
+    assert packages_in(json.loads(running.read_bytes())) == listed
+
+
+@pytest.fixture
+def place(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    """For the single file: one that other users can enter, among the settings of another Python."""
+    with tempfile.TemporaryDirectory(prefix="thaiyyal file ") as name:
+        folder = Path(name).resolve()
+        folder.chmod(0o755)
+        for theirs in ("theirs", ".local/lib/python3.13/site-packages"):
+            (folder / theirs).mkdir(parents=True)
+        for module in (
+            "theirs/click.py",
+            "theirs/ssl.py",
+            ".local/lib/python3.13/site-packages/usercustomize.py",
+        ):
+            (folder / module).write_text("raise SystemExit('of another Python')")
+        (folder / "theirs" / "own_steps.py").write_text(single_file.STEPS)
+        places = {"THAIYYAL_CACHE": "cache", "THAIYYAL_PACKAGES": "packages", "PYTHONPATH": "theirs"}
+        for variable, below in {**places, "PYTHONHOME": "theirs", "PYTHONUSERBASE": ".local"}.items():
+            monkeypatch.setenv(variable, str(folder / below))
+        (folder / "sync").symlink_to("/bin/true")  # it would wait for what all other tests write
+        monkeypatch.setenv("PATH", str(folder), prepend=":")
+        monkeypatch.setenv("PYTHONDONTWRITEBYTECODE", "")  # a quick build has none
+        for variable in [name for name in os.environ if name.startswith(("PIP_", "SSL_CERT_"))]:
+            monkeypatch.delenv(variable)
+        yield folder
+
+
+def test_the_single_file_runs_steps_with_packages_and_keeps_running_when_replaced(
+    dist: Path, place: Path
+) -> None:
+    """One story, since each unpacking takes seconds."""
+    file = Path(shutil.copy(dist / single_file.NAME, place))
+    pip = (file, "python", "-m", "pip", "install", "--no-index", "--find-links", place)
+    run(*pip, single_file.wheel(place))
+    single_file.wheel(place, "click")
+    refused = subprocess.run([*pip, "click==1.0"], capture_output=True, text=True)
+    assert refused.returncode == 1
+    assert "(constraint) click==" in refused.stdout
+
+    run(file, "python", "-m", "venv", "--without-pip", place / "theirs" / "venv")
+    ours = run(file, "python", "-c", "import sys; print(sys.prefix)").strip()
+    for environment, status in ((place / "theirs" / "venv", 0), (ours, 1)):
+        passed_on = [*pip[:4], "--python", environment, *pip[4:], "click==1.0"]
+        assert subprocess.run(passed_on, capture_output=True).returncode == status
+    roots = "import ssl; print(ssl.create_default_context().cert_store_stats()['x509_ca'] > 0)"
+    assert run(place / "theirs" / "venv" / "bin" / "python", "-E", "-c", roots).strip() == "True"
+
+    is_root = os.geteuid() == 0
+    options = ("--slots", "1", "--load", "own_steps", *(("--runner-user", "nobody") if is_root else ()))
+    node = NodeProcess(place / "data", *options)
+    node.program, node.cwd = (file,), place
+    try:
+        status = node.start().request("GET", "/v1/status")
+        assert status["pid"] == node.pid
+        assert (status["python"]["fast"], status["python"]["single_file"]) == (True, True)
+        seen = run_workflow(node, "look", one_step("it", "look"))["final_output"]
+        assert (seen["greeting"], seen["has_roots"], seen["uid"] != 0) == ("vanakkam", True, True)
+        assert set(seen["children"]) == {0}, "its own Python has the node's path, the machine's is left alone"
+        with node.client() as client:
+            running = packages_in(client.sbom())
+        listed = packages_in(json.loads((dist / f"{file.name}.cdx.json").read_bytes()))
+        assert {each.partition("@")[0] for each in running ^ listed} == {"pkg:pypi/greeting", "pkg:pypi/pip"}
+        assert any(each.startswith("pkg:conda/openssl@") for each in listed)
+
+        older = Path(seen["tree"])
+        assert (older / "licenses" / "python" / "LICENSE").exists()
+        os.utime(older / "lib/thaiyyal-node/started", (0, 0))
+        single_file.replace_by_newer(file)
+        run(file, "python", "-c", "import greeting")
+        assert run(place / "packages" / "bin" / "greet").strip() not in ("", str(older))
+        os.kill(status["runners"]["runner_pids"][0], signal.SIGKILL)
+        eventually(lambda: node.request("GET", "/v1/status")["runners"]["runners_lost"])
+        assert run_workflow(node, "look")["final_output"] == seen
+        if not NO_SANDBOX_REASON:
+            put_rules(node, SANDBOX_POLICY)
+            assert run_workflow(node, "look")["final_output"] == seen | {"is_walled": True}
+        assert node.stop() == 0
+    finally:
+        node.kill()
+    run(file, "python", "-m", "pip", "uninstall", "--yes", "greeting", "click")
+    assert not older.exists()
+    assert not (place / "packages" / "bin" / "greet").exists()
+    [newer] = (place / "cache").glob("*/lib/python3*/site-packages/click")
+    assert (newer / "core.py").exists()
+
+
+def packages_in(bill: Any) -> set[str]:
+    """Of one whose graph has no loose ends."""
+    refs = {each["bom-ref"] for each in [bill["metadata"]["component"], *bill["components"]]}
+    assert {ref for each in bill["dependencies"] for ref in [each["ref"], *each.get("dependsOn", ())]} == refs
+    return {each["purl"].replace("_", "-") for each in bill["components"] if "purl" in each}

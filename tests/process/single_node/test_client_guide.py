@@ -1,0 +1,42 @@
+"""docs/client.md, done as a reader does it: each program saved and run, and what it prints compared."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from tests.features.analytics.node_helpers import wait_fresh
+from tests.support.nodes.node_process import ROOT, NodeProcess, node
+
+PAGE: Final = (ROOT / "docs" / "client.md").read_text()
+EXAMPLES: Final = re.findall(r'^```python title="([^"]+)"\n(.*?)^```\n```text\n(.*?)^```', PAGE, re.M | re.S)
+
+
+@pytest.fixture(scope="module")
+def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+    with node(tmp_path_factory.mktemp("client") / "data", "--slots", "1") as process:
+        yield process
+
+
+def test_every_program_of_the_page_is_an_example() -> None:
+    assert len(EXAMPLES) == PAGE.count("```python") >= 8
+
+
+def test_the_programs_print_what_the_page_says(running: NodeProcess, tmp_path: Path) -> None:
+    """In their order: the second runs what the first has registered."""
+    for name, program, printed in EXAMPLES:
+        (tmp_path / name).write_text(program.replace("127.0.0.1:7410", running.address))
+        if ".analytics." in program:
+            wait_fresh(running)
+        ran = subprocess.run(
+            [sys.executable, name], cwd=tmp_path, env={**os.environ, "PYTHONPATH": str(ROOT)},
+            capture_output=True, text=True, timeout=60,
+        )  # fmt: skip
+        assert (ran.returncode, ran.stdout) == (0, printed), f"{name}: {ran.stderr}"

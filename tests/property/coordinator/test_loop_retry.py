@@ -1,0 +1,286 @@
+"""Loops that fail in the middle and are retried until they are through: nothing that was done is done again, and what
+may have been done is tried under the same idempotency key."""
+
+from __future__ import annotations
+
+import os
+
+import pytest
+from hypothesis import assume, given, settings
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from node.coordinator.leader.workers.task_builder import task_for
+from node.coordinator.run import commands as c
+from node.coordinator.run.interventions.operation_rules import build_fork
+from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.feature_levels import LEVEL
+from node.coordinator.state.limits import Limits
+from node.coordinator.state.state import Attempt, Execution, Scope, Stage, encode_execution, scopes_of
+from node.language.messages import ControlPlan, RetryPolicy, StepPolicy
+from tests.seeds import in_rounds
+from tests.unit.coordinator.plans import (
+    Machine,
+    Seg,
+    done,
+    failed,
+    make_plan,
+    retrying,
+    spawns,
+    with_error_edges,
+)
+
+pytestmark = pytest.mark.no_cover  # traced, the long version takes hours
+EXAMPLES = 4_000 if os.environ.get("THAIYYAL_SOAK") else 125
+ITEMS = 4
+WRITE = Seg(effect="write", scope=1)
+DEAD_LETTER_POLICY = StepPolicy(on_exhausted="dead_letter", retry=RetryPolicy(max_attempts=2))
+PAUSE_POLICY = StepPolicy(on_exhausted="pause")
+PLANS = [
+    make_plan([Seg(body=1), WRITE, Seg(effect="write", scope=1, after=[1])], name="chain"),
+    make_plan([Seg(body=1), WRITE, Seg(effect="write", scope=1, after=[(1, "if")])], name="branch"),
+    make_plan([Seg(body=1), WRITE, WRITE, Seg(scope=1, after=[1, 2]), Seg(effect="write")], name="wide"),
+    make_plan(
+        [Seg(body=1), WRITE, Seg(scope=1, after=[1], body=2), Seg(effect="write", scope=2)], name="nested"
+    ),
+    make_plan(
+        [Seg(body=1), WRITE, Seg(effect="write", scope=1, after=[1], policy=retrying(2))], name="patient"
+    ),
+    make_plan(
+        [Seg(body=1, policy=retrying(3)), WRITE, Seg(effect="write", scope=1, after=[1])], name="again"
+    ),
+    make_plan(
+        [
+            Seg(body=1),
+            WRITE,
+            Seg(scope=1, after=[(1, "if")], body=2, policy=retrying(2)),
+            Seg(effect="write", scope=2),
+            Seg(effect="write", scope=2, after=[(3, "if")]),
+            Seg(effect="write", scope=1, after=[1, 2]),
+        ],
+        name="deep",
+    ),
+    make_plan(
+        [
+            Seg(body=1),
+            Seg(effect="write", scope=1, policy=DEAD_LETTER_POLICY),
+            Seg(effect="write", scope=1, after=[1]),
+        ],
+        name="letters",
+    ),
+    make_plan([Seg(body=1), Seg(effect="write", scope=1, policy=PAUSE_POLICY), WRITE], name="pauses"),
+    with_error_edges(
+        make_plan(
+            [
+                Seg(body=1),
+                WRITE,
+                Seg(effect="write", scope=1, after=[(1, "if")]),
+                Seg(effect="write", scope=1, after=[1]),
+                Seg(effect="write", scope=1, after=[2, 3]),
+            ],
+            name="guarded",
+        ),
+        1,
+        [0],
+    ),
+]
+SegmentPath = tuple[int, tuple[int, ...]]
+
+
+class Sink:
+    """The other side of all writes: knows each by its key."""
+
+    def __init__(
+        self,
+        plan: ControlPlan,
+        script: bytes,
+        *,
+        room: int = 200_000,
+        acts_before: int = 0,
+        kept_bytes: int = 1000,
+    ) -> None:
+        self.plan, self.script = plan, list(script)
+        self.machine = Machine(plan)
+        self.room = room  # in the history, when a loop begins
+        self.acts_before = acts_before  # the level that the rules are of
+        self.is_upgraded = acts_before > 0
+        self.machine.do(c.RaiseLevel(2 if acts_before else LEVEL))
+        self.limits = Limits(loop_results_bytes_max=kept_bytes)
+        self.machine.do(c.Configure(self.limits))
+        self.done: dict[SegmentPath, str] = {}  # with the key under which it was done
+        self.unsure: dict[SegmentPath, str] = {}
+        self.live: dict[SegmentPath, frozenset[int]] = {}  # what each step has chosen when it was done
+        self.tolerated = 0
+
+    def byte(self, below: int) -> int:
+        return self.script.pop(0) % below if self.script else below - 1
+
+    def run(self) -> Execution:
+        """Until it is completed, with a retry after each failure."""
+        machine = self.machine
+        x = machine.start(self.plan)
+        for number in range(400):
+            while not x.status:
+                self.act(x)
+            if x.status == "completed":
+                return x
+            if x.status == "cancelled" or self.byte(16) == 0:
+                x = self.fork(x, f"x{number}")
+                continue
+            del machine.finished[x.id]
+            machine.do(c.Revive(x.id, encode_execution(x), "ann", "", f"k{number}"))
+            x = machine.state.executions.get(x.id) or machine.finished[x.id]
+        raise AssertionError("it never gets through")
+
+    def fork(self, x: Execution, id: str) -> Execution:
+        """Another execution: it sends everything of the loop under its own keys."""
+        program = self.machine.state.definitions[x.plan].program
+        fork = build_fork(x, program, "s0", id=id, inputs=None, results={})
+        assert isinstance(fork, Execution)
+        self.done = {
+            place: key
+            for place, key in self.done.items()
+            if place[1] == () and fork.phases[program.local[place[0]]]
+        }
+        self.unsure, self.live = {}, {}
+        self.machine.do(c.Fork(id, encode_execution(fork), "s0", x.tenant, "ann", ""))
+        return self.machine.state.executions[id]
+
+    def act(self, x: Execution) -> None:
+        do = self.machine.do
+        self.acts_before -= 1
+        if self.acts_before == 0:
+            do(c.RaiseLevel(LEVEL))
+        found = [(scope, each) for scope in scopes_of(x) for each in scope.attempts.values()]
+        ready = [one for one in found if one[1].stage != Stage.LOOP]
+        scope, attempt = ready[self.byte(len(ready))]
+        key = (x.id, attempt.segment, scope.path, attempt.number)
+        if attempt.stage == Stage.QUEUED:
+            do(c.GrantWrites([key]))
+        elif attempt.stage == Stage.BACKOFF:
+            do(c.TimerFired(*key), after=100.0)
+        elif attempt.stage == Stage.HELD:
+            do(c.Resume(x.id, "ann", "", ""))
+        elif attempt.stage == Stage.DEAD:
+            command = c.PurgeDeadLettersCommand if self.byte(3) == 0 else c.RedriveDeadLettersCommand
+            do(command([attempt.dead]))
+        elif not x.ending and self.byte(64) == 0:
+            do(c.Cancel(x.id, "enough"))
+        elif x.paused is None and not x.ending and self.byte(32) == 0:
+            do(c.Pause(x.id, "ann", "", ""))
+        elif self.plan.segments[attempt.segment].body is not None and attempt.resume is None:
+            self.tolerated = max(self.tolerated, tolerated := int(self.byte(8) == 0))
+            items = [bytes([n]) for n in range(ITEMS)]
+            result = spawns(self.plan, attempt.segment, items, at_once=3, tolerated=tolerated)
+            limits = replace(self.limits, journal_max=len(x.journal) + self.room)
+            do(c.Configure(limits), c.Completed(*key, result), c.Configure(self.limits))
+        else:
+            self.report(x, scope, attempt)
+
+    def report(self, x: Execution, scope: Scope, attempt: Attempt) -> None:
+        place, key = (attempt.segment, scope.path), (x.id, attempt.segment, scope.path, attempt.number)
+        is_write = self.plan.segments[attempt.segment].effect == "write"
+        program = self.machine.state.definitions[x.plan].program
+        idempotency_key = task_for(
+            ReadyAttempt(x, scope, attempt, attempt.number, program), None
+        ).idempotency_key
+        if is_write and not self.is_upgraded:
+            if self.limits.loop_results_bytes_max > ITEMS:
+                assert place not in self.done, "it is sent again"
+            assert self.done.get(place, idempotency_key) == idempotency_key, "it is done again"
+            assert self.unsure.get(place, idempotency_key) == idempotency_key, (
+                "the other side cannot know that it is the same"
+            )
+        kind = self.byte(8)
+        if kind == 2 and self.done.get(place) == idempotency_key:
+            kind = 7  # it says again what it has said
+        self.live.pop(place, None)
+        if kind == 0:
+            self.unsure[place] = idempotency_key
+            self.machine.do(c.Lost(*key, "runner_died", "signal 9", False))
+        elif kind == 1:
+            self.unsure[place] = idempotency_key
+            self.machine.do(c.Completed(*key, failed(None, code="http_failed")))
+        elif kind == 2:
+            self.unsure.pop(place, None)
+            self.machine.do(c.Completed(*key, failed(None, code="http_status", retryable=False)))
+        else:
+            self.unsure.pop(place, None)
+            if is_write:
+                self.done[place] = idempotency_key
+            edges = [e for e in self.plan.segments[attempt.segment].edges_out if self.byte(4)]
+            self.live[place] = frozenset(edges)
+            self.machine.do(c.Completed(*key, done(self.plan, attempt.segment, live=edges)))
+
+    def check(self) -> None:
+        """Against the naive reading of the rule: what was to run has run, in each round, and nothing else."""
+        self.check_scope(0, ())
+
+    def check_scope(self, body: int, path: tuple[int, ...]) -> None:
+        ran: set[int] = set()
+        for segment in self.plan.segments:
+            if segment.scope != body:
+                continue
+            place = (segment.index, path)
+            edges = [self.plan.edges[number] for number in segment.edges_in]
+            if edges and not any(
+                edge.source_segment in ran and self.is_live(edge.index, path) for edge in edges
+            ):
+                assert place not in self.done or self.is_upgraded
+                continue
+            ran.add(segment.index)
+            if segment.effect == "write":
+                assert place in self.done or segment.error_edges
+            if segment.body is not None:
+                for item in range(ITEMS):
+                    self.check_scope(segment.body, (*path, item))
+
+    def is_live(self, number: int, path: tuple[int, ...]) -> bool:
+        edge = self.plan.edges[number]
+        chosen = self.live.get((edge.source_segment, path))
+        if chosen is None:  # its failure was handled
+            return number in self.plan.segments[edge.source_segment].error_edges
+        return edge.live_by_default or number in chosen
+
+
+@in_rounds(5)
+@given(st.sampled_from(PLANS), st.binary(min_size=10, max_size=400), st.sampled_from([200_000, 9]))
+@settings(max_examples=EXAMPLES, deadline=None)
+def test_completed_writes_are_not_resent_and_in_doubt_writes_keep_their_key(
+    round_, plan, script, room
+) -> None:
+    sink = Sink(plan, script, room=room)
+    x = sink.run()
+    if not sink.tolerated:
+        sink.check()
+    assert sink.machine.state.held == 0
+    assert not x.kept
+    assert not x.doubts
+
+
+@in_rounds(5)
+@given(st.sampled_from(PLANS), st.binary(min_size=10, max_size=400), st.integers(1, 60))
+@settings(max_examples=EXAMPLES, deadline=None)
+@pytest.mark.slow
+def test_nothing_is_left_out_when_the_cluster_is_upgraded_meanwhile(
+    round_, plan, script, acts_before
+) -> None:
+    """Items that were begun under the rules of before may run anew, as they did."""
+    sink = Sink(plan, script, acts_before=acts_before)
+    sink.run()
+    if not sink.tolerated:
+        sink.check()
+    assert sink.machine.state.held == 0
+
+
+@in_rounds(5)
+@given(st.sampled_from(PLANS), st.binary(min_size=10, max_size=400))
+@settings(max_examples=EXAMPLES, deadline=None)
+@pytest.mark.slow
+def test_writes_whose_results_are_too_large_to_store_are_resent_with_the_same_key(
+    round_, plan, script
+) -> None:
+    assume(len(plan.bodies) == 1)
+    sink = Sink(plan, script, kept_bytes=ITEMS)
+    sink.run()
+    assert sink.machine.state.held == 0

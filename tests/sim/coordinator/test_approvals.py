@@ -1,0 +1,22 @@
+"""Reminders and deputies of approvals, whatever befalls the leader; see `asking_world.py`.
+
+A soak: `python -m tests.sim.coordinator --questions --seeds 1000`.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.sim.coordinator.approval_world import ApprovalWorld
+from tests.sim.coordinator.cluster_world import simulate
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_each_reminder_is_sent_once_through_changes_of_leader(seed: int, tmp_path: Path) -> None:
+    world = simulate(seed, tmp_path, kind=ApprovalWorld)
+    assert isinstance(world, ApprovalWorld)
+    assert world.terms > 0
+    assert world.told["escalated"] > 0
+    assert world.told["reminded"] > 5

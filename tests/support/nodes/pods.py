@@ -1,0 +1,116 @@
+"""Containers without a container engine: what an image and a manifest say, as processes on hosts of their own.
+
+Each pod has a network namespace (jepsen-style/lab), and sees its own disk and its own /etc/hosts at the places
+where it would in a container. Needs root.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any, Final
+
+from tests.support.nodes.node_process import ROOT
+
+VOLUME: Final = "/var/lib/thaiyyal"
+_MOUNTS: Final = f"""
+hostname "$POD"
+mount --make-rprivate /
+mount --bind "$0/lib" /var/lib
+mount --bind "$0/hosts" /etc/hosts
+cd {VOLUME}
+exec "$@"
+"""
+
+
+def image() -> dict[str, Any]:
+    """What deploy/Dockerfile says of the image: `ENV`, `ENTRYPOINT`, `CMD`, `HEALTHCHECK`, `USER`."""
+    text = re.sub(r"\\\n", " ", (ROOT / "deploy" / "Dockerfile").read_text())
+    last = text[text.rindex("\nFROM ") :]
+    found: dict[str, Any] = {"ENV": {}}
+    for word, rest in re.findall(r"^([A-Z]+) +(.*)$", last, re.MULTILINE):
+        if word == "ENV":
+            found["ENV"] |= dict(pair.split("=", 1) for pair in rest.split())
+        elif "[" in rest:
+            found[word] = json.loads(rest[rest.index("[") :])
+        else:
+            found[word] = rest
+    return found
+
+
+class Pod:
+    """One container with its disk. `start` again after `kill`, with another address, works on the same disk."""
+
+    def __init__(self, name: str, directory: Path, *, args: Sequence[str], env: Mapping[str, str]) -> None:
+        self.name = name
+        self.directory = directory
+        self.image = image()
+        self.args = args
+        self.env = env
+        self.hosts = directory / "hosts"
+        self.process: subprocess.Popen[bytes] | None = None
+        (directory / "lib" / "thaiyyal").mkdir(parents=True)
+        self.hosts.touch()
+
+    def _command(self, entering: Sequence[str], command: Sequence[str]) -> list[str]:
+        """In the place of the image's `thaiyyal-node` stands that of this environment."""
+        assert command[0] in ("thaiyyal-node", "sh")
+        inside = ["unshare", "--mount", "--uts", "sh", "-ec", _MOUNTS, str(self.directory)]
+        return [*entering, *inside, *command]
+
+    def _environment(self) -> dict[str, str]:
+        values = self.image["ENV"] | {"HOME": VOLUME, "PYTHONPATH": str(ROOT)} | dict(self.env)
+        path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+        return values | {"PATH": path, "POD": self.name}
+
+    def start(self, entering: Sequence[str]) -> None:
+        """As a container engine does; `entering` leads to its host."""
+        command = self._command(entering, [*self.image["ENTRYPOINT"], *self.args])
+        with (self.directory / "log").open("ab") as log:
+            self.process = subprocess.Popen(command, stdout=log, stderr=log, env=self._environment())
+
+    def run(self, entering: Sequence[str], *command: str) -> subprocess.CompletedProcess[str]:
+        """As `kubectl exec` and `docker exec` do."""
+        return subprocess.run(
+            self._command(entering, command),
+            env=self._environment(),
+            capture_output=True,
+            text=True,
+            timeout=60,
+        )
+
+    @contextmanager
+    def hook(self, entering: Sequence[str], *command: str) -> Iterator[subprocess.Popen[bytes]]:
+        """A command beside the container, which ends with it at the latest."""
+        whole = self._command(entering, command)
+        with subprocess.Popen(whole, env=self._environment(), start_new_session=True) as running:
+            try:
+                yield running
+            finally:
+                with suppress(ProcessLookupError):
+                    os.killpg(running.pid, signal.SIGKILL)
+
+    @property
+    def runs(self) -> bool:
+        return self.process is not None and self.process.poll() is None
+
+    def stop(self, number: int = signal.SIGTERM) -> int:
+        """Its exit status."""
+        assert self.process is not None
+        self.process.send_signal(number)
+        return self.wait()
+
+    def wait(self) -> int:
+        """Its exit status, once it has ended by itself."""
+        assert self.process is not None
+        return self.process.wait(60)
+
+    def log(self) -> str:
+        return (self.directory / "log").read_text()

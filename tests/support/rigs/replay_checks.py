@@ -1,0 +1,121 @@
+"""Holds what is computed from recordings against what the live state was."""
+
+from collections import defaultdict
+
+import msgspec
+
+from node.coordinator.replay.jobs import job_result_type
+from node.coordinator.replay.source import RecordingSource
+from node.coordinator.replay.timeline import Timeline
+from node.coordinator.state.executions.recordings import parts_of
+from node.coordinator.state.state import decode_execution, encode_execution
+from node.coordinator.state.tables import encode
+from node.errors import NotFound
+from node.language import codec
+from node.language.loading.loader import load
+from node.language.plan import compile_plan
+
+
+def timeline_of(x, definition, moved):
+    """`moved`: as `Effects.moves` has them, of any executions."""
+    parts = parts_of([each for each in moved if each[0] == x.recording])
+    timeline = Timeline(
+        RecordingSource(encode_execution(x), encode(definition.plan), definition.payload, parts)
+    )
+    while not timeline.advance(1000):
+        pass
+    return timeline
+
+
+class StateRecorder:
+    """Is told of each batch that one state has applied."""
+
+    def __init__(self):
+        self.moved = defaultdict(list)
+        self.states = defaultdict(
+            dict
+        )  # recording -> (its moves so far, reports since) -> the execution, encoded
+        self.latest = {}  # recording -> (execution, definition)
+
+    def note(self, state, fx):
+        for each in fx.moves:
+            self.moved[each[0]].append(each)
+        ended = {each.execution.plan: each.definition for each in fx.finished}
+        for x in fx.touched:
+            if x.recording:
+                self.states[x.recording][x.moves, x.told] = encode_execution(x)
+                if x.recording not in self.latest or x.number >= self.latest[x.recording][0].number:
+                    self.latest[x.recording] = x, ended.get(x.plan) or state.definitions[x.plan]
+
+    def timeline(self, execution_id):
+        [(x, definition)] = [each for each in self.latest.values() if each[0].id == execution_id]
+        return timeline_of(x, definition, self.moved[x.recording])
+
+    def check(self):
+        """Every state that there was, forwards and then backwards. Returns how many."""
+        count = 0
+        for recording, (x, definition) in self.latest.items():
+            timeline = timeline_of(x, definition, self.moved[recording])
+            assert (timeline.exact_until, timeline.last) == (None, len(timeline.events)), x.id
+            states = self.states[recording]
+            turns = check_states(timeline, states)
+            for place in sorted(states, reverse=True)[:: max(len(states) // 8, 1)]:
+                assert encode_execution(timeline.after(turns[place])) == states[place], (
+                    f"{x.id}: back to {place}"
+                )
+            count += len(states)
+        return count
+
+
+def check_states(timeline, states):
+    """Each is computed, byte for byte. Returns the turns by (moves, reports since)."""
+    turns = {}
+    for turn in range(len(timeline.turns)):
+        x = timeline.after(turn)
+        place, computed = (x.moves, x.told), encode_execution(x)
+        turns[place] = turn
+        assert computed == states.get(place, computed), (
+            f"{x.id} at {place}: {differing_fields(computed, states[place])}"
+        )
+    assert turns.keys() >= states.keys(), (
+        f"{timeline.record.id} never comes to {states.keys() - turns.keys()}"
+    )
+    return turns
+
+
+def differing_fields(computed, live):
+    ours, theirs = decode_execution(computed), decode_execution(live)
+    names = [name for name in ours.__struct_fields__ if getattr(ours, name) != getattr(theirs, name)]
+    return {name: (getattr(ours, name), getattr(theirs, name)) for name in names}
+
+
+class RecordedStateReader:
+    """What a job may use, without a process or a node: for values that are neither sealed nor cut out."""
+
+    def __init__(self, witness):
+        self.witness = witness
+        self.masked = set()
+
+    def ask(self, job):
+        """Job and answer are encoded on their way, as between a node and its process."""
+        job = msgspec.msgpack.decode(msgspec.msgpack.encode(job), type=type(job))
+        return msgspec.msgpack.decode(
+            msgspec.msgpack.encode(job.execute(self)), type=job_result_type(type(job))
+        )
+
+    def timeline(self, id):
+        if not any(x.id == id for x, _ in self.witness.latest.values()):
+            raise NotFound(f"no execution {id!r} is known")
+        return self.witness.timeline(id)
+
+    def plan(self, payload):
+        return compile_plan(load(payload, for_others=True), None)
+
+    def decrypt(self, encoded):
+        return codec.decode(encoded)
+
+    def decrypt_text(self, text):
+        return text
+
+    def encrypt(self, value):
+        return codec.encode(value)

@@ -1,0 +1,188 @@
+"""Five executions of workflows of examples/, each with one wrong value, on a real node with the examples' services.
+
+| name | workflow | what is wrong | where it comes from |
+| --- | --- | --- | --- |
+| loop | etl | `convert[2]` is worth -90 euros | the third line of the table that `extract` reads |
+| retry | payment | a paid order is declined | `charge` is told 503, and at its second attempt "payed" |
+| signal | incident | the alarm is taken by an@example.com | the signal `taken` |
+| child | report | `shop[1]` has sold for 4562 euros | the table that the child of `sales[1]` reads |
+| edited | payouts | `transfer[1]` pays 800 for 80 | the input that somebody has given its dead letter |
+"""
+
+from __future__ import annotations
+
+import json
+import threading
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+from examples.services import Services
+from tests.support.nodes.node_process import ROOT, NodeProcess, node
+from thaiyyal.client import Execution, SyncClient
+
+_HEAD: Final = "id,item,amount,currency\n"
+_TABLES: Final = {
+    "sales-paris.csv": _HEAD + "1,rice,45,EUR\n2,tea,12,EUR\n3,soap,-90,EUR\n4,oil,30,EUR\n",
+    "sales-rome.csv": _HEAD + "1,rice,4550,EUR\n2,tea,12,EUR\n",
+}
+_TRANSFERS: Final = [
+    {"to": "ann", "amount": 120},
+    {"to": "closed account", "amount": 80},
+    {"to": "cy", "amount": 95},
+]
+SIGNALLED: Final = "an@example.com"
+EDITED: Final = {"to": "bo", "amount": 800}
+
+
+@dataclass(frozen=True)
+class Fault:
+    """`inputs` replace those of the example. `shows` holds first when `step` of the round `path` has completed; there
+    `expression` gives `value`."""
+
+    workflow: str
+    inputs: Mapping[str, Any]
+    shows: str
+    step: str
+    path: tuple[int, ...]
+    expression: str
+    value: Any
+
+
+FAULTS: Final = {
+    "loop": Fault(
+        "etl",
+        {"file": "sales-paris.csv"},
+        "node.convert.euros < 0",
+        "convert",
+        (2,),
+        "node.convert.euros",
+        -90,
+    ),
+    "retry": Fault(
+        "payment", {}, "node.charge.status != 'paid'", "charge", (), "node.charge.status", "payed"
+    ),
+    "signal": Fault(
+        "incident",
+        {"answer_within": "1h"},
+        f"node.woken.taken_by == '{SIGNALLED}'",
+        "woken",
+        (0,),
+        "node.woken.taken_by",
+        SIGNALLED,
+    ),
+    "child": Fault(
+        "report",
+        {"shops": ["berlin", "rome"]},
+        "node.shop.euros > 1000",
+        "shop",
+        (1,),
+        "node.shop.euros",
+        4562,
+    ),
+    "edited": Fault(
+        "payouts", {"transfers": _TRANSFERS}, "node.paid.amount > 500", "paid", (1,), "node.paid.amount", 800
+    ),
+}
+
+
+class FaultyServices(Services):
+    """`calls` counts. Only the very first charge is told 503: whatever runs later gets the same answer at once."""
+
+    def __init__(self) -> None:
+        super().__init__(0)
+        self.files |= _TABLES
+
+    def _act(
+        self, method: str, path: str, query: dict[str, list[str]], key: str, body: Any
+    ) -> tuple[int, Any]:
+        if path == "payments/charges":
+            if not any(call.path == path for call in self.calls):
+                return 503, {"error": "busy"}
+            return 201, {"status": "payed", "id": "charge-1"}
+        status, answer = super()._act(method, path, query, key, body)
+        if path == "bank/transfers" and status == 201:
+            return status, answer | {"amount": body["amount"]}
+        return status, answer
+
+
+@dataclass(frozen=True)
+class PlantedFaults:
+    """`ids` has the five by their names in FAULTS; all have completed."""
+
+    node: NodeProcess
+    client: SyncClient
+    services: FaultyServices
+    ids: Mapping[str, str]
+
+
+@contextmanager
+def planted(folder: Path, *options: str) -> Iterator[PlantedFaults]:
+    """A node of its own in `folder`, with the five."""
+    with (
+        running_services(folder) as (services, needed),
+        node(folder / "data", *needed, *options) as process,
+        process.client() as client,
+    ):
+        yield PlantedFaults(process, client, services, plant_faults(client))
+
+
+@contextmanager
+def running_services(folder: Path) -> Iterator[tuple[FaultyServices, list[str]]]:
+    """The services, and the options with which a node finds them."""
+    with FaultyServices() as services:
+        thread = threading.Thread(target=services.serve_forever, args=(0.05,))
+        thread.start()
+        clients = folder / "clients.json"
+        clients.write_text(services.clients())
+        try:
+            yield (
+                services,
+                ["--slots", "2", "--allow-http", "--allow-localhost", "--http-clients", str(clients)],
+            )
+        finally:
+            services.shutdown()
+            thread.join()
+
+
+def plant_faults(client: SyncClient) -> dict[str, str]:
+    """Register the workflows and run the five to their ends."""
+    for fault in FAULTS.values():
+        client.register_workflow(definition(fault.workflow))
+    ids = {}
+    for name, fault in FAULTS.items():
+        inputs = json.loads((ROOT / "examples" / "inputs" / f"{fault.workflow}.json").read_text())
+        ids[name] = client.start(workflow_id=fault.workflow, inputs=inputs | dict(fault.inputs)).id
+    for execution_id in ids.values():
+        assert drive_to_completion(client, execution_id).status == "completed"
+    return ids
+
+
+def drive_to_completion(client: SyncClient, execution_id: str) -> Execution:
+    """Wait for the end of one of the five, or of a fork of it; where it waits for a person, do what that one did."""
+    while not (execution := client.get(execution_id, steps=True, wait_s=0.05)).is_terminal:
+        if any(step.type == "wait_signal" and step.status == "waiting" for step in execution.steps or ()):
+            client.signal(execution_id, "taken", SIGNALLED, key="taken")
+        for letter in client.dead_letters.list(execution=execution_id)[0]:
+            client.dead_letters.redrive(letter.id, input=EDITED)
+    return execution
+
+
+def definition(workflow: str) -> dict[str, Any]:
+    """As in examples/, but that `payment` does not wait a second before it tries again, and that in `payouts` a refused
+    transfer is a dead letter whose input is its body, and a paid one tells its amount."""
+    found: dict[str, Any] = json.loads((ROOT / "examples" / f"{workflow}.json").read_text())
+    steps = {step["id"]: step for step in found["nodes"]}
+    if workflow == "payment":
+        steps["charge"]["policy"]["retry"]["initial_interval_s"] = 0.05
+    if workflow == "payouts":
+        del found["policy"], steps["transfer"]["data"]["headers"]
+        steps["transfer"]["data"]["body"] = "{{ input }}"
+        steps["transfer"]["policy"]["on_exhausted"] = "dead_letter"
+        steps["paid"]["data"]["values"]["amount"] = "{{ input.amount }}"
+        steps["summary"]["data"]["expression"] = "{paid: sum(input.results.map(t => t.amount))}"
+        found["nodes"].remove(steps["in_doubt"])
+        found["edges"] = [edge for edge in found["edges"] if edge["target"] != "in_doubt"]
+    return found

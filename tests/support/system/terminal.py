@@ -1,0 +1,92 @@
+"""A command on a pseudo-terminal, and what a person copies from it."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import pty
+import re
+import select
+import struct
+import termios
+import threading
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+from tests.support.nodes import fork_server
+
+_CONTROL: Final = re.compile(r"\x1b(?:\[[0-9;?]*[A-Za-z]|\][^\x07]*\x07|[=>])")
+
+
+def open_terminal(columns: int, rows: int = 24) -> tuple[int, int]:
+    """(our end, the end of the programs)"""
+    ours, theirs = pty.openpty()
+    fcntl.ioctl(theirs, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))
+    return ours, theirs
+
+
+def on_terminal(
+    command: Sequence[str | Path],
+    *,
+    columns: int = 80,
+    env: Mapping[str, str] | None = None,
+    cwd: Path | None = None,
+    timeout_s: float = 60.0,
+) -> tuple[int, str]:
+    """(exit status, everything that was written to the screen)"""
+    ours, theirs = open_terminal(columns)
+    environment = {name: value for name, value in os.environ.items() if name not in ("COLUMNS", "LINES")}
+    environment |= {"TERM": "xterm-256color", **(env or {})}
+    process = fork_server.start(command, cwd=cwd, env=environment, streams=[theirs] * 3)
+    os.close(theirs)
+    screen = b""
+    deadline = time.monotonic() + timeout_s
+    with contextlib.suppress(OSError):  # EIO: the other end is closed
+        while time.monotonic() < deadline:
+            if select.select([ours], [], [], 0.1)[0]:
+                part = os.read(ours, 65536)
+                if not part:
+                    break
+                screen += part
+    os.close(ours)
+    return process.wait(10), screen.decode(errors="replace")
+
+
+class Screen:
+    """What programs write to a terminal, as it comes."""
+
+    def __init__(self, columns: int = 80) -> None:
+        self._ours, self.theirs = open_terminal(columns)
+        self._written = b""
+        self._reading = threading.Thread(target=self._read, daemon=True)
+        self._reading.start()
+
+    def _read(self) -> None:
+        with contextlib.suppress(OSError):  # EIO: the other end is closed
+            while part := os.read(self._ours, 65536):
+                self._written += part
+
+    @property
+    def echoes(self) -> bool:
+        return bool(termios.tcgetattr(self.theirs)[3] & termios.ECHO)
+
+    def type(self, keys: str) -> None:
+        os.write(self._ours, keys.encode())
+
+    def text(self) -> str:
+        """All of it as somebody copies it."""
+        return "\n".join(copied(self._written.decode(errors="replace")))
+
+    def close(self) -> None:
+        """After the programs have ended."""
+        os.close(self.theirs)
+        self._reading.join(10)
+        os.close(self._ours)
+
+
+def copied(screen: str) -> list[str]:
+    """The lines that somebody copies: rows that the terminal has wrapped by itself are one line, others are not."""
+    return [line.rstrip() for line in _CONTROL.sub("", screen).replace("\r", "").split("\n")]

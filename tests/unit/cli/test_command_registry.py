@@ -1,0 +1,91 @@
+"""Tests that each file in a `commands` folder of `cli/` is a command, without being listed anywhere."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from cli.executions.commands.why import SECTION
+from tests.transcripts import transcribed
+
+ROOT = Path(__file__).parents[3]
+NOTES = '''"""Notes on executions. They are for people."""
+
+import click
+
+SECTION = <section>
+
+
+@click.command()
+def command():
+    click.echo("noted")
+'''
+PROGRAM = """
+import atexit, sys
+atexit.register(lambda: print(*(name for name in sys.modules if ".commands." in name), file=sys.stderr))
+from cli.main import main
+main()
+"""
+
+
+@pytest.fixture
+def copy(tmp_path: Path) -> Path:
+    shutil.copytree(ROOT / "cli", tmp_path / "cli", ignore=shutil.ignore_patterns("__pycache__"))
+    return tmp_path
+
+
+def run(place: Path, *arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
+    """The command from another place; on standard error the modules of commands that it has loaded."""
+    environment = {**os.environ, "PYTHONPATH": str(place), **variables}
+    command = [sys.executable, "-c", PROGRAM, *arguments]
+    return subprocess.run(command, cwd=place.parent, env=environment, capture_output=True, text=True)
+
+
+@pytest.mark.parametrize("packed", [False, True], ids=["folder", "zip"])
+def test_a_file_that_is_added_is_a_command(copy: Path, packed: bool) -> None:
+    (copy / "cli/kv/commands/release_notes.py").write_text(NOTES.replace("<section>", repr(SECTION)))
+    place = Path(shutil.make_archive(str(copy / "packed"), "zip", copy, "cli")) if packed else copy
+    [section] = [each for each in run(place, "--help").stdout.split("\n\n") if "\n  release-notes " in each]
+    assert section.splitlines()[0] == f"{SECTION}:"
+    assert section.splitlines()[-1].split(maxsplit=1) == ["release-notes", "Notes on executions."]
+    assert run(place, "release-notes").stdout == "noted\n"
+    assert "They are for people." in run(place, "release-notes", "--help").stdout
+
+
+def test_a_deleted_command_leaves_no_trace(copy: Path) -> None:
+    (copy / "cli/audit/commands/audit.py").unlink()
+    shown = run(copy, "--help")
+    assert (shown.returncode, "audit" in shown.stdout, "Keep copies:" in shown.stdout) == (0, False, True)
+    assert run(copy, "audit").returncode == 2
+
+
+@pytest.mark.parametrize(
+    ("text", "argument", "lacks"),
+    [
+        ("", "--help", "docstring"),
+        ('"""Notes."""\nSECTION = "Others"', "--help", "SECTION"),
+        ('"""Notes."""', "notes", "`command`"),
+    ],
+)
+def test_an_incomplete_command_module_is_named_in_the_error(
+    copy: Path, text: str, argument: str, lacks: str
+) -> None:
+    (copy / "cli/kv/commands/notes.py").write_text(text)
+    refused = run(copy, argument)
+    assert refused.returncode == 1
+    assert refused.stderr == transcribed("cli/kv/commands/notes.py", lacks)
+
+
+def test_help_and_completion_load_no_command() -> None:
+    shown = run(ROOT, "--help")
+    assert ("dead-letters" in shown.stdout, shown.stderr) == (True, "\n")
+    words = {"COMP_WORDS": "thaiyyal-node re", "COMP_CWORD": "1", "_THAIYYAL_NODE_COMPLETE": "bash_complete"}
+    completed = run(ROOT, **words)
+    assert ("plain,redrive" in completed.stdout, "plain,retry" in completed.stdout) == (False, True)
+    assert completed.stderr == "\n"
+    assert run(ROOT, "kv", "--help").stderr == "cli.kv.commands.kv\n"

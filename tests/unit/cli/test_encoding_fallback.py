@@ -1,0 +1,100 @@
+"""Output that goes to terminals and programs with another encoding than UTF-8, to readers that leave, or to nowhere."""
+
+from __future__ import annotations
+
+import io
+import json
+import os
+import sys
+from pathlib import Path
+
+import click
+import pytest
+
+from cli.main import main
+from cli.ui.encoding_fallback import install_encoding_fallback
+from cli.ui.output import out_console, plain_table
+from tests.transcripts import transcribed
+
+THAI = "สวัสดี"
+WORKFLOW = {"nodes": [{"id": "→a", "type": "text_input", "data": {"text": f"{THAI} ü"}}]}
+
+
+@pytest.fixture
+def workflow(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
+    monkeypatch.chdir(tmp_path)
+    Path("w.json").write_text(json.dumps(WORKFLOW, ensure_ascii=False))
+    return "w.json"
+
+
+def printed(monkeypatch: pytest.MonkeyPatch, encoding: str, *arguments: str) -> str:
+    """What the command writes to a standard output in this encoding."""
+    out = io.BytesIO()
+    monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(out, encoding=encoding, write_through=True))
+    with pytest.raises(SystemExit) as ended:
+        main(arguments)
+    assert ended.value.code == 0
+    return out.getvalue().decode(encoding)
+
+
+@pytest.mark.parametrize("encoding", ["ascii", "latin-1", "cp1252", "cp874"])
+def test_a_result_is_lossless_in_every_encoding(
+    monkeypatch: pytest.MonkeyPatch, workflow: str, encoding: str
+) -> None:
+    shown = printed(monkeypatch, encoding, "run", workflow, "--local")
+    assert json.loads(shown.partition("result")[2]) == f"{THAI} ü"
+    document = json.loads(printed(monkeypatch, encoding, "run", workflow, "--local", "--json"))
+    assert document["node_results"] == {"→a": f"{THAI} ü"}
+
+
+def test_an_unencodable_character_gets_a_replacement_of_the_same_width(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Tables are drawn by rich, lines by click, which takes ASCII for no choice and would write UTF-8."""
+    out = io.BytesIO()
+    monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(out, encoding="ascii", write_through=True))
+    install_encoding_fallback()
+    for step in (THAI, "漢字", "abcd"):
+        out_console().print(
+            plain_table(("", "STEP", "STATUS"), [("✓", step, "completed"), ("✗", "b", "failed")])
+        )
+    click.echo("more …")
+    rows = out.getvalue().decode().splitlines()
+    assert [row for row in rows if "completed" in row] == [
+        "+  ????  completed", "+  ????  completed", "+  abcd  completed",
+    ]  # fmt: skip
+    assert rows[-1] == "more ."
+
+
+def test_a_broken_pipe_is_not_an_error(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    file = tmp_path / "w.json"
+    file.write_text(
+        json.dumps({"nodes": [{"id": "a", "type": "text_input", "data": {"text": "x" * 200_000}}]})
+    )
+    read, write = os.pipe()
+    os.close(read)
+    with os.fdopen(write, "w") as out:
+        monkeypatch.setattr(sys, "stdout", out)
+        with pytest.raises(SystemExit) as ended:
+            main(["run", str(file), "--local"])
+    assert ended.value.code == 0
+
+
+@pytest.mark.parametrize("arguments", [("version",), ("--help",), ("examples",)])
+def test_output_to_a_full_disk_prints_a_one_line_error(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], arguments: tuple[str, ...]
+) -> None:
+    with open("/dev/full", "w") as out:
+        monkeypatch.setattr(sys, "stdout", out)
+        with pytest.raises(SystemExit) as ended:
+            main(arguments)
+        assert ended.value.code == 1
+    assert capsys.readouterr().err == transcribed("device")
+
+
+def test_a_command_that_was_started_with_its_output_closed_works(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "stdout", None)
+    with pytest.raises(SystemExit) as ended:
+        main(["version"])
+    sys.stdout.close()
+    assert ended.value.code == 0

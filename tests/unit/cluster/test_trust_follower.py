@@ -1,0 +1,94 @@
+"""When a node has its certificate renewed, and how often it asks."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+from cryptography import x509
+
+from node.cluster.leader_watch import LeaderWatch
+from node.cluster.pki.trust_follower import SERVICE_NAME_RETRY_S, TrustFollower
+from node.cluster.pki.trust_wire import RENEW, RenewalRequest, decode
+from node.errors import Unavailable
+from node.identity import authority
+from node.identity.authority import CertificateAuthority, lacks_service_name, read_certificate
+from node.identity.identity import bootstrap_cluster, load_ca_key
+from node.identity.manager import IdentityManager
+
+POD = "thaiyyal-0.thaiyyal.apps.svc.cluster.local"
+SERVICE = "thaiyyal.apps.svc.cluster.local"
+
+
+class Leader:
+    """Signs what it is asked to; as a version that knows nothing of services does, until `is_new`."""
+
+    def __init__(self, of: CertificateAuthority, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.is_new = False
+        self.signed = 0
+        self.heard = asyncio.Event()
+        self._of, self._monkeypatch = of, monkeypatch
+
+    async def ask(self, method: str, payload: bytes, **_: Any) -> bytes:
+        self.heard.set()
+        if method != RENEW:
+            await asyncio.sleep(0)
+            raise Unavailable("it says nothing of trust here")
+        self.signed += 1
+        csr = decode(payload, RenewalRequest).csr
+        return self.sign(csr)
+
+    def sign(self, csr: bytes) -> bytes:
+        with self._monkeypatch.context() as patched:
+            if not self.is_new:
+                patched.setattr(authority, "service_of", lambda host: "")
+            return self._of.sign(csr, "aaaa", role="voter", hosts=[POD])
+
+
+async def test_a_certificate_without_the_service_name_is_renewed_at_once_and_then_rarely(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as older:
+        older.setattr(authority, "service_of", lambda host: "")
+        identity = bootstrap_cluster(tmp_path, node_id="aaaa", hosts=[POD])
+    assert lacks_service_name(read_certificate(identity.node_cert))
+    key = load_ca_key(tmp_path)
+    assert key is not None
+    leader = Leader(CertificateAuthority.from_pem(identity.ca_cert, key), monkeypatch)
+    identity_manager, watch, now = IdentityManager(tmp_path, identity), LeaderWatch(), datetime.now(UTC)
+    watch.set("aaaa", 1)
+    stub: Any = type("Signing", (), {"keep_keys": lambda self: asyncio.sleep(0), "held": lambda self: []})()
+    follower = TrustFollower(
+        identity_manager=identity_manager,
+        watch=watch,
+        leader_client=leader,  # type: ignore[arg-type]
+        ask=stub,
+        addresses=list,
+        signing=stub,
+        on_removed=lambda ids: None,
+        wall=lambda: now,
+        rng=random.Random(1),
+    )
+    monkeypatch.setattr("node.cluster.pki.trust_follower.PAUSE_S", 0.0)
+    running = asyncio.create_task(follower.run())
+
+    async def some_rounds() -> None:
+        for _ in range(6):
+            leader.heard.clear()
+            await leader.heard.wait()
+
+    async with asyncio.timeout(20):
+        await some_rounds()
+        assert leader.signed == 1, "an older leader is not asked again and again"
+        leader.is_new = True
+        now += timedelta(seconds=SERVICE_NAME_RETRY_S)
+        await some_rounds()
+    running.cancel()
+    assert leader.signed == 2
+    names = read_certificate(identity_manager.identity.node_cert).extensions
+    hosts = names.get_extension_for_class(x509.SubjectAlternativeName).value
+    assert hosts.get_values_for_type(x509.DNSName) == [POD, SERVICE]

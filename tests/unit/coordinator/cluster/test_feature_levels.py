@@ -1,0 +1,283 @@
+"""The feature level: raised when all members speak it, never lowered; who does not speak it stops, unchanged."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from node.coordinator.run import commands as c
+from node.coordinator.settings import Settings
+from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.feature_levels import (
+    LEVEL,
+    CommandUnknown,
+    LevelUnknown,
+    check_level_supported,
+    level_support,
+)
+from node.coordinator.state.limits import DataLimits, Limits
+from node.coordinator.state.state import State
+from node.coordinator.state.store.live import LiveStore
+from node.errors import Conflict, RequestInvalid
+from node.features import schema
+from raft.effects import Role
+from tests.support.rigs.cluster_rig import Rig
+from tests.transcripts import transcribed
+from tests.unit.coordinator.cluster.test_members import HASH, member, token
+from tests.unit.coordinator.plans import Machine, chain, failed, retrying
+from tests.unit.coordinator.rig import MemoryLog, raise_level, running, settle
+from tests.waiting import until
+
+
+def up_at(id: str, level: int) -> c.MemberUp:
+    m = member(id)
+    return c.MemberUp(id, m.address, m.api_address, m.role, m.version, m.slots, m.queues, m.labels, level)
+
+
+def machine_of(**levels: int) -> Machine:
+    machine = Machine()
+    machine.do(token(uses=9))
+    for number, (id, level) in enumerate(levels.items()):
+        if number:
+            machine.do(c.AdmitMember(HASH, member(id, level=level)))
+        machine.do(up_at(id, level))
+    return machine
+
+
+def answer(machine: Machine, command: c.Command) -> object:
+    return machine.do(command).answers[-1]
+
+
+def test_the_highest_possible_level_is_the_one_that_all_members_support():
+    members = [member("n1", level=3), member("n2", level=2), member("n3", level=3, up=False)]
+    assert level_support(members) == (2, 3, ("n2",))
+    assert level_support(members[::2]) == (3, 3, ())
+    assert level_support([]) == (1, 1, ())
+
+
+def test_a_version_accepts_levels_up_to_its_own():
+    check_level_supported(LEVEL)
+    with pytest.raises(LevelUnknown, check=transcribed(LEVEL + 1, LEVEL)):
+        check_level_supported(LEVEL + 1)
+
+
+def test_the_level_rises_only_to_what_every_member_supports_and_never_falls():
+    machine = machine_of(n1=3, n2=2)
+    machine.do(c.MemberDown("n2"))
+    held = answer(machine, c.RaiseLevel(3))
+    assert isinstance(held, CommandRefused)
+    assert (held.code, "n2" in held.message, machine.state.level) == ("level_held_back", True, 1)
+    assert answer(machine, c.RaiseLevel(2)) is None
+    assert answer(machine, c.RaiseLevel(1)) is None
+    assert machine.state.level == 2
+    machine.do(c.RemoveMember("n2"))
+    assert answer(machine, c.RaiseLevel(3)) is None
+    assert machine.state.level == 3
+
+
+def test_a_node_below_the_level_can_neither_join_nor_rejoin():
+    machine = machine_of(n1=2, n2=2)
+    machine.do(c.RaiseLevel(2))
+    refused = answer(machine, c.AdmitMember(HASH, member("n3", level=1)))
+    assert isinstance(refused, CommandRefused)
+    assert refused.code == "level_too_low"
+    assert refused.message == transcribed("n3", "1", "2")
+    downgraded = answer(machine, up_at("n2", 1))
+    assert isinstance(downgraded, CommandRefused)
+    assert machine.state.membership.members["n2"].level == 2
+    assert machine.state.membership.tokens[HASH].uses_left == 8, "no use of the token was spent"
+
+
+def test_a_node_may_be_downgraded_until_the_level_is_raised():
+    machine = machine_of(n1=2, n2=2)
+    assert isinstance(answer(machine, up_at("n2", 1)), ClusterMember)
+    assert isinstance(answer(machine, c.RaiseLevel(2)), CommandRefused)
+
+
+# ---- through the coordinator and its stores
+
+
+NEXT = Settings(feature_level=LEVEL + 1)
+
+
+async def raised(tmp_path, log: MemoryLog) -> None:
+    """A node of the next version, alone, raises the level."""
+    async with running(tmp_path, {}, log=log, settings=NEXT) as rig:
+        assert not await rig.engine.raise_level(), "there is no member that speaks it yet"
+        await rig.engine.member_up(
+            id="n1", address="a:1", api_address="a:2", role="voter", version="2", slots=2, level=LEVEL + 1
+        )
+        assert await rig.engine.raise_level()
+        assert rig.engine.cluster_level() == LEVEL + 1
+        assert not await rig.engine.raise_level()
+        _, made = await rig.engine.create_token("any", 60.0, 1)
+        with pytest.raises(RequestInvalid, check=transcribed()) as refused:
+            await rig.engine.admit(made.hash, member("n2"))
+        assert (refused.value.detail_code, refused.value.status) == ("level_too_low", 409)
+        await rig.engine.flush()
+
+
+async def test_a_version_below_the_level_of_its_store_does_not_start_and_changes_nothing(tmp_path):
+    log = MemoryLog()
+    await raised(tmp_path, log)
+    before = (tmp_path / "live.db").read_bytes()
+    with pytest.raises(LevelUnknown, check=transcribed()):
+        async with running(tmp_path, {}, log=log):
+            pass
+    assert (tmp_path / "live.db").read_bytes() == before
+    async with running(tmp_path, {}, log=log, settings=NEXT) as rig:
+        assert rig.engine.cluster_level() == LEVEL + 1, "the version that it was upgraded to goes on"
+
+
+async def test_a_version_that_meets_a_higher_level_in_the_log_stops_there_and_writes_none_of_it(tmp_path):
+    log = MemoryLog()
+    await raised(tmp_path / "new", log)
+    with pytest.raises(LevelUnknown):
+        async with running(tmp_path / "old", {}, log=log):
+            pass
+    store = LiveStore(tmp_path / "old" / "live.db")
+    state, index, _ = store.load()
+    store.close()
+    assert (state.level, index) == (1, 0)
+
+
+async def test_a_replica_that_stopped_in_the_middle_of_an_entry_is_never_flushed(tmp_path):
+    async with running(tmp_path, {}) as rig:
+        await rig.engine.member_up(
+            id="n1", address="a:1", api_address="a:2", role="voter", version="2", slots=2, level=LEVEL + 1
+        )
+        await rig.engine.flush()
+        index = rig.engine.replica.applied_index
+        batch = c.encode(c.Batch(0.0, 0.0, 1 << 40, [c.RaiseLevel(LEVEL + 1)]))
+        with pytest.raises(LevelUnknown):
+            rig.engine.replica.apply(index + 1, rig.log.term, [batch])
+        await rig.engine.flush()
+    store = LiveStore(tmp_path / "live.db")
+    assert store.load()[0].level == 1
+    store.close()
+
+
+async def test_an_unknown_command_stops_the_replica_with_its_position_and_a_remedy(tmp_path):
+    log = MemoryLog()
+    async with running(tmp_path, {}, log=log) as rig:
+        await rig.engine.set_named_client("a", b"1")
+        await rig.engine.flush()
+        index = rig.engine.replica.applied_index
+        batch = msgspec.msgpack.decode(c.encode(c.Batch(0.0, 0.0, 1 << 40, [])))
+        batch[-1] = [[999, "from the future"]]
+        known = c.encode(c.Batch(0.0, 0.0, (1 << 40) + 1, [c.SetNamedClient("a", b"2")]))
+        with pytest.raises(CommandUnknown, check=transcribed(index + 1)):
+            rig.engine.replica.apply(index + 1, log.term, [known, msgspec.msgpack.encode(batch)])
+        await rig.engine.flush()
+    async with running(tmp_path, {}, log=log) as rig:
+        assert rig.engine.named_clients() == {"a": b"1"}, "what came before it in the entry was not kept"
+
+
+async def test_a_snapshot_of_a_higher_level_is_refused_whole(tmp_path):
+    await raised(tmp_path / "new", MemoryLog())
+    source = LiveStore(tmp_path / "new" / "live.db", level=LEVEL + 1)
+    chunks = list(source.begin_snapshot()[1])
+    source.close()
+    store = LiveStore(tmp_path / "old.db")
+    with pytest.raises(LevelUnknown):
+        store.install(chunks)
+    assert store.load()[1:] == (0, 0)
+    store.close()
+    store = LiveStore(tmp_path / "other.db", level=LEVEL + 1)
+    state, _ = store.install(chunks)
+    assert isinstance(state, State)
+    assert state.level == LEVEL + 1
+    store.close()
+
+
+@pytest.mark.parametrize(("level", "written_s"), [(1, 0), (2, 7)])
+async def test_retry_after_is_logged_once_all_members_can_read_it(tmp_path, level, written_s):
+    plan = chain(1, policy=retrying(2, initial_interval_s=0.0))
+    refusal = replace(failed(), retry_after_s=7)
+    async with running(tmp_path, {"plan": plan}, behave=lambda task: refusal) as rig:
+        await rig.engine.member_up(
+            id="n1", address="a:1", api_address="a:2", role="voter", version="2", slots=2, level=level
+        )
+        await rig.engine.raise_level()
+        await rig.engine.start([rig.request()])
+        await settle()
+        written = [
+            command.result.retry_after_s
+            for _, entry in rig.log.entries
+            for batch in map(schema().decode, entry)
+            for command in batch.commands
+            if isinstance(command, c.Completed)
+        ]
+    assert written[:1] == [written_s]
+
+
+async def test_data_limits_are_replicated_once_all_members_support_them(tmp_path):
+    limits = Limits(write_window=3, data=DataLimits(holds_max=1))
+    async with running(tmp_path, {}, settings=Settings(limits=limits), level=7) as rig:
+        await settle()
+        assert rig.engine.state.limits == Limits(write_window=3)
+        await raise_level(rig.engine, 8)
+        assert rig.engine.state.limits == limits
+
+
+async def test_a_data_class_key_is_rejected_until_all_members_can_read_its_row(tmp_path):
+    async with running(tmp_path, {}, level=7) as rig:
+        with pytest.raises(Conflict, check=transcribed("8")):
+            await rig.engine.put_encrypted("default", "classes", "key", b"sealed", instead_of=b"")
+
+
+class PutLater(c.Command, frozen=True, tag=9999):
+    """Brought by a level that not everybody speaks."""
+
+    feature_level = 2
+
+
+def test_every_unreleased_command_requires_a_feature_level():
+    early = [
+        kind for kind in schema().commands if kind.__struct_config__.tag > 120 and kind.feature_level < 4
+    ]
+    assert early == [], "older replicas stop at these: set feature_level (ADR 0011)"
+
+
+async def test_an_unsupported_command_is_rejected_and_the_old_member_is_named(tmp_path):
+    async with running(tmp_path, {}) as rig:
+        await rig.engine.member_up(
+            id="n1", address="a:1", api_address="a:2", role="voter", version="0.1.0", slots=2, level=1
+        )
+        with pytest.raises(Conflict, check=transcribed("2", "n1 (0.1.0)")):
+            await rig.engine.propose(PutLater())
+        assert not rig.engine.leader.proposer.inbox_commands
+
+
+# ---- through the leader's control
+
+
+async def test_the_leader_raises_the_level_when_the_last_old_member_is_upgraded_or_gone(tmp_path):
+    rig = Rig(tmp_path)
+    rig.feature_level = 2
+    try:
+        leader = await rig.found("n1")
+        await rig.join("w1", role="worker")
+        await rig.join("w2", role="worker")
+        for name, role in (("n1", "voter"), ("w1", "worker")):
+            await leader.coordinator.member_up(
+                id=name,
+                address="h:1",
+                api_address="",
+                role=role,
+                version="2",
+                slots=2,
+                level=2,  # type: ignore[arg-type]
+            )
+        view = await leader.control.view()
+        assert (view.feature_level, view.feature_level_max) == (1, 2)
+        assert view.feature_level_held_by == ["w2"]
+        await leader.control.remove("w2", force=True)
+        await until(lambda: leader.coordinator.cluster_level() == 2)
+        view = await leader.control.view()
+        assert (view.feature_level, view.feature_level_max, view.feature_level_held_by) == (2, 2, [])
+        assert leader.raft.status().role is Role.LEADER
+    finally:
+        await rig.close()

@@ -1,0 +1,135 @@
+"""Files with `class` and `subject` below feature level 8, and what has been stored of them when the level rises."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+from msgspec.structs import astuple
+
+from node.coordinator.compiler import language_compiler
+from node.coordinator.operations import TerminateOperation
+from node.coordinator.run import commands as c
+from node.coordinator.run.lifecycle.classification import classification_of
+from node.coordinator.state.state import decode_control
+from node.coordinator.state.tables import encode
+from node.errors import Conflict, RequestInvalid
+from node.features.privacy.classification.data_flow import LEGACY_VERSION_WARNING, DataFlowAnalyzer
+from node.features.privacy.classification.state import PutClassification
+from node.features.privacy.classification.validation import classification_warnings
+from node.language.messages import NewDataKey, WorkflowClassification
+from node.worker.messages import AttemptLoss
+from tests.support.rigs.classified_data import flow, step
+from tests.transcripts import transcribed
+from tests.unit.coordinator.rig import Rig, raise_level, running, settle
+
+
+class WithMasterKey:
+    async def class_key(self, tenant: str) -> bytes:
+        return bytes(32)
+
+
+def file(*classes: str, **more: Any) -> bytes:
+    steps = [step(f"s{at}", "expression", {"class": name}, expression="1") for at, name in enumerate(classes)]
+    return json.dumps(flow(*steps, **more)).encode()
+
+
+def cluster(tmp_path, level: int):
+    return running(tmp_path, {}, level=level, compile_payload=language_compiler(), behave=lambda task: None)
+
+
+async def start(rig: Rig, **named: Any) -> None:
+    (view,) = await rig.engine.start([rig.request(**{"workflow": None} | named)])
+    if isinstance(view, Exception):
+        raise view
+
+
+def stored_classification(rig: Rig, id: str) -> WorkflowClassification | None:
+    """As signals and parents find them."""
+    state = rig.engine.state
+    return classification_of(
+        state, "default", id, state.definitions[state.workflows[id].versions[-1].plan].plan
+    )
+
+
+async def register_as_old_leader(rig: Rig, id: str, raw: bytes) -> None:
+    """As a leader does that knows no marks."""
+    compiled = language_compiler()(raw)
+    control = encode(astuple(compiled.control)[:-1])
+    put = c.PutDefinition(compiled.plan, compiled.payload, control)
+    await rig.engine.propose(c.RegisterWorkflow(id, compiled.plan, "", ""), first=put)
+
+
+@pytest.mark.parametrize("name", ["wide", "payment", "Payment", "none"])
+async def test_below_level_8_a_steps_class_is_editor_metadata_and_is_not_replicated(tmp_path, name):
+    async with cluster(tmp_path, 7) as rig:
+        await start(rig, workflow=file(name, name))
+        await rig.engine.register_workflow(workflow_id="w", payload=file(name))
+        await start(rig, workflow_id="w")
+        assert [each.plan.marks for each in rig.engine.state.definitions.values()] == [None, None]
+
+
+@pytest.mark.parametrize("more", [{"subject": "inputs.a"}, {"inputs": {"a": {"class": "health"}}}])
+async def test_below_level_8_unambiguous_classification_is_rejected(tmp_path, more):
+    async with cluster(tmp_path, 7) as rig:
+        with pytest.raises(Conflict, check=transcribed("8")):
+            await start(rig, workflow=file("health", **more))
+        with pytest.raises(Conflict, check=transcribed("8")):
+            await rig.engine.register_workflow(workflow_id="w", payload=file("health", **more))
+
+
+@pytest.mark.parametrize("name", ["health", "wide box"])
+async def test_a_version_from_before_the_upgrade_still_runs_without_a_master_key(tmp_path, name):
+    raw = file(name, subject="inputs.a", workflow_id="w")
+    async with cluster(tmp_path, 7) as rig:
+        await register_as_old_leader(rig, "w", raw)
+        await rig.engine.register_workflow(workflow_id="w", payload=raw)
+        for level in (7, 8):
+            await raise_level(rig.engine, level)
+            await start(rig, workflow_id="w")
+            await start(rig, workflow=raw)
+            assert stored_classification(rig, "w") is None
+        ways = DataFlowAnalyzer(rig.engine, "default")
+        followed = await ways.analyze(await ways.current_plan("w"))
+        assert (
+            followed.data_flow.classes,
+            classification_warnings("w", WorkflowClassification(), followed),
+        ) == ((), [LEGACY_VERSION_WARNING])
+        with pytest.raises(RequestInvalid, check=transcribed()):
+            await rig.engine.register_workflow(workflow_id="w", payload=raw)
+
+
+async def test_the_host_of_a_lost_attempt_is_recorded_from_the_stored_classification(tmp_path):
+    raw = json.dumps(flow(step("pay", "http", method="POST", url="https://bank.example/{{ inputs.a }}")))
+    classification = WorkflowClassification(inputs={"a": ("payment",)}, hosts={"pay": "bank.example"})
+    async with cluster(tmp_path, 8) as rig:
+        rig.engine.signals.encryption = WithMasterKey()
+        await rig.engine.register_workflow(workflow_id="w", payload=raw.encode())
+        await rig.engine.propose(PutClassification("default", "w", classification))
+        row = NewDataKey((1).to_bytes(13, "big"), bytes(16))
+        await start(rig, workflow_id="w", marks=classification, row=row)
+        await settle()
+        rig.workers.finish(rig.workers.seen[0], AttemptLoss("runner_died", "gone", True, True))
+        await settle()
+        assert rig.engine.state.key_rows.get(row.id).hosts == ("bank.example",)
+
+
+async def test_classification_applies_only_to_the_workflow_that_is_registered_again(tmp_path):
+    raw = file("health", "wide")
+    async with cluster(tmp_path, 7) as rig:
+        for id in ("w", "other"):
+            await register_as_old_leader(rig, id, raw)
+        await start(rig, workflow_id="w")
+        await rig.engine.operate(f"{1:026x}", TerminateOperation())
+        await rig.engine.flush()
+        await raise_level(rig.engine, 8)
+        rig.engine.signals.encryption = WithMasterKey()
+        again = await rig.engine.register_workflow(workflow_id="w", payload=raw)
+        assert (again.version, stored_classification(rig, "w").steps) == (1, {"s0": ("health",)})
+        assert stored_classification(rig, "other") is None
+        await start(rig, workflow_id="other")
+        await rig.engine.operate(f"{2:026x}", TerminateOperation())
+        await rig.engine.flush()
+        _, control = await rig.engine.stores.read_history(lambda history: history.record(f"{2:026x}"))
+        assert decode_control(control).marks is not None, "a retry takes its plan from the history"

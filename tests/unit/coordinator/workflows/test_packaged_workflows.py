@@ -1,0 +1,161 @@
+"""Which versions a workflow gets and keeps, and what follows a repeatable write without an answer."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from node.coordinator.compiler import language_compiler
+from node.coordinator.run import commands as c
+from node.coordinator.run.retries import failures
+from node.errors import Conflict
+from node.language import codec
+from node.language.messages import SegmentResult, StepError, Task
+from node.worker.messages import AttemptLoss
+from node.worker.task_errors import error_result
+from tests.support.samples.package_descriptions import acme, add, one_step, querying
+from tests.transcripts import transcribed
+from tests.unit.coordinator.rig import Rig, running
+
+WRITE = one_step("acme.execute", statements=[])
+
+
+@pytest.fixture(autouse=True)
+def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(
+        failures, "_IN_DOUBT_RETRY_POLICY", replace(failures._IN_DOUBT_RETRY_POLICY, initial_interval_s=0.001)
+    )
+
+
+@asynccontextmanager
+async def cluster(directory: Path, *outcomes: str, level: int = 11) -> AsyncIterator[Rig]:
+    left = list(outcomes)
+
+    def behave(task: Task) -> SegmentResult | AttemptLoss:
+        if not left:
+            return SegmentResult({0: codec.encode(None)}, (), None, {})
+        code, _, kind = left.pop(0).partition(" ")
+        return (
+            AttemptLoss("runner_died", "gone", True, False)
+            if code == "runner_died"
+            else error_result(StepError(code, "", "a", type=kind))
+        )
+
+    async with running(directory, {}, level=level, compile_payload=language_compiler(), behave=behave) as rig:
+        rig.engine.leader.scheduler.workers["w1"].packages = dict.fromkeys(
+            ("acme==1", "acme==2", acme().pin), ""
+        )
+        yield rig
+
+
+async def started(rig: Rig, workflow: dict[str, Any] | None, **more: Any) -> Any:
+    request = replace(rig.request(json.dumps(workflow)), **more)
+    if workflow is None:
+        request = replace(request, workflow=None, workflow_id="w")
+    [view] = await rig.engine.start([request], wait_s=20)
+    return view
+
+
+async def pins_of(rig: Rig, workflow: dict[str, Any] | None) -> tuple[str, ...]:
+    assert (await started(rig, workflow)).status == "completed"
+    return rig.engine.state.definitions[rig.workers.seen[-1].plan_hash].plan.packages
+
+
+async def register(rig: Rig, workflow: dict[str, Any]) -> int:
+    return (
+        await rig.engine.register_workflow(workflow_id="w", payload=json.dumps(workflow).encode())
+    ).version
+
+
+async def test_a_registered_workflow_keeps_its_version_until_it_is_registered_again(tmp_path: Path) -> None:
+    async with cluster(tmp_path) as rig:
+        add(rig.engine.state, acme("1"))
+        assert [await register(rig, querying()), await register(rig, querying())] == [1, 1]
+        assert await pins_of(rig, querying()) == ("acme==1",)
+        add(rig.engine.state, acme("2"))
+        assert await pins_of(rig, None) == ("acme==1",)
+        assert await pins_of(rig, querying()) == ("acme==2",)
+        assert await register(rig, querying()) == 2
+        assert await pins_of(rig, None) == ("acme==2",)
+        assert await register(rig, querying() | {"packages": {"acme": "1"}}) == 1
+
+
+async def test_a_stored_workflow_gets_no_package_that_came_later(tmp_path: Path) -> None:
+    async with cluster(tmp_path, level=10) as rig:
+        old = {"packages": {"acme": "1"}, "nodes": [{"id": "a", "type": "acme.shout"}]}
+        await register(rig, old)
+        add(rig.engine.state, acme("1"))
+        stored = rig.engine.get_workflow("w").payload or b""
+        assert (await rig.engine._definitions.compiled(stored)).control.packages
+        assert await pins_of(rig, None) == ()
+
+
+async def test_a_repeated_start_is_the_same_though_a_newer_package_has_come(tmp_path: Path) -> None:
+    async with cluster(tmp_path) as rig:
+        add(rig.engine.state, acme("1"))
+        first = await started(rig, querying(), idempotency_key="k")
+        add(rig.engine.state, acme("2"))
+        assert (await started(rig, querying(), idempotency_key="k")).id == first.id
+
+
+async def test_a_definition_is_not_stored_if_its_package_is_removed_before_the_commit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    apply = c.PutDefinition.apply
+
+    def late(command: c.PutDefinition, t: Any) -> Any:
+        del t.state.packages["acme==1"]
+        return apply(command, t)
+
+    monkeypatch.setattr(c.PutDefinition, "apply", late)
+    async with cluster(tmp_path) as rig:
+        add(rig.engine.state, acme("1"))
+        assert str(await started(rig, querying())) == transcribed()
+        add(rig.engine.state, acme("1"))
+        with pytest.raises(Conflict, check=transcribed("acme==1")):
+            await register(rig, querying())
+        assert not rig.engine.state.definitions
+
+
+async def test_plans_below_level_11_have_nothing_that_older_replicas_would_drop(tmp_path: Path) -> None:
+    async with cluster(tmp_path, level=10) as rig:
+        await register(rig, one_step("http", url="/", client="crm"))
+        assert [each.plan.connections for each in rig.engine.state.definitions.values()] == [()]
+
+
+@pytest.mark.parametrize(
+    ("workflow", "outcomes", "tries", "code"),
+    [
+        (WRITE, ["runner_died", "connection_failed", "outcome_unknown"], 4, None),
+        (WRITE, ["runner_died"] * 9, 6, "outcome_unknown"),
+        (WRITE, ["runner_died"] + ["connection_failed"] * 9, 6, "outcome_unknown"),
+        (WRITE, ["connection_failed"], 1, "connection_failed"),
+        (WRITE, ["outcome_unknown", "step_failed StepFailed"], 2, "step_failed"),
+        (WRITE, ["runner_died", "busy ConnectionFailed", "store_unavailable"], 4, None),
+        (WRITE, ["runner_died"] + ["step_failed BrokenPipeError"] * 9, 6, "outcome_unknown"),
+        (WRITE, ["step_failed KeyError"], 1, "step_failed"),
+        (one_step("acme.send"), ["runner_died"], 1, "outcome_unknown"),
+    ],
+)
+async def test_only_an_in_doubt_repeatable_write_runs_again_and_with_the_same_key(
+    tmp_path: Path, workflow: dict[str, Any], outcomes: list[str], tries: int, code: str | None
+) -> None:
+    async with cluster(tmp_path, *outcomes) as rig:
+        add(rig.engine.state, acme())
+        view = await started(rig, workflow)
+        keys = [task.idempotency_key for task in rig.workers.seen]
+        assert (view.error and view.error.code, len(keys), len(set(keys))) == (code, tries, 1)
+
+
+async def test_repetitions_use_up_no_attempt_of_the_policy(tmp_path: Path) -> None:
+    policy = {"retry": {"max_attempts": 2, "initial_interval_s": 0.001}}
+    async with cluster(tmp_path, "runner_died", "runner_died", "step_failed") as rig:
+        add(rig.engine.state, acme())
+        view = await started(rig, WRITE | {"nodes": [WRITE["nodes"][0] | {"policy": policy}]})
+        assert view.status == "completed"

@@ -1,0 +1,106 @@
+"""Bundles of executions that a witness has seen, and their ZIPs taken apart and put together as people do."""
+
+from __future__ import annotations
+
+import io
+import json
+import zipfile
+
+from node.coordinator.replay.process.messages import LanguageEnvironment
+from node.coordinator.replay.source import RecordingSource
+from node.coordinator.run import commands as c
+from node.coordinator.state.executions.recordings import parts_of
+from node.coordinator.state.state import encode_execution
+from node.coordinator.state.tables import encode
+from node.features.debugging.bundles.format.bundle import DebugBundle
+from node.language.steps.base import HttpResponse, Settings
+from node.worker.settings import language_settings_to_plain
+from tests.support.rigs import bundles_rig
+from tests.support.rigs.classified_data import flow, step
+from tests.unit.debugging.time_travel.scenario import Scenario, ScriptedHttp
+
+
+def bundle_of(witness, id="x", **more):
+    """With all other executions that it has seen."""
+    sources = {
+        x.id: RecordingSource(
+            encode_execution(x), encode(definition.plan), definition.payload, parts_of(witness.moved[number])
+        )
+        for number, (x, definition) in witness.latest.items()
+    }
+    language = LanguageEnvironment(language_settings_to_plain(Settings()) | {"allowed_domains": []}, {}, [])
+    return DebugBundle(id=id, sources=sources, language=language, version="0.19.0", made_at=1.8e9, **more)
+
+
+async def order(**inputs):
+    """Six steps: a loop, a request that is tried again, a wait."""
+    http = ScriptedHttp(charge=[503, {"receipt": "r-7"}])
+    retry = {"policy": {"retry": {"max_attempts": 2}}}
+    workflow = flow(
+        step("basket", "expression", expression="inputs.items"),
+        step("each", "for_each"),
+        step("price", "expression", expression="item.price * item.count"),
+        step("total", "expression", expression="sum(node.each.results) - inputs.voucher"),
+        step("pause", "delay", duration="1h"),
+        step(
+            "charge", "http", retry, method="POST", url=http.url("charge"), body={"sum": "{{ node.total }}"}
+        ),
+        edges="basket>each each.item>price each.done>total total>pause pause>charge",
+        inputs={"items": {"type": "array"}, "voucher": {"type": "number"}, "note": {"default": "grüß"}},
+    )
+    items = [{"price": 4, "count": 2}, {"price": 2.5, "count": 2}]
+    return await Scenario(workflow, http=http).played(**{"items": items, "voucher": 15} | inputs)
+
+
+def eventful():
+    """A child, a loop, a retry, a dead letter that is edited, a pause, a signal, a function, bytes."""
+    answers = [503, 503, 200]
+    letter = {"policy": {"retry": {"max_attempts": 2}, "on_exhausted": "dead_letter"}}
+    workflow = flow(
+        step("basket", "expression", expression="inputs.items"),
+        step("each", "for_each"),
+        step("price", "expression", expression="item * 2"),
+        step("stamp", "stamp"),
+        step("ship", "sub_workflow", workflow_id="ship", inputs={"sum": "{{ sum(node.each.results) }}"}),
+        step("paid", "wait_signal", name="paid"),
+        step("charge", "http", letter, method="POST", url="http://127.0.0.1/charge", body="{{ input }}"),
+        edges="basket>each each.item>price each.done>stamp stamp>ship ship>paid paid>charge",
+    )
+    return bundles_rig.bundle_of(
+        workflow,
+        {"items": [4, 2.5], "$note": "grüß"},
+        http=lambda request: HttpResponse(answers.pop(0), {"content-type": "image/png"}, b"\x89PNG\xff"),
+        step_types=bundles_rig.step_types_of(stamp=("pure", lambda value: {"big": 10**30, "file": b"text"})),
+        children={"ship": flow(step("net", "expression", expression="{euros: inputs.sum / 100}"))},
+        script=[
+            (10, lambda run: run.operate(c.Pause)),
+            (20, lambda run: run.operate(c.Resume)),
+            (60, lambda run: run.signal("paid", {"$time": "by a user"})),
+            (
+                600,
+                lambda run: run.do(c.RedriveDeadLettersCommand(run.letters(), bundles_rig.encoded("edited"))),
+            ),
+        ],
+    )
+
+
+def unzipped(data):
+    with zipfile.ZipFile(io.BytesIO(data)) as archive:
+        return {name: archive.read(name) for name in archive.namelist()}
+
+
+def zip_of(files, method=zipfile.ZIP_DEFLATED):
+    """`files`: contents by name, or pairs."""
+    data = io.BytesIO()
+    with zipfile.ZipFile(data, "w", method) as archive:
+        for name, content in files.items() if isinstance(files, dict) else files:
+            archive.writestr(name, content)
+    return data.getvalue()
+
+
+def changed(data, name, change):
+    """`change` gets the document of one file, and does what it likes to that."""
+    files = unzipped(data)
+    document = json.loads(files[name])
+    change(document)
+    return zip_of(files | {name: json.dumps(document)})

@@ -1,0 +1,78 @@
+"""What people save: which encodings and forms are read, and where things stand in them."""
+
+from __future__ import annotations
+
+import codecs
+import re
+from collections.abc import Callable
+
+import pytest
+
+from node.language.loading.json_positions import TextPosition
+from node.language.loading.source import SourceInvalid, decode_text, read_source
+from tests.transcripts import transcribed
+
+TEXT = "nodes:\n  - id: ä\n"
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        TEXT.encode(),
+        codecs.BOM_UTF8 + TEXT.encode(),
+        TEXT.replace("\n", "\r\n").encode(),
+        TEXT.replace("\n", "\r").encode(),
+        TEXT.encode("utf-16"),
+        TEXT.encode("utf-16-le"),
+        TEXT.encode("utf-16-be"),
+        codecs.BOM_UTF16_BE + TEXT.encode("utf-16-be"),
+        TEXT.encode("utf-32"),
+    ],
+)
+def test_a_text_is_the_same_in_whatever_encoding_it_was_saved(content: bytes) -> None:
+    assert decode_text(content) == TEXT
+
+
+def test_an_encoding_that_cannot_be_known_is_not_guessed() -> None:
+    with pytest.raises(SourceInvalid, check=transcribed("2", "UTF-8", "0xe4")):
+        decode_text(TEXT.encode("cp1252"))
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ('```json\n{"a": 1}\n```\n', transcribed("line 1, column 1")),
+        ('{\n  // one\n  "a": 1}', transcribed("line 2, column 3")),
+        # The position of a trailing comma depends on the version of Python.
+        ('{"a": 1,\n}', lambda error: re.sub(r"\d+", "<n>", str(error)) == transcribed()),
+        ("{“a”: 1}", transcribed("line 1, column 2")),
+        ('{"a" 1}', transcribed("line 1, column 6", "':'")),
+    ],
+)
+def test_common_json_mistakes_are_explained(text: str, message: Callable[[Exception], bool]) -> None:
+    with pytest.raises(SourceInvalid, check=message):
+        read_source(text, "json")
+
+
+def test_text_that_starts_like_json_is_json_and_all_else_is_yaml() -> None:
+    assert read_source(' {"a": 1}').value == {"a": 1}
+    assert read_source("a: 1").value == {"a": 1}
+    assert read_source("{a: 1}", "yaml").value == {"a": 1}
+    assert read_source('{"a": "\\ud83d\\ude00"}', "yaml").value == {"a": "😀"}  # no YAML, but JSON
+    for text, form in (("{a: 1}", None), ("a: 1", "json"), ('{"a": NaN}', None)):
+        with pytest.raises(SourceInvalid, check=transcribed()):
+            read_source(text, form)  # type: ignore[arg-type]
+    with pytest.raises(SourceInvalid, check=transcribed("2", "7", "-Infinity")):
+        read_source('{"a": "NaN",\n "b": -Infinity}')
+    for text in ("[" * 100_000, '{"a": ' + "9" * 5000 + "}"):
+        with pytest.raises(SourceInvalid):
+            read_source(text)
+
+
+def test_a_path_leads_to_its_line_in_either_form() -> None:
+    yaml = read_source("x: &x\n  op: add\nnodes:\n  - id: a\n    data: *x\n")
+    assert yaml.position_of("nodes[0].id") == TextPosition(4, 9)
+    assert yaml.position_of("nodes[0].data.op") == TextPosition(2, 7)  # where it is to be mended
+    assert yaml.position_of("nodes[0].data.value") == TextPosition(1, 4)  # the deepest on the way
+    assert yaml.position_of("edges") is None
+    assert read_source('{"nodes":\n [1]}').position_of("nodes[0]") == TextPosition(2, 3)

@@ -1,0 +1,84 @@
+"""Processes that steps leave behind are buried; whoever may still ask how one ended gets the truth."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+TRIED = """
+import multiprocessing, os, subprocess, sys, time
+from node.worker.runtime.zombie_reaper import RunnerZombieReaper as Leftovers, _zombies, has_children
+
+leftovers = Leftovers()
+leftovers.know_subprocesses()
+
+def until(condition):
+    while not condition():
+        time.sleep(0.001)
+
+assert not has_children()
+kept = subprocess.Popen(["sh", "-c", "exit 7"])
+asked = multiprocessing.get_context("fork").Process(target=sys.exit, args=(5,))
+asked.start()
+ends, end = os.pipe()
+subprocess.Popen(["cat"], stdin=ends)  # it lives when its object goes
+os.close(ends)
+os.close(end)
+spawned = os.posix_spawn("/bin/true", ["true"], {})
+until(lambda: len(list(_zombies())) == 4)
+leftovers.bury()
+assert sorted(_zombies()) == sorted([kept.pid, spawned]), "seen dead once, it may be waited for in a moment"
+leftovers.bury()
+assert list(_zombies()) == [kept.pid]
+leftovers.bury()
+assert (kept.wait(), asked.exitcode) == (7, 5)
+assert not has_children()
+"""
+
+BLOCKED = """
+import asyncio, os, sys, threading, time
+import uvloop
+from node.worker.runtime.zombie_reaper import RunnerZombieReaper as Leftovers, _zombies, has_children
+
+leftovers = Leftovers()
+loop = uvloop.new_event_loop()
+leftovers.give_way_to(loop)
+threading.Thread(target=loop.run_forever, daemon=True).start()
+
+def until(condition):
+    while not condition():
+        time.sleep(0.001)
+
+async def start():
+    return await asyncio.create_subprocess_exec("sh", "-c", "read line; exit 7", stdin=ends)
+
+def block():
+    is_blocked.set()
+    goes_on.wait()
+
+is_blocked, goes_on = threading.Event(), threading.Event()
+ends, end = os.pipe()
+child = asyncio.run_coroutine_threadsafe(start(), loop).result()
+leftovers.bury()
+loop.call_soon_threadsafe(block)
+is_blocked.wait()
+os.close(end)
+until(lambda: list(_zombies()) == [child.pid])
+for _ in range(3):
+    leftovers.bury()
+assert list(_zombies()) == [child.pid], "who waits for it cannot have asked yet"
+goes_on.set()
+assert asyncio.run_coroutine_threadsafe(child.wait(), loop).result(10) == 7
+os.posix_spawn("/bin/true", ["true"], {})
+until(lambda: leftovers.bury() or not has_children())
+"""
+
+
+@pytest.mark.parametrize("script", [TRIED, BLOCKED], ids=["by everybody", "on an event loop that is blocked"])
+def test_abandoned_zombies_are_reaped_and_no_exit_status_is_lost(script: str) -> None:
+    done = subprocess.run(
+        [sys.executable, "-W", "ignore", "-c", script], capture_output=True, text=True, timeout=60
+    )
+    assert done.returncode == 0, done.stderr
