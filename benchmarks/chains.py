@@ -1,9 +1,10 @@
-"""What a step costs in a long chain, against one in a short chain: nothing may grow with the steps that are over.
+"""Compares the cost of a step in long and short chains. It must not grow with the number of finished steps.
 
     python -m benchmarks.chains
 
-One execution at a time on one node; every step is a write, and so a task of its own. The chains take turns with equally
-many steps. A start and its answer are no step: what a chain of one costs is taken off each execution.
+One execution runs at a time on one node. Every step is a write, and therefore a separate task. The chains take turns
+with the same total number of steps. The cost of a one-step chain is subtracted from each execution, to exclude the
+start request and its response.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ async def _cost_us(node: Node, length: int, executions: int) -> float:
 
 
 async def measure(length: int, rounds: int) -> dict[str, Any]:
-    """Medians of the rounds."""
+    """Return the median costs over all rounds."""
     steps: list[tuple[float, float]] = []
     async with running_nodes(nodes=1, data_parent=None) as node:
         for each in (1, SHORT, length):
@@ -57,7 +58,7 @@ async def measure(length: int, rounds: int) -> dict[str, Any]:
 
 
 def main() -> int:
-    """0 when the promise holds."""
+    """Return 0 if the cost ratio is at most `RATIO_MAX`."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--length", type=int, default=1000)
     parser.add_argument("--rounds", type=int, default=15)

@@ -1,11 +1,11 @@
-"""What an execution costs in processor time, and whether a change of the code has made it cheaper.
+"""Measures the CPU time per execution, optionally compared with another checkout.
 
     python -m benchmarks.cost --rounds 20
     python -m benchmarks.cost --against ../before --workload w2 --nodes 3
 
-Processor time of a node's process, not rate and not latency: it is what the code takes, whoever else uses the machine.
-With `--against`, a checkout of another version, both run at once and get the load in turn, a burst each: what the
-machine does meanwhile meets both, and the median of the ratios of neighbouring bursts is the figure to go by.
+The metric is the CPU time of the node process, because rate and latency depend on other load on the machine. With
+`--against`, both checkouts run at once and get alternating bursts, so that background noise affects both. Use the
+median ratio of neighbouring bursts as the result.
 """
 
 from __future__ import annotations
@@ -36,14 +36,18 @@ from benchmarks.harness.workloads import (
 
 WORKLOADS: Final = {"w1": one_task, "w2": effectful_chain, "w2p": pure_chain, "w3": fan_out, "w4": waiting}
 IN_FLIGHT: Final = 48
-"""Fewer than a node lets wait whatever else there is (`clients_waiting_min`): a pause of the machine is no failure."""
+"""Below the number of waiting clients that a node always admits (`clients_waiting_min`), so a stall causes
+no errors.
+"""
 WARM_UP: Final = 1000
 
 
 @dataclass(slots=True)
 class Variant:
-    """What is compared: a checkout and options of `start`. `costs` has for each burst the microseconds of an execution,
-    of the asked node and of the others."""
+    """One side of a comparison: a checkout and its options for `start`.
+
+    For each burst, `costs` holds the microseconds per execution on the node that gets the load, then on the others.
+    """
 
     tree: Path
     options: Sequence[str] = ()
@@ -52,7 +56,7 @@ class Variant:
     async def burst(
         self, node: Node, workload: Workload, executions: int, in_flight: int = IN_FLIGHT
     ) -> None:
-        """Load, and its price."""
+        """Run one burst of load and record its CPU cost."""
         wait_s, status = (0.0, 202) if workload.name == "w4" else (WAIT_S, 200)
         request = post("/v1/executions", start_body(workload, wait_s=wait_s))
         load = Load(request, statuses=(status,), must_hold=workload.holds)
@@ -62,7 +66,7 @@ class Variant:
         self.costs.append([(b - a) / executions for a, b in zip(before, after, strict=True)])
 
     def ratio_to(self, other: Variant) -> str:
-        """Median of the pairs of bursts, where it is with 95 % certainty, and between what half of the pairs lie."""
+        """Format the median cost ratio of paired bursts, its 95 % confidence interval, and the interquartile range."""
         ratios = sorted(sum(a) / sum(b) for a, b in zip(self.costs, other.costs, strict=True))
         count = len(ratios)
         margin = count**0.5  # order statistics: half the count ± 0.98 times its root
@@ -79,7 +83,7 @@ class Variant:
 
 
 def cpu_us(pid: int) -> float:
-    """Time on a processor of all threads that live, to the nanosecond; `stat` counts in hundredths of a second."""
+    """Return the CPU time of all live threads from `schedstat`, because `stat` has a resolution of only 10 ms."""
     threads = Path(f"/proc/{pid}/task").iterdir()
     return sum(int((thread / "schedstat").read_text().split()[0]) for thread in threads) / 1000
 

@@ -1,4 +1,4 @@
-"""Steps that time their own requests, for `benchmarks.door`."""
+"""Steps that time their own requests, for `benchmarks.features.egress_proxy`."""
 
 from __future__ import annotations
 

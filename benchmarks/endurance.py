@@ -1,14 +1,16 @@
-"""An hour at 70 % of what it can do: memory, latency and disk must stay as they are.
+"""Runs a node at 70 % of its capacity for an hour, and checks that memory, latency, and disk use stay flat.
 
     python -m benchmarks.endurance                        one node, an hour
     python -m benchmarks.endurance --nodes 3 --minutes 10
 
-First the highest rate of W1 is measured, as w1.py does; then starts come at random moments at 0.7 of it, and wait for
-nobody. Ended executions and records of the audit log are kept by number, so few that their removal begins early: what
-is written and what is removed have to balance. The log grows until three snapshots are kept, which takes most of an
-hour; it has a bound. A line for each minute, and in the end the last third of them against the one before it. `loop_us`
-tells how fast the machine was in that minute: processor time of a fixed loop. Exit status: 0 all is flat, 1 something
-grows or went wrong.
+The peak W1 rate is measured first, as in w1.py. Starts then arrive at random times at 70 % of that rate, without
+waiting for responses. Retention of finished executions and audit records is set low, so that deletion starts early and
+must keep up with writes. The Raft log grows until there are three snapshots, which takes most of an hour, so it is
+checked against a fixed limit.
+
+The output has one line per minute, and then compares the last third of the run with the middle third. `loop_us` is the
+CPU time of a fixed loop, which shows the machine's speed in that minute. The exit status is 0 if everything is flat,
+and 1 if something grew or failed.
 """
 
 from __future__ import annotations
@@ -36,23 +38,23 @@ from benchmarks.overload import Load, Phase
 SHARE: Final = 0.7
 CAPACITY_S: Final = 15.0
 RETAINED: Final = 300_000
-"""Ended executions, and records of the audit log: some minutes of them."""
+"""The number of finished executions and audit records to retain: a few minutes' worth."""
 GROWTH_MAX: Final = {"p50_ms": 1.25, "p99_ms": 1.5, "node_mib": 1.1, "runners_mib": 1.1, "stores_mib": 1.1}
-"""Of the last third to the second, in the median; latencies differ by that much from hour to hour."""
+"""The allowed ratio of medians, last third to middle third. Latencies vary this much between runs."""
 
 LOG_MIB_MAX: Final = 1280.0
-"""Of one node: 256 MiB to each of three snapshots and to the next one, and what is preallocated."""
+"""The limit per node: 256 MiB of log for each of three snapshots and the next one, plus preallocated space."""
 
 Minute = dict[str, float]
 
 
 def resident_mib(pids: list[int]) -> float:
-    """Of all of them together."""
+    """Return the total resident memory of the processes."""
     return round(sum(process_use(pid).rss_bytes for pid in pids) / 2**20, 1)
 
 
 def disk_mib(directory: Path) -> tuple[float, float]:
-    """What the stores take, and the logs with their snapshots; some files vanish meanwhile."""
+    """Return the disk use of (stores, Raft logs with snapshots). Files can disappear during the scan."""
     blocks = [0, 0]
     for path in directory.rglob("*"):
         try:
@@ -75,7 +77,7 @@ async def highest_rate(node: Node) -> float:
 
 
 async def time_loops(took_us: list[float]) -> None:
-    """Each half second, for as long as it is let."""
+    """Time a fixed loop every half second until cancelled."""
     while True:
         await asyncio.sleep(0.5)
         began = thread_time()
@@ -85,7 +87,7 @@ async def time_loops(took_us: list[float]) -> None:
 
 
 async def measure(nodes: int, minutes: int, seed: int) -> tuple[dict[str, Any], list[Minute]]:
-    """What was measured before, and a row for each minute."""
+    """Return a summary of the run and one row per minute."""
     rng, rows = random.Random(seed), list[Minute]()
     limits = [f"--limit={name}={RETAINED}" for name in ("history_keep_max", "audit_keep_max")]
     with tempfile.TemporaryDirectory(prefix="thaiyyal-endurance-") as directory:

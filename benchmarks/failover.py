@@ -1,14 +1,15 @@
-"""How long a cluster stands still when a node is lost: three voters and two workers on loopback, real processes.
+"""Measures how long a cluster stalls after losing a node, with three voters and two workers on loopback.
 
     python -m benchmarks.failover --rounds 10
 
-killed     kill -9 of the leader, until the first task starts of an execution that was asked for after the kill
-paused     the same with SIGSTOP
-worker     kill -9 of a worker that runs tasks, until each of them has started elsewhere
+- killed: from kill -9 of the leader until the first task starts of an execution requested after the kill
+- paused: the same, with SIGSTOP
+- worker: from kill -9 of a busy worker until each of its tasks has started elsewhere
 
-Executions are asked for every 20 ms at the nodes that stay, round robin, so the figures are what clients see: election,
-take-over and dispatch. `slowest answer` is the longest that a client waited in each round; `writes in doubt` are steps
-that ran on the lost node and may not be repeated (each round asks for 350). Wall clocks of one machine.
+The nodes are real processes. An execution is requested every 20 ms from the surviving nodes, round robin, so the
+figures are what clients see: election, takeover, and dispatch. `slowest answer` is the longest client wait in each
+round. `writes in doubt` counts steps that ran on the lost node and must not be repeated, out of 350 per round. All
+times come from one machine's wall clock.
 """
 
 from __future__ import annotations
@@ -38,9 +39,9 @@ ONE_TASK = {"language": 2, "nodes": [{"id": "t", "type": "starts_at", "data": {}
 
 @dataclass(slots=True)
 class Watch:
-    """Executions asked for, one after the other, whatever becomes of the ones before."""
+    """Requests executions at a fixed interval, without waiting for earlier ones, and records the outcomes."""
 
-    starts: list[tuple[float, float]] = field(default_factory=list)  # asked, the task's start; wall clock
+    starts: list[tuple[float, float]] = field(default_factory=list)  # wall clock (requested, task started)
     answers: list[float] = field(default_factory=list)  # seconds
     errors: list[str] = field(default_factory=list)
 
@@ -71,12 +72,12 @@ class Watch:
         self.starts.append((began, float(view["final_output"])))
 
     def first_start_after(self, moment: float) -> float:
-        """Seconds until the first task of an execution that was asked for after `moment` started."""
+        """Return the seconds from `moment` to the first task start among executions requested after it."""
         return min(started for asked, started in self.starts if asked >= moment) - moment
 
 
 class LeaderLoss(NamedTuple):
-    """A leader, and what clients saw of that."""
+    """The loss of a leader, as clients saw it."""
 
     at: float
     first_start_s: float
@@ -85,7 +86,7 @@ class LeaderLoss(NamedTuple):
 
 
 def lose_leader(cluster: Cluster, *, pause: bool) -> LeaderLoss:
-    """One round; the cluster is whole again afterwards."""
+    """Kill or pause the leader once, then restore the cluster."""
     leader = cluster.leader()
     others = [node.address for node in cluster.alive() if node is not leader]
     watch = Watch()
@@ -115,7 +116,7 @@ def lose_leader(cluster: Cluster, *, pause: bool) -> LeaderLoss:
 
 
 def lose_worker(cluster: Cluster, worker: NodeProcess, file: Path) -> tuple[float, float]:
-    """Seconds until the first and the last of its tasks have started elsewhere."""
+    """Kill a worker, and return the seconds until the first and the last of its tasks restart elsewhere."""
     step = {"id": "t", "type": "notes_its_start", "data": {"file": str(file), "seconds": 120}}
     file.write_text("")
 

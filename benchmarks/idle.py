@@ -1,10 +1,10 @@
-"""What a cluster takes that has nothing to do.
+"""Measures the resource use of an idle cluster.
 
     python -m benchmarks.idle                        three voters and a worker, 30 s
     python -m benchmarks.idle --tree ../before       the code of another checkout
 
-For each node: processor time in percent of a core; how often its event loop's thread woke up, which other work on the
-machine does not change; memory, of its runner too.
+For each node, it reports CPU time as a percentage of a core, wake-ups of the event loop thread, and the memory of the
+node and its runner. The wake-up count does not depend on other load on the machine.
 """
 
 from __future__ import annotations
@@ -21,23 +21,23 @@ from benchmarks.harness.node_under_test import running_nodes
 from benchmarks.harness.report import children_of, machine, print_table, process_use
 
 SETTLE_S: Final = 30.0
-"""After the last node has joined: certificates, votes and copies are done, and each has met the others."""
+"""The wait after the last join, so that certificates, voter changes, replication, and peer discovery are done."""
 
 
 def cpu_s(pid: int) -> float:
-    """Of all threads that are there; finer than the ticks of `process_use`."""
+    """Return the CPU time of all live threads, more precisely than the clock ticks of `process_use`."""
     tasks = Path(f"/proc/{pid}/task").iterdir()
     return sum(int((task / "schedstat").read_text().split()[0]) for task in tasks) / 1e9
 
 
 def wake_ups(pid: int) -> int:
-    """How often the process's first thread, which has the event loop, has waited for something."""
+    """Return the number of voluntary context switches of the main thread, which runs the event loop."""
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()
     return next(int(line.split()[1]) for line in lines if line.startswith("voluntary_ctxt_switches"))
 
 
 async def measure(nodes: int, workers: int, seconds: float, tree: Path | None) -> dict[str, Any]:
-    """By node."""
+    """Return the figures for each node."""
     async with running_nodes(nodes=nodes, workers=workers, data_parent=None, slots="1", tree=tree) as node:
         await asyncio.sleep(SETTLE_S)
         names = ["leader", *["follower"] * (nodes - 1), *["worker"] * workers]
@@ -59,7 +59,6 @@ async def measure(nodes: int, workers: int, seconds: float, tree: Path | None) -
 
 
 def main() -> None:
-    """Run the command."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )

@@ -1,6 +1,6 @@
-"""What a node still holds when a load is over, against what it held before.
+"""Compares a node's memory before and after a load.
 
-python -m benchmarks.memory                      400,000 executions of W1, some three minutes
+python -m benchmarks.memory      400,000 executions of W1, about three minutes
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ REST_S: Final = 15.0
 
 
 async def measure(executions: int) -> dict[str, Any]:
-    """MiB of the node's process."""
+    """Return the resident MiB of the node process at each stage."""
     workload = one_task(2)
     request = post("/v1/executions", start_body(workload, wait_s=WAIT_S))
     async with running_nodes(nodes=1, data_parent=None) as node:

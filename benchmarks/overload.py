@@ -1,16 +1,15 @@
-"""Three times what the workers take: what happens to those who are let in, to memory, and afterwards.
+"""Offers three times the workers' capacity, and measures latency, memory, and recovery.
 
     python -m benchmarks.overload                    three nodes, 60 s of overload
     python -m benchmarks.overload --nodes 1 --overload-s 10
 
-Real nodes with two runner slots each and default settings; each execution is one task of 20 ms. Arrivals are random
-and wait for nobody (open loop). First the rate that the workers take is measured, then 0.7 of it for a while (normal),
-then 3 times it, then 0.7 again. A start waits for its result on its connection; a refused one is not repeated. What is
-reported:
+The nodes are real, with two runner slots each and default settings. Each execution is one 20 ms task, and arrivals are
+random (open loop). The benchmark measures capacity, then offers 0.7 times that (normal), 3 times, and 0.7 times again.
+Each start waits for its result on its connection, and rejected starts are not retried. It reports:
 
-- p99 from start to result of those that were let in, normal and in overload; the promise is twice the normal one;
-- RSS of the node; every acknowledged execution ended `completed`; seconds until nothing is refused any more and the
-  p99 of a second is normal again (first two such seconds).
+- the p99 start-to-result latency of admitted starts, which may at most double in overload
+- the node's RSS, and whether every acknowledged execution ended as `completed`
+- the recovery time, until rejections and p99 are back to normal for two consecutive seconds
 """
 
 from __future__ import annotations
@@ -44,16 +43,17 @@ _PAYLOAD: Final = {
 
 @dataclass(slots=True)
 class Phase:
-    """What came of the starts of one phase."""
+    """The outcomes of the starts in one phase."""
 
     name: str
-    latencies: list[tuple[float, float]] = field(default_factory=list)  # (sent at, seconds) of those let in
+    # (sent at, seconds) per admitted start
+    latencies: list[tuple[float, float]] = field(default_factory=list)
     refused: int = 0
     refused_at: list[float] = field(default_factory=list)
     wrong: int = 0
 
     def p99_ms(self) -> float:
-        """Of those let in."""
+        """Return the p99 latency of admitted starts."""
         return _p99([took for _, took in self.latencies]) * 1e3
 
 
@@ -67,7 +67,7 @@ def _p99(values: Sequence[float]) -> float:
 
 
 class Load:
-    """Open-loop starts over as many connections as are needed; `request` is one of them."""
+    """An open-loop load that sends `request` repeatedly, opening connections as needed."""
 
     def __init__(self, node: Node, request: bytes) -> None:
         self._node = node
@@ -76,10 +76,10 @@ class Load:
         self.connections = 0
         self._request = with_credentials(node.host, node.port, request)
         self.not_sent = 0
-        self.wrong = b""  # the first answer that is none of those expected
+        self.wrong = b""  # the first unexpected response
 
     async def run(self, phase: Phase, rate: float, seconds: float, rng: random.Random) -> Phase:
-        """Starts at `rate` for `seconds`, then until all of them are answered."""
+        """Send starts at `rate` for `seconds`, then wait for all responses."""
         begun = perf_counter()
         at = begun
         while at - begun < seconds:
@@ -93,7 +93,7 @@ class Load:
         return phase
 
     async def closed(self, phase: Phase, clients: int, seconds: float) -> float:
-        """Completed per second with so many always under way."""
+        """Return the completions per second in a closed loop with `clients` requests in flight."""
         begun = perf_counter()
         while perf_counter() - begun < seconds:
             while len(self._phase_of) < clients:
@@ -105,7 +105,7 @@ class Load:
         return done / seconds
 
     async def _send(self, phase: Phase) -> None:
-        while self._idle and self._idle[-1].lost.done():  # the node closes what was idle for long
+        while self._idle and self._idle[-1].lost.done():  # the node closes long-idle connections
             self._idle.pop()
             self.connections -= 1
         if not self._idle:
@@ -136,7 +136,6 @@ class Load:
             self.wrong = self.wrong or body
 
     def close(self) -> None:
-        """All connections."""
         for connection in self._idle:
             connection.close()
 
@@ -147,7 +146,9 @@ def _rss_mb(pid: int) -> float:
 
 
 def recovery_s(after: Phase, began: float, normal_p99_ms: float) -> float:
-    """Seconds from the end of the overload to the first two in a row with a normal p99 and below 5 % refused."""
+    """Return the time from the end of overload to two consecutive seconds with normal p99 and at most 5 %
+    rejections.
+    """
     took: dict[int, list[float]] = {}
     refused: dict[int, int] = {}
     for sent, seconds in after.latencies:
@@ -218,7 +219,7 @@ async def measure(arguments: argparse.Namespace) -> dict[str, Any]:
 
 
 def main() -> int:
-    """0 when the promises hold."""
+    """Return 0 if all targets are met."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )

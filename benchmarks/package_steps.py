@@ -1,4 +1,4 @@
-"""The steps of packages.py under `--load`."""
+"""The `--load` versions of the steps that `benchmarks/features/packages.py` measures."""
 
 from __future__ import annotations
 

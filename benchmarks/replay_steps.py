@@ -1,4 +1,4 @@
-"""The Python step of the order in `replay.py`."""
+"""The Python step of the order workflow in `benchmarks/features/replay.py`."""
 
 from __future__ import annotations
 

@@ -1,11 +1,11 @@
-"""How soon the next task runs: from the end of one step to the beginning of the next, on whatever node.
+"""Measures the latency from the end of one step to the start of the next, on any node.
 
     python -m benchmarks.routing                     500 tasks a second on three nodes, 20 s
     python -m benchmarks.routing --rate 1000 --ask follower
 
-Executions of a chain of five steps with an effect arrive at random, and wait for nobody (open loop); each step compares
-the clock with what the one before has noted. So a figure holds the way of a result to the leader, its commit on a
-majority of disks, the choice of a worker, and the way to its runner: more than "from ready to running".
+Executions of a chain of five effectful steps arrive at random times (open loop). Each step compares the clock with the
+end time of the previous step. The latency therefore covers more than "ready to running": sending the result to the
+leader, committing it on a majority, choosing a worker, and sending the task to its runner.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _WORKFLOW: Final = {
 
 
 class Load:
-    """Executions at a rate, and what their steps have noted."""
+    """Starts executions at a given rate and collects the latencies that their steps report."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -48,7 +48,7 @@ class Load:
         self.took: list[float] = []
 
     async def run(self, executions_per_s: float, seconds: float, rng: random.Random) -> None:
-        """Raises NodeFailed for an answer that is no result."""
+        """Run the load. Raises `NodeFailed` if a response has no result."""
         begun = at = perf_counter()
         while at - begun < seconds:
             at += rng.expovariate(executions_per_s)
@@ -76,13 +76,12 @@ class Load:
         self.took += result["took"]
 
     def close(self) -> None:
-        """All connections."""
         for connection in self._idle:
             connection.close()
 
 
 async def measure(arguments: argparse.Namespace) -> dict[str, Any]:
-    """On a fresh cluster, after a second that does not count."""
+    """Measure on a fresh cluster, after a short warm-up."""
     rng = random.Random(arguments.seed)
     async with running_nodes(nodes=arguments.nodes, data_parent=None, slots="1", ask=arguments.ask) as node:
         load = Load(node)
@@ -103,7 +102,7 @@ async def measure(arguments: argparse.Namespace) -> dict[str, Any]:
 
 
 def main() -> int:
-    """0 when the target is met."""
+    """Return 0 if the target is met."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )

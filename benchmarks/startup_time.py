@@ -1,10 +1,10 @@
-"""How long the single file takes to start: the first time, and later against the wheel.
+"""Measures the startup time of the single-file executable: the first start, and later ones against the wheel.
 
-    python -m benchmarks.starting              builds both into build/single-file first
-    python -m benchmarks.starting --rounds 20
+    python -m benchmarks.startup_time              builds both into build/single-file first
+    python -m benchmarks.startup_time --rounds 20
 
-The wheel is installed, with byte code, into an environment of this Python. The two take turns; the difference is the
-median of those of the rounds. Exit status 1 when a target is missed.
+The wheel is installed with bytecode into a virtual environment of this Python. The two take turns, and the median
+difference is reported. The exit status is 1 if a target is missed.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ FOLDER: Final = ROOT / "build" / "single-file"
 
 
 def installed_wheel(folder: Path) -> Path:
-    """The command of the wheel that was built with the file."""
+    """Install the wheel that was built with the executable, and return the path of its command."""
     wheel = FOLDER / f"thaiyyal_node-{version('thaiyyal-node')}-py3-none-any.whl"
     uv = (sys.executable, "-m", "uv", "--quiet")
     subprocess.run([*uv, "venv", "--python", sys.executable, folder], check=True)
@@ -40,7 +40,7 @@ def installed_wheel(folder: Path) -> Path:
 
 
 def until_ready_s(program: Path) -> float:
-    """Of a new node."""
+    """Return the seconds until a new node is ready."""
     with tempfile.TemporaryDirectory() as folder:
         node = NodeProcess(Path(folder) / "data", "--slots", "1")
         node.program, node.cwd = (program,), Path(folder)
@@ -53,7 +53,7 @@ def until_ready_s(program: Path) -> float:
 
 
 def command_s(program: Path) -> float:
-    """Of one that does next to nothing."""
+    """Return the seconds that a trivial command takes."""
     began = perf_counter()
     subprocess.run([program, "--version"], check=True, capture_output=True)
     return perf_counter() - began

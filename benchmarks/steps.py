@@ -1,4 +1,4 @@
-"""The step of the user's own that W1 to W3 run; loaded into nodes with `--load benchmarks.steps`."""
+"""Custom steps for W1 to W3 and other benchmarks. Nodes load them with `--load benchmarks.steps`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Loaded into a node with `--load`, this takes its metrics away: what observing.py compares with."""
+"""Disables a node's metrics when loaded with `--load`. This is the baseline for `benchmarks/features/telemetry.py`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""W1 one-task executions: executions and tasks per second. See workloads.py for the workflow."""
+"""W1: throughput of one-task executions. The workflow is in `harness/workloads.py`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""W2 chain of 10 effectful tasks: executions and tasks per second. See workloads.py for the workflow."""
+"""W2: throughput of a chain of 10 effectful tasks. The workflow is in `harness/workloads.py`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""W2p chain of 10 pure steps: executions and tasks per second. See workloads.py for the workflow."""
+"""W2p: throughput of a chain of 10 pure steps. The workflow is in `harness/workloads.py`."""
 
 from __future__ import annotations
 

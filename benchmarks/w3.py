@@ -1,4 +1,4 @@
-"""W3 fan-out to 100 tasks and join: executions and tasks per second. See workloads.py for the workflow."""
+"""W3: throughput of a fan-out to 100 tasks and a join. The workflow is in `harness/workloads.py`."""
 
 from __future__ import annotations
 

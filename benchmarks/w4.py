@@ -1,4 +1,4 @@
-"""W4: 10,000 executions that wait: starts per second, start latency, and the memory of a node that has them all."""
+"""W4: start rate, start latency, and node memory for 10,000 waiting executions."""
 
 from __future__ import annotations
 

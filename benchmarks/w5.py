@@ -1,4 +1,4 @@
-"""W5: from start to result on an idle node, one execution after the other."""
+"""W5: start-to-result latency of sequential executions on an idle node."""
 
 from __future__ import annotations
 

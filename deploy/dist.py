@@ -1,16 +1,16 @@
-"""Builds what a release consists of (`make dist`):
+"""Builds the release artifacts (`make dist`):
 
-    thaiyyal-node-x86_64                          the single file, with its own Python (executable.py)
-    thaiyyal-node-x86_64.cdx.json                 what it is made of (CycloneDX)
-    thaiyyal_node-VERSION-py3-none-any.whl        for pip, pipx and uv
-    thaiyyal_node-VERSION.tar.gz                  the same as source
-    thaiyyal-node-VERSION-linux-x86_64.pyz        a zip application, for the machine's Python
-    thaiyyal-node-VERSION.cdx.json                what these three are made of
+    thaiyyal-node-x86_64                      single-file executable with Python (executable.py)
+    thaiyyal-node-x86_64.cdx.json             its bill of materials (CycloneDX SBOM)
+    thaiyyal_node-VERSION-py3-none-any.whl    wheel for pip, pipx, and uv
+    thaiyyal_node-VERSION.tar.gz              source archive
+    thaiyyal-node-VERSION-linux-x86_64.pyz    zip application for the system's Python
+    thaiyyal-node-VERSION.cdx.json            SBOM of the previous three
     SHA256SUMS
 
-The same commit gives the same bytes. The dependencies are those of requirements-release.lock, checked by their hashes.
-For the zip application they are fetched for every Python version: compiled modules carry the version in their names, so
-all of them fit into one folder, and each Python loads its own.
+The build is reproducible. Dependencies come from requirements-release.lock and are verified by hash. The zip
+application includes them for every supported Python version. Compiled modules have the version in their file names, so
+they can share one folder and each Python loads its own.
 """
 
 from __future__ import annotations
@@ -37,12 +37,12 @@ SBOM_TOOL: Final = ROOT / "build" / "sbom"
 PYTHONS: Final = ("3.11", "3.12", "3.13")
 MACHINES: Final = ("x86_64", "aarch64")
 GLIBC: Final = (
-    "manylinux_2_28"  # Debian 10, Ubuntu 20.04, RHEL 8 and newer; the oldest that every dependency has
+    "manylinux_2_28"  # Debian 10, Ubuntu 20.04, RHEL 8; the oldest tag that all dependencies support
 )
 
 
 def main() -> None:
-    """Exit status 1 when a step fails; it has said why."""
+    """Build the artifacts. If a step fails, print the reason and exit with status 1."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").split(":\n")[0])
     parser.add_argument("--to", type=Path, default=ROOT / "dist", help="folder (default: dist)")
     parser.add_argument("--machine", choices=MACHINES, default=platform.machine(), help="that is to run it")
@@ -74,14 +74,14 @@ def main() -> None:
 
 
 def packages(to: Path) -> list[Path]:
-    """The wheel and the source archive."""
+    """Build the wheel and the source archive."""
     with tempfile.TemporaryDirectory(dir=to) as folder:
         _run("hatchling", "build", "-d", folder)
         return [Path(shutil.move(path, to / path.name)) for path in sorted(Path(folder).iterdir())]
 
 
 def single_file(wheel: Path, file: Path, *, machine: str, quick: bool) -> executable.Content:
-    """With its own Python. Returns what it is made of, for its bill."""
+    """Build the single-file executable, and return its contents for the SBOM."""
 
     def install(site: Path) -> None:
         _install(wheel, site, machine=machine, pythons=[executable.PYTHON])
@@ -90,7 +90,7 @@ def single_file(wheel: Path, file: Path, *, machine: str, quick: bool) -> execut
 
 
 def zip_application(wheel: Path, to: Path, *, machine: str, pythons: Sequence[str]) -> Path:
-    """What shiv makes of the wheel and its dependencies. The first start unpacks it to ~/.shiv."""
+    """Bundle the wheel and its dependencies with shiv. The first start unpacks them to ~/.shiv."""
     file = to / f"thaiyyal-node-{wheel.name.split('-')[1]}-linux-{machine}.pyz"
     with tempfile.TemporaryDirectory(dir=to) as folder:
         site = Path(folder) / "site-packages"
@@ -100,23 +100,24 @@ def zip_application(wheel: Path, to: Path, *, machine: str, pythons: Sequence[st
         _run(
             *("shiv", "--site-packages", site, "--entry-point", "cli.main:main", "--output-file", file),
             *("--python", "/usr/bin/env python3", "--preamble", preamble, "--reproducible", "--compressed"),
-            "--extend-pythonpath",  # for the runners, which are processes of their own
+            "--extend-pythonpath",  # for the runners, which are separate processes
         )
     return file
 
 
 def bill_of_materials(wheel: Path, to: Path) -> Path:
-    """cyclonedx-bom looks at an environment with nothing but the locked packages; those of the console are added."""
+    """Build the SBOM with cyclonedx-bom from an environment of only the locked packages, and add the console's."""
     version = wheel.name.split("-")[1]
     file = to / f"thaiyyal-node-{version}.cdx.json"
     tool = _environment(SBOM_TOOL, ROOT / "deploy" / "sbom.lock")
     with tempfile.TemporaryDirectory(dir=to) as folder:
+        # the oldest Python needs the most packages
         oldest = (
             "--python-version",
             PYTHONS[0],
             "--python-platform",
             f"{MACHINES[0]}-{GLIBC}",
-        )  # it needs most
+        )
         release = _environment(Path(folder), ROOT / "requirements-release.lock", *oldest)
         _run(
             *("cyclonedx_py", "environment", "-E", release, "--pyproject", ROOT / "pyproject.toml"),
@@ -137,7 +138,7 @@ def bill_of_materials(wheel: Path, to: Path) -> Path:
     node = document["metadata"]["component"]
     node["purl"] = f"pkg:pypi/thaiyyal-node@{version}"
     node["hashes"] = [{"alg": "SHA-256", "content": hashlib.sha256(wheel.read_bytes()).hexdigest()}]
-    del document["metadata"]["timestamp"]  # it would be that of SOURCE_DATE_EPOCH
+    del document["metadata"]["timestamp"]  # it would only be SOURCE_DATE_EPOCH
     [needs] = [each for each in document["dependencies"] if each["ref"] == node["bom-ref"]]
     needs["dependsOn"].append(console["components"][0]["bom-ref"])
     document["components"] += console["components"]
@@ -147,7 +148,7 @@ def bill_of_materials(wheel: Path, to: Path) -> Path:
 
 
 def bill_of_single_file(file: Path, of_release: Path, content: executable.Content) -> Path:
-    """That of the release, with Python and its libraries, and without what only older Pythons need."""
+    """Derive the executable's SBOM from the release's: add Python and its libraries, and drop unused backports."""
     document = json.loads(of_release.read_bytes())
     absent = {
         each["bom-ref"]
@@ -171,7 +172,7 @@ def bill_of_single_file(file: Path, of_release: Path, content: executable.Conten
 
 
 def _install(wheel: Path, site: Path, *, machine: str, pythons: Sequence[str]) -> None:
-    """The wheel and what is locked, into one folder for all these Pythons."""
+    """Install the wheel and the locked dependencies for all `pythons` into one folder."""
     for python in pythons:
         with tempfile.TemporaryDirectory(dir=wheel.parent) as one:
             _run(
@@ -179,16 +180,16 @@ def _install(wheel: Path, site: Path, *, machine: str, pythons: Sequence[str]) -
                 *("--require-hashes", "-r", ROOT / "requirements-release.lock", "--target", one),
                 *("--python-version", python, "--python-platform", f"{machine}-{GLIBC}"),
             )
-            os.chmod(one, 0o755)  # noqa: S103 - it becomes that of `site`
+            os.chmod(one, 0o755)  # noqa: S103 - `site` inherits this mode
             shutil.copytree(
                 one, site, dirs_exist_ok=True, ignore=shutil.ignore_patterns(".lock", "*.pyx", "*.pxd")
             )
     with ZipFile(wheel) as archive:
-        archive.extractall(site)  # a wheel without compiled modules is laid out as it is installed
+        archive.extractall(site)  # a pure Python wheel already has the installed layout
 
 
 def _environment(folder: Path, lock: Path, *options: str) -> Path:
-    """The Python of one that has what is locked, and nothing else."""
+    """Create a virtual environment with exactly the locked packages, and return its Python."""
     python = folder.absolute() / "bin" / "python"
     if not python.exists():
         _run("uv", "venv", "--quiet", "--allow-existing", "--python", sys.executable, folder.absolute())

@@ -1,11 +1,13 @@
-"""Builds the single file, `thaiyyal-node-MACHINE`: launcher.sh, and behind it a .tar.gz of this tree (ADR 0041).
+"""Builds the single-file executable `thaiyyal-node-MACHINE` (ADR 0041).
 
-    bin/, lib/, include/, share/, ssl/    conda-forge's Python, from the archives of python-MACHINE.lock
+The file is launcher.sh followed by a .tar.gz of this tree:
+
+    bin/, lib/, include/, share/, ssl/    conda-forge's Python, from python-MACHINE.lock
     lib/python3.13/site-packages/         pip, the packages of requirements-release.lock, and the wheel
-    lib/thaiyyal-node/                    start.sh; about.json: what it is made of; constraints.txt: for pip
+    lib/thaiyyal-node/                    start.sh, about.json (components), constraints.txt (for pip)
     licenses/
 
-dist.py calls it. As a program it makes the lines of a lock from what micromamba has solved, on standard input.
+dist.py calls this module. Run as a program, it converts micromamba's solution on standard input to lock file lines.
 """
 
 from __future__ import annotations
@@ -35,9 +37,9 @@ PYTHON: Final = "3.13"
 SITE: Final = f"lib/python{PYTHON}/site-packages"
 OWN: Final = "lib/thaiyyal-node"
 CHANGED_AT: Final = 1577836800
-"""Of every file in an archive, 2020-01-01: a time of its own would change the bytes."""
+"""The modification time of every archived file (2020-01-01). It is fixed to keep builds reproducible."""
 LEFT_OUT: Final = re.compile(r"_openmp_mutex|ld_impl_.*|libgcc-ng|libgomp|libpython|python_abi|tzdata|zstd")
-"""Packages that conda brings for linking and embedding; time zones come with the wheels."""
+"""Conda packages to omit. They serve only linking and embedding, and the wheels provide the time zones."""
 
 _LOADERS: Final = {"x86_64": "/lib64/ld-linux-x86-64.so.2", "aarch64": "/lib/ld-linux-aarch64.so.1"}
 _UNUSED: Final = re.compile(
@@ -45,7 +47,7 @@ _UNUSED: Final = re.compile(
     r"|lib/(python3\.1|libpython3.*|libitm.*|libquadmath.*)|.*\.(a|pyc|orig)"
 )
 _NOWHERE: Final = "/nonexistent"
-"""For the folder that conda's programs were built in: OpenSSL would take its settings from whoever makes that one."""
+"""The replacement for conda's build prefix. Otherwise anyone who creates that folder could configure OpenSSL."""
 _RELOCATED: Final = f"""
 import sys as _sys
 for _name, _value in build_time_vars.items():
@@ -63,22 +65,24 @@ sys.pycache_prefix = None  # until here it has kept this process from importing 
 for name in sys.stdin.read().splitlines():
     py_compile.compile(name, doraise=True, invalidation_mode=py_compile.PycInvalidationMode.UNCHECKED_HASH)
 """
-_COMPILERS: Final = 2  # not by the cores: what a process has compiled before shows in the bytes
+_COMPILERS: Final = 2  # fixed, because the bytecode depends on what a process compiled earlier
 
 
 class BuildFailed(Exception):
-    """The text says why."""
+    """The build failed for the reason in the message."""
 
 
 class Content(NamedTuple):
-    """What a file is made of."""
+    """The packages in an executable."""
 
     of_conda: list[dict[str, Any]]  # components of CycloneDX
     of_pypi: set[str]  # names, as their metadata spell them
 
 
 def build(file: Path, *, machine: str, install: Callable[[Path], None], quick: bool) -> Content:
-    """`install` puts the wheels into a folder. `quick`: no byte code, and little compression."""
+    """Build the executable. `install` puts the wheels into a folder, and `quick` skips bytecode and most
+    compression.
+    """
     with tempfile.TemporaryDirectory(dir=file.parent) as folder:
         work = Path(folder).absolute()
         tree = work / "tree"
@@ -90,18 +94,18 @@ def build(file: Path, *, machine: str, install: Callable[[Path], None], quick: b
         size = sum(-(-path.lstat().st_size // 4096) * 4096 for path in _paths(tree))
         whole = work / file.name
         assemble(whole, pack(tree, 1 if quick else 6), machine=machine, unpacked_mb=round(size / 1e6))
-        whole.replace(file)  # never written in place: a shell may be reading the one before
+        whole.replace(file)  # not written in place, because a shell may be reading the old file
         return Content(components, {each.name for each in distributions(path=[str(tree / SITE)])})
 
 
 def assemble(file: Path, payload: bytes, *, machine: str, unpacked_mb: int) -> None:
-    """Write the launcher, with what it has to know of the payload, and the payload."""
+    """Write the launcher, filled in with the payload's metadata, followed by the payload."""
     sha256 = hashlib.sha256(payload).hexdigest()
     known = {"MACHINE": machine, "LOADER": _LOADERS[machine], "PYTHON": PYTHON, "UNPACKED_MB": unpacked_mb}
     known |= {"SHA256": sha256, "NAME": sha256[:32]}
     template = (DEPLOY / "launcher.sh").read_bytes()
     script, size = b"", -1
-    while len(script) != size:  # it names its own length
+    while len(script) != size:  # the script contains its own length
         size = len(script)
         known |= {"SCRIPT_BYTES": size, "FILE_BYTES": size + len(payload)}
         script = template
@@ -112,7 +116,7 @@ def assemble(file: Path, payload: bytes, *, machine: str, unpacked_mb: int) -> N
 
 
 def pack(tree: Path, level: int) -> bytes:
-    """As .tar.gz, with nothing of who built it, when, or under which umask. gzip is what every machine has."""
+    """Return the tree as a .tar.gz that does not depend on user, time, or umask. Every machine has gzip."""
     with tempfile.TemporaryFile() as packed:
         with (
             gzip.GzipFile("", "wb", level, packed, mtime=0) as zipped,
@@ -136,18 +140,18 @@ def pack(tree: Path, level: int) -> bytes:
 
 
 def locked(machine: str) -> dict[str, str]:
-    """URL -> SHA-256."""
+    """Return the SHA-256 of each URL in the machine's lock file."""
     lines = (DEPLOY / f"python-{machine}.lock").read_text().splitlines()
     return dict(line.split("#") for line in lines if not line.startswith("#"))
 
 
 def fetch(url: str, sha256: str) -> Path:
-    """The archive, kept in build/conda. Raises BuildFailed."""
+    """Download and verify an archive, using the cache in build/conda. Raises `BuildFailed`."""
     file = ARCHIVES / sha256[:16] / url.rpartition("/")[2]
     if file.exists() and hashlib.sha256(file.read_bytes()).hexdigest() == sha256:
         return file
     try:
-        with urlopen(url, timeout=60) as answer:  # noqa: S310 - of the lock
+        with urlopen(url, timeout=60) as answer:  # noqa: S310 - from the lock file
             content = answer.read()
     except OSError as error:
         raise BuildFailed(f"cannot fetch {url}: {error}") from None
@@ -181,7 +185,7 @@ def _python(tree: Path, machine: str) -> list[dict[str, Any]]:
                 "externalReferences": [{"type": "distribution", "url": url}],
             }
         )
-    for link in [path for path in _paths(tree) if not path.exists()]:  # to what was left out
+    for link in [path for path in _paths(tree) if not path.exists()]:  # symlinks to omitted files
         link.unlink()
     for name in ("python", "python3"):
         (tree / "bin" / name).symlink_to(f"python{PYTHON}")
@@ -213,7 +217,7 @@ def _in_text(content: bytes, placeholder: bytes) -> bytes:
 
 
 def _in_binary(content: bytes, placeholder: bytes) -> bytes:
-    """Strings of C keep their lengths."""
+    """Replace the prefix in C strings, padding them to their original length."""
     string = re.escape(placeholder) + rb"[^\0]*"
     return re.sub(string, lambda found: _in_text(found[0], placeholder).ljust(len(found[0]), b"\0"), content)
 
@@ -221,16 +225,16 @@ def _in_binary(content: bytes, placeholder: bytes) -> bytes:
 def _customize_installation(tree: Path, components: list[dict[str, Any]]) -> None:
     site, own = tree / SITE, tree / OWN
     shutil.rmtree(site / "bin", ignore_errors=True)  # scripts that name the builder's Python
-    for name in ("RECORD", "REQUESTED", "direct_url.json"):  # without RECORD pip neither removes nor replaces
+    for name in ("RECORD", "REQUESTED", "direct_url.json"):  # pip needs RECORD to remove a package
         for file in site.glob(f"*.dist-info/{name}"):
             file.unlink()
-    for file in site.glob("*.dist-info/INSTALLER"):  # whom pip names when it refuses
+    for file in site.glob("*.dist-info/INSTALLER"):  # pip shows this name when it refuses
         file.write_text("the single file of Thaiyyal Node\n")
     shutil.copy(site / "cli" / "single_file" / "startup.py", site.parent / "_thaiyyal_startup.py")
     for file in (site / "thaiyyal-node.pth", site.parent / "sitecustomize.py"):
         file.write_text("import _thaiyyal_startup; _thaiyyal_startup.run()\n")
     (site.parent / "EXTERNALLY-MANAGED").write_text(_MANAGED)
-    (tree / "pyvenv.cfg").write_text("include-system-site-packages = false\n")  # so no ~/.local/lib either
+    (tree / "pyvenv.cfg").write_text("include-system-site-packages = false\n")  # also excludes ~/.local/lib
     own.mkdir()
     shutil.copy(DEPLOY / "start.sh", own)
     (own / "in-use").write_text("Each process that runs from here has a shared lock on this file.\n")
@@ -263,9 +267,9 @@ def _licence(component: dict[str, Any]) -> str:
 
 
 def _compile(tree: Path, machine: str) -> None:
-    """Byte code that is never compared with its source, so that nothing depends on the times of files."""
+    """Compile unchecked hash-based bytecode, so that nothing depends on file times."""
     compiler = tree
-    if machine != os.uname().machine:  # byte code is the same for all
+    if machine != os.uname().machine:  # bytecode is the same on all architectures
         compiler = tree.with_name("compiler")
         _python(compiler, os.uname().machine)
     python = compiler / "bin" / f"python{PYTHON}"

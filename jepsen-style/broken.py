@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""A node that breaks a promise on purpose: the proof that a run would see it. Never for anything else.
+"""Runs a node with a deliberate bug, to prove that the checkers detect it. Never use it for anything else.
 
     python jepsen-style/run.py --broken early-timer --faults none --time 20
 
-Each of `BREAKS` changes one thing of the code in this process, then the node starts as ever. ../tests/faults has the
-workload that must convict each of them.
+Each entry of `BREAKS` patches one piece of code in this process, and the node then starts normally. ../tests/faults
+names the workload that must detect each bug.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 
 def early_timer() -> None:
-    """Waits are over a second too soon."""
+    """Make timers fire one second early."""
     from node.coordinator.run.transition import Transition
 
     original = Transition.wait
@@ -39,21 +39,21 @@ def early_timer() -> None:
 
 
 def double_dispatch() -> None:
-    """After a change of leader nobody admits that he runs anything: it is handed out again."""
+    """Make workers report no running tasks after a leader change, so that the tasks are dispatched again."""
     from node.worker.pool import WorkerPool
 
     WorkerPool.running = lambda self: []  # type: ignore[method-assign]
 
 
 def repeated_writes() -> None:
-    """Which changes were carried out is forgotten: a request that comes twice takes effect twice."""
+    """Disable deduplication of key-value writes, so that a repeated request takes effect twice."""
     from node.features.kv.state import KvOperationLog
 
     KvOperationLog.revision_of = lambda self, operation: None  # type: ignore[method-assign]
 
 
 def stale_reads() -> None:
-    """Any node answers from its own copy, whoever leads."""
+    """Make every node serve key-value reads from its own replica, even if it is not the leader."""
     from node.cluster.rpc.forwarding import ClusterEngine
     from node.features.kv.queries import GetKv
 
@@ -66,14 +66,14 @@ def stale_reads() -> None:
 
 
 def lost_tail() -> None:
-    """What was acknowledged last was never synced: each start finds a log without its end."""
+    """Truncate the log at every start, as if the last acknowledged entries had never been synced."""
     from node.coordinator.replica import Replica
     from raft.journal import FileJournal
 
     original = FileJournal.__init__
 
     async def never(self: Any) -> None:
-        """With stores that are ahead of its log a node does not start, and nothing would be left to convict."""
+        """Never flush. A node whose stores are ahead of its log refuses to start, which would hide the bug."""
         await asyncio.Event().wait()
 
     def cut(self: Any, directory: Any, *arguments: Any, **options: Any) -> None:
@@ -91,7 +91,7 @@ def lost_tail() -> None:
 
 
 def lost_events() -> None:
-    """One event in a thousand is missing from what is read of histories."""
+    """Drop one event in a thousand when histories are read."""
     from node.coordinator.state.executions.journal import JournalExpander
 
     original = JournalExpander.feed
@@ -104,14 +104,14 @@ def lost_events() -> None:
 
 
 def no_slots() -> None:
-    """Limits by key see nobody who has a slot."""
+    """Make per-key concurrency limits see no occupied slots."""
     from node.coordinator.state.flow_control.slots import SlotIndex
 
     SlotIndex.held = lambda self, key: 0  # type: ignore[method-assign]
 
 
 def no_attempt_check() -> None:
-    """The report of an attempt that was given up counts for the one that runs now."""
+    """Accept the result of an abandoned attempt as that of the current attempt."""
     from node.coordinator.run.commands import Completed
     from node.coordinator.state.state import scope_at
 
@@ -127,7 +127,7 @@ def no_attempt_check() -> None:
 
 
 def applied_twice() -> None:
-    """One replica of them carries out committed entries twice."""
+    """Make one replica apply committed entries twice."""
     from node.coordinator.replica import Replica
 
     if not any("/node2/" in argument for argument in sys.argv):
@@ -142,8 +142,10 @@ def applied_twice() -> None:
 
 
 def early_acknowledgement() -> None:
-    """The log says that it is on the disk, and is written with the state, once a second. Not later than that: a node
-    whose state is ahead of its log refuses to start."""
+    """Acknowledge log writes without syncing, and sync only when the state is flushed, once a second.
+
+    The sync cannot be any later, because a node whose state is ahead of its log refuses to start.
+    """
     from node.coordinator.state.store.stores import Stores
     from raft.journal import FileJournal
 
@@ -160,7 +162,7 @@ def early_acknowledgement() -> None:
 
 
 def wall_clock_lease() -> None:
-    """Who leads has a lease of a second on its wall clock, which was set back: it answers reads and asks nobody."""
+    """Make the leader serve reads without a quorum, under a one-second lease on a wall clock that was set back."""
     from raft import leader_role
     from raft.driver import Raft
 
@@ -176,12 +178,12 @@ def wall_clock_lease() -> None:
         return index
 
     Raft.read_barrier = read_barrier  # type: ignore[method-assign]
-    # else it stops leading before anybody else can begin
+    # or it steps down before a new leader exists
     leader_role.has_quorum = lambda agreeing, voters: True
 
 
 def late_mark() -> None:
-    """A run starts, and over a second later the schedule knows that it has: two entries of the log instead of one."""
+    """Record a scheduled run in a second log entry, over a second after its start, instead of atomically."""
     from node.errors import ThaiyyalError
     from node.features.triggers import background
 
@@ -202,7 +204,7 @@ def late_mark() -> None:
 
 
 def long_lease() -> None:
-    """A worker that hears no leader goes on with its writes for a minute."""
+    """Let a worker that has lost contact with the leader continue its writes for a minute."""
     from node.worker.agent import WorkerAgent
 
     original = WorkerAgent.__init__
@@ -215,14 +217,14 @@ def long_lease() -> None:
 
 
 def anywhere() -> None:
-    """The region that a step asks for is passed over."""
+    """Ignore the region that a step requests."""
     from node.language.policies import policy
 
     policy.parse_placement = lambda policy: {}
 
 
 def no_floor() -> None:
-    """A replica answers the readers of its region as it is, whatever they were told a moment ago."""
+    """Let a replica serve region-local reads that are older than what the client has already seen."""
     from node.cluster.local_reads.router import LocalReadRouter
 
     LocalReadRouter._floor_for = lambda self, thing, is_cut_off: 0  # type: ignore[method-assign]
@@ -236,7 +238,7 @@ def new_child() -> None:
 
 
 def one_copy() -> None:
-    """A big value stays with the voter that took it, and the others fetch it only when somebody asks."""
+    """Store a large value only on the voter that received it. The others fetch it on demand."""
     from node.cluster.payloads.service import PayloadService
 
     original = PayloadService._push_to

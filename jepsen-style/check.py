@@ -1,12 +1,15 @@
 #!/usr/bin/env python3
-"""Say of each history file whether it is linearizable.
+"""Checks whether each history file is linearizable, and prints one line per file.
 
     python jepsen-style/check.py FILES...
     python jepsen-style/check.py --model cas-register --initial 0 run.jsonl
 
-A file's model is taken from an `index.json` beside it, unless --model is given. One line for each file. Exit status:
-0 all are linearizable, 1 at least one is not, 2 none is known not to be but at least one was given up, 3 a file or an
-argument was wrong.
+Unless --model is given, a file's model comes from the `index.json` next to it. Exit status:
+
+- 0: all files are linearizable
+- 1: at least one is not
+- 2: no violation was found, but at least one search gave up
+- 3: a file or an argument is invalid
 """
 
 from __future__ import annotations

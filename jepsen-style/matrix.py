@@ -1,13 +1,14 @@
 #!/usr/bin/env python3
-"""Every fault for itself, on clusters of several sizes, with all workloads: a table of what held.
+"""Runs each fault separately with all workloads on several cluster sizes, and prints a table of verdicts.
 
     python jepsen-style/matrix.py --nodes 3,5 --out DIR
     python jepsen-style/matrix.py --regions 2,2,1 --delays 80,150,200 --out DIR
 
-Goes on where it was stopped: what is done is in DIR/cells.jsonl, one line a cell. `--again` repeats the cells that did
-not hold, `--table` only prints. One cluster bears one fault after the other, so that what adds up is seen, too; a cell
-that does not hold ends it, and the next one gets a new cluster. Exit status: 0 everything held, 1 something did not, 3
-there was no cluster.
+An interrupted run resumes from DIR/cells.jsonl, which has one line per finished cell. `--again` repeats the cells that
+failed, and `--table` only prints the results.
+
+One cluster gets the faults in sequence, so that cumulative effects show up too. After a failed cell, the next one gets
+a new cluster. The exit status is 0 if all guarantees held, 1 if one did not, and 3 if no cluster could be started.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from lab.options import add_regions, faults_of, layout_of
 from run import workloads_for
 from workloads.verdicts import word
 
-STOP: Final = "stop"  # in the table: did all nodes of a cluster end well, after everything
+STOP: Final = "stop"  # a table row for whether all nodes shut down cleanly at the end
 NAMES: Final = (*FAULTS, MIX, *REGION_FAULTS, STOP)
 HEAD: Final = (
     "| fault | nodes | seed | operations | starts | served | longest wait | no start accepted for | verdict |\n"
@@ -40,17 +41,17 @@ Row = dict[str, Any]
 
 
 class Results:
-    """The file of finished cells; one that was repeated counts as it was last."""
+    """The file of finished cells. For a repeated cell, the latest result counts."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
         lines = path.read_text().splitlines() if path.exists() else []
-        self.rows: dict[tuple[int | str, str], Row] = {}  # by 5 or "2-2-1", and fault
+        self.rows: dict[tuple[int | str, str], Row] = {}  # keyed by (size such as 5 or "2-2-1", fault)
         for row in map(json.loads, lines):
             self.rows[row["nodes"], row["fault"]] = row
 
     def add(self, row: Row) -> None:
-        """Print it, and keep it on the disk."""
+        """Save the row and print it."""
         self.rows[row["nodes"], row["fault"]] = row
         with self._path.open("a") as file:
             file.write(json.dumps(row) + "\n")
@@ -60,18 +61,18 @@ class Results:
                 print(f"    {name}: {text}", flush=True)
 
     def table(self) -> str:
-        """For people, and for the documentation."""
+        """Return the results as a Markdown table."""
         rows = sorted(self.rows.values(), key=lambda row: (NAMES.index(row["fault"]), str(row["nodes"])))
         return "\n".join([HEAD, *map(line, rows)])
 
 
 def has_passed(row: Row) -> bool:
-    """Every promise."""
+    """Return whether every guarantee held in the cell."""
     return not any(row["verdicts"].values())
 
 
 def line(row: Row) -> str:
-    """One cell of the matrix is one line of the table."""
+    """Format one cell as a table row."""
     verdict = (
         ", ".join(f"**{name}** {word(wrong)}" for name, wrong in row["verdicts"].items() if wrong) or "held"
     )
@@ -90,7 +91,7 @@ def line(row: Row) -> str:
 
 
 def one_cell(made: Cluster, directory: Path, name: str, *, size: int | str, seed: int, time_s: float) -> Row:
-    """What the table has of it. A run that fails by itself is a cell that does not hold."""
+    """Run one cell and return its row. An error in the harness counts as a failed cell."""
     row: Row = {"fault": name, "nodes": size, "seed": seed}
     try:
         plan = Plan(workloads=workloads_for(made.layout), faults=[name], time_s=time_s, seed=seed)
@@ -102,11 +103,11 @@ def one_cell(made: Cluster, directory: Path, name: str, *, size: int | str, seed
 
 
 def run_until_broken(arguments: argparse.Namespace, voters: int, todo: list[str], results: Results) -> None:
-    """Cells on one cluster, taken from the front of `todo`. Raises LabRefused, NodeTrouble."""
+    """Run cells from the front of `todo` on one cluster until one fails. Raises `LabRefused` or `NodeTrouble`."""
     layout = arguments.layout
     size = str(layout) if layout else voters
     place = arguments.out / f"{size}-nodes-from-{todo[0]}"
-    shutil.rmtree(place, ignore_errors=True)  # it was stopped in this very cell
+    shutil.rmtree(place, ignore_errors=True)  # left by a run that was interrupted in this cell
     with cluster(
         place,
         voters=voters,

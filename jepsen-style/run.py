@@ -1,14 +1,17 @@
 #!/usr/bin/env python3
-"""Break a cluster on purpose while clients use it, and say whether it kept its promises.
+"""Injects faults into a cluster while clients use it, and checks that its guarantees hold.
 
     python jepsen-style/run.py --time 60 --seed 7
     python jepsen-style/run.py --nodes 5 --faults kill-leader,partition-ring --workloads register,effects
     python jepsen-style/run.py --regions 2,2,1 --delays 80,150,200 --faults region-lost,region-cut,region-slow
 
-Real node processes on hosts of their own (network namespaces: root is needed), every workload at once, one fault
-after the other; then everything is mended, and what was accepted must have ended. Exit status: 0 every promise held,
-1 one was broken, 2 one is unknown, as too little was seen or a checker ran out of time, 3 the run itself failed (what
-is missing here is said).
+The nodes are real processes in separate network namespaces, which needs root. All workloads run at once, and faults
+occur one after another. The cluster is then healed, and all accepted work must finish. Exit status:
+
+- 0: every guarantee held
+- 1: a guarantee was violated
+- 2: a verdict is unknown, because there was too little evidence or a checker timed out
+- 3: the run itself failed, and the message says what is missing
 """
 
 from __future__ import annotations
@@ -61,7 +64,7 @@ REGION_WORKLOADS: Final[dict[str, type[Workload]]] = {
 
 
 def workloads_for(layout: Layout | None) -> dict[str, type[Workload]]:
-    """What `all` means."""
+    """Return the workloads that `all` selects for this layout."""
     return WORKLOADS | (REGION_WORKLOADS if layout and len(layout.names) > 1 else {})
 
 
@@ -120,7 +123,7 @@ def main(given: Sequence[str] | None = None) -> int:
 
 
 def read_arguments(given: Sequence[str] | None) -> argparse.Namespace:
-    """With `layout`, and lists of names. Ends the program where they do not go together."""
+    """Parse the arguments, adding `layout` and expanding name lists. Exit if they are inconsistent."""
     parser = _parser()
     arguments = parser.parse_args(given)
     layout = arguments.layout = layout_of(parser, arguments)

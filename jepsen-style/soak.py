@@ -1,13 +1,15 @@
 #!/usr/bin/env python3
-"""Everything mixed on one cluster, for as long as you like: one fault a minute, and how well it is borne.
+"""Runs a soak test with all workloads and one random fault per minute on one cluster.
 
     python jepsen-style/soak.py --minutes 30 --nodes 5 --out DIR
     python jepsen-style/soak.py --minutes 30 --regions 2,2,1 --delays 80,150,200 --out DIR
 
-It goes on where it was stopped, with a new cluster; what is done is in DIR/stretches.jsonl. Every five minutes all is
-mended and looked at. In the end: what did not hold and under which seed, in how many seconds a program with the client
-library was served, and how long starts stood still at each kind of fault. Exit status: 0 everything held, 1 something
-did not, 3 there was no cluster.
+The cluster is healed and checked after every five-minute stretch. An interrupted run resumes from DIR/stretches.jsonl
+with a new cluster.
+
+The summary lists failures with their seeds, the availability seen through the client library, and how long each kind of
+fault blocked starts. The exit status is 0 if all guarantees held, 1 if one did not, and 3 if no cluster could be
+started.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ STRETCH_S: Final = 300.0
 
 
 def run_stretches(arguments: argparse.Namespace, done: list[dict[str, Any]]) -> None:
-    """Stretch after stretch on one cluster, until the time is over or something does not hold."""
+    """Run stretches on one cluster until the time is up or one of them fails."""
     path = arguments.out / "stretches.jsonl"
     place = arguments.out / f"from-{len(done)}"
     with cluster(
@@ -69,7 +71,7 @@ def run_stretches(arguments: argparse.Namespace, done: list[dict[str, Any]]) -> 
 
 
 def summary(done: Sequence[dict[str, Any]]) -> str:
-    """Of all stretches."""
+    """Summarize all stretches."""
     gaps: dict[str, list[float]] = defaultdict(list)
     for stretch in done:
         for kind, values in stretch["gaps"].items():

@@ -1,6 +1,7 @@
-"""The names in the files of bundles, which every later release has to read: see tests/formats.py.
+"""Records the field names in debug bundles, which every later release must be able to read. See tests/formats.py.
 
-Logs and snapshots know a field by its place. A bundle knows it by its name, and leaves it out where it has its default.
+Logs and snapshots identify a field by its position. A debug bundle identifies it by name, and omits it if it has its
+default value.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ FILE: Final = Path(__file__).parent / "data" / "formats" / "bundle_names.json"
 
 
 def names() -> dict[str, str]:
-    """What each stands for today."""
+    """Return each name with its meaning in the current code."""
     found = {
         f"{recorded_name(kind)}.{each.name}": str(each.value)
         for kind in (LookupKind, EntryKind, Stage)
@@ -47,7 +48,7 @@ def names() -> dict[str, str]:
 
 
 def _within(kind: Any) -> Iterator[Any]:
-    """It, and what it is made of; not the fields of structs."""
+    """Yield a type and its component types, without descending into the fields of structs."""
     yield kind
     inner = [getattr(kind, name, None) for name in ("type", "item_type", "key_type", "value_type")]
     for each in (*inner, *getattr(kind, "types", ()), *getattr(kind, "item_types", ())):
@@ -65,12 +66,12 @@ def _meaning(name: str, field: types.Field) -> str:
 
 
 def written() -> dict[str, str]:
-    """What each stood for when it came."""
+    """Return each recorded name with the meaning that it had when it was introduced."""
     return json.loads(FILE.read_text()) if FILE.exists() else {}
 
 
 def write() -> int:
-    """Add what is missing; how much that was."""
+    """Record the names that are missing from the file, and return how many were added."""
     known = written()
     whole = names() | known
     FILE.write_text(json.dumps(whole, indent=1, sort_keys=True) + "\n")

@@ -1,4 +1,4 @@
-"""What tests of several folders start from."""
+"""Fixtures and pytest configuration that all test folders share."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 pytest_plugins = ["tests.transcripts"]
 pytest.register_assert_rewrite("tests.stored_data.checks")
 
-# A busy machine would otherwise add notices about slow requests to the output that tests compare. tests/forks.py does
-# the same for commands that run as processes.
+# A busy machine would otherwise add notices about slow requests to the output that tests compare.
+# tests/support/nodes/fork_server.py does the same for commands that run as processes.
 wait_notices.DELAY_S = 3600.0
 
 # By default, Hypothesis fails an example that takes 200 ms, which says more about the machine than about the code.
@@ -44,7 +44,7 @@ if not os.environ.get("THAIYYAL_SOAK"):
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Generator[None, object, object]:
-    """What is collected stays to the end: the collector of cycles need not go through it again and again."""
+    """Exclude the collected tests from garbage collection. They live until exit, so scanning them wastes time."""
     gc.disable()
     try:
         return (yield)

@@ -1,9 +1,9 @@
-"""What an execution takes of a node, in figures that no other work on the machine changes.
+"""Measures the cost of an execution, in units that do not depend on the load of the machine.
 
-Function calls by the profiler, entries and bytes of the log; of a node in this process that is asked for one execution
-after the other. `python -m tests.cost` writes them to tests/data/cost.json, and test_cost.py compares.
+An in-process node runs one execution after another, while function calls, log entries and log bytes are counted.
+`python -m tests.cost` writes the counts to tests/data/cost.json, and test_cost.py compares against them.
 
-Timers of the node run meanwhile, more of them where the machine is slow: of several rounds the cheapest one counts.
+The node's timers also fire during a round, more often on a slow machine, so the cheapest of several rounds is used.
 Timers only ever add to the cost, so the test continues until a round is within the budget, up to `ROUNDS_MAX`.
 """
 
@@ -36,19 +36,19 @@ WARM_UP: Final = 10
 ROUNDS: Final = 6
 ROUNDS_MAX: Final = 100
 EXECUTIONS: Final = 5
-"""In a round."""
+"""The number of executions per round."""
 
 CALLS_TOLERANCE: Final = 1.04
-"""Rounds differ by 1 %: what came together in one turn of the loop is handled together."""
+"""Rounds differ by 1%, because events that arrive in the same event loop iteration are handled as a batch."""
 BYTES_TOLERANCE: Final = 1.05
 """Times and ids in the log have no fixed length."""
 
 
 class Cost(Struct):
-    """Of one execution in the mean."""
+    """The mean cost of one execution."""
 
     calls: float
-    """Of functions: our own, and built-in ones by these."""
+    """Calls of the project's functions, plus their direct calls of built-in functions."""
     entries: float
     log_bytes: float
     files: dict[str, float]
@@ -103,7 +103,7 @@ async def _round(peer: Peer, load: Load) -> Cost:
 
 
 def _calls(profile: Profile) -> Counter[str]:
-    """By file of ours."""
+    """Count the function calls for each source file of the project."""
     found: Counter[str] = Counter()
     for entry in profile.getstats():
         if isinstance(entry.code, str) or not entry.code.co_filename.startswith(str(ROOT)):
@@ -116,7 +116,7 @@ def _calls(profile: Profile) -> Counter[str]:
 
 
 def excess(name: str, now: Cost, budget: Cost) -> str:
-    """What is over the budget, and where it comes from; "" when nothing is."""
+    """Describe which costs exceed the budget and which files cause that. Return "" if none does."""
     over = [
         f"{getattr(now, field):g} {what} an execution, budget {getattr(budget, field):g}"
         for field, what, tolerance in (
@@ -138,7 +138,7 @@ def excess(name: str, now: Cost, budget: Cost) -> str:
 
 
 def recorded() -> dict[str, Cost]:
-    """The budget."""
+    """Return the recorded budget."""
     return msgspec.json.decode(RECORD.read_bytes(), type=dict[str, Cost])
 
 

@@ -1,10 +1,11 @@
-"""Every message, command and record that nodes send or keep, with bytes of it that must be readable for ever.
+"""Lists every message, command and record that nodes send or store, with sample bytes that must stay readable.
 
-`python -m tests.formats` writes what is missing in tests/data/formats: one JSON file for each family, name of the
-struct -> {"bytes": hex, "is": what they say, by field}. It never changes what is there: an entry whose bytes are read
-otherwise today is a broken format, to be mended in the code (docs/adr/0011-versions-and-upgrades.md).
+`python -m tests.formats` adds the missing samples to tests/data/formats. Each family has one JSON file, which maps a
+struct name to `{"bytes": hex, "is": decoded fields}`. Existing entries are never changed. If an entry now decodes
+differently, the format is broken and the code must be fixed (docs/adr/0011-versions-and-upgrades.md).
 
-A sample is made from the types alone, and a field's value from its name: the order of the fields is in the bytes.
+A sample is generated from the types alone. Each field's value is derived from its name, so the bytes also capture the
+order of the fields.
 """
 
 from __future__ import annotations
@@ -134,7 +135,10 @@ DIRECTORY: Final = Path(__file__).parent / "data" / "formats"
 
 
 class Family(NamedTuple):
-    """Structs of one place. `unions`: what a reader decodes into, so that tags count; `structs`: read as they are."""
+    """The structs of one protocol or store.
+
+    Members of `unions` are decoded through their union, so their tags are checked too. `structs` are decoded directly.
+    """
 
     unions: tuple[Any, ...]
     structs: tuple[type[Struct], ...] = ()
@@ -382,24 +386,24 @@ FAMILIES: Final[dict[str, Family]] = {
 }
 
 ELSEWHERE: Final = {
-    "node.cluster.rpc.queries.Query",  # what each of them begins with
+    "node.cluster.rpc.queries.Query",  # Base classes.
     "node.cluster.rpc.queries.Mutation",
-    "node.features.queues.queries.ListQueues",  # they travel as nil, or as their only field
+    "node.features.queues.queries.ListQueues",  # Sent as nil, or as their only field.
     "node.features.queues.queries.ListBreakers",
     "node.features.queues.queries.GetQueueDemand",
     "node.features.executions.original_api.queries.ListHttpClients",
     "node.api.shared.queries.ListPermissions",
-    "node.coordinator.audit_log.segmenter.SegmenterRequest",  # between a node and its own process
+    "node.coordinator.audit_log.segmenter.SegmenterRequest",  # Sent only between a node and its subprocess.
     "node.coordinator.audit_log.segmenter.SegmenterResponse",
     "node.coordinator.replay.process.messages.JobPayloadChunk",
     "node.coordinator.replay.process.messages.JobDataResponse",
     "node.coordinator.replay.source.RecordingSource",
-    "node.coordinator.run.recordings.recorded_events.RecordedEvent",  # what moves begin with
+    "node.coordinator.run.recordings.recorded_events.RecordedEvent",  # Base classes of recorded events.
     "node.coordinator.run.recordings.recorded_events._StepEvent",
-    "node.coordinator.replay.player.ReconstructedReport",  # made of the journal, and kept nowhere
-    "node.features.debugging.replay.rule.CallbackCommand",  # applied in a replay, and kept nowhere
-    "node.coordinator.state.state._ScopeBase",  # what Execution and Body begin with
-    "node.coordinator.state.commands.Command",  # and what commands do
+    "node.coordinator.replay.player.ReconstructedReport",  # Derived from the journal, and never stored.
+    "node.features.debugging.replay.rule.CallbackCommand",  # Applied in a replay, and never stored.
+    "node.coordinator.state.state._ScopeBase",  # Base class of `Execution` and `Body`.
+    "node.coordinator.state.commands.Command",  # Base classes of commands.
     "node.coordinator.state.commands.InternalCommand",
     "node.coordinator.run.commands.executions._AttemptCommand",
     "node.coordinator.run.commands.operations._OperatorCommand",
@@ -408,14 +412,15 @@ ELSEWHERE: Final = {
     "node.coordinator.state.resources.payloads.PayloadView",
     "node.coordinator.state.state.DedupeRecord",
     "node.features.kv.state.KvOperation",
-    "node.values.signed_links.LinkSigner",  # from a node to its runners
+    "node.values.signed_links.LinkSigner",  # Sent from a node to its runners.
     "gossip.messages.Member",
     "gossip.messages._Tagged",
     "raft.messages._Kind",
 }
-"""Arrays that stay in one process, or are columns of a table. So do all of `node.worker.messages` and
-`node.features.graphql.resolver.messages` that nothing above refers to: a node and its processes are started from the
-same files.
+"""Array-like structs that need no sample, because they stay in one process or are the columns of a table.
+
+The structs of `node.worker.messages` and `node.graphql.messages` that no family refers to are exempt too, because a
+node and its subprocesses run the same code.
 """
 
 
@@ -423,7 +428,7 @@ encode: Final = msgspec.msgpack.Encoder(enc_hook=str).encode
 
 
 def kinds(family: Family) -> dict[str, tuple[type[Struct], Any]]:
-    """Name -> (the struct, what its reader decodes into)."""
+    """Map each name in a family to its struct and to the type that a reader decodes it as."""
     found: dict[str, tuple[type[Struct], Any]] = {}
     each = [(kind, union) for union in family.unions for kind in get_args(union)]
     each += [(kind, kind) for kind in family.structs]
@@ -435,7 +440,7 @@ def kinds(family: Family) -> dict[str, tuple[type[Struct], Any]]:
 
 
 def reached() -> set[type]:
-    """Every struct that is in one of the families, by itself or in another one."""
+    """Return every struct that belongs to a family, directly or nested in another struct."""
     seen: set[type] = set()
     todo = [type_info(kind) for family in FAMILIES.values() for kind, _ in kinds(family).values()]
     while todo:
@@ -452,7 +457,7 @@ def reached() -> set[type]:
 
 
 def _add_features() -> None:
-    """What features send or keep and no family above has goes into one that is called as the feature."""
+    """Add each feature's sent or stored structs that are in no family yet to a family named after the feature."""
     known = reached()
     for feature in features():
         made = [kind for module in ("state", "queries") for kind in feature.find_definitions(module, Struct)]
@@ -474,11 +479,11 @@ def _add_features() -> None:
 _add_features()
 
 
-# ---- samples -----------------------------------------------------------------------------------------------------
+# ---- Samples -----------------------------------------------------------------------------------------------
 
 
 def sample(kind: Any) -> Any:
-    """A value of this type."""
+    """Generate a sample value of a type."""
     return _value(type_info(kind), kind.__name__, 0)
 
 
@@ -527,11 +532,11 @@ def _value(info: Any, name: str, depth: int) -> Any:
             raise TypeError(f"no sample of {other} is known ({name})")
 
 
-# ---- what bytes say ----------------------------------------------------------------------------------------------
+# ---- Decoded values ----------------------------------------------------------------------------------------
 
 
 def told(value: Any) -> Any:
-    """A decoded value by the names of its fields, in JSON's types."""
+    """Convert a decoded value to JSON types, with structs keyed by field name."""
     if isinstance(value, Struct):
         keys = value.__struct_encode_fields__
         return {key: told(item) for key, item in zip(keys, msgspec.structs.astuple(value), strict=True)}
@@ -547,27 +552,27 @@ def told(value: Any) -> Any:
 
 
 def read(family: str) -> dict[str, dict[str, Any]]:
-    """What was written down of a family."""
+    """Return the recorded samples of a family."""
     path = DIRECTORY / f"{family}.json"
     found: dict[str, dict[str, Any]] = json.loads(path.read_text()) if path.exists() else {}
     return found
 
 
 def missing() -> Iterator[tuple[str, str]]:
-    """(family, name) of what has no bytes yet."""
+    """Yield (family, name) for each struct that has no recorded sample yet."""
     for name, family in FAMILIES.items():
         known = read(name)
         yield from ((name, kind) for kind in kinds(family) if kind not in known)
 
 
-# ---- whole files -------------------------------------------------------------------------------------------------
+# ---- Whole files -------------------------------------------------------------------------------------------
 
 SEGMENT: Final = JournalSettings(segment_bytes=4096, reserve_bytes=512)
 CONFIG: Final = storage_api.Config({"n1": "a:1"}, {"n2": "b:2"})
 
 
 def make_journal(directory: Path) -> bytes:
-    """A segment, without the zeros that it was allocated with."""
+    """Return a journal segment without its preallocated zero padding."""
     files = FileJournal.open(directory, settings=SEGMENT)
     files.set_term_vote(3, "n1")
     entry = storage_api.Entry(1, 3, storage_api.KIND_COMMANDS, raft.encode_commands([b"a command"]))
@@ -581,7 +586,7 @@ def make_journal(directory: Path) -> bytes:
 
 
 def read_journal(directory: Path, data: bytes) -> Any:
-    """Term, vote and entries."""
+    """Return the term, vote and entries of a journal segment."""
     directory.mkdir()
     (directory / f"{1:08d}-{1:020d}.seg").write_bytes(data.ljust(SEGMENT.segment_bytes, b"\0"))
     files = FileJournal.open(directory, settings=SEGMENT)
@@ -592,14 +597,14 @@ def read_journal(directory: Path, data: bytes) -> Any:
 
 
 def make_snapshot(directory: Path) -> bytes:
-    """What a follower that is far behind is sent, and a node keeps."""
+    """Return a snapshot file, as a node stores it and sends it to a lagging follower."""
     FileSnapshotStore.open(directory).write(17, 3, CONFIG, [b"first", b"", b"second"])
     (file,) = directory.glob("*.snap")
     return file.read_bytes()
 
 
 def read_snapshot(directory: Path, data: bytes) -> Any:
-    """Index, term, members and contents."""
+    """Return the index, term, members and contents of a snapshot."""
     directory.mkdir()
     (directory / f"{17:020d}-{3:020d}.snap").write_bytes(data)
     store = FileSnapshotStore.open(directory)
@@ -626,7 +631,7 @@ def _machine() -> Machine:
 
 
 def make_live(directory: Path) -> bytes:
-    """Every table of live.db, as it is in snapshots."""
+    """Return every table of live.db, in the encoding that snapshots use."""
     machine = _machine()
     job = FlushJob(machine.state, index=9, term=2, ended=[], accepted_before=0)
     assert job.encode_some(machine.state, count_max=1000)
@@ -639,7 +644,7 @@ def make_live(directory: Path) -> bytes:
 
 
 def read_live(directory: Path, data: bytes) -> Any:
-    """The index, and the state part by part."""
+    """Return the log index and each part of the state."""
     directory.mkdir()
     store = LiveStore(directory / "live.db")
     found, index = store.install([data])
@@ -659,7 +664,7 @@ def read_live(directory: Path, data: bytes) -> Any:
 
 
 def make_backup(directory: Path) -> bytes:
-    """A backup with a frame in each section."""
+    """Return a backup with one frame in each section."""
     encoder = BackupEncoder()
     head = sample(BackupHeader)
     parts = [encoder.head(head)]
@@ -672,13 +677,13 @@ def make_backup(directory: Path) -> bytes:
 
 
 def read_backup(directory: Path, data: bytes) -> Any:
-    """Its head and its frames."""
+    """Return the header and frames of a backup."""
     decoder = BackupDecoder(io.BytesIO(data), "a backup")
     return [told(decoder.header), told(list(decoder.frames()))]
 
 
 def make_key_file(directory: Path) -> bytes:
-    """The key file of a backup."""
+    """Return the key file of a backup."""
     encoder = BackupEncoder()
     head, frame = (
         encoder.head(sample(BackupHeader), KEY_FILE_MAGIC),
@@ -688,7 +693,7 @@ def make_key_file(directory: Path) -> bytes:
 
 
 def read_key_file(directory: Path, data: bytes) -> Any:
-    """Its head and its frames."""
+    """Return the header and frames of a key file."""
     decoder = BackupDecoder(io.BytesIO(data), "a key file", KEY_FILE_MAGIC)
     return [told(decoder.header), told(list(decoder.frames()))]
 
@@ -698,25 +703,25 @@ def _template_files() -> dict[str, bytes]:
 
 
 def make_catalogue_index(directory: Path) -> bytes:
-    """catalogue.json, which people sign."""
+    """Return a catalogue.json, which is the file that publishers sign."""
     files = {path: sha256(content).hexdigest() for path, content in _template_files().items()}
     expires = datetime(2027, 1, 31, 12, tzinfo=UTC)
     return index.encode_index(index.CatalogueIndex(name="flows", number=7, expires=expires, files=files))
 
 
 def read_catalogue_index(directory: Path, data: bytes) -> Any:
-    """Its edition, by which a node tells the same number with other content; and its files."""
+    """Return the edition and files of an index. Nodes use the edition to detect new content under an old number."""
     found = index.read_index(data)
     return [told(index.edition_of(found.files, found)), found.files]
 
 
 def make_catalogue(directory: Path) -> bytes:
-    """What the payloads of a catalogue hold: its contents, and the pieces with its files."""
+    """Return the payloads of a catalogue: its table of contents, and the chunks that hold its files."""
     return encode(packed.pack_catalogue(_template_files()))
 
 
 def read_catalogue(directory: Path, data: bytes) -> Any:
-    """The card and the files of its template, and the hash of these, which workflows remember."""
+    """Return the card, files and hash of the catalogue's template. Workflows record that hash."""
     contents, pieces = msgspec.msgpack.decode(data, type=tuple[packed.CatalogueContents, list[bytes]])
     [entry] = contents.entries
     files = entry.files_in(pieces[entry.piece])
@@ -724,13 +729,13 @@ def read_catalogue(directory: Path, data: bytes) -> Any:
 
 
 def make_template_origin(directory: Path) -> bytes:
-    """A workflow with `_template`."""
+    """Return a workflow that has a `_template` field."""
     made = origin.instantiate_template("team", template_of(greeting()), {"word": "Hi"}, "hello")
     return json.dumps(made.workflow).encode()
 
 
 def read_template_origin(directory: Path, data: bytes) -> Any:
-    """What it is made from, and the template of then with the answers."""
+    """Return a workflow's template origin, and the original template filled in with the saved answers."""
     found = origin.read_template_origin(data)
     assert found is not None
     return [told(found), *fill_template(origin.base_template(found), found.answers)]
@@ -749,7 +754,7 @@ FILES: Final[dict[str, tuple[Callable[[Path], bytes], Callable[[Path, bytes], An
 
 
 def write() -> int:
-    """Add what is missing; how much that was."""
+    """Record the missing samples, and return how many were added."""
     DIRECTORY.mkdir(parents=True, exist_ok=True)
     count = bundle_formats.write()
     files = read("files")

@@ -1,4 +1,4 @@
-"""Python steps for the tests of `replay`: declared pure, and not all of them are."""
+"""Python steps for the tests of `replay`. They are declared pure, but some have side effects."""
 
 from __future__ import annotations
 

@@ -18,14 +18,14 @@ T = TypeVar("T")
 
 
 def fresh_seed() -> int:
-    """Above those that tests count through. Printed, for whoever reads of a failure."""
+    """Return a seed above the range of fixed seeds, and print it so that a failure can be reproduced."""
     seed = int(os.environ.get(VARIABLE) or random.SystemRandom().randrange(10**6, 10**9))
     print(f"fresh seeds as with {VARIABLE}={seed}", flush=True)
     return seed
 
 
 def some(cases: Sequence[T], count: int) -> list[T]:
-    """Of cases that are alike and cost much: all in the long run, else so many, and other ones in the next run."""
+    """Return `count` of many similar, expensive cases, chosen anew for each run. A soak run gets all of them."""
     if os.environ.get("THAIYYAL_SOAK") or len(cases) <= count:
         return list(cases)
     chosen = random.Random(int(os.environ.get(VARIABLE) or 0)).sample(range(len(cases)), count)

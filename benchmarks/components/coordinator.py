@@ -1,9 +1,10 @@
-"""What the coordinator itself costs: a log in memory, workers that answer at once, no HTTP.
+"""Measures the coordinator alone, with an in-memory log, workers that respond instantly, and no HTTP.
 
-    python -m benchmarks.coordinator            one-task executions, chains of ten, many waiting, restart
-    python -m benchmarks.coordinator --profile  where the time of one-task executions goes
+    python -m benchmarks.components.coordinator            one task, chains of ten, many waiting, restart
+    python -m benchmarks.components.coordinator --profile  profile of one-task executions
 
-CPU is that of the event loop's thread, clients and fake workers included: the rest of a core is for the rest of a node.
+CPU time is that of the event loop thread, including clients and fake workers. The remainder of a core is available to
+the rest of a node.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ CLIENTS = 64
 
 
 async def throughput(rig: Rig, count: int) -> tuple[float, float]:
-    """(executions per second, µs of the loop's thread per execution) at CLIENTS in flight."""
+    """Return (executions per second, event loop µs per execution) with `CLIENTS` requests in flight."""
 
     async def client() -> None:
         for _ in range(count // CLIENTS):

@@ -1,11 +1,13 @@
-"""Join, detection and idle cost of real member processes on loopback, next to serf (memberlist) in the same run.
+"""Compares gossip with serf (memberlist) on loopback: join time, failure detection, and idle cost.
 
-    python -m benchmarks.gossip [--members 5 20] [--kills 5] [--json FILE] [--install-serf] [--no-serf]
+    python -m benchmarks.components.gossip [--members 5 20] [--kills 5] [--json FILE] [--install-serf] [--no-serf]
 
-Every member is a process of its own, encrypted, with its defaults (serf: the LAN profile). A time is measured
-by whoever reads the processes' output, from the newcomer's first line to the last member that reports it, and
-from kill -9 to the first and the last member that reports the failure. Serf is skipped, and the table says so,
-when it is not installed; --install-serf runs `apt-get install -y serf` first (root).
+Each member is a separate process with encryption and default settings (for serf, the LAN profile). Times are taken when
+the benchmark reads the members' output. A join lasts from the new member's first line until the last member reports it.
+Detection lasts from kill -9 until the first and the last member report the failure.
+
+If serf is not installed, it is skipped and the output says so. --install-serf first runs `apt-get install -y serf`,
+which needs root.
 """
 
 from __future__ import annotations
@@ -39,7 +41,7 @@ IDLE_S = 5.0
 TIMEOUT_S = 60.0
 
 
-# One member of ours, as a process.
+# A member process that runs our gossip implementation.
 
 
 async def run_member(name: str, port: int, seeds: Sequence[str]) -> None:
@@ -64,7 +66,7 @@ async def run_member(name: str, port: int, seeds: Sequence[str]) -> None:
 
 @dataclass
 class Process:
-    """A member and when it was first read to say what of whom."""
+    """A member process, with the time at which it first reported each event about each other member."""
 
     name: str
     port: int
@@ -126,7 +128,7 @@ class Cluster:
         return killed_at
 
     async def wait_all_said(self, what: str, whom: str) -> list[float]:
-        """When each member other than `whom` said so."""
+        """Wait until all other members have reported the event about `whom`, and return the times."""
         others = [member for member in self.members.values() if member.name != whom]
         await self._until(lambda: all((what, whom) in member.said for member in others))
         return [member.said[what, whom] for member in others]

@@ -1,8 +1,10 @@
-"""The journal alone: append and sync by size, beside a bare write and fdatasync of as many bytes; restart of a big log.
+"""Measures the journal alone: append and sync by entry size, and restart with a large log.
 
-    python -m benchmarks.journal [--seconds 2] [--log-mib 1024] [--entry-bytes 1024] [--dir DIR] [--json FILE]
+    python -m benchmarks.components.journal [--seconds 2] [--log-mib 1024] [--entry-bytes 1024]
+        [--dir DIR] [--json FILE]
 
-DIR should lie on the disk that is meant (the default is the present folder, as /tmp may be memory).
+The baseline is a raw write and fdatasync of the same size. DIR should be on the disk that you want to measure. It
+defaults to the current folder, because /tmp may be in memory.
 """
 
 from __future__ import annotations
@@ -125,7 +127,6 @@ def restart(folder: Path, log_bytes: int, entry_bytes: int) -> dict[str, Any]:
 
 
 def main() -> None:
-    """Run the command."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )

@@ -1,8 +1,10 @@
-"""Speed of the language in one process: python -m benchmarks.language [--seconds S] [--profile NAME] [--json]
+"""Measures the speed of the workflow language in one process.
 
-Each workflow is loaded and run from its payload, and run from a plan that is kept. Beside it stand the figures of the
-original engine (Go, load + run, one core of such a machine). The aims: load + run within 6 times the original, run of
-a kept plan within 3 times, 2 us per expression evaluated per item.
+    python -m benchmarks.components.language [--seconds S] [--profile NAME] [--json]
+
+Each workflow is timed twice: loaded and run from its payload, and run from a cached plan. The baseline is the original
+Go engine (load and run, on one core of a similar machine). The targets are at most 6 times the baseline for load and
+run, 3 times for a cached plan, and 2 µs per expression and item.
 """
 
 from __future__ import annotations
@@ -23,13 +25,13 @@ from node.language.loading.loader import load
 from node.language.plan import compile_plan
 from node.language.runtime.executor import run_local
 
-rounds = 5  # the best of them counts: the others measure what else the machine does
+rounds = 5  # the best round counts, because the others include background noise
 LOAD_AND_RUN_AIM, CACHED_RUN_AIM = 6.0, 3.0
 
 
 @dataclass(frozen=True)
 class Workload:
-    """A workflow and what the original takes for it."""
+    """A workflow and its run time on the original engine."""
 
     name: str
     payload: dict[str, Any]
@@ -113,7 +115,7 @@ EXPRESSIONS: tuple[tuple[Callable[[str, EvalContext], Any], str], ...] = (
 
 
 def per_call_us(call: Callable[[], object], seconds: float) -> float:
-    """The best of some rounds, each about `seconds` divided by their number."""
+    """Return the microseconds per call in the best round. All rounds together take about `seconds`."""
     call()
     started = time.perf_counter()
     call()
@@ -164,7 +166,7 @@ def measure_expressions(seconds: float) -> dict[str, float]:
 
 
 def profile(name: str) -> None:
-    """Where the time goes in one workload, load and run together."""
+    """Profile loading and running one workload."""
     workload = next(workload for workload in WORKLOADS if name in workload.name)
     payload = json.dumps(workload.payload).encode()
     profiler = cProfile.Profile()

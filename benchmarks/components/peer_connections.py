@@ -1,10 +1,10 @@
-"""Links between two processes on loopback, with TLS: frames per second one way, and latency of a frame there and back.
+"""Measures TLS peer connections between two processes on loopback: one-way frame rate and round-trip latency.
 
-    python -m benchmarks.links [--seconds 3] [--plain] [--size 100]
+    python -m benchmarks.components.peer_connections [--seconds 3] [--plain] [--size 100]
 
-Prints one line per measurement. The latency row sends one frame at a time; the loaded row does so while 2,000 frames/s
-pass on the same link, in bursts of ten. `added` is what a link adds over a bare asyncio TCP echo of the same loop (half
-of the difference of the medians: one way).
+The output has one line per measurement. The latency row sends one frame at a time. The loaded row does the same while
+the connection carries 2,000 frames/s in bursts of ten. `added` is the one-way overhead compared with a plain asyncio
+TCP echo on the same loop, computed as half the difference of the medians.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ def cpu_s() -> float:
 
 
 def serve(pipe: Connection, identity: NodeIdentity, tls: bool) -> None:
-    """The other process: counts frames of class task, echoes those of class raft, answers calls."""
+    """Run the remote side, which counts task frames, echoes Raft frames, and responds to calls."""
     uvloop.run(_serve(pipe, identity, tls))
 
 
@@ -135,7 +135,7 @@ class Client:
         return await self._reply
 
     async def one_way(self, size: int, seconds: float, burst: int) -> str:
-        """As many as the link takes, `burst` per turn of the loop."""
+        """Send frames as fast as the connection accepts them, `burst` per event loop iteration."""
         loop = asyncio.get_running_loop()
         frame = b"\x00" * size
         await self.round_trip(TrafficClass.TASK, b"report")

@@ -1,17 +1,17 @@
-"""Speed of raft/ alone: voters in processes of their own on loopback, fdatasync on; three of etcd in the same run.
+"""Compares raft/ with a three-node etcd. Voters are separate processes on loopback, with fdatasync on.
 
-    python -m benchmarks.raft [--seconds 5] [--json FILE] [--quick] [--dir DIR] [--install] [--no-etcd]
+    python -m benchmarks.components.raft [--seconds 5] [--json FILE] [--quick] [--dir DIR]
+        [--install] [--no-etcd]
 
-Rows of ours: commands one at a time and 64 at a time, each its own entry; grouped; 64 KiB entries; one voter; the time
-from kill -9 of the leader to the first command of the next one; a restart with a long log. The load is made inside the
-leader, except in the row that says "client", where it comes from this process over TCP.
+Our rows cover 1 and 64 concurrent commands with one entry each, grouped commands, 64 KiB entries, a single voter,
+failover after kill -9 of the leader, and restart with a long log. The load is generated inside the leader, except in
+the "client" row, where it comes from this process over TCP.
 
-etcd is measured when it is installed; `--install` installs Debian's etcd-server first (root), without its service.
-Its load is puts to the leader's JSON gateway, over as many keep-alive connections as there are puts waiting. That
-client shares the cores and both sides speak JSON, which costs etcd more per put than gRPC does: its figures are
-a lower bound of what etcd can do.
+etcd is measured if it is installed. `--install` first installs Debian's etcd-server without its service, and needs
+root. The load is puts to the leader's JSON gateway, with one keep-alive connection per concurrent put. The client
+shares the cores, and JSON costs etcd more than gRPC, so these figures are a lower bound for etcd.
 
-`--dir` should be on a real disk: on tmpfs a sync costs nothing.
+`--dir` should be on a real disk, because a sync on tmpfs is free.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from benchmarks.harness.report import latency_figures, machine, process_use
 from tests.process.failover.raft_cluster import Cluster, Refused, Voter, free_port
 
 OWN_ENTRY: Final = {"commands_per_entry_max": 1}
-WARMUP_SHARE: Final = 0.2  # of each load, not counted: the same as where the load is made inside the leader
+WARMUP_SHARE: Final = 0.2  # not measured; the same share as for loads inside the leader
 ETCD_LOADS: Final = (
     ("100 B, one at a time", 100, 1),
     ("100 B, 64 waiting", 100, 64),
@@ -56,7 +56,7 @@ Row = dict[str, Any]
 
 
 def sync_baseline(directory: Path) -> Row:
-    """What the disk can do: append 100 bytes and fdatasync, one after the other."""
+    """Measure the raw disk with sequential 100-byte appends, each followed by fdatasync."""
     path = directory / "baseline"
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT)
     os.posix_fallocate(descriptor, 0, 16 << 20)
@@ -123,7 +123,7 @@ async def throughput(directory: Path, seconds: float) -> list[Row]:
 
 
 async def _through_a_client(leader: Voter, seconds: float) -> Row:
-    """100 B commands from this process over TCP and msgpack: as etcd is asked, by a client on the same cores."""
+    """Send 100 B commands over TCP and msgpack. As with etcd, the client runs on the same cores."""
     command = os.urandom(100)
 
     async def propose(_: int) -> None:
@@ -139,7 +139,7 @@ async def _through_a_client(leader: Voter, seconds: float) -> Row:
 async def _load(
     clients: list[Callable[[int], Awaitable[None]]], *, size: int, seconds: float, server_pid: int
 ) -> Row:
-    """Every client asks again as soon as it has its answer. Shares are of one core, over the whole load."""
+    """Run the clients in a closed loop. CPU shares are fractions of one core over the whole load."""
     latencies: list[float] = []
     began = time.perf_counter()
     measured_from, end = began + seconds * WARMUP_SHARE, began + seconds
@@ -165,7 +165,7 @@ async def _load(
 
 
 async def elections(directory: Path, kills: int) -> Row:
-    """kill -9 of the leader to the first command that its successor acknowledged."""
+    """Measure the time from kill -9 of the leader until its successor acknowledges a command."""
     times = []
     async with Cluster(directory / "e", 3) as cluster:
         await cluster.propose("first")
@@ -189,7 +189,7 @@ async def elections(directory: Path, kills: int) -> Row:
 
 
 async def _has_applied_all(leader: Voter) -> bool:
-    """It says after some seconds that it has not, and has to be asked again."""
+    """Return whether the leader has applied its log. The barrier fails after a few seconds, so callers must retry."""
     try:
         await leader.ask("barrier", timeout_s=120)
     except Refused:
@@ -198,7 +198,7 @@ async def _has_applied_all(leader: Voter) -> bool:
 
 
 async def restart(directory: Path, log_bytes: int) -> Row:
-    """A voter with a long log and no snapshot, from the start of its process to its first answer."""
+    """Measure the time from process start to first response, for a voter with a long log and no snapshot."""
     settings = {"snapshot_log_bytes": 1 << 40, "snapshot_log_entries": 1 << 40}
     async with Cluster(directory / "r", 1, settings=settings, null=True) as cluster:
         leader = await cluster.leader()
@@ -223,32 +223,34 @@ async def restart(directory: Path, log_bytes: int) -> Row:
 
 
 def install_etcd() -> None:
-    """Debian's etcd-server, without its service: it is neither running nor enabled afterwards."""
+    """Install Debian's etcd-server, leaving its service stopped and disabled."""
     if os.geteuid() != 0 or shutil.which("apt-get") is None:
         raise SystemExit(
             "--install needs root and apt-get (Debian); or put an etcd binary on PATH and leave it out"
         )
+    # invoke-rc.d starts no services in runlevel 1
     quiet = {
         **os.environ,
         "DEBIAN_FRONTEND": "noninteractive",
         "RUNLEVEL": "1",
-    }  # invoke-rc.d starts nothing in 1
+    }
     subprocess.run(["apt-get", "update", "-q"], check=True, env=quiet)
     subprocess.run(
         ["apt-get", "install", "-y", "-q", "--no-install-recommends", "etcd-server"], check=True, env=quiet
     )
     if shutil.which("systemctl") is not None:
-        now = (
-            ["--now"] if Path("/run/systemd/system").exists() else []
-        )  # systemd runs, and RUNLEVEL is nothing to it
+        # systemd is running, and ignores RUNLEVEL
+        now = ["--now"] if Path("/run/systemd/system").exists() else []
         subprocess.run(["systemctl", "disable", *now, "etcd.service"], check=True)
     elif shutil.which("update-rc.d") is not None:
         subprocess.run(["update-rc.d", "etcd", "disable"], check=True)
 
 
 class Gateway(asyncio.Protocol):
-    """One keep-alive connection to etcd's JSON gateway, one put at a time. As little Python per put as it takes, for
-    the client runs on the cores of those it measures."""
+    """A keep-alive connection to etcd's JSON gateway that sends one put at a time.
+
+    It does minimal work per put, because the client shares the cores with the servers.
+    """
 
     def __init__(self) -> None:
         self._transport: asyncio.WriteTransport | None = None
@@ -260,7 +262,7 @@ class Gateway(asyncio.Protocol):
         self._transport = transport
 
     def put(self, request: bytes) -> asyncio.Future[None]:
-        """Fails with RuntimeError when the answer is not a 200."""
+        """Send a put. The future fails with `RuntimeError` unless the status is 200."""
         assert self._transport is not None
         self._answered = asyncio.get_running_loop().create_future()
         self._transport.write(request)
@@ -338,7 +340,7 @@ class Etcd:
             process.wait()
 
     async def leader(self) -> tuple[int, int]:
-        """The client port and the process id of the one that leads."""
+        """Return the leader's client port and pid."""
         deadline = time.monotonic() + 30
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=5)) as session:
             while time.monotonic() < deadline:
@@ -379,7 +381,7 @@ def _put_request(number: int, value: bytes) -> bytes:
 
 
 async def etcd(binary: str, directory: Path, seconds: float) -> list[Row]:
-    """The reference: puts to the leader, each connection to a key of its own."""
+    """Measure the etcd baseline: puts to the leader, with a separate key per connection."""
     rows: list[Row] = []
     async with Etcd(binary, directory) as servers:
         for load, size, window in ETCD_LOADS:
@@ -400,7 +402,7 @@ async def etcd(binary: str, directory: Path, seconds: float) -> list[Row]:
 
 
 async def measure(options: argparse.Namespace) -> list[Row]:
-    """SIGTERM ends it as Ctrl-C does: with every process that it started."""
+    """Run all measurements. Like Ctrl-C, SIGTERM also stops every process that the benchmark started."""
     task = asyncio.current_task()
     assert task is not None
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)

@@ -1,6 +1,6 @@
-"""The worker pool alone: tasks per second through real runners, and the way there and back of one task.
+"""Measures the worker pool alone: task throughput with real runners, and the round trip of one task.
 
-`python -m benchmarks.runners [--slots N] [--in-flight N] [--seconds S] [--json FILE]`
+python -m benchmarks.components.runners [--slots N] [--in-flight N] [--seconds S] [--json FILE]
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ async def _definition(plan_hash: bytes) -> bytes:
 
 
 class PoolLoad:
-    """Keeps so many tasks in the pool until time is over."""
+    """Keeps a fixed number of tasks in the pool until the time limit."""
 
     def __init__(self, slots: int) -> None:
         self.pool = WorkerPool(

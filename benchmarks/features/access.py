@@ -1,11 +1,10 @@
-"""What TLS on the API and sealed payloads cost: CPU time of W1 on one node with each of them; and what a login does.
+"""Measures the CPU cost of API TLS, payload encryption, and authentication on one node.
 
-    python -m benchmarks.access [--rounds 10] [--seconds 3]
-    python -m benchmarks.access --requests      one small request, the server's part alone
+    python -m benchmarks.features.access [--rounds 10] [--seconds 3]
+    python -m benchmarks.features.access --requests      server CPU time of one small request
 
-What counts is the CPU time of the node's process for an execution: it is what bounds the throughput. Each node gets its
-load together with the plain one, at the same moments, so that whatever else the machine does meets both alike. The
-medians of the ratios are reported.
+The metric is the node process's CPU time per W1 execution, because that limits throughput. Each variant is under load
+at the same time as the baseline node, so that background noise affects both equally. The median ratios are reported.
 """
 
 from __future__ import annotations
@@ -50,11 +49,11 @@ REQUESTS: Final = 6000
 
 
 Use = tuple[float, float]
-"""Microseconds of CPU for an execution: of the node, and of its runners."""
+"""CPU microseconds per execution, as (node, runners)."""
 
 
 async def executions(rounds: int, seconds: float) -> dict[str, list[tuple[Use, Use]]]:
-    """Of the plain node and of each other one, while both had load."""
+    """Return pairs of (baseline, variant) CPU usage for each variant, measured under simultaneous load."""
     os.environ["THAIYYAL_MASTER_KEY"] = new_key_text(os.urandom(32))
     found: dict[str, list[tuple[Use, Use]]] = {way: [] for way in VARIANTS if way != PLAIN}
     async with AsyncExitStack() as stack:
@@ -89,7 +88,7 @@ def _cpu_s(pids: list[int]) -> float:
 
 
 async def requests(tenant: Tenant, rounds: int) -> dict[str, list[float]]:
-    """Microseconds of CPU that the server takes for a small request on a connection that is kept."""
+    """Return the server's CPU microseconds per small request on a keep-alive connection."""
     node, tokens = NodeWithIdentity(), Tokens()
     tls = ApiTls(AccessSettings(tls=True), lambda: node.identity).context
     trusting = ssl.create_default_context(cadata=node.authority.ca_cert.decode())
@@ -124,7 +123,7 @@ async def _one_by_one(
 
 
 def _send_requests(port: int, request: bytes, trusting: ssl.SSLContext | None, times: int) -> None:
-    """In a thread of its own, whose time is not the server's."""
+    """Send the requests. This runs in its own thread, so that its CPU time is not counted as the server's."""
     with socket.create_connection(("127.0.0.1", port)) as plain:
         connection = trusting.wrap_socket(plain, server_hostname="127.0.0.1") if trusting else plain
         for _ in range(times):

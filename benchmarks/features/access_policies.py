@@ -1,11 +1,10 @@
-"""What rules of access cost: processor time of a node for a tenant with a hundred rules against that for one without
-any, for W1 to W5 and for reads; and what one decision takes.
+"""Measures the CPU cost of 100 access policies for W1 to W5 and for reads, and the time per decision.
 
-    python -m benchmarks.rules [--rounds 200] [--only W1]
-    python -m benchmarks.rules --decisions      a decision alone
+    python -m benchmarks.features.access_policies [--rounds 200] [--only W1]
+    python -m benchmarks.features.access_policies --decisions      a single decision
 
-Two processes differ by more than rules cost. So it is one, whose two tenants get short bursts of load in turn, and the
-median of the ratios of neighbouring bursts is the figure to go by.
+Two processes differ by more than the policies cost, so one node serves two tenants, with and without policies. They get
+alternating short bursts of load. The result is the median ratio of neighbouring bursts.
 """
 
 from __future__ import annotations
@@ -52,7 +51,7 @@ ANN: Final = Caller("jwt:ann", "default", "operator", "jwt", "10.1.2.3", groups=
 
 
 def rules(count: int) -> str:
-    """As a company has them: who may do what to which workflow, and some walls."""
+    """Return typical company policies: permits per team and workflow, and some bans by IP range."""
     lines = []
     for number in range(count):
         group, workflow = f'Group::"team {number % 10}"', f'Workflow::"w{number}"'
@@ -66,7 +65,7 @@ def rules(count: int) -> str:
 
 
 class BurstKind(NamedTuple):
-    """A burst."""
+    """The request, expected response, and size of a burst."""
 
     request: bytes
     status: int
@@ -90,13 +89,13 @@ KINDS: Final = {
     "W3": _starts(WORKLOADS[3], 4),
     "W5": _starts(WORKLOADS[0], 20, in_flight=1),
     "a workflow is read": BurstKind(get("/v1/workflows/w1"), 200, b'"hash"', 320),
-    "W4": _starts(WORKLOADS[4], 96, wait_s=0.0),  # the last, for these stay
+    "W4": _starts(WORKLOADS[4], 96, wait_s=0.0),  # last, because its executions keep waiting
 }
 PLAIN, RULED = "plain", "ruled"
 
 
 async def loads(rounds: int, kinds: Iterable[str]) -> dict[str, list[tuple[float, float]]]:
-    """Microseconds of processor time for a request: without rules, and with them."""
+    """Return the CPU microseconds per request, as pairs of (without policies, with policies)."""
     found: dict[str, list[tuple[float, float]]] = {}
     async with running_nodes(nodes=1, data_parent=None, slots="1") as node:
         put = b"PUT" + post("/v1/access/rules", json.dumps({"text": rules(COUNT)}).encode())[4:]
@@ -126,7 +125,7 @@ async def _cpu_us(node: Node, tenant: str, kind: BurstKind) -> float:
 
 
 def decisions() -> list[tuple[str, str]]:
-    """One decision, anew and remembered; and the question whether there are any rules at all."""
+    """Time an uncached decision, a cached one, and the check for whether a tenant has any policies."""
     rows = []
     refund = PolicyResource("Workflow", "refund")
     for count in (20, COUNT, 300):
@@ -143,7 +142,7 @@ def decisions() -> list[tuple[str, str]]:
 
 
 def _took_us(work: Callable[[], object]) -> float:
-    """The median of some hundred times."""
+    """Return the median duration of `DECISIONS` calls."""
     took = []
     for _ in range(DECISIONS):
         began = time.perf_counter()

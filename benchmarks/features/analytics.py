@@ -1,13 +1,13 @@
-"""What analytics costs a node, and how fast it answers.
+"""Measures the overhead of analytics on a node, and the speed of its queries.
 
-    python -m benchmarks.analytics [throughput] [size] [month]
+    python -m benchmarks.features.analytics [throughput] [size] [month]
 
-throughput  W1 as fast as it goes, against the last release without analytics; and what the keeper takes of a processor
-size        the files of the tables against history.db, for executions of one task and of ten
-month       where time goes, of five million executions in thirty days (analytics_month.py)
+- throughput: peak W1 rate compared with the last release without analytics, and the ingester's CPU time
+- size: the table files compared with history.db, for executions of one task and of ten
+- month: the time breakdown of five million executions over 30 days (analytics_month.py)
 
-Both nodes run at once and get the load in turn. The keeper stands still while it is the other one's turn, so all that
-it does meets its own node; rates are of all bursts together, since it works in a few of them only.
+Both nodes run at once and take turns under load. The ingester is suspended during the other node's turn, so its work
+affects only its own node. Rates cover all bursts together, because the ingester is active in only a few.
 """
 
 from __future__ import annotations
@@ -99,7 +99,7 @@ async def timed(node: Node, workload: Workload) -> float:
 
 
 async def pair(before: Path, rounds: int, *, is_first: bool) -> tuple[float, float, float, float, int]:
-    """(rate here, rate there, µs of the keeper and of the node for an execution, what was not taken at the end)"""
+    """Return (our rate, baseline rate, ingester µs per execution, node µs per execution, final backlog)."""
     workload = one_task(2)
     async with contextlib.AsyncExitStack() as stack:
         nodes = {
@@ -163,7 +163,7 @@ async def size(chosen: argparse.Namespace) -> Rows:
 
 
 def _bytes_of(history: Path) -> int:
-    """Of executions, their tags and the indexes of both; not of the audit log."""
+    """Return the size of executions, their tags, and their indexes, excluding the audit log."""
     with (
         contextlib.closing(sqlite3.connect(history)) as source,
         contextlib.closing(sqlite3.connect(":memory:")) as copy,

@@ -1,10 +1,12 @@
-"""A month of one workflow in the tables of analytics, and how long a real reader takes for what is built on them.
+"""Times analytics queries over a month of data for one workflow, using a real reader process.
 
-    python -m benchmarks.analytics_month [--executions 5000000] [--all] [--keep DIR] [--json FILE]
+    python -m benchmarks.features.analytics_month [--executions 5000000] [--all] [--keep DIR] [--json FILE]
 
-The rows are made up, with random ids and durations, and are written as a node writes a closed day. Each inquiry gets a
-new reader. `start_s` is until that has answered one that opens no file: the first query after five idle minutes takes
-so much longer. `--all`: paths, a comparison and anomalies too. `--keep`: the files stay in DIR, and are used again.
+The rows are synthetic, with random ids and durations, and are written the way a node writes a closed day. Each query
+gets a new reader. `start_s` is the time until that reader has answered a query that opens no file, which is the extra
+latency of the first query after five idle minutes.
+
+`--all` also times paths, a comparison, and anomalies. `--keep` stores the files in DIR and reuses them.
 """
 
 from __future__ import annotations
@@ -53,8 +55,10 @@ _NOTHING: Final = {"BIGINT": "0", "DOUBLE": "0", "BIGINT[]": "[]", "MAP(VARCHAR,
 
 
 def month(folder: Path, executions: int) -> None:
-    """Parts and their catalog in `folder`, which is a node's folder of analytics: 30 days, four steps an execution.
-    One in 20 waits for a rate, one in 100 fails, and a new version comes in the middle."""
+    """Write 30 days of parts and their catalog to `folder`, a node's analytics folder.
+
+    Each execution has four steps. One in 20 is rate limited, one in 100 fails, and the version changes mid-month.
+    """
     (folder / WORK_FOLDER).mkdir(parents=True, exist_ok=True)
     with contextlib.chdir(folder), contextlib.closing(connect()) as connection:
         spill_into(connection, WORK_FOLDER)
@@ -156,7 +160,7 @@ def _select(table: TableSchema, given: Mapping[str, str], source: str) -> str:
 
 
 async def measure(folder: Path, inquiry: AnalyticsQuery[Any] | None = None) -> dict[str, Any]:
-    """Of one inquiry on what `month` has made; without one, of `time` over all of it."""
+    """Time one query on the data from `month`. The default is the time breakdown of the whole month."""
     reader = AnalyticsProcess(READER, folder)
     try:
         start_s = await _seconds_for(reader, folder, GetTimeBreakdown(InsightScope(WORKFLOW, 0, 1)))
@@ -194,7 +198,6 @@ def _memory_peak_mb(pid: int | None) -> int:
 
 
 def main() -> None:
-    """See above."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--executions", type=int, default=5_000_000)
     parser.add_argument("--all", action="store_true")

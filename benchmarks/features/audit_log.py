@@ -1,11 +1,13 @@
-"""A long audit log: how fast it is written and packed, its bytes for a record, searches, a proof, and both checks.
+"""Measures a large audit log: write and pack speed, bytes per record, searches, a proof, and both verifiers.
 
-    python -m benchmarks.audit_log [--records 100000000] [--logged 5000000] [--directory DIR]
+    python -m benchmarks.features.audit_log [--records 100000000] [--logged 5000000] [--directory DIR]
 
-A node runs in this process, with an archive. The first `--logged` records, which look like starts, go through its Raft
-log and history.db, as all do; only no execution is behind them. To save two thirds of the time the others are handed to
-its packer. Searches are the command's, over HTTP, from the newest record on; what they look for is among the first. The
-baseline is `gzip -dc | grep -c` over the archive's files.
+A node with an archive runs in this process. The records imitate execution starts, but nothing is executed. The first
+`--logged` records take the normal path through the Raft log and history.db. The rest go straight to the packer, which
+saves two thirds of the time.
+
+Searches use the CLI over HTTP. They start at the newest record and look for one of the oldest. The baseline is
+`gzip -dc | grep -c` over the archive's files.
 """
 
 from __future__ import annotations
@@ -55,7 +57,7 @@ RECORD_TEMPLATES: Final = [
 
 
 def starts(rng: random.Random, first: int, count: int) -> list[ReportedCall]:
-    """Of 40 callers in 4 tenants, each with an id and a request of its own."""
+    """Generate start records from 40 callers in 4 tenants, each with a unique execution id and request id."""
     found = []
     for number in range(first, first + count):
         who = rng.randrange(40)
@@ -66,7 +68,7 @@ def starts(rng: random.Random, first: int, count: int) -> list[ReportedCall]:
 
 
 async def write(coordinator: Coordinator, records: int) -> None:
-    """Through the log."""
+    """Write records through the Raft log."""
     rng, me, log = random.Random(1), Caller("node:bench", "", "", "node"), coordinator.audit_log
     rare = ReportedCall(Caller(f"token:77 ({RARE})", "t1", "admin", "token"), "putSecret", TARGET, "done")
     if coordinator.state.audit.number < BATCH:
@@ -75,7 +77,7 @@ async def write(coordinator: Coordinator, records: int) -> None:
         calls = starts(rng, number, min(BATCH, records - number))
         await coordinator.propose(c.ReportCalls("n1", calls), size=150 * len(calls), caller=me)
         if number // FLUSHED != (number + len(calls)) // FLUSHED:
-            await log.head()  # as admission holds starts back for the store
+            await log.head()  # imitates the backpressure of admission control
         while number - log.segments.newest.last > BACKLOG_MAX:
             await asyncio.sleep(0.2)
         if number // 1_000_000 != (number + len(calls)) // 1_000_000:
@@ -84,7 +86,7 @@ async def write(coordinator: Coordinator, records: int) -> None:
 
 
 async def pack(coordinator: Coordinator, records: int) -> None:
-    """Segments like those of `write`. The chain's head is moved by hand, which only a cluster of one can bear."""
+    """Pack segments like those of `write` directly. This moves the chain head, so it is safe only on a single node."""
     rng, log, custody = random.Random(2), coordinator.audit_log, get_audit_maintenance(coordinator)
 
     async def blocks(first: int, count: int) -> AsyncIterator[list[bytes]]:
@@ -110,7 +112,7 @@ async def pack(coordinator: Coordinator, records: int) -> None:
 
 
 async def finalization_cost(coordinator: Coordinator) -> list[tuple[str, Any]]:
-    """All that a record costs after it was written: it is read, packed, archived, and its row deleted."""
+    """Measure the cost of a record after it is written: reading, packing, archiving, and deleting its row."""
     log, custody = coordinator.audit_log, get_audit_maintenance(coordinator)
 
     async def seal() -> int:
@@ -132,7 +134,7 @@ async def finalization_cost(coordinator: Coordinator) -> list[tuple[str, Any]]:
 
 
 async def timed(*command: str | Path) -> tuple[float, str]:
-    """Seconds, and what it has printed."""
+    """Run a command, and return its duration in seconds and its output."""
     began = perf_counter()
     done = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True, check=True)
     return perf_counter() - began, done.stdout
@@ -140,7 +142,7 @@ async def timed(*command: str | Path) -> tuple[float, str]:
 
 @asynccontextmanager
 async def running(settings: NodeSettings) -> AsyncIterator[tuple[Coordinator, str]]:
-    """A node that cuts segments, and the address of its API."""
+    """Run a node that finalizes segments, and yield its coordinator and API address."""
     peer = Peer(settings)
     await peer.start()
     try:
@@ -152,7 +154,7 @@ async def running(settings: NodeSettings) -> AsyncIterator[tuple[Coordinator, st
 
 
 async def measure(directory: Path, records: int, logged: int) -> list[tuple[str, Any]]:
-    """All of it, with one node."""
+    """Take all measurements on one node."""
     archive, data = directory / "archive", directory / "data"
     settings = NodeSettings.from_options(
         data_dir=data, api_port=0, cluster_port=0, slots=1, audit_archive=str(archive)
@@ -203,7 +205,6 @@ async def measure(directory: Path, records: int, logged: int) -> list[tuple[str,
 
 
 def main() -> None:
-    """See the module."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )

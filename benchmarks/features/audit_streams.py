@@ -1,10 +1,12 @@
-"""What streams of the audit log cost the node that leads: processor time for each record, beside that of W1.
+"""Measures the leader's CPU time per record for audit log streams, compared with the cost of W1.
 
-    python -m benchmarks.audit_streams [--records 50000] [--rounds 30] [--burst 20000]
+    python -m benchmarks.features.audit_streams [--records 50000] [--rounds 30] [--burst 20000]
 
-W1 fills the log of a real node, one record an execution: that is the baseline. Then each kind of stream sends all of it
-over TLS, reading included, to a receiver in this process. With `--rounds`, two nodes get bursts of W1 at once; one of
-them has two streams, an archive and time stamps, and each burst counts until its records are sealed and sent.
+As the baseline, W1 fills a real node's audit log with one record per execution. Each kind of stream then reads the
+whole log and sends it over TLS to a receiver in this process.
+
+With `--rounds`, two nodes get simultaneous bursts of W1. One of them has two streams, an archive, and timestamps. A
+burst is measured until its records are finalized and sent.
 """
 
 from __future__ import annotations
@@ -40,20 +42,20 @@ KINDS: Final[dict[str, tuple[str, dict[str, Any]]]] = {
     "https, a filter that none passes": ("https", {"only": "refused"}),
 }
 SENT_S: Final = 2.5
-"""A flush of the store, and a look of the streams."""
+"""Enough time for one store flush and one poll by the streams."""
 PARTS: Final = ("the loop", "the node's process", "with the process that packs")
 W1: Final = one_task(2)
 
 
 class Sinks(NamedTuple):
-    """Receivers that drop what they get."""
+    """Receivers that discard their input."""
 
     ca: str
     syslog_port: int
     web_port: int
 
     async def put(self, client: Client, name: str, scheme: str, **more: Any) -> None:
-        """A stream to one of them."""
+        """Create a stream to the receiver for `scheme`."""
         port = self.syslog_port if scheme == "syslog+tls" else self.web_port
         await client.audit.streams.put(name, f"{scheme}://127.0.0.1:{port}", ca=self.ca, **more)
 
@@ -100,7 +102,7 @@ async def _node(*options: str) -> AsyncIterator[tuple[Node, Client]]:
 
 
 async def each_kind(sinks: Sinks, records: int) -> dict[str, str]:
-    """The best of three times each; what the node takes meanwhile anyway is in it."""
+    """Measure each kind of stream, best of three. The figures include the node's idle CPU time."""
     async with _node() as (node, client):
         baseline = Variant(Path.cwd())
         await baseline.burst(node, W1, records)
@@ -122,7 +124,10 @@ async def each_kind(sinks: Sinks, records: int) -> dict[str, str]:
 
 
 async def side_by_side(sinks: Sinks, rounds: int, burst: int) -> dict[str, str]:
-    """W1 with two streams, archive and time stamps, and without. Each burst is a segment: small ones cost more."""
+    """Compare W1 with and without two streams, an archive, and timestamps.
+
+    Each burst becomes one segment, so small bursts cost more per record.
+    """
     without, with_all = ({part: Variant(Path.cwd()) for part in PARTS} for _ in range(2))
     with tempfile.TemporaryDirectory() as folder, TimeAuthority(Path(folder, "tsa")) as authority:
         options = ("--audit-archive", f"{folder}/archive", "--audit-tsa", authority.url)
@@ -145,7 +150,7 @@ async def side_by_side(sinks: Sinks, rounds: int, burst: int) -> dict[str, str]:
 
 
 async def _until_sent(node: Node, burst: int, sealing: Client | None = None) -> list[float]:
-    """Microseconds for an execution, by `PARTS`."""
+    """Return the CPU microseconds per execution for each of `PARTS`."""
     before = _spent_us(node.pids[0])
     await Variant(Path.cwd()).burst(node, W1, burst)
     if sealing is not None:

@@ -1,8 +1,10 @@
-"""Reading and writing CSV beside Python's `csv`: python -m benchmarks.tables [--megabytes N] [--rounds N] [--json FILE]
+"""Compares our CSV reading and writing with Python's `csv` module.
 
-Both read the same text into rows by name, in turn, in one process, and the best round of each counts. `csv` gives texts
-only; `parse` finds the delimiter, the header and the columns of numbers besides. The aim: 1.5 times the time of `csv`.
-Memory is what the process grew by at the most, of a process of its own for each.
+    python -m benchmarks.features.csv_tables [--megabytes N] [--rounds N] [--json FILE]
+
+Both read the same text into dicts, taking turns in one process, and the best round of each counts. `csv` returns only
+strings, while `parse` also detects the delimiter, the header, and numeric columns. The target is at most 1.5 times the
+time of `csv`. Memory is the peak growth of a separate process for each reader.
 """
 
 from __future__ import annotations
@@ -36,7 +38,7 @@ _NOTES: Final = {
 
 
 def sample(kind: str, size: int) -> str:
-    """Lines of ten columns: orders, with quotes in one line of three or in none, or nothing but numbers."""
+    """Return ten-column CSV: orders without quotes, orders with quotes in a third of the lines, or only numbers."""
     return numbers(size) if kind == "numbers" else orders(kind, size)
 
 
@@ -111,7 +113,7 @@ def measure(kind: str, size: int, rounds: int) -> dict[str, float]:
 
 
 def memory_mib(kind: str, size: int, reader: str) -> int:
-    """In a process of its own: Python gives little back."""
+    """Measure a reader's peak memory in a separate process, because Python rarely returns memory to the OS."""
     command = [
         sys.executable,
         "-m",
@@ -128,7 +130,7 @@ def memory_mib(kind: str, size: int, reader: str) -> int:
 
 def grow(kind: str, reader: str, size: int) -> int:
     text = sample(kind, size)
-    Path("/proc/self/clear_refs").write_text("5")  # the peak begins anew
+    Path("/proc/self/clear_refs").write_text("5")  # resets the peak RSS
     before = _status_kib("VmRSS")
     READERS[reader](text)
     return (_status_kib("VmHWM") - before) // 1024

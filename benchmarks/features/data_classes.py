@@ -1,10 +1,10 @@
-"""What classes of data cost: processor time and disk of W1 with a marked input; and `find` beside `get`.
+"""Measures the CPU and disk cost of data classification in W1, and compares `find` with `get`.
 
-    python -m benchmarks.classes [--rounds 10] [--executions 3000]
-    python -m benchmarks.classes --find 1000000
+    python -m benchmarks.features.data_classes [--rounds 10] [--executions 3000]
+    python -m benchmarks.features.data_classes --find 1000000
 
-Three nodes get the same load at the same moments: one seals nothing, one seals all values under its tenant's key, and
-one has the marks. Each execution is about another person, and its client waits for the result, which has the class.
+Three nodes get the same load at the same time. One encrypts nothing, one encrypts all values with the tenant's key, and
+one has a classified input. Each execution has a different data subject, and its client waits for the classified result.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ FLUSHED_S: Final = 3.0
 
 
 def workload(*, is_marked: bool) -> Workload:
-    """W1, whose number is computed of a mail address."""
+    """Return a variant of W1 that computes its number from an email address."""
     w1 = one_task(2)
     first = {"id": "n", "type": "expression", "data": {"expression": "min(length(inputs.email), 1)"}}
     payload = {
@@ -60,7 +60,7 @@ def workload(*, is_marked: bool) -> Workload:
 
 
 def _start(person: int) -> dict[str, Any]:
-    """Names differ in length: rows of one size would all waste the same part of a page."""
+    """Return a start body. Names vary in length, because equal rows would all waste the same share of a page."""
     return {"workflow_id": "w1", "inputs": {"email": f"{'c' * (1 + person * 7 % 41)}{person}@example.org"}}
 
 
@@ -69,7 +69,9 @@ def _post(path: str, **body: Any) -> bytes:
 
 
 async def _send(node: Node, requests: Iterable[bytes], in_flight: int) -> list[str]:
-    """Starts that wait for their results; an execution of each. Raises WrongAnswer."""
+    """Send starts that wait for their results, and return one execution id per request. Raises
+    `UnexpectedResponse`.
+    """
     left, host, ids = iter(requests), b"Host: bench\r\n", []
     login = with_credentials(node.host, node.port, host)
 
@@ -91,7 +93,7 @@ async def _send(node: Node, requests: Iterable[bytes], in_flight: int) -> list[s
 
 
 async def _round(node: Node, people: range) -> list[float]:
-    """Microseconds of CPU for an execution: of the node, and of its runners."""
+    """Return the CPU microseconds per execution, for the node and for its runners."""
 
     def used() -> list[float]:
         return [sum(process_use(pid).cpu_s for pid in node.groups()[part]) for part in ("node", "runners")]
@@ -102,7 +104,7 @@ async def _round(node: Node, people: range) -> list[float]:
 
 
 def _stored_bytes(directory: Path) -> int:
-    """Of the pages that both stores use. The log is left out: it has a bound of its own."""
+    """Return the size of the used pages in both stores. The Raft log is excluded, because it has its own limit."""
     total = 0
     for file in [*directory.rglob("live.db"), *directory.rglob("history.db")]:
         with closing(sqlite3.connect(f"file:{file}?mode=ro", uri=True)) as store:
@@ -115,7 +117,7 @@ def _stored_bytes(directory: Path) -> int:
 
 
 async def costs(rounds: int, executions: int) -> list[tuple[str, Any]]:
-    """Medians of the rounds."""
+    """Return the median costs over all rounds."""
     async with AsyncExitStack() as stack:
         places = {way: Path(stack.enter_context(tempfile.TemporaryDirectory())) for way in VARIANTS}
         nodes: dict[str, Node] = {}
@@ -148,7 +150,7 @@ async def costs(rounds: int, executions: int) -> list[tuple[str, Any]]:
 
 
 async def measure_lookups(executions: int) -> list[tuple[str, Any]]:
-    """People and executions by chance, in turn."""
+    """Time alternating lookups of random data subjects and executions."""
     async with running_nodes(nodes=1, data_parent=None, slots="1") as node:
         await register(node, workload(is_marked=True))
         batches = (list(map(_start, range(at, at + BATCH))) for at in range(0, executions, BATCH))

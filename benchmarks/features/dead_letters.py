@@ -1,9 +1,9 @@
-"""Many dead letters at once in one coordinator: what they hold, and how long it takes to look at and decide about them.
+"""Measures the memory of many dead letters in one coordinator, and the time to list and resolve them.
 
-    python -m benchmarks.dead_letters --count 50000
+    python -m benchmarks.features.dead_letters --count 50000
 
-A log and workers in memory, so the figures are the state machine's and the leader's; the longest turn of the loop says
-how long everybody else waits meanwhile.
+The log and the workers are in memory, so the figures cover only the state machine and the leader. The longest event
+loop iteration shows how long other requests are blocked.
 """
 
 from __future__ import annotations
@@ -33,14 +33,14 @@ ALL = DeadLetterFilter()
 
 
 def behave(task: Task) -> SegmentResult:
-    """The second step never works."""
+    """Complete the first step and always fail the second."""
     if task.segment == 0:
         return done(PLAN, 0, codec.encode({"order": task.execution_id}))
     return failed("s1", f"no stock for {task.execution_id}")
 
 
 async def measure(name: str, work: Callable[[], Awaitable[Any]]) -> tuple[str, str]:
-    """(what, how long it took)"""
+    """Return a report row with the duration of `work` and the longest event loop iteration."""
     gc.collect()
     gc.freeze()
     started = time.perf_counter()
@@ -55,13 +55,12 @@ async def measure(name: str, work: Callable[[], Awaitable[Any]]) -> tuple[str, s
 
 
 async def wait_for_dead_letters(rig: Rig, count: int) -> None:
-    """Until so many wait."""
     while len(rig.engine.replica.state.deadletters) < count:
         await asyncio.sleep(0.005)
 
 
 async def run(count: int) -> None:
-    """All figures, printed."""
+    """Take and print all measurements."""
     with TemporaryDirectory() as directory:
         async with running(Path(directory), {"plan": PLAN}, behave=behave, capacity=100_000) as rig:
             ask = engine_of(rig.engine).call_leader
@@ -89,7 +88,6 @@ async def run(count: int) -> None:
 
 
 def main() -> None:
-    """The command."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--count", type=int, default=50_000)
     asyncio.run(run(parser.parse_args().count))

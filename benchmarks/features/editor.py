@@ -1,11 +1,13 @@
-"""The console's editor in Chromium, beside that of a release in the same run: what a frame costs with 300 steps, how
-long 2,000 take to open, and the size of the console's first load.
+"""Measures the console's editor in Chromium, compared with an earlier release in the same run.
 
-    python -m benchmarks.editor [--steps 300] [--many 2000] [--frames 120] [--release 0.6.0]
+    python -m benchmarks.features.editor [--steps 300] [--many 2000] [--frames 120] [--release 0.6.0]
 
-At 60 frames a second one may take 16.7 ms. `page_ms` is processor time of the page's own thread for each move of the
-mouse, or key. `browser_ms` is that of all of Chromium's processes, which without a graphics card also paint.
-`per_s` is how many frames the page has drawn meanwhile. On a busy machine only ratios to the release say something.
+It reports the cost of a frame with 300 steps, the time to open 2,000 steps, and the size of the first page load. At 60
+frames per second, the budget for a frame is 16.7 ms. On a busy machine, only the ratios to the release are meaningful.
+
+- `page_ms`: CPU time of the page's main thread per mouse move or key press
+- `browser_ms`: CPU time of all Chromium processes, which includes painting if there is no GPU
+- `per_s`: frames rendered per second
 """
 
 from __future__ import annotations
@@ -58,7 +60,7 @@ def grid_workflow(steps: int) -> dict[str, Any]:
 
 
 def first_load(tree: Path) -> int:
-    """Bytes, gzipped: the page, the scripts and styles that it names, and the scripts that those import at once."""
+    """Return the gzipped size of the page, its scripts and styles, and their static imports."""
     static = tree / STATIC
     files = [static / "index.html"]
     files += [static / name for name in re.findall(r'"/(assets/[^"]+\.(?:js|css))"', files[0].read_text())]
@@ -69,7 +71,7 @@ def first_load(tree: Path) -> int:
 
 
 async def cost(page: Page, times: int, act: Callable[[int], Awaitable[None]]) -> Figures:
-    """Of each of so many calls."""
+    """Call `act` repeatedly and return the cost per call."""
     assert page.context.browser is not None
     own = await page.context.new_cdp_session(page)
     whole = await page.context.browser.new_browser_cdp_session()
@@ -99,7 +101,7 @@ async def measure_drag(page: Page, x: float, y: float, frames: int) -> Figures:
     await page.mouse.move(x, y)
     await page.mouse.down()
     await page.mouse.move(x + 6, y + 6, steps=3)
-    await asyncio.sleep(1)  # what was chosen by it has been drawn
+    await asyncio.sleep(1)  # let the selection render first
     figures = await cost(page, frames, lambda n: page.mouse.move(x + 8 + abs(n % 40 - 20) * 3, y + 8))
     await page.mouse.move(x, y)
     await page.mouse.up()
@@ -107,7 +109,7 @@ async def measure_drag(page: Page, x: float, y: float, frames: int) -> Figures:
 
 
 async def measure_editing(page: Page, step: str, frames: int) -> dict[str, Figures]:
-    """Drag this step, pan from beside it, type into it."""
+    """Measure dragging the step, panning beside it, and typing into it."""
 
     async def places() -> tuple[float, float, float]:
         box = await page.locator(f'.react-flow__node[data-id="{step}"]').bounding_box()

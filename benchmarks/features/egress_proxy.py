@@ -1,9 +1,9 @@
-"""What the door costs a connection: the same steps on a node with a `connect` rule and on one without, in turn.
+"""Measures egress proxy overhead by alternating the same steps on nodes with and without a `connect` policy.
 
-    python -m benchmarks.door [--rounds 10] [--requests 200] [--megabytes 500]
+    python -m benchmarks.features.egress_proxy [--rounds 10] [--requests 200] [--megabytes 500]
 
-The server is on loopback and answers at once, so this is the worst case for a ratio: a request may take 10 % or 1 ms
-longer. Medians of the rounds are reported.
+The server is on loopback and responds instantly, which is the worst case for the ratio. The allowed overhead per
+request is 10 % or 1 ms. The medians of the rounds are reported.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ from tests.support.nodes.node_process import NodeProcess
 from tests.support.rigs.access_broker_rig import access_broker_node, one_step, put_rules, run
 
 HOST: Final = "bank.localhost"
-"""Behind the wall a name that the resolver is asked for; without one `localhost`, which costs next to nothing."""
+"""The name that sandboxed steps must resolve. Other steps use `localhost`, whose lookup is almost free."""
 OPTIONS: Final = ("--allow-http", "--allow-localhost", "--slots", "1")
 _PIECE: Final = bytes(1024 * 1024)
 
 
 async def _answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """The path says how many bytes."""
+    """Respond with as many bytes as the request path specifies."""
     with contextlib.suppress(OSError, asyncio.IncompleteReadError), contextlib.closing(writer):
         while True:
             size = int((await reader.readuntil(b"\r\n\r\n")).split()[1][1:])
@@ -58,7 +58,7 @@ def _timed_by_step(step_type: str, count: int, port: int, served: NodeProcess, h
 
 
 def _http_step(count: int, port: int, served: NodeProcess, host: str) -> float:
-    """Seconds for a whole execution."""
+    """Return the median duration of a whole execution, in seconds."""
     run(served, "fetch", one_step("it", "http", url=f"http://{host}:{port}/100"))
     took = []
     for _ in range(count):
@@ -81,7 +81,8 @@ def measure(rounds: int, requests: int, megabytes: int) -> list[tuple[str, Any]]
             stack.enter_context(access_broker_node(each, "benchmarks.door_steps", *OPTIONS))
             for each in folders
         )
-        put_rules(direct, 'permit (principal, action == Action::"secret", resource);')  # both have some rule
+        # so that both have a policy
+        put_rules(direct, 'permit (principal, action == Action::"secret", resource);')
         put_rules(
             sandboxed, f'permit (principal, action == Action::"connect", resource == Host::"{HOST}:{port}");'
         )

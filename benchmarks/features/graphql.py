@@ -1,14 +1,15 @@
-"""What GraphQL costs a node.
+"""Measures the cost of GraphQL on a node.
 
-    python -m benchmarks.graphql [feed] [queries] [subscribers] [loop] [executor]
+    python -m benchmarks.features.graphql [feed] [queries] [subscribers] [loop] [executor]
 
-feed         processor time of W1 without a subscriber, against the last release that has no feed
-queries      processor time of a query, node and process together, against the HTTP requests that it replaces
-subscribers  what the first subscriber costs under 200 starts a second, and each of fifty more that are equal
-loop         the longest turn of the node's event loop under queries and subscribers, and under those HTTP requests
-executor     our executor against that of graphql-core, on the same answer
+- feed: CPU time of W1 without subscribers, compared with the last release that has no change feed
+- queries: CPU time of a query (node plus GraphQL process), compared with the equivalent HTTP requests
+- subscribers: cost of the first subscriber at 200 starts per second, and of each of 50 identical ones
+- loop: the node's longest event loop iteration under queries, subscribers, and the equivalent HTTP requests
+- executor: our executor compared with graphql-core's, on the same response
 
-All are ratios of neighbouring bursts in one run, as in cost.py; the loop's turns are processor time of its thread.
+Comparisons are ratios of neighbouring bursts in one run, as in `benchmarks/cost.py`. Event loop iterations are measured
+in CPU time of the loop's thread.
 """
 
 from __future__ import annotations
@@ -47,7 +48,10 @@ Rows = list[tuple[str, str]]
 WITHOUT_FEED: Final = "0.13.0"
 STARTS_PER_S: Final = 200
 EXTRA_SUBSCRIBERS: Final = 50
-TEN_FIELDS: Final = "id workflowId status createdAt startedAt finishedAt errorMessage stepsTotal stepsDone tags { name value }"
+TEN_FIELDS: Final = (
+    "id workflowId status createdAt startedAt finishedAt "
+    "errorMessage stepsTotal stepsDone tags { name value }"
+)
 FIVE_STEPS: Final = {
     "language": 2,
     "nodes": [
@@ -63,7 +67,7 @@ SUBSCRIPTION: Final = "subscription { changes { cursor missed executions { id st
 
 
 class NodeClient:
-    """One node, by one client."""
+    """An HTTP client for one node."""
 
     def __init__(self, node: Node, http: aiohttp.ClientSession) -> None:
         self.node, self.http = node, http
@@ -82,7 +86,7 @@ class NodeClient:
         return answer["data"]
 
     def resolver(self) -> int:
-        """The process of GraphQL."""
+        """Return the pid of the GraphQL process."""
         children = children_of(self.node.pids[0])
         return next(
             pid
@@ -91,7 +95,7 @@ class NodeClient:
         )
 
     async def cpu_us_of(self, work: Callable[[], Awaitable[object]], times: int = 1) -> float:
-        """Of the node and that process."""
+        """Return the CPU time per call of `work`, for the node and the GraphQL process together."""
         pids = self.node.pids[0], self.resolver()
         before = sum(map(cpu_us, pids))
         for _ in range(times):
@@ -101,7 +105,7 @@ class NodeClient:
     async def cases(
         self,
     ) -> dict[str, tuple[Callable[[], Awaitable[object]], Callable[[], Awaitable[object]], int]]:
-        """(the query, the requests that it replaces, how many of them make a burst)"""
+        """Return (query, equivalent HTTP requests, repetitions per burst) for each case."""
         [first] = (await self.get("/v1/executions?limit=1"))["executions"]
         one = "query($id: ID!) { execution(id: $id) { id status finalOutput error { code } } }"
 
@@ -132,7 +136,7 @@ class NodeClient:
         }
 
     async def start_steadily(self, seconds: float) -> None:
-        """STARTS_PER_S, ten at a time."""
+        """Start `STARTS_PER_S` executions per second, in batches of ten."""
         began = time.monotonic()
         for at in range(int(seconds * STARTS_PER_S / 10)):
             await asyncio.sleep(began + at * 10 / STARTS_PER_S - time.monotonic())
@@ -140,7 +144,7 @@ class NodeClient:
 
     @contextlib.asynccontextmanager
     async def subscribers(self, count: int) -> AsyncIterator[None]:
-        """Each has had its first message, and reads all others."""
+        """Open subscriptions, wait for the first message of each, and keep reading them."""
 
         async def read(is_there: asyncio.Event) -> None:
             accept = {"Accept": "text/event-stream"}
@@ -178,14 +182,14 @@ async def seeded_node() -> AsyncIterator[NodeClient]:
                 await client.post(
                     "/v1/executions:batch", {"executions": [{"workflow_id": "five"}] * 50, "wait_s": 30}
                 )
-            await asyncio.sleep(2)  # they are written to history.db
+            await asyncio.sleep(2)  # wait for the write to history.db
             yield client
 
 
 async def feed(rounds: int) -> Rows:
     with release_checkout(WITHOUT_FEED) as before:
         here, there = Variant(ROOT), Variant(before)
-        for order in ([here, there], [there, here]) * 4:  # equal processes differ by some percent, too
+        for order in ([here, there], [there, here]) * 4:  # identical processes differ by a few percent
             some = [Variant(each.tree) for each in order]
             await take_turns(some, one_task(2), nodes=1, rounds=3 * rounds, executions=256)
             for variant, measured in zip(order, some, strict=True):
@@ -273,7 +277,7 @@ async def _turns_under(asking: NodeClient, file: Path, rounds: int) -> Rows:
 
 
 async def executor(rounds: int) -> Rows:
-    """graphql-core is given all values at once, and waits for nothing: it is at its best."""
+    """Compare the executors in graphql-core's best case, where all values are available up front."""
     async with seeded_node() as client:
         documents = DocumentCache(schema_of(await client.get("/v1/openapi.json")))
         page = await client.get(f"/v1/executions?limit={REQUEST_PAGE_SIZE}")

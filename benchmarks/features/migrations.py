@@ -1,10 +1,11 @@
-"""What a migration costs others: a cluster of three voters, on which starts are asked for every 20 ms.
+"""Measures how a migration affects other executions, on three voters that get a start every 20 ms.
 
-    python -m benchmarks.migrations                      10,000 executions that wait for a signal; some three minutes
-    python -m benchmarks.migrations --executions 2000
+    python -m benchmarks.features.migrations      10,000 waiting executions, about three minutes
+    python -m benchmarks.features.migrations --executions 2000
 
-The figure is a ratio of one run: the p99 of those starts, until their results, while the executions move, against
-before and after. They move back and forth: a single pause of the machine decides the p99 of one round.
+The result is the p99 start-to-result latency during the migration, divided by the p99 before and after it in the same
+run. The executions migrate back and forth several times, because a single stall of the machine determines the p99 of
+one round.
 """
 
 from __future__ import annotations
@@ -26,12 +27,12 @@ from thaiyyal.client import Client, Start
 
 EVERY_S, QUIET_S, SETTLE_S = 0.02, 10.0, 3.0
 MOVING_S_MAX: Final = 60.0
-"""On a busy machine a migration gives way, and is stopped before all have moved."""
+"""The time after which a migration is stopped. On a busy machine it yields to other work and may not finish."""
 BATCH: Final = 500
 
 
 def order(tax: str) -> Any:
-    """It waits in the middle; the step behind that differs."""
+    """Return a workflow that waits for a signal and then evaluates `tax`, which differs between versions."""
     steps = (
         step("sum", "expression", expression="100"),
         step("paid", "wait_signal", name="paid", timeout="30d"),
@@ -41,7 +42,7 @@ def order(tax: str) -> Any:
 
 
 def prepare(cluster: Cluster, count: int) -> None:
-    """So many wait with version 1, and there is a version 2."""
+    """Start `count` executions that wait in version 1, and register version 2."""
 
     def all_wait() -> bool:
         engine = cluster.leader().request("GET", "/v1/status")["engine"]
@@ -101,7 +102,6 @@ async def measure(address: str, count: int, rounds: int) -> dict[str, dict[str, 
 
 
 def main() -> None:
-    """Run the command."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )

@@ -1,10 +1,10 @@
-"""What a step costs in the host of a package, against the same code under `--load`.
+"""Compares the cost of a step in a package host with the same code under `--load`.
 
-    python -m benchmarks.packages [--rounds 100]
+    python -m benchmarks.features.packages [--rounds 100]
 
-One node gets short bursts of each kind in turn. Counted is the processor time of the node, its runner and its hosts,
-and for the query once more with that of PostgreSQL. What a node without packages pays, `python -m benchmarks.cost
---against` measures, beside a checkout of 0.12.0.
+One node gets alternating short bursts of each kind. The metric is the CPU time of the node, its runner, and its package
+hosts. The query is also reported with PostgreSQL's CPU time included. To measure the overhead on a node without
+packages, run `python -m benchmarks.cost --against` with a checkout of 0.12.0.
 """
 
 from __future__ import annotations
@@ -47,7 +47,9 @@ QUERY: Final = {
 
 
 async def costs(rounds: int, folder: Path, fields: dict[str, Any]) -> list[tuple[str, str]]:
-    """`fields`: of a connection to PostgreSQL, which is the only child of this process so far."""
+    """Measure each kind of step. `fields` configures a connection to PostgreSQL, which must be our only
+    child process.
+    """
     (server,) = children_of(os.getpid())
     steps = {
         "loaded.empty": {},

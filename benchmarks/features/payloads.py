@@ -1,14 +1,15 @@
-"""What big values cost on three real nodes: time of each leg, memory of the leader.
+"""Measures large values on three real nodes: the time of each stage, and the leader's memory.
 
-    python -m benchmarks.payloads --megabytes 50 --rounds 3
+    python -m benchmarks.features.payloads --megabytes 50 --rounds 3
 
-upload     PUT of a text through a follower, until a majority has synced it
-steps      an execution that shifts it twice and measures it: two results of the same size are stored
-download   GET of the result
-around     an execution whose one input and two results have so many bytes, p50: below and above the 32 KiB at which
-           a value leaves the log
+- upload: PUT of a text through a follower, until a majority has synced it
+- steps: an execution that shifts the text twice and measures it, storing two results of the same size
+- download: GET of the result
 
-The leader's RSS is sampled every 5 ms; `growth` is its peak above what it was before the round.
+It also reports the p50 latency of an execution with one input and two results, for sizes below and above 32 KiB. From
+that size, a value is stored outside the Raft log.
+
+The leader's RSS is sampled every 5 ms. `growth` is its peak minus its value before the round.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from tests.support.nodes.cluster_process import Cluster, running_cluster
 
 
 def measure_large_value(cluster: Cluster, size: int, rounds: int) -> None:
-    """The three legs."""
+    """Time the upload, the steps, and the download."""
     leader = cluster.leader()
     via = next(node for node in cluster.alive() if node is not leader)
     run(via, ["shift", "measure"], {"value": text_of(200_000, 1)})
@@ -51,7 +52,7 @@ def measure_large_value(cluster: Cluster, size: int, rounds: int) -> None:
 
 
 def measure_latency(cluster: Cluster, size: int) -> None:
-    """p50 of an execution with one input and two results of so many bytes."""
+    """Print the p50 latency of an execution with one input and two results of `size` bytes."""
     node = cluster.leader()
     took = []
     for number in range(30):
@@ -63,7 +64,6 @@ def measure_latency(cluster: Cluster, size: int) -> None:
 
 
 def main() -> None:
-    """See the module's docstring."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )

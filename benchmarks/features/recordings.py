@@ -1,9 +1,12 @@
-"""What recording costs executions, against the last release that records none; and how long a person waits for a
-moment.
+"""Measures the overhead of recording executions, and the latency of time travel.
 
-python -m benchmarks.recordings speed [--only W1] [--pairs 6] [--rounds 20] [--against 0.18.0]  # see `pairs.py`
-python -m benchmarks.recordings size
-python -m benchmarks.recordings moments
+    python -m benchmarks.features.recordings speed [--only W1] [--pairs 6] [--rounds 20]
+        [--against 0.18.0]
+    python -m benchmarks.features.recordings size
+    python -m benchmarks.features.recordings moments
+
+The baseline is the last release without recordings. `speed` uses the method of
+`benchmarks/harness/paired_comparison.py`.
 """
 
 from __future__ import annotations
@@ -38,7 +41,7 @@ KINDS: Final = {
     "W5": Bursts(one_task(2), 150, in_flight=1),
 }
 ROUNDS: Final = 3334
-"""Of three events each."""
+"""The number of loop iterations. Each produces three events."""
 LOOP: Final = {
     "language": 2,
     "nodes": [
@@ -77,7 +80,7 @@ async def size(chosen: argparse.Namespace) -> Rows:
 
 
 async def _history(tree: Path, workload: Workload, count: int) -> int:
-    """Bytes of the pages that are in use, but for those of the audit log, which leaves for its segments."""
+    """Return the size of the used pages of history.db, excluding the audit log, which later moves to segments."""
     with tempfile.TemporaryDirectory() as folder:
         async with warmed_up_node(tree, workload, Path(folder), warm_up=count):
             with contextlib.closing(sqlite3.connect(next(Path(folder).glob("*/*/history.db")))) as history:
@@ -97,7 +100,7 @@ async def _timed(node: Node, path: str, body: object = None) -> tuple[float, Any
 async def moments(chosen: argparse.Namespace) -> Rows:
     async with running_nodes(nodes=1, data_parent=None) as node:
         start = {"workflow": LOOP, "inputs": {"numbers": [1]}, "wait_s": 60}
-        await _timed(node, "/v1/executions", start)  # compiled, and its runner is there
+        await _timed(node, "/v1/executions", start)  # warm-up: compiles the plan and starts a runner
         _, ended = await _timed(node, "/v1/executions", start | {"inputs": {"numbers": list(range(ROUNDS))}})
         began, finished = [datetime.fromisoformat(ended[name]) for name in ("started_at", "finished_at")]
         ran_s, at = (finished - began).total_seconds(), f"/v1/executions/{ended['id']}"

@@ -1,18 +1,21 @@
-"""Five nodes in three regions, and five of etcd on the same hosts with the same delays, one after the other.
+"""Compares five nodes in three regions with a five-node etcd, run in turn on the same hosts and delays.
 
-    python -m benchmarks.regions [--quick] [--losses 9] [--json FILE] [--dir DIR] [--install]
+    python -m benchmarks.features.regions [--quick] [--losses 9] [--json FILE] [--dir DIR] [--install]
 
-2-2-1 at 80, 150 and 200 ms, in network namespaces (root). The client is near to every node.
+The layout is 2-2-1 with round trips of 80, 150, and 200 ms, in network namespaces (needs root). The client has no added
+delay to any node.
 
-A commit: the median of writes of 100 bytes at the leader, one at a time; ours may take 1.1 times as long as etcd's.
-The pause: the leader's region is cut off, and no connection is closed. The two nodes of the second region get a new
-write every 20 ms; measured is the time to the first answer to one that began after the cut. Ours may be as long as
-etcd's, by the medians. What is left is 200 ms apart, and all of it is needed: the worst of the three losses.
+Commit latency is the median of sequential 100-byte writes at the leader. The target is at most 1.1 times etcd's.
 
-etcd runs with its defaults: heartbeats each 100 ms, elections after 1 to 2 s, no TLS. Its tuning guide would have ten
-round trips, 2 to 4 s, which makes its pause longer. Ours has TLS between the nodes.
+For the failover pause, the leader's region is cut off without closing any connection. The two nodes of the second
+region get a new write every 20 ms. The pause lasts until the first response to a write that started after the cut. The
+target is a median no longer than etcd's. This is the worst of the three region losses, because the remaining regions
+are 200 ms apart and all their voters are needed.
 
-Exit status: 0 when both hold, 1 when one does not, 2 when it could not be measured.
+etcd uses its defaults: heartbeats every 100 ms, an election timeout of 1 to 2 s, and no TLS. Its tuning guide
+recommends ten round trips (2 to 4 s), which would lengthen its pause. Our nodes use TLS between them.
+
+The exit status is 0 if both targets are met, 1 if one is missed, and 2 if the measurement could not run.
 """
 
 from __future__ import annotations
@@ -51,12 +54,12 @@ COMMIT_RATIO_MAX: Final = 1.1
 PAUSE_RATIO_MAX: Final = 1.0
 STEADY_PER_S: Final = 100
 WAITING: Final = 900
-"""Clients of a throughput: 900 that wait 80 ms each could write 11,000 times a second."""
+"""The number of concurrent clients for throughput. At 80 ms per write, they can reach 11,000 writes per second."""
 
 
 @dataclass
 class Figures:
-    """Of one system. Seconds, and counts a second; `near`: on the same hosts without delays."""
+    """The results for one system, in seconds and counts per second. `near` is measured without network delays."""
 
     name: str
     commit_s: float = 0.0
@@ -67,7 +70,7 @@ class Figures:
 
 
 class ThaiyyalSystem:
-    """See `System`."""
+    """The `System` adapter for Thaiyyal Node."""
 
     name = "thaiyyal-node"
 
@@ -86,7 +89,7 @@ class ThaiyyalSystem:
     def lead_from(self, host: int) -> None:
         wanted, deadline = self._rig.nodes.at(host), time.monotonic() + SETTLE_S
         while time.monotonic() < deadline:
-            with contextlib.suppress(OSError):  # between two leaders, or the heir is still behind
+            with contextlib.suppress(OSError):  # no leader at the moment, or the transfer target still lags
                 logs = [node.ask("GET", "/v1/status")["raft"] for node in self._rig.nodes.all]
                 view = wanted.ask("GET", "/v1/cluster")
                 is_whole = view["voters_live"] == view["members_up"] == len(HOSTS)
@@ -98,7 +101,7 @@ class ThaiyyalSystem:
         raise RuntimeError(f"the nodes did not come together within {SETTLE_S:g} s:\n{wanted.log_end()}")
 
     def executions(self, workload: Workload, *, in_flight: int, seconds: float) -> tuple[float, float]:
-        """(Median from the start to the result, executions a second.)"""
+        """Return (median start-to-result seconds, executions per second)."""
         self._rig.nodes.at(LEADER).ask("POST", "/v1/workflows", json.loads(registration(workload)))
         request = self.request("/v1/executions", start_body(workload, wait_s=30))
         load = measures.RetryingLoad(request, statuses=(200,), must_hold=workload.holds)
@@ -112,7 +115,7 @@ def set_delays(net: Network, *, on: bool) -> None:
 
 
 def measure(system: System, net: Network, options: argparse.Namespace) -> Figures:
-    """What decides first, on a cluster that has done nothing else."""
+    """Measure one system. The figures that have targets come first, while the cluster is still fresh."""
     figures, leader, seconds = Figures(system.name), net.address(LEADER), options.seconds
     home, second = LAYOUT.names[:2]
     system.lead_from(LEADER)
@@ -129,7 +132,7 @@ def measure(system: System, net: Network, options: argparse.Namespace) -> Figure
     for found in (figures.far, figures.near):
         if found is figures.near:
             set_delays(net, on=False)
-            time.sleep(2 * seconds)  # until the shorter way is measured
+            time.sleep(2 * seconds)  # let the nodes measure the shorter round trips
             system.lead_from(LEADER)
         if isinstance(system, ThaiyyalSystem):
             found["chain_s"], _ = system.executions(effectful_chain(2), in_flight=1, seconds=seconds)
@@ -153,7 +156,7 @@ def measure_both(binary: str, directory: Path, options: argparse.Namespace) -> t
 
 
 def verdict(ours: Figures, reference: Figures) -> tuple[bool, str]:
-    """Whether both bounds hold, and the last line."""
+    """Return whether both targets are met, and a summary line."""
     commit = ours.commit_s / reference.commit_s
     pause = statistics.median(ours.pauses_s) / statistics.median(reference.pauses_s)
     holds = commit <= COMMIT_RATIO_MAX and pause <= PAUSE_RATIO_MAX
@@ -218,7 +221,7 @@ def main() -> int:
             "not measured: etcd is not installed. As root on Debian, --install installs it; or put it on PATH"
         )
         return 2
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # with every process that it started
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # also stops child processes
     before = machine()
     try:
         with tempfile.TemporaryDirectory(prefix="regions-benchmark-", dir=options.dir) as directory:

@@ -1,4 +1,4 @@
-"""Five of etcd on the hosts of the lab, as `benchmarks.regions` needs them."""
+"""Runs a five-node etcd on the lab's hosts, for `benchmarks.features.regions`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _open: Final = build_opener(ProxyHandler({})).open
 
 
 class Etcd:
-    """See `regions_measures.System`."""
+    """The `regions_measurements.System` adapter for etcd."""
 
     port = 2379
 
@@ -66,7 +66,7 @@ class Etcd:
 
 @contextlib.contextmanager
 def etcd(binary: str, net: Network, hosts: Sequence[int], directory: Path) -> Iterator[Etcd]:
-    """With its defaults; every process has ended afterwards."""
+    """Run etcd with default settings, and stop all its processes on exit."""
     directory.mkdir()
     peers = {host: f"http://{net.address(host)}:{PEER_PORT}" for host in hosts}
     own = {name: value for name, value in os.environ.items() if not name.startswith("ETCD_")}

@@ -1,4 +1,4 @@
-"""What `benchmarks.regions` does to both systems, with one and the same client."""
+"""The measurements that `benchmarks.features.regions` takes of both systems, using the same client."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import Final, Protocol
 from benchmarks.harness.load_client import Connection, Load, send_request
 
 WRITE_EVERY_S: Final = 0.02
-"""While a region is lost. Each write is a request of its own, so no timeout of a client is in the pause."""
+"""The write interval during a region loss. Writes are independent, so client timeouts do not add to the pause."""
 PAUSE_S_MAX: Final = 20.0
 
 
@@ -24,16 +24,16 @@ class System(Protocol):
     port: int
 
     def write(self) -> bytes:
-        """An HTTP request that stores 100 bytes, and is answered with 200 once they are committed."""
+        """Return an HTTP request that stores 100 bytes and gets a 200 once they are committed."""
         ...
 
     def lead_from(self, host: int) -> None:
-        """Returns when all five follow this one, and have its entries."""
+        """Make `host` the leader, and wait until all five nodes agree and have its entries."""
         ...
 
 
 class RetryingLoad(Load):
-    """Who is told that too many wait comes back a second later, as the answer says; that answer does not count."""
+    """A load that retries a second after a 429 response, as the response asks. Those responses are not counted."""
 
     def _on_answer(self, connection: Connection, status: int, body: bytes) -> None:
         if status == 429:
@@ -47,14 +47,14 @@ class RetryingLoad(Load):
 
 
 async def writes(system: System, address: str, *, in_flight: int, seconds: float) -> tuple[float, float]:
-    """So many clients, each writing again when it has its answer: (median in seconds, writes a second)."""
+    """Write in a closed loop, and return (median latency in seconds, writes per second)."""
     load = Load(system.write(), statuses=(200,), must_hold=b'"revision"')
     took_s = await load.run(address, system.port, in_flight=in_flight, seconds=seconds)
     return statistics.median(load.latencies), len(load.latencies) / took_s
 
 
 async def steady_writes(system: System, address: str, *, per_s: float, seconds: float) -> float:
-    """Writes that come by chance, whatever is under way: their median in seconds."""
+    """Write at random times in an open loop, and return the median latency in seconds."""
     rng, request = random.Random(1), system.write()
 
     async def one() -> float:
@@ -73,7 +73,7 @@ async def steady_writes(system: System, address: str, *, per_s: float, seconds: 
 
 
 async def pause(system: System, addresses: list[str], cut: Callable[[], None]) -> float:
-    """Seconds from `cut()` to the first answer to a write that began after it. `addresses` are not cut off."""
+    """Return the seconds from `cut()` until a write that started after it succeeds. `addresses` stay reachable."""
     request = system.write()
     cut_at = answered_at = float("inf")
 

@@ -1,10 +1,10 @@
-"""What labels and releases cost W1, and how often the judge is wrong.
+"""Measures the overhead of labels and canary releases on W1, and the error rate of canary analysis.
 
-    python -m benchmarks.releases [--rounds 300]     processor time of a node, against starts by a version's number
-    python -m benchmarks.releases --judge            verdicts on made-up executions
+    python -m benchmarks.features.releases [--rounds 300]   CPU time, compared with starts by number
+    python -m benchmarks.features.releases --judge          verdicts on simulated executions
 
-One node gets short bursts of each kind in turn, as in rules.py. What labels cost every start, also one by number,
-`python -m benchmarks.cost --against` measures, beside a checkout of 0.11.0.
+One node gets alternating short bursts of each kind, as in access_policies.py. To measure what labels add to every
+start, including starts by version number, run `python -m benchmarks.cost --against` with a checkout of 0.11.0.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ KINDS: Final[dict[str, dict[str, Any]]] = {
 
 
 async def costs(rounds: int) -> list[tuple[str, str]]:
-    """Of each kind against the first."""
+    """Return the cost of each kind of start relative to a start by version number."""
     found, rng = {name: Variant(Path()) for name in KINDS}, random.Random(1)
     async with running_nodes(nodes=1, data_parent=None, slots="1") as node:
         await _prepare(node)
@@ -86,7 +86,9 @@ async def _json(node: Node, request: bytes) -> Any:
 
 
 def verdicts(releases: int = 300) -> list[tuple[str, str]]:
-    """5 %, 25 %, 100 % for 15 minutes each, one start a second, for three hours at most."""
+    """Simulate releases at 5 %, 25 %, and 100 % for 15 minutes each, with one start per second for up to
+    three hours.
+    """
     rng, rows = random.Random(1), []
     for old, new in ((0, 0), (0.01, 0.01), (0.05, 0.05), (0.01, 0.05), (0.01, 0.2), (0.01, 1)):
         ends = [_simulate_release(rng, old, new) for _ in range(releases)]

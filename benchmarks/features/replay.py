@@ -1,10 +1,12 @@
-"""What replaying executions costs, against running them: processor time, and memory.
+"""Compares the CPU time of replaying executions with that of running them, and measures replay memory.
 
-python -m benchmarks.replay [--count 1000] [--only order]
+    python -m benchmarks.features.replay [--count 1000] [--only order]
 
-Running is the node with its runners; who starts the executions and who answers their requests are not counted.
-Replaying is the command with its processes, their starts included, and all that the node does for it. Exit status 1
-when the order takes more than three times as much, or more memory for three times as many.
+The cost of running covers the node and its runners, but not the load client or the mock HTTP service. The cost of
+replaying covers the command, its child processes, their startup, and the node's work for it.
+
+The exit status is 1 if replaying the order workflow takes more than three times the CPU time, or if memory grows by
+more than 10 % with three times as many executions.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ from thaiyyal import Client
 RATIO_MAX: Final = 3.0
 GROWTH_MAX: Final = 1.1
 SCALE_FACTOR: Final = 3
-"""So many times the executions, for the memory."""
+"""The memory check repeats the replay with this many times the executions."""
 MODULES: Final = ("--load", "benchmarks.steps", "--load", "benchmarks.replay_steps")
 _IN_FLIGHT: Final = 16
 
@@ -72,7 +74,7 @@ def _inputs_of_order(number: int) -> dict[str, Any]:
 
 
 class ReplayResult(NamedTuple):
-    """One run of the command. Memory is the peak of the command, and that of its biggest process."""
+    """The result of one replay command. `memory` is the peak of (the command, its largest child process)."""
 
     cpu_s: float
     node_cpu_s: float
@@ -82,7 +84,7 @@ class ReplayResult(NamedTuple):
 
 @contextlib.asynccontextmanager
 async def _shop() -> AsyncIterator[tuple[str, Callable[[], int]]]:
-    """Its address, and how many requests it has had."""
+    """Run a mock shop service. Yield its URL and a function that returns its request count."""
     count = 0
 
     async def answer(request: web.BaseRequest) -> web.Response:
@@ -101,7 +103,7 @@ async def _shop() -> AsyncIterator[tuple[str, Callable[[], int]]]:
 
 
 def _cpu_s(pid: int) -> float:
-    """With all processes below it, also those that have ended."""
+    """Return the CPU time of a process and all its descendants, including those that have exited."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK") + sum(map(_cpu_s, children_of(pid)))
 
@@ -111,7 +113,7 @@ def _peak_bytes(pid: int) -> int:
 
 
 async def _settled_cpu_s(node: Node) -> float:
-    """Once it has written its history."""
+    """Return the node's CPU time after giving it time to write its history."""
     await asyncio.sleep(2)
     return _cpu_s(node.pids[0])
 
@@ -153,7 +155,7 @@ async def _replay(node: Node, changed: Path, count: int) -> ReplayResult:
 
 
 async def measure(name: str, count: int) -> tuple[list[tuple[str, str]], float, float]:
-    """(rows, the ratio of processor time, that of memory)."""
+    """Return (report rows, CPU time ratio, memory ratio)."""
     options = (*MODULES[2:], "--allow-http", "--allow-localhost")
     async with (
         _shop() as (shop, requests),
@@ -164,7 +166,7 @@ async def measure(name: str, count: int) -> tuple[list[tuple[str, str]], float, 
         inputs = _inputs_of_order if is_order else lambda _: None
         then, now = [order(shop, above=above) if is_order else one_task(2).payload for above in (500, 100)]
         id = (await client.register_workflow(then)).id
-        await _run(client, id, 50, inputs)  # compiled, and its runners are there
+        await _run(client, id, 50, inputs)  # warm-up: compiles the plan and starts the runners
         before_s = await _settled_cpu_s(node)
         await _run(client, id, count, inputs)
         ran_s = await _settled_cpu_s(node) - before_s

@@ -1,10 +1,10 @@
-"""What a wall costs Python steps that connect nowhere, and what it adds to the start of a runner.
+"""Measures the sandbox's overhead for Python steps that make no connections, and for runner startup.
 
-    python -m benchmarks.walls [--rounds 200] [--only W1]
-    python -m benchmarks.walls --starts
+    python -m benchmarks.features.sandbox [--rounds 200] [--only W1]
+    python -m benchmarks.features.sandbox --starts
 
-As in rules.py one node has two tenants, which get short bursts of load in turn; one has a rule about connections. The
-figures are medians of the ratios of neighbouring bursts.
+As in access_policies.py, two tenants on one node get alternating short bursts of load. One has an egress policy, so its
+steps are sandboxed. The results are median ratios of neighbouring bursts.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ STARTS: Final = 15
 
 
 async def loads(rounds: int, kinds: Iterable[str]) -> list[tuple[str, str]]:
-    """For each kind of load: the time of a burst, and the processor time of node and runners."""
+    """Compare the duration of a burst and the CPU time of the node and its runners, for each kind of load."""
     rows = []
     async with running_nodes(nodes=1, data_parent=None, slots="1") as node:
         put = b"PUT" + post("/v1/access/rules", json.dumps({"text": RULE}).encode())[4:]
@@ -80,7 +80,7 @@ def _process_tree(pid: int) -> Iterator[int]:
 
 
 class _Pool:
-    """In which every tenant has the rule."""
+    """A worker pool in which every tenant has the egress policy."""
 
     def __init__(self, reserve: int) -> None:
         self._outcomes: asyncio.Queue[list[TaskOutcome]] = asyncio.Queue()
@@ -102,7 +102,7 @@ class _Pool:
         return DEFINITION
 
     async def first_task_s(self, tenant: str) -> float:
-        """Of a tenant that has no runner yet."""
+        """Return the latency of the first task of a tenant that has no runner yet."""
         plan = hashlib.sha256(DEFINITION).digest()
         task = Task("0" * 26, 0, (), 1, plan, {}, None, None, None, None, "key", None)
         began = perf_counter()
@@ -113,7 +113,7 @@ class _Pool:
 
 
 async def starts() -> list[tuple[str, str]]:
-    """Medians."""
+    """Return the median startup times of runners."""
     shared, cold, blank, measured = [], [], [], []
     without, with_reserve = _Pool(0), _Pool(1)
     for each in (without, with_reserve):
@@ -121,7 +121,7 @@ async def starts() -> list[tuple[str, str]]:
         await each.pool.sandboxes.probe()
         await each.first_task_s("first")
     for number in range(STARTS):
-        await asyncio.sleep(1.0)  # the reserve is filled
+        await asyncio.sleep(1.0)  # let the pool refill its spare runners
         another, began = _Pool(0), perf_counter()
         await another.pool.start()
         shared.append(perf_counter() - began)

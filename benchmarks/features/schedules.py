@@ -1,16 +1,16 @@
-"""What schedules cost: the same cluster of three voters, with and without them.
+"""Measures the cost of schedules, on the same three-voter cluster with and without them.
 
-    python -m benchmarks.schedules                        100,000 schedules; some 15 minutes
-    python -m benchmarks.schedules --schedules 5000 --due 1000 --rounds 3
+    python -m benchmarks.features.schedules      100,000 schedules, about 15 minutes
+    python -m benchmarks.features.schedules --schedules 5000 --due 1000 --rounds 3
 
-idle      processor time of the leader while nothing is due, with all schedules against none
-killed    kill -9 of the leader, until the first task starts of an execution that was asked for after the kill: the same
-leader    of this the time from when the others see that it is gone: the kernel frees the memory of a process first, and
-          closes its connections then
-start     processor time of all nodes for a scheduled start, against one that is asked for by HTTP, at the same pace
-at once   p99 of starts that are asked for every 20 ms, while many schedules are due in one moment, against before
+Each figure is the ratio of two measurements from the same run:
 
-Each figure is a ratio of two measurements of one run.
+- idle: the leader's CPU time while nothing is due, with all schedules and with none
+- killed: the time from kill -9 of the leader to the first task of a later start, with all schedules and with none
+- leader: the part of that time after the others notice the loss (the kernel frees a process's memory before it closes
+  its connections)
+- start: the CPU time of all nodes for a scheduled start and for an HTTP start, at the same rate
+- at once: the p99 of starts sent every 20 ms, while many schedules are due at once and before that
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ TASK: Final = {
 
 
 async def _send_all(address: str, calls: Iterable[tuple[str, str, str, Any]]) -> None:
-    """(tenant, method, path, body) of each, some at a time."""
+    """Send requests given as (tenant, method, path, body), with limited concurrency."""
     waiting = iter(calls)
 
     async def work(session: aiohttp.ClientSession) -> None:
@@ -63,7 +63,7 @@ async def _send_all(address: str, calls: Iterable[tuple[str, str, str, Any]]) ->
 
 
 def put(cluster: Cluster, prefix: str, count: int, when: dict[str, Any]) -> None:
-    """So many schedules of a workflow that does nothing, over as many tenants as they need."""
+    """Create `count` schedules of a trivial workflow, spread over as many tenants as needed."""
     address = cluster.leader().address
     tenants = [f"{prefix}{number}" for number in range(-(-count // PER_TENANT))]
     asyncio.run(
@@ -93,7 +93,7 @@ def idle(cluster: Cluster) -> float:
 
 
 def failover_times(cluster: Cluster, rounds: int) -> tuple[float, float]:
-    """Seconds without a leader, as clients see it: since it was killed, and since the others knew."""
+    """Return the median outage that clients see, measured from the kill and from when the other nodes noticed it."""
     killed, known = [], []
     for _ in range(rounds):
         lost = lose_leader(cluster, pause=False)
@@ -103,7 +103,7 @@ def failover_times(cluster: Cluster, rounds: int) -> tuple[float, float]:
 
 
 def _election(cluster: Cluster, since: float) -> float:
-    """The moment in which the first one stands for it."""
+    """Return the time at which the first node became a pre-candidate after `since`."""
     events = chain.from_iterable(node.events() for node in cluster.nodes.values())
     moments = [
         datetime.fromisoformat(each["time"]).timestamp()
@@ -123,12 +123,12 @@ def _used(cluster: Cluster) -> float:
 
 
 def next_minute(least_s: float) -> datetime:
-    """The first full minute that is so far away."""
+    """Return the first full minute that is at least `least_s` away."""
     return (datetime.now(UTC) + timedelta(seconds=least_s + 60)).replace(second=0, microsecond=0)
 
 
 def cost_of_starts(cluster: Cluster, count: int) -> tuple[float, float]:
-    """(scheduled, asked for): milliseconds of processor time of all nodes for one."""
+    """Return the CPU milliseconds of all nodes per start, as (scheduled, by API)."""
     due = next_minute(count / 300)
     put(cluster, "start", count, {"at": [due.strftime("%Y-%m-%dT%H:%M")]})
     wait_s = due.timestamp() - time.time() - 1.0
@@ -149,7 +149,7 @@ def cost_of_starts(cluster: Cluster, count: int) -> tuple[float, float]:
 
 
 async def _start_by_api(address: str, count: int, took_s: float) -> None:
-    """As many plain starts in the same time."""
+    """Send `count` API starts evenly over `took_s` seconds."""
     begun = time.monotonic()
     async with (
         login.session(connector=aiohttp.TCPConnector(limit=0)) as session,
@@ -170,7 +170,7 @@ async def _start(
 
 
 def latency_during_spike(cluster: Cluster, count: int) -> tuple[float, float, float]:
-    """(p99 before, p99 while so many are due, seconds that these took); p99 in milliseconds."""
+    """Return (p99 ms before, p99 ms while `count` schedules are due, seconds to start them all)."""
     due = next_minute(count / 300 + 20)
     put(cluster, "many", count, {"at": [due.strftime("%Y-%m-%dT%H:%M")]})
     took: list[tuple[float, float]] = []
@@ -212,7 +212,6 @@ def latency_during_spike(cluster: Cluster, count: int) -> tuple[float, float, fl
 
 
 def main() -> None:
-    """Run the command."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )

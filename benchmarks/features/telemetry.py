@@ -1,14 +1,14 @@
-"""What metrics and traces cost a node, in processor time of its process for each execution of W1.
+"""Measures the overhead of metrics and traces, as the node's CPU time per W1 execution.
 
-    python -m benchmarks.observing --rounds 100
+    python -m benchmarks.features.telemetry --rounds 100
 
-unmeasured   the node's metrics taken away (unmeasured.py)
-metrics      as it is
-traces       also with half of the starts traced, to a collector in this process
+- unmeasured: metrics are disabled (`benchmarks/unmeasured.py`)
+- metrics: the default
+- traces: half of the starts are also traced, to a collector in this process
 
-The three run at once and get their load in turn (cost.py). What one answer to Prometheus takes is measured by itself:
-it comes every 15 s or so, however many executions there are. A tenth of the starts, the default, costs a fifth of what
-half of them do, which can be told from noise.
+The three nodes run at once and take turns under load, as in `benchmarks/cost.py`. A Prometheus scrape is measured
+separately, because it happens about every 15 s regardless of load. Sampling half of the starts makes the cost stand out
+from noise. The default rate, a tenth, costs a fifth as much.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from tests.support.servers.otlp import receiver
 
 
 async def scrape_ms(answers: int = 50) -> float:
-    """Processor time of one answer to Prometheus."""
+    """Return the CPU time of one Prometheus scrape."""
     async with running_nodes(nodes=1, data_parent=None, slots="1") as node:
         before = cpu_us(node.pids[0])
         for _ in range(answers):
@@ -38,7 +38,7 @@ async def scrape_ms(answers: int = 50) -> float:
 
 
 async def compare(rounds: int, executions: int) -> dict[str, Any]:
-    """Medians, and how much more than without."""
+    """Return the median costs and the overhead ratios."""
     with receiver() as collector:
         here = Path.cwd()
         unmeasured = Variant(here, ["--load", "benchmarks.unmeasured"])

@@ -1,12 +1,13 @@
-"""Search in a catalogue of 10,000 templates, a request for each key that is typed.
+"""Measures search in a catalogue of 10,000 templates, with one request per keystroke.
 
-    python -m benchmarks.templates [--templates 10000] [--rounds 3]
+    python -m benchmarks.features.templates [--templates 10000] [--rounds 3]
 
-`node`: `GET /v1/templates?q=…` at a real node, with ranks, facets and 50 cards. `index`: the processor time of the same
-without HTTP. The baseline `scan` is what needs no index: each word is looked for in the text of every template, which
-is in memory in small letters; it knows no synonyms and ranks nothing. Search keeps up with typing while p95 is under
-100 ms: a fast typist takes that long for a key. Texts are the words of the built-in templates and 20,000 made-up ones,
-drawn by Zipf's law; workflows are the built-in ones.
+- node: `GET /v1/templates?q=…` on a real node, with ranking, facets, and 50 cards
+- index: the CPU time of the same search without HTTP
+- scan: a baseline that looks for each word in every template's lowercase text in memory, without synonyms or ranking
+
+Search keeps up with a fast typist if p95 is under 100 ms. The texts use the words of the built-in templates and 20,000
+random words, with a Zipf distribution. The workflows are the built-in ones.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ TYPED: Final = [query[:end] for query in QUERIES for end in range(len(query) + 1
 
 
 def catalogue_of(count: int) -> dict[str, bytes]:
-    """Always the same one."""
+    """Generate a deterministic catalogue of `count` templates."""
     chance, built_in = random.Random(1), built_in_files()
     workflows = [
         json.dumps(json.loads(content), separators=(",", ":")).encode()
@@ -68,7 +69,7 @@ def catalogue_of(count: int) -> dict[str, bytes]:
 
 
 def timed(find: Callable[[str], Any], rounds: int) -> dict[str, float]:
-    """Processor time of each key."""
+    """Return percentiles of the CPU time per keystroke."""
     seconds = []
     for text in TYPED * rounds:
         began = process_time()
@@ -78,7 +79,7 @@ def timed(find: Callable[[str], Any], rounds: int) -> dict[str, float]:
 
 
 def without_a_node(files: dict[str, bytes], rounds: int) -> list[tuple[str, Any]]:
-    """The index and the baseline."""
+    """Measure the index and the baseline in this process."""
     contents, _ = pack_catalogue(files)
     assert not contents.left_out, contents.left_out
     among = [LoadedCatalogue("big", None, CatalogueManifest(contents, [], []))]
@@ -107,7 +108,7 @@ def without_a_node(files: dict[str, bytes], rounds: int) -> list[tuple[str, Any]
 
 
 async def at_a_node(files: dict[str, bytes], rounds: int) -> list[tuple[str, Any]]:
-    """What adding takes, too."""
+    """Measure adding the catalogue to a real node and searching it."""
     async with running_nodes(nodes=1, data_parent=None, slots="1") as node:
         address = f"http://{node.host}:{node.port}"
         async with Client(address) as client:
@@ -137,7 +138,6 @@ async def at_a_node(files: dict[str, bytes], rounds: int) -> list[tuple[str, Any
 
 
 def main() -> None:
-    """Prints one table."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )

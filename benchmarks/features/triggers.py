@@ -1,11 +1,11 @@
-"""What a message of a Kafka topic costs, beside the same start by the API: one cluster of three voters, in turns.
+"""Compares the cost of a start from a Kafka message with a start through the API, in turns on three voters.
 
-    python -m benchmarks.triggers
-    python -m benchmarks.triggers --messages 2000 --rounds 2
+    python -m benchmarks.features.triggers
+    python -m benchmarks.features.triggers --messages 2000 --rounds 2
 
-The cost is processor time of the nodes with their runners and hosts, until all executions have ended; that of Kafka
-and of the client is not counted. Starts by the API are one request each, with an idempotency key, spread over the
-nodes as partitions are. The first round warms up, and is left out.
+The cost is the CPU time of the nodes, runners, and package hosts until all executions have finished. Kafka and the
+client are not counted. Each API start is one request with an idempotency key, and the requests are spread over the
+nodes like the partitions. The first round is a warm-up and is not reported.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from tests.support.nodes import login
 from tests.support.nodes.cluster_process import Cluster
 from tests.waiting import eventually
 
-CONCURRENCY: Final = 64  # requests under way at each node
+CONCURRENCY: Final = 64  # requests in flight per node
 SCHEDULE: Final = {
     "workflow": "echo",
     "when": {"kafka.messages": {"connection": "bus", "topic": "orders"}, "begin": "earliest"},
@@ -41,7 +41,7 @@ SCHEDULE: Final = {
 
 
 def measure(cluster: Cluster, count: int, start: Callable[[], object]) -> tuple[float, float]:
-    """Microseconds of processor time for one, and how many end in a second."""
+    """Return (CPU microseconds per execution, executions per second)."""
     leader = cluster.leader()
 
     def ended() -> int:
@@ -84,7 +84,6 @@ async def _start_by_api(cluster: Cluster, orders: list[Any]) -> None:
 
 
 def main() -> None:
-    """Run the command."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )

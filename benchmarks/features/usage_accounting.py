@@ -1,8 +1,9 @@
-"""What counting occupied time costs steps without `resources`: W1, against the last release that counts none.
+"""Measures the overhead of occupied-time accounting for steps without `resources`.
 
-    python -m benchmarks.counting [--pairs 8] [--rounds 40]
+    python -m benchmarks.features.usage_accounting [--pairs 8] [--rounds 40]
 
-The method is that of `pairs.py`.
+W1 is compared with the last release that has no such accounting. `benchmarks/harness/paired_comparison.py` describes
+the method.
 """
 
 from __future__ import annotations

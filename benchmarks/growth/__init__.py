@@ -1,5 +1,5 @@
-"""How cost grows with size: what is measured at which sizes, the power law that fits, and a plot of each.
+"""Measures how cost grows with size, fits a power law to the results, and plots them.
 
-`__main__.py` is the command. `points.py` names what can be measured; every point runs in a process of its own, so that
-memory is its own and one that fails or takes too long costs only itself.
+`__main__.py` is the command, and `points.py` lists the measurements. Each point runs in its own process, so that its
+memory is measured in isolation and a failure or timeout does not affect the others.
 """

@@ -1,12 +1,11 @@
-"""How cost grows: `python -m benchmarks.growth [WHAT …] [--quick]`.
+"""Measures how cost grows with size: `python -m benchmarks.growth [WHAT …] [--quick]`.
 
-Measures what is not measured yet, a size at a time, and keeps each figure in a JSON file as soon as it is there: what
-was interrupted goes on where it was. Then it draws a plot of each, fits a power law, and says what grows worse than
-linearly.
+It measures the missing points one size at a time and saves each to a JSON file at once, so an interrupted run can
+resume. It then plots each measurement, fits a power law, and flags worse than linear growth.
 
-    python -m benchmarks.growth                      everything; about an hour on a quiet machine with two cores
-    python -m benchmarks.growth live fan-out --quick some of it, without the largest sizes
-    python -m benchmarks.growth history --again      anew
+    python -m benchmarks.growth                       everything: an hour on two idle cores
+    python -m benchmarks.growth live fan-out --quick  a selection, without the largest sizes
+    python -m benchmarks.growth history --again       ignore the saved results
 """
 
 from __future__ import annotations
@@ -32,11 +31,10 @@ _PLOTS: Final = Path("docs/assets/growth")
 _POINT_S_MAX: Final = 1800.0
 
 Measured = dict[str, dict[str, Any]]
-"""what -> {"sizes": {size: Figures}, "machine": …, "on": date}"""
+"""Maps a measurement's name to `{"sizes": {size: Figures}, "machine": …, "on": date}`."""
 
 
 def main() -> None:
-    """See the module's docstring."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
@@ -47,7 +45,7 @@ def main() -> None:
     parser.add_argument("--again", action="store_true", help="measure also what the file has")
     parser.add_argument("--file", type=Path, default=_FILE)
     parser.add_argument("--plots", type=Path, default=_PLOTS, help="a directory")
-    parser.add_argument("--point", type=int, nargs="+", help=argparse.SUPPRESS)  # in a process of its own
+    parser.add_argument("--point", type=int, nargs="+", help=argparse.SUPPRESS)  # used for child processes
     chosen = parser.parse_args()
     if unknown := set(chosen.what) - set(GROWTHS):
         parser.error(f"{', '.join(sorted(unknown))}: there are {', '.join(GROWTHS)}")

@@ -1,4 +1,4 @@
-"""What grows in the coordinator: a log in memory, workers that answer at once, no HTTP; the stores are real."""
+"""Growth measurements of the coordinator, with real stores, an in-memory log, instant workers, and no HTTP."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _PROBES: Final = 1_000
 
 
 class CpuTimer:
-    """Processor time since it was made, of all threads."""
+    """Measures the CPU time of all threads since the timer was created."""
 
     def __init__(self) -> None:
         self._since = time.process_time()
@@ -41,7 +41,7 @@ class CpuTimer:
 
 
 def rss_bytes() -> int:
-    """Of this process."""
+    """Return the resident memory of this process after a garbage collection."""
     gc.collect()
     return process_use(_own_pid()).rss_bytes
 
@@ -51,7 +51,7 @@ def _own_pid() -> int:
 
 
 async def live(sizes: Sequence[int]) -> AsyncIterator[tuple[int, Figures]]:
-    """Executions that wait for a timer: what each needs, and what others cost beside them."""
+    """Measure the cost of executions that wait for a timer, and their effect on other executions."""
     for size in sizes:
         with tempfile.TemporaryDirectory() as directory:
             yield size, await _live(Path(directory), size)
@@ -123,7 +123,7 @@ async def _flushed(rig: Rig) -> None:
 
 
 def _clear_fakes(rig: Rig, log: MemoryLog) -> None:
-    """What the log in memory and the fake workers remember is not the coordinator's."""
+    """Clear the in-memory log and the fake workers' records, so that they do not count as coordinator memory."""
     rig.workers.seen.clear()
     for index in range(rig.engine.replica.durable_index() - 1, -1, -1):
         term, commands = log.entries[index]
@@ -133,7 +133,7 @@ def _clear_fakes(rig: Rig, log: MemoryLog) -> None:
 
 
 async def _cost_of_one(rig: Rig, plan: str) -> float:
-    """µs of CPU of an execution with one task, 20 at once."""
+    """Return the CPU µs per one-task execution, with 20 in flight."""
 
     async def client() -> None:
         for _ in range(_PROBES // 20):
@@ -146,7 +146,7 @@ async def _cost_of_one(rig: Rig, plan: str) -> float:
 
 
 async def workers(sizes: Sequence[int]) -> AsyncIterator[tuple[int, Figures]]:
-    """The leader's cost of an execution with one task, by how many workers it can go to."""
+    """Measure the leader's cost per one-task execution, by number of workers."""
     plan = chain(1, effect="write", level=2)
     for size in sizes:
         with tempfile.TemporaryDirectory() as directory:
@@ -163,7 +163,7 @@ async def workers(sizes: Sequence[int]) -> AsyncIterator[tuple[int, Figures]]:
 
 
 async def definition(sizes: Sequence[int]) -> AsyncIterator[tuple[int, Figures]]:
-    """Chains: compiled, and run step by step (with an effect each) or as one task."""
+    """Measure compiling chains and running them, as separate effectful tasks or as one task."""
     for size in sizes:
         total = {}
         for name, kind, data in (
@@ -191,7 +191,7 @@ def _chain(size: int, kind: str, data: dict[str, Any]) -> dict[str, Any]:
 
 
 async def fan_out(sizes: Sequence[int]) -> AsyncIterator[tuple[int, Figures]]:
-    """Many steps at once: written out and joined, or a loop's items; ten at once where a limit says so."""
+    """Measure fan-outs: explicit steps with a join, loop items, and loop items with a concurrency limit of ten."""
     for size in sizes:
         wide = make_plan(
             [Seg(), *(Seg(effect="read", after=[0]) for _ in range(size)), Seg(after=range(1, size + 1))]
@@ -221,9 +221,8 @@ async def _cost_of(plan: ControlPlan, *, items: int = 0, at_once: int = 0) -> fl
         else done(plan, task.segment, live=plan.segments[task.segment].edges_out)
     )
     with tempfile.TemporaryDirectory() as directory:
-        settings = Settings(
-            flush_interval_s=3600.0
-        )  # how often it is written depends on how busy the machine is
+        # otherwise the number of flushes would depend on machine load
+        settings = Settings(flush_interval_s=3600.0)
         async with running(
             Path(directory), {"plan": plan}, behave=behave, settings=settings, serve=True
         ) as rig:

@@ -1,4 +1,4 @@
-"""A power law through measured points."""
+"""Fits a power law to measured points."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 TOLERATED: Final = 0.15
-"""Measured exponents differ by so much from run to run on a shared machine; caches alone make 0.1 of it."""
+"""The run-to-run variation of measured exponents on a shared machine. Cache effects alone account for 0.1."""
 _POINTS: Final = 3
 
 
@@ -22,8 +22,10 @@ class PowerLaw(NamedTuple):
 
 
 def power_law(costs: Mapping[int, float]) -> PowerLaw | None:
-    """Least squares of the logarithms of the largest three sizes: below them a fixed cost hides how it grows. None for
-    fewer than two points."""
+    """Fit by least squares on a log-log scale, or return None if there are fewer than two points.
+
+    Only the three largest sizes are used, because fixed costs hide the growth at smaller ones.
+    """
     points = [(math.log(size), math.log(cost)) for size, cost in sorted(costs.items()) if cost > 0][-_POINTS:]
     if len(points) < 2:
         return None

@@ -1,4 +1,4 @@
-"""What grows in history.db."""
+"""Growth measurements of history.db."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _ROUNDS: Final = 10
 
 
 async def history(sizes: Sequence[int]) -> AsyncIterator[tuple[int, Figures]]:
-    """Half of them of one other tenant; one in a hundred has failed, one in ten has the tag that is asked for."""
+    """Measure by number of executions. Half belong to a second tenant, 1 % failed, and 10 % have the queried tag."""
     for size in sizes:
         with tempfile.TemporaryDirectory() as directory:
             yield size, _history(Path(directory) / "history.db", size)
@@ -48,7 +48,7 @@ def _history(path: Path, size: int) -> Figures:
     store = HistoryStore(path, keep_s=1e12, keep_count_max=10 * size)
     plans = {plan.hash: (encode_control(plan), b"{}")}
 
-    def flush(first: int) -> None:  # to the store that is open
+    def flush(first: int) -> None:  # writes to the currently open store
         rows = [row(number) for number in range(first, first + _PER_FLUSH)]
         job = SimpleNamespace(
             finished=rows,

@@ -1,4 +1,4 @@
-"""What grows on real nodes: processes on loopback, with TLS between them and fdatasync on."""
+"""Growth measurements of real nodes on loopback, with TLS between them and fdatasync on."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _IN_FLIGHT: Final = 64
 
 
 async def voters(sizes: Sequence[int]) -> AsyncIterator[tuple[int, Figures]]:
-    """An execution with one task: the leader sends its entries to each of the others."""
+    """Measure a one-task execution by number of voters. The leader sends its entries to each follower."""
     for size in sizes:
         async with running_nodes(nodes=size, data_parent=None, slots="1") as node:
             cost = await cost_of(node, one_task(2), _EXECUTIONS)
@@ -32,15 +32,15 @@ async def voters(sizes: Sequence[int]) -> AsyncIterator[tuple[int, Figures]]:
 
 
 class Cost(NamedTuple):
-    """µs of processor time of one execution: of each node, the one that is asked first, and of all runners."""
+    """The CPU µs per execution on each node (the load target first) and on all runners together."""
 
     nodes: list[float]
     runners: float
-    per_second: float  # as many as there were
+    per_second: float  # measured throughput
 
 
 async def cost_of(node: Node, workload: Workload, executions: int) -> Cost:
-    """With `_IN_FLIGHT` under way."""
+    """Measure the workload's cost with `_IN_FLIGHT` concurrent requests."""
     await register(node, workload)
     load = Load(
         post("/v1/executions", start_body(workload, wait_s=WAIT_S)), statuses=(200,), must_hold=workload.holds
@@ -55,7 +55,7 @@ async def cost_of(node: Node, workload: Workload, executions: int) -> Cost:
 
 
 async def payload(sizes: Sequence[int]) -> AsyncIterator[tuple[int, Figures]]:
-    """A text that goes up, through a step that gives as long a one, and down, on one node."""
+    """Measure uploading a text to one node, transforming it into one of equal size, and downloading that."""
     async with running_nodes(nodes=1, data_parent=None, slots="1") as node:
         runners = children_of(node.pids[0])
         for size in sizes:

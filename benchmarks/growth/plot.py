@@ -1,4 +1,4 @@
-"""Lines on two logarithmic axes, as SVG: nothing to install, and a diff shows what has changed."""
+"""Draws log-log line plots as SVG, which needs no dependencies and gives readable diffs."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _COLOURS: Final = ("#0969da", "#cf222e", "#1a7f37", "#9a6700", "#8250df", "#bf39
 
 
 def log_plot(title: str, x_title: str, lines: Mapping[str, Mapping[float, float]]) -> str:
-    """One line for each name: x -> y, all above 0."""
+    """Return an SVG with one line per name. Each line maps x to y, and both must be positive."""
     points = [(x, y) for line in lines.values() for x, y in line.items() if x > 0 and y > 0]
     if not points:
         return ""

@@ -1,8 +1,8 @@
-"""What can be measured, at which sizes.
+"""The available measurements and their sizes.
 
-A measurement gives two groups of figures. `total` is what all of it costs together, and may grow with the size. `one`
-is what a single thing costs beside all the others, and should stay as it is. CPU is processor time, all threads of the
-process; it is what the code takes, whoever else uses the machine.
+Each measurement yields two groups of figures. `total` is the cost of all items together, which may grow with the size.
+`one` is the cost of a single operation among all those items, which should stay constant. CPU time covers all threads
+of the process, and does not depend on other load on the machine.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from typing import Final
 from benchmarks.growth import coordinator, history_store, nodes
 
 Figures = dict[str, dict[str, float]]
-"""`total` and `one`: name of the figure, with its unit -> value."""
+"""The groups `total` and `one`. Each maps a figure's name, including its unit, to its value."""
 
 
 @dataclass(frozen=True, slots=True)
 class Growth:
-    """`measure` gives each size with its figures. `apart`: every size in a process of its own."""
+    """One measurement. `measure` yields each size with its figures, and `apart` runs each size in its own process."""
 
     title: str
     axis: str

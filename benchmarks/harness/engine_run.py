@@ -1,4 +1,4 @@
-"""One measured run against a node: warm-up, load, figures. Every `w*.py` is a call of something in here."""
+"""Runs one measurement against a node: warm-up, load, and report. Every `w*.py` benchmark uses this module."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ WARM_UP_S: Final = 2.0
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """What the command line says."""
+    """The command-line options of a benchmark."""
 
     nodes: int
     ask: str
@@ -72,7 +72,7 @@ def options_of(description: str, *, in_flight: int = 64, seconds: float = 10.0) 
 
 
 def run(options: Options, measure: Callable[[Options, Node], Awaitable[dict[str, Any]]], title: str) -> None:
-    """Start a node, measure, report. Ends the program with status 1 when the figures would be worthless."""
+    """Start a node, measure, and report. Exit with status 1 if an error invalidates the results."""
     try:
         report = uvloop.run(_with_node(options, measure))
     except (UnexpectedResponse, NodeFailed, OSError) as error:
@@ -110,7 +110,7 @@ async def _node(options: Options) -> AsyncIterator[Node]:
 
 
 async def register(node: Node, workload: Workload) -> None:
-    """Make the workflow known by name. Raises WrongAnswer when the node refuses it."""
+    """Register the workload's workflow. Raises `UnexpectedResponse` if the node rejects it."""
     status, body = await send_request(node.host, node.port, post("/v1/workflows", registration(workload)))
     if status not in (200, 201):
         raise UnexpectedResponse(f"registering {workload.name}: status {status}: {body[:1000].decode()}")
@@ -127,7 +127,7 @@ def load_of(workload: Workload, options: Options) -> Load:
 
 
 async def throughput(workload: Workload, options: Options, node: Node) -> dict[str, Any]:
-    """Start and wait for executions as fast as they are answered."""
+    """Measure closed-loop throughput: each client starts an execution as soon as its last one has finished."""
     await register(node, workload)
     await load_of(workload, options).run(node.host, node.port, in_flight=options.in_flight, seconds=WARM_UP_S)
     load = load_of(workload, options)
@@ -150,7 +150,7 @@ async def throughput(workload: Workload, options: Options, node: Node) -> dict[s
 async def latency_at_idle(
     workload: Workload, options: Options, node: Node, *, pause_s: float
 ) -> dict[str, Any]:
-    """One execution after the other, with a pause in which everything comes to rest."""
+    """Measure the latency of sequential executions, with a pause between them that lets the node go idle."""
     await register(node, workload)
     await load_of(workload, options).run(node.host, node.port, in_flight=1, requests=50)
     meter = CpuMeter(node.groups())
@@ -172,7 +172,7 @@ async def latency_at_idle(
 async def many_waiting(
     workload: Workload, options: Options, node: Node, *, executions: int
 ) -> dict[str, Any]:
-    """Start executions that wait, and look at what a node with all of them needs."""
+    """Start many waiting executions and measure the node's resource use."""
     await register(node, workload)
     request = post("/v1/executions", start_body(workload, wait_s=0))
     meter = CpuMeter(node.groups())

@@ -1,7 +1,7 @@
-"""A client that costs as little as possible, because it shares the cores with what it measures.
+"""A minimal HTTP load client. It must be cheap, because it shares the cores with the system under test.
 
-Each connection is an asyncio protocol that writes ready-made bytes and has one request under way; of an answer it
-reads the status, the length, and whether it holds the text that every right answer holds.
+Each connection is an asyncio protocol that writes prebuilt bytes and has one request in flight. It reads only the
+status and length of a response, and checks that the body contains the expected text.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ _HEAD_END: Final = b"\r\n\r\n"
 
 
 class UnexpectedResponse(Exception):
-    """An answer is not what the load expects; nothing measured is worth anything."""
+    """A response did not match the expectation, which invalidates the measurement."""
 
 
 def post(path: str, body: bytes) -> bytes:
-    """A request, ready to be written."""
+    """Return the bytes of a POST request."""
     return (
         b"POST %b HTTP/1.1\r\nHost: bench\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n"
         % (path.encode(), len(body))
@@ -34,7 +34,7 @@ def get(path: str) -> bytes:
 
 
 def with_credentials(host: str, port: int, request: bytes) -> bytes:
-    """The request with the credential that the node there has written for its own user, if it has."""
+    """Add the node's local access token to the request, if the node has written one."""
     access = find_local_access(f"http://{host}:{port}")
     if access is None or b"\r\nAuthorization: " in request:
         return request
@@ -43,7 +43,7 @@ def with_credentials(host: str, port: int, request: bytes) -> bytes:
 
 
 def tls_of(host: str, port: int) -> ssl.SSLContext | None:
-    """As the node there speaks; None for plain HTTP."""
+    """Return the TLS context for the node, or None if it uses plain HTTP."""
     access = find_local_access(f"http://{host}:{port}")
     return ssl.create_default_context(cadata=access.ca) if access is not None and access.ca else None
 
@@ -55,7 +55,7 @@ class Connection(asyncio.Protocol):
         self.sent_at = 0.0
         self._on_answer = on_answer
         self._received = b""
-        self._wanted = -1  # bytes of the whole answer, -1: not known yet
+        self._wanted = -1  # size of the whole response; -1 until known
         self._transport: asyncio.Transport | None = None
         self.lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
@@ -103,7 +103,7 @@ class Connection(asyncio.Protocol):
 
 
 async def send_request(host: str, port: int, request: bytes) -> tuple[int, bytes]:
-    """One request on a connection of its own: status and body."""
+    """Send one request on a new connection, and return the status and body."""
     answered: asyncio.Future[tuple[int, bytes]] = asyncio.get_running_loop().create_future()
 
     def on_answer(connection: Connection, status: int, body: bytes) -> None:
@@ -122,12 +122,12 @@ async def send_request(host: str, port: int, request: bytes) -> tuple[int, bytes
 
 
 class Load:
-    """The same request over and over, so many under way at once, until enough were answered or time is over."""
+    """A closed-loop load that repeats one request at fixed concurrency, up to a request count or a time limit."""
 
     def __init__(
         self, request: bytes, *, statuses: tuple[int, ...], must_hold: bytes, times: int = 1
     ) -> None:
-        """Each answer must have one of the statuses and hold `must_hold` exactly `times` times."""
+        """Each response must have one of `statuses` and contain `must_hold` exactly `times` times."""
         self.latencies: list[float] = []
         self._request = request
         self._statuses = statuses
@@ -141,7 +141,10 @@ class Load:
     async def run(
         self, host: str, port: int, *, in_flight: int, requests: int = 1 << 62, seconds: float = float("inf")
     ) -> float:
-        """Seconds from the first request to the last answer. Raises WrongAnswer at the first one."""
+        """Return the seconds from the first request to the last response.
+
+        Raises `UnexpectedResponse` at the first wrong response.
+        """
         loop = asyncio.get_running_loop()
         tls = tls_of(host, port)
         connections = [

@@ -1,8 +1,8 @@
-"""What the nodes of a benchmark run from: this checkout on this Python, or a single file.
+"""Selects what benchmark nodes run from: this checkout on this Python, or the single-file executable.
 
     THAIYYAL_BENCH_FILE=dist/thaiyyal-node-x86_64 python -m benchmarks.w1
 
-Where a benchmark compares checkouts (`--against`), each runs its own code on the Python of the file.
+When a benchmark compares checkouts (`--against`), each runs its own code on the executable's Python.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ ROOT: Final = Path(__file__).resolve().parents[2]
 
 
 def chosen_file() -> Path | None:
-    """None: the checkout."""
+    """Return the selected executable, or None to use the checkout."""
     named = os.environ.get(VARIABLE)
     return Path(named).absolute() if named else None
 
 
 def program_and_folder(tree: Path | None = None) -> tuple[tuple[str, ...], Path | None]:
-    """The command `thaiyyal-node`, and where to run it. `tree`: a checkout whose code is to run."""
+    """Return the `thaiyyal-node` command and its working directory. `tree` is a checkout whose code should run."""
     file = chosen_file()
     if file is None:
         return (sys.executable, "-m", "cli.main"), tree
@@ -46,7 +46,7 @@ def program_and_folder(tree: Path | None = None) -> tuple[tuple[str, ...], Path 
 
 
 def python_of_nodes() -> str:
-    """For a report: `3.13.16 of the single file of 1a2b3c4d, built with optimisation`."""
+    """Describe the nodes' Python, e.g. `3.13.16 of the single file of 1a2b3c4d, built with optimisation`."""
     file, facts = chosen_file(), interpreter_facts()
     version, is_fast, of = (
         facts["version"],
@@ -61,7 +61,7 @@ def python_of_nodes() -> str:
 
 
 def built_file(folder: Path) -> Path:
-    """The single file of this checkout in `folder`; it is built unless that of this commit, unchanged, is there."""
+    """Return this checkout's executable in `folder`, building it unless one exists for the same clean commit."""
     file = folder.absolute() / f"thaiyyal-node-{platform.machine()}"
     commit = ask_git(ROOT).get("commit", "-dirty")
     if commit.endswith("-dirty") or not file.exists() or _about(file)["commit"] != commit:
@@ -80,9 +80,10 @@ def _about(file: Path) -> Any:
 
 @cache
 def _steps_only() -> Path:
-    """Runners import from the working directory first: this one has the steps, and none of the checkout's engine.
+    """Return a working directory that has the steps but not the engine, because runners import from it first.
 
-    Not in the checkout: hatchling would follow the links, and leave the real examples out of the source archive.
+    It is outside the checkout, because hatchling would follow its symlinks and omit the real examples from the source
+    archive.
     """
     folder = Path(tempfile.mkdtemp(prefix="thaiyyal-steps-"))
     atexit.register(shutil.rmtree, folder, ignore_errors=True)

@@ -1,4 +1,4 @@
-"""Real nodes, started for a run: each with a data directory of its own. From what: nodes_from.py."""
+"""Starts real nodes for a benchmark, each with its own data directory. `node_source.py` selects their code."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ STOP_S_MAX = 30.0
 
 
 class NodeFailed(Exception):
-    """The node does not run; the text has what it printed last."""
+    """The node is not working. The message includes its last output."""
 
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """Where the load goes, and the processes; `pids` is empty for a node that somebody else started."""
+    """The target of the load and the cluster's processes. `pids` is empty for an externally started node."""
 
     host: str
     port: int
@@ -42,7 +42,7 @@ class Node:
     """API ports of the other nodes of the cluster."""
 
     def groups(self) -> dict[str, list[int]]:
-        """Processes by part, for a CpuMeter."""
+        """Return the pids grouped by role, for a `CpuMeter`."""
         groups = {"client": [os.getpid()]}
         names = (
             ["node"] if len(self.pids) == 1 else ["asked", *(f"other_{n}" for n in range(1, len(self.pids)))]
@@ -77,11 +77,11 @@ class _Process:
             )
 
     async def wait_ready(self) -> None:
-        """Raises NodeFailed."""
+        """Wait until the node is ready. Raises `NodeFailed`."""
         await _wait_ready(self.process, self.api_port, self.log)
 
     async def json(self, request: bytes) -> Any:
-        """The answer to one request of the API."""
+        """Send an API request and return the parsed response."""
         status, body = await send_request("127.0.0.1", self.api_port, request)
         if status >= 300:
             raise NodeFailed(f"status {status}: {body[:1000].decode(errors='replace')}")
@@ -99,8 +99,11 @@ async def running_nodes(
     options: Sequence[str] = (),
     tree: Path | None = None,
 ) -> AsyncIterator[Node]:
-    """A fresh cluster, formed: all of `nodes` vote, `workers` come after them. `ask`: whether the load goes to the
-    leader or to a follower; `options`: more of `start`; `tree`: the checkout whose code runs."""
+    """Start a fresh cluster of `nodes` voters followed by `workers` workers, and wait until it has formed.
+
+    `ask` selects whether the load goes to the leader or a follower. `options` are extra options for `start`, and `tree`
+    is the checkout whose code runs.
+    """
     directory = Path(tempfile.mkdtemp(prefix="thaiyyal-bench-", dir=data_parent))
     started = monotonic()
     running: list[_Process] = []
@@ -135,7 +138,7 @@ async def running_nodes(
 
 
 async def _wait_formed(running: list[_Process]) -> int:
-    """Until all nodes vote; which one leads."""
+    """Wait until all nodes are voters, and return the index of the leader."""
     deadline = monotonic() + FORM_S_MAX
     while True:
         view = await running[0].json(get("/v1/cluster"))

@@ -1,8 +1,8 @@
-"""This checkout against a release, to a percent.
+"""Compares this checkout with a release, to a precision of about one percent.
 
-Both nodes run at once and get the load in turn; a pair's figure is the median of neighbouring bursts. Equal processes
-differ by some percent, so there are several pairs. The keepers of analytics stand still: they work in few of the
-bursts.
+Both nodes run at once and take turns under load. The result for a pair of nodes is the median ratio of neighbouring
+bursts. Several pairs are used, because identical processes differ by a few percent. The analytics ingesters are
+suspended, because they would be active in only a few bursts.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from benchmarks.harness.workloads import Workload
 
 
 class Bursts(NamedTuple):
-    """What each node gets when it is its turn."""
+    """The load that each node gets in its turn."""
 
     workload: Workload
     executions: int
@@ -30,7 +30,7 @@ class Bursts(NamedTuple):
 async def compare_with_release(
     version: str, bursts: Bursts, pairs: int, rounds: int
 ) -> tuple[list[float], list[float]]:
-    """(rates, processor times of the node) here against there, one for each pair."""
+    """Return (rate ratios, CPU time ratios) of this checkout to the release, with one entry per pair."""
     with release_checkout(version) as before:
         found = [await _pair([ROOT, before][:: 1 if at % 2 else -1], bursts, rounds) for at in range(pairs)]
     return [rate for rate, _ in found], [cost for _, cost in found]
@@ -60,6 +60,6 @@ async def _pair(trees: list[Path], bursts: Bursts, rounds: int) -> tuple[float, 
 
 
 def format_ratios(ratios: list[float]) -> str:
-    """The mean, twice its standard error, and each."""
+    """Format the mean, twice its standard error, and the individual ratios."""
     margin = 2 * stdev(ratios) / len(ratios) ** 0.5
     return f"{mean(ratios):.3f} ± {margin:.3f}; pairs: {', '.join(f'{each:.3f}' for each in ratios)}"

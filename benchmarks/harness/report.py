@@ -1,4 +1,4 @@
-"""Figures: percentiles, what processes used, on which machine; as a table for people and JSON for programs."""
+"""Collects percentiles, process resource use, and machine details, and prints them as a table or JSON."""
 
 from __future__ import annotations
 
@@ -18,12 +18,11 @@ _TICKS_PER_S: Final = os.sysconf("SC_CLK_TCK")
 
 
 def percentile(ascending: Sequence[float], share: float) -> float:
-    """The smallest value that `share` (0 to 1) of all values do not exceed; NaN of nothing."""
+    """Return the smallest value that `share` (0 to 1) of the values do not exceed, or NaN if there are none."""
     if not ascending:
         return float("nan")
-    rank = math.ceil(
-        round(share * len(ascending), 6)
-    )  # from 1; rounded, because 0.07 * 100 is a little over 7
+    # 1-based; rounded, because 0.07 * 100 is slightly over 7
+    rank = math.ceil(round(share * len(ascending), 6))
     return ascending[max(rank, 1) - 1]
 
 
@@ -37,7 +36,7 @@ def latency_figures(seconds: Sequence[float]) -> dict[str, float]:
 
 
 def machine() -> dict[str, Any]:
-    """What the figures were measured on."""
+    """Describe the machine and software that the benchmark runs on."""
     cpu = next(
         (
             line.split(":", 1)[1].strip()
@@ -82,7 +81,7 @@ class ProcessUse:
 
 
 def process_use(pid: int) -> ProcessUse:
-    """Raises FileNotFoundError when the process is gone."""
+    """Read a process's resource use. Raises `FileNotFoundError` if it has exited."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     cpu_s = (int(fields[11]) + int(fields[12])) / _TICKS_PER_S
     pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
@@ -98,7 +97,7 @@ def children_of(pid: int) -> list[int]:
 
 
 class CpuMeter:
-    """CPU of groups of processes between two moments, in percent of one core."""
+    """Measures the CPU use of process groups since the meter was created, as a percentage of one core."""
 
     def __init__(self, groups: Mapping[str, Sequence[int]]) -> None:
         self._groups = {name: list(pids) for name, pids in groups.items()}
@@ -122,7 +121,7 @@ class CpuMeter:
 
 
 def print_table(title: str, rows: Sequence[tuple[str, Any]]) -> None:
-    """Two columns, as wide as they need to be."""
+    """Print the rows as two aligned columns."""
     width = max(len(name) for name, _ in rows)
     print(title)
     for name, value in rows:
@@ -139,6 +138,6 @@ def _text(value: Any) -> str:
 
 
 def write_json(file: Path, report: Mapping[str, Any]) -> None:
-    """One report, readable."""
+    """Write the report as indented JSON."""
     file.parent.mkdir(parents=True, exist_ok=True)
     file.write_text(json.dumps(report, indent=2) + "\n")

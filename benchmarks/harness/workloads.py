@@ -1,4 +1,4 @@
-"""The workflows W1 to W5, and what a right answer to each holds."""
+"""The workflows of W1 to W5, and their expected responses."""
 
 from __future__ import annotations
 
@@ -12,7 +12,11 @@ CHAIN: Final = 10
 
 @dataclass(frozen=True, slots=True)
 class Workload:
-    """`tasks` are what one execution hands to workers (0: it counts executions); `holds` is in every finished one."""
+    """A benchmark workflow.
+
+    `tasks` is the number of tasks per execution, or 0 to report only executions. `holds` is text that every correct
+    response contains.
+    """
 
     name: str
     title: str
@@ -37,19 +41,19 @@ def _chain(level: int, name: str, step_type: str, data: dict[str, Any], length: 
 
 
 def one_task(level: int) -> Workload:
-    """W1: a number, and one step of the user's own that adds one to it."""
+    """W1: a number, followed by a custom step that adds one."""
     payload = _chain(level, "w1", "add_one", {}, 1)
     return Workload("w1", "W1 one-task executions", payload, 0, b'"final_output":2')
 
 
 def effectful_chain(level: int) -> Workload:
-    """W2: ten such steps in a row; each is a task of its own, with its result committed before the next."""
+    """W2: ten `add_one` steps in a row. Each is a separate task, whose result is committed before the next starts."""
     payload = _chain(level, "w2", "add_one", {}, CHAIN)
     return Workload("w2", f"W2 chain of {CHAIN} effectful tasks", payload, CHAIN, b'"final_output":11')
 
 
 def write_chain(length: int) -> Workload:
-    """As W2, of any length."""
+    """Return a chain like W2, of any length."""
     name = f"chain-{length}"
     payload = _chain(2, name, "add_one", {}, length)
     return Workload(name, f"chain of {length} writes", payload, length, b'"final_output":%d' % (length + 1))
@@ -62,7 +66,7 @@ def pure_chain(level: int) -> Workload:
 
 
 def fan_out(level: int) -> Workload:
-    """W3: a hundred tasks beside each other, and a join of their results."""
+    """W3: 100 parallel tasks, and a join of their results."""
     ids = [f"s{position}" for position in range(FAN_OUT)]
     nodes = [
         _number(),

@@ -1,7 +1,8 @@
-"""With this folder in PYTHONPATH, a node measures how long its event loop is held.
+"""Makes a node measure how long its event loop is blocked, when this folder is in PYTHONPATH.
 
-A timer is due in each turn of the loop; the processor time of the loop's thread between two of them is what one turn
-took, whoever else uses the machine. SIGUSR2 writes those above a millisecond to THAIYYAL_BENCH_TURNS, and begins anew.
+A timer fires in every loop iteration. The loop thread's CPU time between two firings is the length of an iteration,
+regardless of other load on the machine. SIGUSR2 writes the lengths above 1 ms to the file THAIYYAL_BENCH_TURNS and
+resets the list.
 """
 
 import json

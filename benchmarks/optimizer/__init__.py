@@ -1,1 +1,4 @@
-"""Whether predictions, what-if and expected ends hold. `__main__.py` is the table on public data."""
+"""Checks the accuracy of predictions, what-if simulations (`what_if.py`), and ETAs (`ends.py`).
+
+Start with `__main__.py`, which evaluates predictions on public data.
+"""

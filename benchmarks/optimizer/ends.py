@@ -1,11 +1,13 @@
-"""Whether 80 of 100 executions end within their `expected_end`.
+"""Checks that about 80 % of executions end within their `expected_end` range.
 
-    python -m benchmarks.optimizing ends [--day-s 300]     fails unless 75 to 85 of 100 do
+    python -m benchmarks.optimizer ends [--day-s 300]     fails unless 75 to 85 % do
 
-One real node gets two days of load, each compressed into `--day-s`; the steps take their real time. The first day is
-its history. On the second, every execution is read through the API at random moments, and each range is held against
-the end that came. Load follows a curve, four times as high at noon as at midnight; at noon services take 1.3 times as
-long, and executions wait for one of them.
+One real node gets two days of load, each compressed into `--day-s`. Step durations are not compressed. The first day
+provides the history. On the second, every execution is read through the API at random times, and each predicted range
+is compared with the actual end.
+
+The load is four times as high at noon as at midnight. At noon, services take 1.3 times as long, and executions queue
+for one of them.
 """
 
 from __future__ import annotations
@@ -28,10 +30,12 @@ from thaiyyal.client import Client, ClientError
 
 WITHIN: Final = (0.75, 0.85)
 COVERAGE_MIN: Final = 0.8
-"""Of the reads: a range that is hardly ever given would be easy to keep."""
+"""The minimum share of reads that have a range. Rare predictions would make the target too easy."""
 READS_MIN: Final = 400
 READ_EVERY_S: Final = 8.0
-"""Of each execution, in the mean: some 9 reads a second at noon, which a leader on a busy machine still works out."""
+"""The mean interval between reads of an execution. It gives about 9 reads a second at noon, which a busy leader can
+handle.
+"""
 QUARTERS: Final = ("night", "morning", "afternoon", "evening")
 
 Json = dict[str, Any]
@@ -44,12 +48,11 @@ def call(id: str, median_s: float, policy: Json | None = None, **more: float) ->
 
 
 def step(id: str, type: str, **data: Any) -> Json:
-    """Any other."""
     return {"id": id, "type": type, "data": data}
 
 
 def flow(*steps: Json, edges: Sequence[str] = ()) -> Json:
-    """`edges`: as `source target` or `source:port target`; without them a chain."""
+    """Build a workflow. Each edge is `source target` or `source:port target`, and the default is a chain."""
     written = []
     for edge in edges or [f"{a['id']} {b['id']}" for a, b in pairwise(steps)]:
         source, target = edge.split()
@@ -59,7 +62,7 @@ def flow(*steps: Json, edges: Sequence[str] = ()) -> Json:
 
 
 def workflows(per_s: float) -> dict[str, Json]:
-    """`per_s`: starts of each at noon, when the limited service is 75 % busy."""
+    """Return the workflows. `per_s` is the start rate of each at noon, when the limited service is 75 % busy."""
     retry = {"retry": {"max_attempts": 4, "initial_interval_s": 0.7}}
     most = max(round(per_s / 0.75 * 2), 1)
     limit = {"concurrency": {"key": "'stock'", "max": most}}
@@ -97,7 +100,7 @@ def workflows(per_s: float) -> dict[str, Json]:
 
 
 class Read(NamedTuple):
-    """`part`: of the day, from 0 to 1. `range`: None where the field was missing."""
+    """One read of an execution. `part` is the time of day from 0 to 1, and `range` is None if there was no ETA."""
 
     workflow: str
     part: float
@@ -107,12 +110,12 @@ class Read(NamedTuple):
 
     @property
     def is_within(self) -> bool:
-        """It has a range, and has ended in it."""
+        """Whether there was a range and the execution ended within it."""
         return self.range is not None and self.range[0] <= self.ended_at <= self.range[1]
 
 
 class DailyLoad:
-    """The load, and what was read under it."""
+    """Generates two days of load and collects the ETA reads."""
 
     def __init__(self, client: Client, *, day_s: float, per_s: float, rng: random.Random) -> None:
         self._client, self._day_s, self._per_s, self._rng = client, day_s, per_s, rng
@@ -121,7 +124,7 @@ class DailyLoad:
         self.started = 0
 
     async def run(self) -> None:
-        """Until all have ended."""
+        """Run the load until all executions have ended."""
         flows, rng = workflows(self._per_s), self._rng
         for id, each in flows.items():
             await self._client.register_workflow(each, workflow_id=id)
@@ -152,7 +155,7 @@ class DailyLoad:
         await self._client.signal(id, "paid")
 
     async def _follow(self, workflow: str, id: str) -> None:
-        """The moments are chosen without regard to the execution."""
+        """Read the execution at random times, independent of its progress, until it ends."""
         seen = []
         while True:
             await asyncio.sleep(self._rng.expovariate(1 / READ_EVERY_S))
@@ -170,7 +173,7 @@ def _seconds(text: str) -> float:
 
 
 def line_of(reads: Sequence[Read]) -> str:
-    """How their ranges have held."""
+    """Summarize the accuracy of the reads' ranges."""
     with_range = [(read, read.range) for read in reads if read.range is not None]
     if not with_range:
         return f"none of {len(reads)} reads had a range"
@@ -187,7 +190,7 @@ def line_of(reads: Sequence[Read]) -> str:
 
 
 def verdict_of(reads: Sequence[Read]) -> tuple[bool, str]:
-    """Whether it passes, and in words."""
+    """Return whether the check passes, and a summary line."""
     with_range = sum(read.range is not None for read in reads)
     if with_range < READS_MIN:
         return (
@@ -203,7 +206,7 @@ def verdict_of(reads: Sequence[Read]) -> tuple[bool, str]:
 
 
 async def measure(day_s: float, per_s: float, seed: int) -> DailyLoad:
-    """On a node of its own."""
+    """Run the load on a fresh node."""
     options = ("--load", "benchmarks.optimizer.ends_steps")
     async with (
         running_nodes(nodes=1, data_parent=None, slots="2", options=options) as node,
@@ -221,7 +224,6 @@ def _above_zero(text: str) -> float:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """The exit code."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument(
         "--day-s", type=_above_zero, default=300.0, help="a day takes so long; 86400: a real one"

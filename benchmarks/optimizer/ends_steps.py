@@ -1,4 +1,4 @@
-"""The step that the load test of expected ends runs; loaded into its node."""
+"""The step that the ETA benchmark loads into its node."""
 
 from __future__ import annotations
 

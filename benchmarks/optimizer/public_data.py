@@ -1,4 +1,4 @@
-"""Recorded times that other people have published: where they are, and how they are read."""
+"""Downloads and parses public data sets of recorded execution times."""
 
 from __future__ import annotations
 
@@ -25,17 +25,17 @@ CACHE_FOLDER: Final = Path(__file__).parents[2] / "build" / "public-data"
 _FETCH_S_MAX: Final = 300
 
 Workflows = dict[str, list[list[AttemptSample]]]
-"""By name, the tasks of each of its executions."""
+"""Maps a workflow's name to the tasks of each of its executions."""
 Case = list[tuple[float, str]]
-"""When what happened, in that order."""
+"""The (time, activity) events of one case, in chronological order."""
 
 
 class DataUnavailable(Exception):
-    """Data cannot be had, or are not what they should be."""
+    """The data cannot be downloaded or is invalid."""
 
 
 class PackagedFile(NamedTuple):
-    """A file within a package, which `command` puts into the current folder."""
+    """A file inside a package. `command` downloads the package into the current folder."""
 
     command: tuple[str, ...]
     member: str
@@ -57,7 +57,7 @@ RECEIPT: Final = PackagedFile(
 
 
 def fetch_file(shipped: PackagedFile, kept: Path = CACHE_FOLDER) -> Path:
-    """Nothing of the package is installed or run."""
+    """Return the cached file, downloading it if needed. The package is neither installed nor run."""
     path = kept / Path(shipped.member).name
     if path.exists() and hashlib.sha256(path.read_bytes()).hexdigest() == shipped.sha256:
         return path
@@ -88,8 +88,11 @@ def _member(archive: Path, name: str) -> bytes:
 
 
 def alibaba_workflows(path: Path) -> Workflows:
-    """A task's name says which tasks it follows, so jobs with the same names have the same graph: they count as one
-    workflow. The trace has no bytes; a task's size is its number of instances, and its type its first letter."""
+    """Read the Alibaba trace, treating jobs with the same task names as one workflow.
+
+    A task's name encodes its dependencies, so such jobs have the same graph. The trace has no byte sizes, so a task's
+    size is its number of instances. Its type is the first letter of its name.
+    """
     jobs: dict[str, list[AttemptSample]] = {}
     with path.open(newline="") as file:
         for _, job, task, took_s, _, _, instances in csv.reader(file):
@@ -102,7 +105,7 @@ def alibaba_workflows(path: Path) -> Workflows:
 
 
 def wfformat_workflows(folder: Path) -> Workflows:
-    """Of the JSON files in and below it. `blast-chameleon-small-001.json` is an execution of `blast`."""
+    """Read the JSON files under `folder`. For example, `blast-chameleon-small-001.json` is an execution of `blast`."""
     workflows: Workflows = {}
     for path in sorted(folder.rglob("*.json")):
         try:
@@ -136,14 +139,14 @@ def _tasks(workflow: dict[str, Any]) -> Iterator[AttemptSample]:
 
 
 def _step(task: dict[str, Any]) -> str:
-    """Its category, its program unless that is a script, or its name without its number."""
+    """Return the task's step name: its category, else its program (unless a script), else its unnumbered name."""
     program = str((task.get("command") or {}).get("program", ""))
     named = program if re.fullmatch(r"[\w./-]+", program) else re.sub(r"_(ID)?\d+$", "", task["name"])
     return str(task.get("category") or named)
 
 
 def cases_of(path: Path) -> list[Case]:
-    """Of a log in XES, in the order of their beginnings. Events without a time are left out."""
+    """Return the cases of an XES log, ordered by start time. Events without a timestamp are skipped."""
     cases = []
     try:
         for trace in XesReader(path).traces():

@@ -1,4 +1,4 @@
-"""The time left of the cases of a log, predicted from the cases that had ended before each began."""
+"""Evaluates remaining-time predictions for the cases of an event log, using only cases that ended earlier."""
 
 from __future__ import annotations
 
@@ -20,8 +20,11 @@ _SAMPLES_MAX: Final = 20_000
 
 
 class Errors(NamedTuple):
-    """Of `asked` moments, `told` had an answer; the rest is of those. The errors are mean absolute differences in days:
-    of our median, and of the median and the mean duration less the case's age, but at least 0."""
+    """Prediction errors over the `told` of `asked` sample times that had a prediction.
+
+    The errors are mean absolute differences in days. `ours` is for our median. The two baselines are the median and the
+    mean duration minus the case's age, with a floor of 0.
+    """
 
     asked: int
     told: int
@@ -39,8 +42,11 @@ class _Prediction(NamedTuple):
 
 
 def errors_of(cases: Sequence[Case], *, daily: bool) -> Errors | None:
-    """The first third of the cases is only history. The others are asked about after each event but their last; or
-    `daily`, at each noon (UTC) at which they are under way, as by somebody who looks. None: nothing could be told."""
+    """Return the prediction errors, or None if no prediction was possible.
+
+    The first third of the cases serves only as history. The others are sampled after each event except their last. With
+    `daily`, they are sampled instead at every noon (UTC) while they run, like a user who checks on them.
+    """
     answers = list(_predictions(cases, daily))
     predicted = [(each, each.ours) for each in answers if each.ours is not None]
     if not predicted:
@@ -56,7 +62,7 @@ def errors_of(cases: Sequence[Case], *, daily: bool) -> Errors | None:
 
 
 def _predictions(cases: Sequence[Case], daily: bool) -> Iterator[_Prediction]:
-    """History is taken anew 50 times. Of a big log, every so-manieth case is asked about."""
+    """Yield the predictions. The history is refreshed 50 times, and in a large log only every nth case is sampled."""
     later = cases[int(len(cases) * _HISTORY_SHARE) :]
     moments = sum(len(_sample_times(case, daily)) for case in later)
     later = later[:: math.ceil(moments / _SAMPLES_MAX) or 1]
@@ -85,7 +91,7 @@ def _sample_times(case: Case, daily: bool) -> list[float]:
 
 
 def _run(case: Case) -> FinishedRun:
-    """A step lasts from an event to the next one, and has the name of the first."""
+    """Convert a case to a run. Each step lasts from one event to the next and is named after the first."""
     began = case[0][0]
     visits = [TimedStepVisit(name, at - began, until - began) for (at, name), (until, _) in pairwise(case)]
     return FinishedRun(case[-1][0] - began, visits)

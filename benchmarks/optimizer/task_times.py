@@ -1,4 +1,4 @@
-"""The time of each task of an execution, predicted from the other executions of its workflow."""
+"""Evaluates task duration predictions that are based on the other executions of the same workflow."""
 
 from __future__ import annotations
 
@@ -16,7 +16,9 @@ _PARTS_MAX: Final = 25
 
 
 class Errors(NamedTuple):
-    """Of one workflow. The four errors are sums of absolute differences, as shares of the time that its tasks took."""
+    """The prediction errors for one workflow. Each of the four is a total absolute error divided by the total task
+    time.
+    """
 
     executions: int
     tasks: int
@@ -28,7 +30,7 @@ class Errors(NamedTuple):
 
 
 def errors_by_workflow(workflows: Workflows) -> dict[str, Errors]:
-    """Of those that have enough executions and tasks."""
+    """Return the errors of each workflow that has enough executions and tasks."""
     found = {
         name: _errors(executions)
         for name, executions in workflows.items()
@@ -38,15 +40,17 @@ def errors_by_workflow(workflows: Workflows) -> dict[str, Errors]:
 
 
 def mean_of(rows: Sequence[Errors]) -> Errors:
-    """Each workflow counts the same."""
+    """Average the errors, weighting all workflows equally."""
     executions, tasks, *columns = zip(*rows, strict=True)
     return Errors(sum(executions), sum(tasks), *map(fmean, columns))
 
 
 def _errors(executions: Sequence[Sequence[AttemptSample]]) -> Errors | None:
-    """One execution is held out at a time; of more than 25, a 25th of them. The others' tasks are shuffled: none of
-    them is newer than the rest for what is held out. A task of which we tell nothing gets the one median, and is not
-    within any p95."""
+    """Cross-validate by holding out one execution at a time, or in 25 folds if there are more than 25.
+
+    The training tasks are shuffled, because none is more recent than another relative to the held-out ones. A task
+    without a prediction gets the overall median and counts as outside the p95.
+    """
     parts, chance = min(len(executions), _PARTS_MAX), random.Random(0)
     rows: list[tuple[float, float, float, float, float]] = []
     within = 0

@@ -1,10 +1,10 @@
-"""Replays against real runs. It fails where a predicted p95 is more than 15 % off the measured one.
+"""Compares what-if simulations with real runs, and fails if a predicted p95 is off by more than 15 %.
 
-    python -m benchmarks.optimizing what-if [--seconds 8] [--executions 10000]
+    python -m benchmarks.optimizer what-if [--seconds 8] [--executions 10000]
 
-Three loads run, with the same arrivals and times, on one node with 2, 4 and 8 slots, and on 2 and 4 nodes with 2 slots
-each. Each run is predicted from the recordings of others, by the API of the cluster that made them. Steps sleep, so
-that a slot needs no core. At last the time of a what-if of many executions is taken.
+Three loads run with identical arrivals and durations on one node with 2, 4, and 8 slots, and on 2 and 4 nodes with 2
+slots each. Each run is predicted from the recordings of other runs, through the API of the cluster that recorded them.
+Steps only sleep, so a slot needs no core. Finally, a simulation of many executions is timed.
 """
 
 from __future__ import annotations
@@ -73,19 +73,19 @@ WORKFLOWS: Final[dict[str, dict[str, Any]]] = {
 
 
 def steady(seconds: float, chance: random.Random) -> list[Start]:
-    """At random, for 1.7 slots."""
+    """Return random arrivals that keep 1.7 slots busy on average."""
     times = sorted(chance.uniform(0, seconds) for _ in range(round(seconds * 11)))
     return [(at, "steady", {"s": chance.uniform(0.08, 0.23)}) for at in times]
 
 
 def bursts(seconds: float, chance: random.Random) -> list[Start]:
-    """20 at once, of two steps each."""
+    """Return bursts of 20 two-step executions."""
     times = [number * 2.5 for number in range(max(round(seconds / 2.5), 2)) for _ in range(20)]
     return [(at, "bursts", {"s": chance.uniform(0.04, 0.1)}) for at in times]
 
 
 def loops(seconds: float, chance: random.Random) -> list[Start]:
-    """Of 2 to 8 items, four within a moment; beside another workflow, which comes at random."""
+    """Return loops of 2 to 8 items in bursts of four, mixed with random arrivals of another workflow."""
     times = [at // 4 * 1.25 + chance.uniform(0, 0.1) for at in range(4 * max(math.ceil(seconds / 1.25), 5))]
     own: list[Start] = [
         (at, "loops", {"items": [chance.uniform(0.04, 0.1) for _ in range(2 + number % 7)]})
@@ -103,7 +103,7 @@ LOADS: Final[dict[str, Callable[[float, random.Random], list[Start]]]] = {
 
 
 class LoadResult(NamedTuple):
-    """One load on one cluster: its p95, and the answers about the other clusters."""
+    """The result of one load on one cluster: its p95, and its predictions for the other clusters."""
 
     p95_s: float
     answers: dict[tuple[int, int], dict[str, Any]]
@@ -139,13 +139,14 @@ async def _on_cluster(nodes: int, slots: int, seconds: float) -> dict[str, LoadR
                 await asyncio.sleep(0.1)
         for name, workflow in WORKFLOWS.items():
             await client.register_workflow(workflow, workflow_id=name)
-        for name in ("steady", "bursts", "loops"):  # without its id, until every runner has its plan
+        for name in ("steady", "bursts", "loops"):  # warm up every runner's plan, without the workflow id
             inputs = {"s": 0.03, "items": [0.03]}
             await asyncio.gather(
                 *[client.run(WORKFLOWS[name], inputs=inputs) for _ in range(2 * nodes * slots)]
             )
         await asyncio.sleep(1.5 * _APART_S)
-        for load in LOADS.values():  # at the same distance on every cluster: each is other work to the next
+        # spaced equally on every cluster, as each is background load for the next
+        for load in LOADS.values():
             await asyncio.gather(
                 _run(client, load(seconds, random.Random(1))), asyncio.sleep(seconds + _APART_S / 2)
             )
@@ -164,7 +165,7 @@ async def _on_cluster(nodes: int, slots: int, seconds: float) -> dict[str, LoadR
 
 
 async def _time_of_many(executions: int) -> tuple[float, dict[str, Any]]:
-    """Of four steps each: with 10,000 as many attempts as are ever replayed."""
+    """Time a simulation of many four-step executions. 10,000 of them reach the limit on replayed attempts."""
     async with (
         running_nodes(nodes=1, data_parent=None, slots="2") as node,
         Client(f"http://{node.host}:{node.port}") as client,
@@ -188,7 +189,7 @@ def _named(cluster: tuple[int, int]) -> str:
 
 
 async def _measure(seconds: float, executions: int) -> list[str]:
-    """What has failed."""
+    """Run all comparisons and return the failures."""
     ran = {cluster: await _on_cluster(*cluster, seconds) for cluster in CLUSTERS if seconds}
     failed, misses, within = [], [], 0
     for name in LOADS if ran else ():
@@ -221,7 +222,7 @@ async def _measure(seconds: float, executions: int) -> list[str]:
 
 
 def main(argv: list[str]) -> int:
-    """1: a prediction is off, missing, or late."""
+    """Return 1 if a prediction is inaccurate, missing, or too slow."""
     parser = argparse.ArgumentParser(
         "python -m benchmarks.optimizer what-if",
         description=__doc__,

@@ -1,13 +1,13 @@
-"""Thaiyyal Node and what people would use instead, in turn, on this machine: one table.
+"""Benchmarks Thaiyyal Node and alternative engines in turn on this machine, and prints one table.
 
-    python -m benchmarks.peers                                   everything, some 35 minutes
+    python -m benchmarks.peers      everything, about 35 minutes
     python -m benchmarks.peers --only thaiyyal,restate --seconds 3 --rounds 1
 
-What a peer needs is installed into build/peers first. A run that was interrupted goes on where it was when the same
-command is given again. The table is printed and written to build/peers/table.md, and with --docs into
-docs/comparison.md.
+The peers are first installed into build/peers. Repeat the same command to resume an interrupted run. The table is also
+written to build/peers/table.md and, with --docs, to docs/comparison.md.
 
-Thaiyyal Node runs as its single file: that of THAIYYAL_BENCH_FILE, or else one that is built into build/single-file.
+Thaiyyal Node runs as the single-file executable named by THAIYYAL_BENCH_FILE. By default, one is built into
+build/single-file.
 """
 
 from __future__ import annotations
@@ -48,10 +48,10 @@ DOCS: Final = Path("docs/comparison.md")
 
 
 async def run_all(systems: list[System], settings: dict[str, Any]) -> dict[str, Any]:
-    """In turn, round after round; the figures of each are kept as soon as they are there."""
+    """Run the systems in turn for each round, saving each result immediately."""
     task, loop = asyncio.current_task(), asyncio.get_running_loop()
     assert task is not None
-    loop.add_signal_handler(signal.SIGTERM, task.cancel)  # as Ctrl-C: what was started is ended
+    loop.add_signal_handler(signal.SIGTERM, task.cancel)  # like Ctrl-C, stops the child processes
     report = _resume_or_create_report(settings)
     for round_number in range(1, settings["rounds"] + 1):
         for system in systems:
@@ -71,7 +71,7 @@ async def run_all(systems: list[System], settings: dict[str, Any]) -> dict[str, 
 
 
 async def run_once(system: System, seconds: float) -> dict[str, Any]:
-    """Start it afresh, and put all workloads on it; a failure takes the place of that workload's figures."""
+    """Start a fresh instance and run all workloads. A failed workload records its error instead of figures."""
     figures: dict[str, Any] = {}
     data = Path(tempfile.mkdtemp(prefix=f"peers-{system.name}-"))
     try:
@@ -82,7 +82,7 @@ async def run_once(system: System, seconds: float) -> dict[str, Any]:
                 figures[workload.name] = result = await _measured(workload, call, running, seconds)
                 print(f"  {workload.title}: {_text(result)} {workload.unit}", flush=True)
                 if result.get("failed") == UNANSWERED:
-                    break  # it is still busy with that; the others would measure nothing
+                    break  # the system is still busy, which would invalidate later workloads
     finally:
         shutil.rmtree(data, ignore_errors=True)
     return figures
@@ -102,7 +102,7 @@ def _text(result: dict[str, Any]) -> str:
 
 
 def _resume_or_create_report(settings: dict[str, Any]) -> dict[str, Any]:
-    """The report of the same command, if it was interrupted, or a new one."""
+    """Return the report of an interrupted run with the same settings, or a new one."""
     if RESULTS.exists():
         report: dict[str, Any] = json.loads(RESULTS.read_text())
         if report["settings"] == settings:

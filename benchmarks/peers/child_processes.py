@@ -1,4 +1,4 @@
-"""Servers that a run needs: started in order, ended by pid in reverse."""
+"""Manages the server processes of a run. They start in order and are stopped by pid in reverse order."""
 
 from __future__ import annotations
 
@@ -21,12 +21,15 @@ STOP_S_MAX: Final = 20.0
 
 
 class PeerFailed(Exception):
-    """A server does not run; the text has what it printed last."""
+    """A server is not running. The message includes its last output."""
 
 
 class ChildProcesses:
-    """Processes of one peer. Each leads a group of its own, so that Ctrl-C reaches them through us only, but in our
-    session: Linux shares processors out by session (autogroup). The kernel ends them if we are killed."""
+    """The processes of one peer. The kernel kills them if this process is killed.
+
+    Each has its own process group, so Ctrl-C does not reach it directly. They stay in our session, because Linux shares
+    CPU time by session (autogroup).
+    """
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -49,7 +52,7 @@ class ChildProcesses:
         cwd: Path | None = None,
         user: str | None = None,
     ) -> int:
-        """Its pid. `user`: who runs it when we are root."""
+        """Start a process and return its pid. If we are root, it runs as `user`."""
         log = self.directory / f"{name}.log"
         with log.open("wb") as output:
             process = subprocess.Popen(
@@ -65,13 +68,13 @@ class ChildProcesses:
         return process.pid
 
     def check(self) -> None:
-        """Raises PeerFailed when one has ended."""
+        """Raise `PeerFailed` if any process has exited."""
         for process, log in self._running:
             if process.poll() is not None:
                 raise PeerFailed(f"{log.stem} ended with {process.returncode}:\n{log.read_text()[-2000:]}")
 
     async def listening(self, port: int) -> None:
-        """Until somebody accepts connections there. Raises PeerFailed."""
+        """Wait until the port accepts connections. Raises `PeerFailed`."""
         deadline = monotonic() + START_S_MAX
         while monotonic() < deadline:
             self.check()
@@ -85,7 +88,7 @@ class ChildProcesses:
         raise PeerFailed(f"nobody listens on port {port} after {START_S_MAX:g} s; logs in {self.directory}")
 
     async def answering(self, port: int, request: bytes) -> None:
-        """Until this request succeeds: who listens is not always ready. Raises PeerFailed."""
+        """Wait until the request succeeds, because a listening server may not be ready. Raises `PeerFailed`."""
         answer: object = None
         try:
             async with asyncio.timeout(START_S_MAX):
@@ -104,7 +107,7 @@ class ChildProcesses:
 
 
 def as_user(name: str | None) -> list[str]:
-    """Options of setpriv."""
+    """Return the `setpriv` options for running as the user, if we are root."""
     if name is None or os.geteuid() != 0:
         return []
     account = getpwnam(name)
@@ -117,5 +120,5 @@ def _end(process: subprocess.Popen[bytes]) -> None:
         with suppress(subprocess.TimeoutExpired):
             process.wait(STOP_S_MAX)
     with suppress(ProcessLookupError):
-        os.killpg(process.pid, signal.SIGKILL)  # what it has left behind, itself included
+        os.killpg(process.pid, signal.SIGKILL)  # kills whatever remains of its process group
     process.wait()

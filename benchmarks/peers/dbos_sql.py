@@ -73,7 +73,7 @@ async def _with_postgres(installed: Path, data: Path) -> AsyncIterator[RunningSy
 
 
 async def _application(children: ChildProcesses, installed: Path, database_url: str) -> tuple[int, int]:
-    """Its port and pid."""
+    """Start the application and return its port and pid."""
     port = free_port("127.0.0.1")
     pid = children.start(
         "application",

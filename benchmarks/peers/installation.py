@@ -1,4 +1,4 @@
-"""What install.sh has put where, and in which versions."""
+"""The locations and versions of the software that install.sh installs."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ APPS: Final = HERE / "apps"
 
 
 def install(directory: Path) -> None:
-    """Nothing to do if it is there in these versions. Raises CalledProcessError."""
+    """Install the peers, unless the pinned versions are present. Raises `CalledProcessError`."""
     subprocess.run([HERE / "install.sh", directory, sys.executable], check=True)
 
 
 def pinned(package: str) -> str:
-    """Version of a package of PyPI."""
+    """Return the pinned version of a PyPI package."""
     found = re.search(
         rf"^{re.escape(package)}(?:\[.*\])?==(\S+)$", (HERE / "requirements.txt").read_text(), re.M
     )
@@ -29,7 +29,7 @@ def pinned(package: str) -> str:
 
 
 def pinned_npm(package: str) -> str:
-    """Version of a package of npm."""
+    """Return the pinned version of an npm package."""
     return str(json.loads((HERE / "package.json").read_text())["dependencies"][package])
 
 

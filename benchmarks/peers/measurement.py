@@ -1,4 +1,4 @@
-"""One workload on one system: what W1 to W5 are for a node, in the same way for everybody."""
+"""Measures one of the workloads W1 to W5 on one system, with the same method for every system."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from benchmarks.w5 import PAUSE_S
 WARM_UP_S: Final = 1.0
 WAITING: Final = 10_000
 OVERTIME_S: Final = 90.0
-"""For answers to requests that are under way when time is over; 1,600 steps by a queue of DBOS take most of it."""
+"""The grace period for requests in flight when the load ends. 1,600 steps through a DBOS queue need most of it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Workload:
-    """`call`: whose request it sends; `counts`: how many `unit`s an execution is."""
+    """A workload to measure. `call` names the request to send, and `counts` is the number of units per execution."""
 
     name: str
     title: str
@@ -41,13 +41,15 @@ WORKLOADS: Final = (
     Workload("w3", f"W3 fan-out to {FAN_OUT} tasks and join", "w3", "tasks/s", 16, FAN_OUT),
     Workload("w4", f"W4 {WAITING:,} waiting", "w4", "starts/s", 64),
 )
-"""In the order in which they run: what waits comes last, because it stays."""
+"""The workloads in run order. Waiting executions come last, because they stay in the system."""
 
 
 async def measure(
     workload: Workload, call: Call, running: RunningSystem, *, seconds: float
 ) -> dict[str, Any]:
-    """`value` in the workload's unit, latencies, and what the processes used. Raises WrongAnswer, TimeoutError."""
+    """Return `value` in the workload's unit, latencies, and resource use. Raises `UnexpectedResponse` or
+    `TimeoutError`.
+    """
     async with asyncio.timeout(WARM_UP_S + seconds + OVERTIME_S):
         if workload.name == "w5":
             return await _at_idle(call, running, seconds)
@@ -58,7 +60,7 @@ async def measure(
 
 
 async def busy_percent() -> float:
-    """What the machine does now, of all its cores: between two runs, the work of others."""
+    """Return the current CPU use across all cores. Between two runs, this is the background load."""
     before = _processor_times()
     await asyncio.sleep(2.0)
     spent = [now - then for then, now in zip(before, _processor_times(), strict=True)]
@@ -67,7 +69,7 @@ async def busy_percent() -> float:
 
 
 def _processor_times() -> list[int]:
-    """In ticks: user, nice, system, idle, iowait, irq, softirq, steal."""
+    """Return the CPU ticks for user, nice, system, idle, iowait, irq, softirq, and steal."""
     return [int(ticks) for ticks in Path("/proc/stat").read_text().splitlines()[0].split()[1:9]]
 
 
@@ -78,7 +80,7 @@ def _load(call: Call) -> Load:
 async def _under_load(
     workload: Workload, call: Call, running: RunningSystem, *, seconds: float, requests: int = 1 << 62
 ) -> dict[str, Any]:
-    """As many at once as the workload says, until time is over or so many were answered."""
+    """Run at the workload's concurrency until the time limit or the request count is reached."""
     load, meter = _load(call), TreeMeter(running.parts)
     took_s = await load.run(
         running.host, running.port, in_flight=workload.in_flight, seconds=seconds, requests=requests
@@ -88,7 +90,7 @@ async def _under_load(
 
 
 async def _at_idle(call: Call, running: RunningSystem, seconds: float) -> dict[str, Any]:
-    """One after the other, with pauses in which everything comes to rest."""
+    """Send sequential requests, with pauses that let the system go idle."""
     await _load(call).run(running.host, running.port, in_flight=1, requests=20)
     load, meter = _load(call), TreeMeter(running.parts)
     until = perf_counter() + seconds

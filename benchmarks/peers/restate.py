@@ -27,7 +27,7 @@ def _start(nodes: int) -> Callable[[Path, Path], AbstractAsyncContextManager[Run
         admin = [free_port("127.0.0.1") for _ in range(nodes)]
         service_port = free_port("127.0.0.1")
         with ChildProcesses(data) as children:
-            application = installed / "restate_app.mjs"  # beside node_modules, where Node.js looks for them
+            application = installed / "restate_app.mjs"  # next to node_modules, so that imports resolve
             shutil.copy(APPS / application.name, application)
             service = children.start(
                 "service",
@@ -71,13 +71,13 @@ def _program(installed: Path) -> Path:
 
 
 def _node_js(installed: Path) -> Path | str:
-    """Restate's SDK needs 22 or newer."""
+    """Return the Node.js executable. Restate's SDK needs version 22 or newer."""
     own = installed / "node_modules/.bin/node"
     return own if own.exists() else "node"
 
 
 def _cluster(fabric: list[int]) -> Mapping[str, str]:
-    """As its guide to clusters says: each record on two of three nodes."""
+    """Return the settings from Restate's cluster guide, which store each record on two of three nodes."""
     if len(fabric) == 1:
         return {}
     return {

@@ -1,4 +1,4 @@
-"""Who takes part, and what each of them gives a run: an address for the client, requests, processes."""
+"""The description of a compared system: its address, its requests, and its processes."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from benchmarks.harness.load_client import post
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """A request, and the text that a right answer holds so many times."""
+    """A request, and the text that a correct response contains `times` times."""
 
     request: bytes
     holds: bytes
@@ -21,7 +21,7 @@ class Call:
 
 @dataclass(frozen=True, slots=True)
 class RunningSystem:
-    """`parts`: pids by kind of process; all that descends from them belongs to the kind."""
+    """A started system. `parts` holds the pids for each kind of process, and their descendants count with them."""
 
     host: str
     port: int
@@ -30,8 +30,11 @@ class RunningSystem:
 
 @dataclass(frozen=True, slots=True)
 class System:
-    """One way to run the workloads. `calls` lacks those that would show nothing new of it. `start` gets the directory
-    where the peers are installed, and one for this run's data."""
+    """One configuration of an engine that runs the workloads.
+
+    `calls` omits workloads that would show nothing new for it. `start` takes the peers' installation directory and a
+    data directory for this run.
+    """
 
     name: str
     title: str
@@ -44,7 +47,7 @@ class System:
 
 
 def calls_by_path(paths: Mapping[str, str]) -> dict[str, Call]:
-    """For a peer that takes the number 1 and answers with the bare result. `paths` is by workload."""
+    """Build the calls for a peer that takes the number 1 and returns the bare result. `paths` is keyed by workload."""
     answers = {
         "w1": (b"2", 1),
         "w2": (b"11", 1),

@@ -1,4 +1,4 @@
-"""The figures as the table in docs/comparison.md."""
+"""Formats the results as the table in docs/comparison.md."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ BUSY_PERCENT: Final = 20
 
 
 def table_of(report: Mapping[str, Any], systems: Sequence[System]) -> str:
-    """Markdown: on what, the figures with the best of each workload in bold, and what each system was."""
+    """Return Markdown with the test conditions, the results (best in bold), and a description of each system."""
     lines = [
         _circumstances(report),
         "",
@@ -46,7 +46,7 @@ def _circumstances(report: Mapping[str, Any]) -> str:
 
 
 def _rows(workload: Workload, report: Mapping[str, Any], systems: Sequence[System]) -> list[str]:
-    """Best first."""
+    """Return the rows for one workload, best first."""
     measured: list[tuple[float, System, list[dict[str, Any]]]] = []
     failed: list[str] = []
     for system in systems:
@@ -93,7 +93,7 @@ def _parts(good: Sequence[Mapping[str, Any]], figure: str) -> str:
 
 
 def replace_in(page: Path, table: str) -> None:
-    """What stands between the two marks."""
+    """Replace the text between the `BEGIN` and `END` markers with the table."""
     before, _, rest = page.read_text().partition(BEGIN)
     _, _, after = rest.partition(END)
     page.write_text(f"{before}{BEGIN}\n\n{table}\n{END}{after}")

@@ -1,4 +1,4 @@
-"""Thaiyyal Node itself, as everywhere in these benchmarks."""
+"""Thaiyyal Node, started the same way as in the other benchmarks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Processor time and memory of whole trees of processes, in which some come and go."""
+"""Measures the CPU time and memory of process trees whose members start and exit during a run."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _GONE: Final = (FileNotFoundError, ProcessLookupError)
 
 
 class TreeMeter:
-    """By part: a list of pids with all that descends from them, without what belongs to another part."""
+    """Measures named groups of pids. A group includes all descendants that do not belong to another group."""
 
     def __init__(self, parts: Mapping[str, Sequence[int]]) -> None:
         self._parts = parts
@@ -24,12 +24,12 @@ class TreeMeter:
         self._began, self._before = monotonic(), self._cpu_s()
 
     def cpu_percent(self) -> dict[str, float]:
-        """Of one core, since this meter was made."""
+        """Return each group's CPU use since the meter was created, as a percentage of one core."""
         seconds = monotonic() - self._began
         return {part: (now - self._before[part]) / seconds * 100 for part, now in self._cpu_s().items()}
 
     def memory_mib(self) -> dict[str, float]:
-        """Now; a page that processes share is counted once."""
+        """Return each group's current memory. Shared pages are counted once."""
         return {
             part: sum(map(_memory_kib, self._processes(pids))) / 1024 for part, pids in self._parts.items()
         }
@@ -45,7 +45,7 @@ class TreeMeter:
 
 
 def _cpu_s(pid: int) -> float:
-    """Its own and that of children that have ended, which is how the time of those is not lost."""
+    """Return the CPU time of the process, including that of its exited children."""
     with suppress(*_GONE):
         fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
         return sum(map(int, fields[11:15])) / _TICKS_PER_S

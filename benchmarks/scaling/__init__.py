@@ -1,1 +1,4 @@
-"""How far a cluster goes beyond one Raft group: measured costs, and a simulation fed with them (docs/scaling.md)."""
+"""Estimates how a cluster would scale beyond one Raft group (see docs/scaling.md).
+
+`measurement.py` measures real costs, and `simulation.py` extrapolates from them. Start with `__main__.py`.
+"""

@@ -1,7 +1,7 @@
-"""Where clusters of 10 to 1,000 hosts saturate, with 1 to 64 Raft groups.
+"""Simulates the peak throughput of clusters of 10 to 1,000 hosts, with 1 to 64 Raft groups.
 
-python -m benchmarks.scaling --measure    what a transition costs on this machine, into costs.json; some minutes
-python -m benchmarks.scaling              the simulation, with the costs of that file; a minute
+python -m benchmarks.scaling --measure    write transition costs to costs.json (minutes)
+python -m benchmarks.scaling              simulate with those costs (one minute)
 """
 
 from __future__ import annotations
@@ -26,7 +26,6 @@ _SATURATED: Final = 0.9
 
 
 def main() -> None:
-    """See the module's docstring."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
@@ -61,7 +60,7 @@ def main() -> None:
 
 
 def _saturated(world: World, costs: Costs) -> Outcome:
-    """With as many clients as keep everything busy, for as long as some thousand executions take."""
+    """Simulate at least a few thousand executions, with enough clients to saturate the cluster."""
     of_loops = world.groups / (costs.start + world.tasks * costs.task)
     each = costs.api + costs.start + 2 * costs.follower_start
     each += world.tasks * (costs.task + costs.runner + world.work_s + 2 * costs.follower_task)
@@ -75,12 +74,12 @@ def _groups(count: int) -> str:
 
 
 def _bottleneck(outcome: Outcome) -> str:
-    """What is used up: leaders, or hosts."""
+    """Return "L" if the leaders are saturated, otherwise "H" for hosts."""
     return "L" if outcome.loops >= _SATURATED else "H"
 
 
 def _compare(costs: Costs, found: dict[str, Any]) -> None:
-    """The simulation against the cluster that its costs are from: three nodes, two cores, 64 clients."""
+    """Compare the simulation with the measured cluster: three nodes, two cores, and 64 clients."""
     here = World(hosts=1, groups=1, cores=2, network_s=0.000_05)
     outcome = simulate(here, costs, clients=64, seconds=1.0)
     measured_rate = found["executions a second, follower asked"]

@@ -1,4 +1,6 @@
-"""What one transition costs on each kind of node: three voters on loopback, 64 executions in flight."""
+"""Measures the cost of one transition for each node role, with three voters on loopback and 64 executions
+in flight.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +26,7 @@ _WORKERS: Final = 8
 
 
 async def measure_costs(executions: int) -> dict[str, float]:
-    """By name: µs of processor time where it says nothing else."""
+    """Return the costs by name, in CPU µs unless the name gives another unit."""
     async with running_nodes(nodes=3, data_parent=None, slots="1") as node:
         single = await cost_of(node, one_task(2), executions)
         before = await _log_figures(node)
@@ -53,14 +55,14 @@ async def measure_costs(executions: int) -> dict[str, float]:
 
 
 async def _log_figures(node: Node) -> tuple[float, float]:
-    """(batches proposed, commands in them) since the leader began."""
+    """Return the leader's totals of (proposed batches, commands in them)."""
     _, body = await send_request(node.host, node.port, get("/metrics"))
     values = dict(line.rsplit(" ", 1) for line in body.decode().splitlines() if not line.startswith("#"))
     return float(values["thaiyyal_proposals_total"]), float(values["thaiyyal_commands_total"])
 
 
 async def _log_bytes() -> tuple[float, float]:
-    """Of a start, and of a task's outcome with a small value, at 64 in flight."""
+    """Return the log bytes of a start and of a task outcome with a small value, at 64 in flight."""
     sizes = []
     for steps in (1, 11):
         log, plan = MemoryLog(), chain(steps, effect="write", level=2)
@@ -76,7 +78,7 @@ async def _log_bytes() -> tuple[float, float]:
 
 
 def heartbeat_us() -> float:
-    """Of one worker in a second, on a leader: workers without work, against none."""
+    """Return the leader's CPU time per idle worker per second, compared with having no workers."""
     costs = []
     for workers in (0, _WORKERS):
         with (

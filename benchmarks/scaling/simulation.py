@@ -1,11 +1,12 @@
-"""Executions on many hosts with many Raft groups: a discrete-event simulation.
+"""A discrete-event simulation of executions on many hosts with many Raft groups.
 
-Time is virtual; an execution is a generator that says what it needs next. It needs the processors of hosts, of which a
-host has `cores`, and the event loops of groups' leaders, of which each does one thing at a time. All else is a delay.
+Time is virtual, and each execution is a generator that yields the resource it needs next. The resources are the `cores`
+of each host and the event loop of each group's leader, which does one thing at a time. Everything else is a fixed
+delay.
 
-    API on some host → leader: start → commit → worker: task → leader: outcome → commit → the answer
+    API on a host → leader: start → commit → worker: task → leader: outcome → commit → response
 
-What it leaves out is listed in docs/scaling.md.
+docs/scaling.md lists what the model omits.
 """
 
 from __future__ import annotations
@@ -23,30 +24,32 @@ REPLICAS: Final = 3
 class Costs(NamedTuple):
     """Processor time in seconds, as measured."""
 
-    api: float  # a request and its answer, on the node that was asked
-    start: float  # on the leader: an execution accepted, its first task handed out, its end
-    task: float  # on the leader: an outcome taken, what follows handed out
+    api: float  # a request and its response, on the receiving node
+    start: float  # on the leader: accepting an execution, dispatching its first task, and ending it
+    task: float  # on the leader: applying an outcome and dispatching the next task
     follower_start: float
     follower_task: float
     runner: float  # a task that does nothing
-    heartbeat: float  # of one worker in a second, on the leader
+    heartbeat: float  # on the leader, per worker and second
 
 
 class World(NamedTuple):
-    """What is simulated."""
+    """The parameters of the simulated cluster and workload."""
 
     hosts: int
     groups: int
     cores: int = 8
-    workers_max: int = 100  # that a group's leader hears heartbeats of
-    tasks: int = 1  # of an execution, one after the other
+    workers_max: int = 100  # workers that send heartbeats to each leader
+    tasks: int = 1  # sequential tasks per execution
     work_s: float = 0.0  # processor time of a task beyond that of an empty one
     network_s: float = 0.000_25  # one way
     sync_s: float = 0.000_5  # fdatasync
 
 
 class Outcome(NamedTuple):
-    """`loops` and `processors`: how busy the busiest leader's event loop was, and all processors on average."""
+    """Simulation results. `loops` is the busiest leader loop's utilization, and `processors` the mean CPU
+    utilization.
+    """
 
     per_second: float
     loops: float
@@ -55,7 +58,7 @@ class Outcome(NamedTuple):
 
 
 class Server:
-    """Serves so many at once; the others wait in line."""
+    """A resource with limited concurrency and a FIFO queue."""
 
     def __init__(self, places: int) -> None:
         self.free = places
@@ -64,7 +67,7 @@ class Server:
 
 
 Need = tuple[tuple[Server, ...], float]
-"""(servers that are needed together, taken in this order; for how long)"""
+"""A resource request: (servers to hold together, acquired in this order; duration)."""
 Process = Generator[Need, None, None]
 
 
@@ -75,12 +78,11 @@ class Clock:
         self.now = 0.0
         self._events: list[tuple[float, int, Process, tuple[Server, ...]]] = []
         self._numbers = itertools.count()
-        self._wanted: dict[
-            Process, tuple[Need, int]
-        ] = {}  # who waits -> for what, and how much of it is there
+        # waiting process -> (its need, servers acquired so far)
+        self._wanted: dict[Process, tuple[Need, int]] = {}
 
     def start(self, process: Process) -> None:
-        """It says what it needs, until it has ended."""
+        """Advance the process to its next need, unless it has finished."""
         need = next(process, None)
         if need is not None:
             self._take(process, need, 0)
@@ -98,11 +100,11 @@ class Clock:
         heapq.heappush(self._events, (self.now + seconds, next(self._numbers), process, servers))
 
     def run(self, until: float) -> None:
-        """Everything that happens before this moment."""
+        """Process all events up to the time `until`."""
         while self._events and self._events[0][0] <= until:
             self.now, _, process, servers = heapq.heappop(self._events)
             for server in servers:
-                if server.line:  # its place goes to who waits longest
+                if server.line:  # hand the slot to the longest waiter
                     following = server.line.popleft()
                     need, place = self._wanted.pop(following)
                     self._take(following, need, place + 1)
@@ -112,7 +114,7 @@ class Clock:
 
 
 def simulate(world: World, costs: Costs, *, clients: int, seconds: float, seed: int = 1) -> Outcome:
-    """`seconds` of virtual time after as long a warm-up; `clients` ask again as soon as they are answered."""
+    """Simulate closed-loop clients for `seconds` of virtual time, after an equally long warm-up."""
     rng, clock = random.Random(seed), Clock()
     hosts = [Server(world.cores) for _ in range(world.hosts)]
     loops = [Server(1) for _ in range(world.groups)]
@@ -120,7 +122,7 @@ def simulate(world: World, costs: Costs, *, clients: int, seconds: float, seed: 
     took: list[float] = []
 
     def commit(group: int, cost: float) -> Process:
-        """Both followers have the work; the faster one and the leader's own disk decide."""
+        """Load both followers, but wait only for the faster one and the leader's own disk."""
         first, second = places[group][1:]
         clock.start(_once((second,), cost))
         yield (), world.network_s
@@ -146,7 +148,7 @@ def simulate(world: World, costs: Costs, *, clients: int, seconds: float, seed: 
             took.append(clock.now - began)
 
     def heartbeats(group: int) -> Process:
-        """Of the workers of one group to its leader, a hundred times a second."""
+        """Charge the group's leader for its workers' heartbeats, 100 times per second."""
         cost = costs.heartbeat * min(world.hosts, world.workers_max) / 100
         while True:
             clock.start(_once((loops[group], places[group][0]), cost))

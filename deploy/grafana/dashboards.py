@@ -32,13 +32,13 @@ class Dashboard(NamedTuple):
 
 
 def quantile(part: float, metric: str, by: str, where: str = 'job="$job"') -> str:
-    """Of a histogram's rate."""
+    """Return the PromQL for a quantile of a histogram's rate."""
     names = f"{by}, le" if by else "le"
     return f"histogram_quantile({part}, sum by ({names}) (rate({metric}_bucket{{{where}}}[{_RATE}])))"
 
 
 def rate(metric: str, by: str, where: str = 'job="$job"') -> str:
-    """Per second."""
+    """Return the PromQL for a counter's per-second rate."""
     return f"sum by ({by}) (rate({metric}{{{where}}}[{_RATE}]))"
 
 
@@ -420,7 +420,7 @@ DASHBOARDS: Final = (
 
 
 def document(dashboard: Dashboard) -> dict[str, Any]:
-    """As Grafana imports it."""
+    """Return the dashboard in Grafana's import format."""
     variables = [
         {"name": "datasource", "type": "datasource", "query": "prometheus", "label": "Data source"},
         _variable("job", "label_values(thaiyyal_node_info, job)", "Cluster"),
@@ -490,7 +490,7 @@ def _panel(number: int, panel: Panel, place: dict[str, int]) -> dict[str, Any]:
 
 
 def text(dashboard: Dashboard) -> str:
-    """The file."""
+    """Return the content of the dashboard's JSON file."""
     return json.dumps(document(dashboard), indent=2) + "\n"
 
 

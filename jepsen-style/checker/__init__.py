@@ -1,6 +1,6 @@
-"""Is a recorded history of concurrent operations linearizable?
+"""A linearizability checker for recorded histories of concurrent operations.
 
-Here: `history.py` reads and checks the JSON lines, `models.py` says what each operation does to a state,
-`linearizability.py` searches for an order. Nothing here runs a cluster or a client; the search is pure and takes its
-clock as an argument. Read `linearizability.py` first. The command line is `../check.py`.
+Read `linearizability.py` first, which searches for a valid order. `history.py` parses and validates the JSON lines, and
+`models.py` defines how each operation changes the state. The search is pure and takes its clock as an argument; nothing
+here runs a cluster or a client. The command is `../check.py`.
 """

@@ -1,7 +1,7 @@
-"""Histories: JSON lines of invoke, ok, fail and info, and the operations that they describe.
+"""Parses histories, which are JSON lines of invoke, ok, fail, and info events, into operations.
 
-The format is described in `../README.md`. A line that breaks it raises `HistoryInvalid` with its number: a history that
-was read wrongly could pass.
+`../README.md` describes the format. An invalid line raises `HistoryInvalid` with its line number, because a misread
+history could wrongly pass.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 MISMATCH = "mismatch"
-"""`error` of a failed cas that was carried out and found another value: an observation."""
+"""The `error` of a cas that ran and found a different value. Unlike other failures, it observes the state."""
 
 
 class HistoryInvalid(ValueError):
@@ -23,8 +23,8 @@ class HistoryInvalid(ValueError):
 class Operation:
     """One operation of one client. `call` and `end` are positions in the history.
 
-    `end` is None for an operation of unknown outcome: it may take effect at any time behind `call`, or never.
-    `mismatch` marks a cas that was carried out and found another value than it expected.
+    `end` is None if the outcome is unknown, so the operation may take effect at any time after `call`, or never.
+    `mismatch` is set for a cas that ran and did not find the expected value.
     """
 
     process: Hashable
@@ -38,7 +38,7 @@ class Operation:
 
 
 def frozen(value: Any) -> Hashable:
-    """A JSON value as something hashable that is equal exactly when the value is."""
+    """Convert a JSON value to a hashable value with the same equality."""
     if isinstance(value, bool):
         return ("bool", value)  # True == 1 in Python, not in JSON
     if isinstance(value, list):
@@ -49,10 +49,7 @@ def frozen(value: Any) -> Hashable:
 
 
 def parse_history(lines: Iterable[str]) -> list[Operation]:
-    """The operations of a history, ordered by their call. Those that certainly had no effect are left out.
-
-    Raises HistoryInvalid.
-    """
+    """Return the operations in call order, omitting those that certainly had no effect. Raises `HistoryInvalid`."""
     open_calls: dict[Hashable, tuple[int, dict[str, Any]]] = {}
     finished: set[Hashable] = set()
     operations: list[Operation] = []

@@ -1,15 +1,15 @@
-"""Search for an order of all operations that explains what every client saw.
+"""Searches for an order of all operations that explains what every client saw.
 
-After Wing and Gong (1993) and Lowe (2017): the calls and ends of a history stand in a linked list. The search takes out
-the first operation whose call comes before every remaining end and that is possible in the present state, and
-goes on from the start; at an end it must have taken that operation before, else it puts back the last one and
-tries the next. A pair (operations taken, state) that was met before is not tried again. Without ends there is nothing
-left to explain: operations of unknown outcome may be left over, as they may never have happened.
+The algorithm follows Wing and Gong (1993) and Lowe (2017). The calls and ends of a history form a linked list. The
+search removes the first operation whose call precedes every remaining end and that is possible in the current state,
+then restarts from the head. If it reaches the end of an operation that it has not removed, it backtracks and tries the
+next candidate. A pair of (linearized operations, state) is never visited twice. The search succeeds when no ends
+remain. Operations with an unknown outcome may be left over, because they may never have happened.
 
-Linearizability is local (Herlihy and Wing 1990), so independent keys are searched apart, in turns: a key that is
-quickly found wrong is not kept waiting by one that is hard.
+Linearizability is local (Herlihy and Wing 1990), so independent keys are searched separately. They take turns, so that
+a hard key does not delay an easy violation in another.
 
-A search that was stopped, by time or by the number of pairs met, gives UNKNOWN. That is not a pass.
+A search that reaches its time or pair limit returns UNKNOWN, which is not a pass.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from enum import Enum
 from checker.history import Operation
 from checker.models import IMPOSSIBLE, Model
 
-PAIRS_MAX = 10_000_000  # met (operations, state) pairs; some 200 bytes each
-_TURN_ROUNDS = 4096  # of one key before the next has its turn, and the bounds are looked at
+PAIRS_MAX = 10_000_000  # visited (operations, state) pairs, about 200 bytes each
+_TURN_ROUNDS = 4096  # search rounds per key before switching keys and checking the limits
 
 
 class Verdict(Enum):
-    """What a check found out."""
+    """The result of a linearizability check."""
 
     LINEARIZABLE = "linearizable"
     NOT_LINEARIZABLE = "not linearizable"
@@ -37,14 +37,14 @@ class Verdict(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """A verdict and what it rests on."""
+    """A verdict and its evidence."""
 
     verdict: Verdict
-    key: Hashable = None  # of the object that is not linearizable, or was given up
-    blocked: Operation | None = None  # not linearizable: the longest order found does not get past this one
-    reason: str = ""  # unknown: which bound stopped the search
+    key: Hashable = None  # the key that is not linearizable, or whose search gave up
+    blocked: Operation | None = None  # for a violation: where the longest order found got stuck
+    reason: str = ""  # for UNKNOWN: the limit that stopped the search
     operations: int = 0
-    pairs: int = 0  # how much was searched
+    pairs: int = 0  # number of pairs visited
 
 
 def check(
@@ -55,9 +55,10 @@ def check(
     pairs_max: int = PAIRS_MAX,
     monotonic: Callable[[], float] = time.monotonic,
 ) -> Outcome:
-    """Whether `operations` are linearizable. One bad key is enough for NOT_LINEARIZABLE, even if another was given up.
+    """Check whether `operations` are linearizable.
 
-    `time_limit_s` and `pairs_max` are for all keys together.
+    One violating key gives NOT_LINEARIZABLE, even if the search gave up on another. `time_limit_s` and `pairs_max`
+    apply to all keys together.
     """
     deadline = monotonic() + time_limit_s
     parts: dict[Hashable, list[Operation]] = {}
@@ -92,13 +93,13 @@ class _Event:
     def __init__(self, operation: Operation, bit: int) -> None:
         self.operation = operation
         self.bit = bit  # 1 << number of the operation, for a call; 0 for an end
-        self.end: _Event | None = None  # of a call
+        self.end: _Event | None = None  # for a call, its matching end
         self.previous: _Event = self
         self.following: _Event | None = None
 
 
 class _Search:
-    """One object. The list and the stack belong to this search alone."""
+    """The search for one key, with its own linked list and stack."""
 
     def __init__(self, key: Hashable, operations: Sequence[Operation], model: Model) -> None:
         self.key = key
@@ -124,11 +125,11 @@ class _Search:
 
     @property
     def pairs(self) -> int:
-        """How many (operations taken, state) were met."""
+        """The number of (linearized operations, state) pairs visited."""
         return len(self._met)
 
     def run(self) -> Iterator[Outcome | None]:
-        """The verdict for this object, at the end; before it None at times, so that others get their turn."""
+        """Yield None periodically, so that other keys get a turn, and finally yield the outcome."""
         step = self._model.step
         state: Hashable = self._model.initial
         taken = 0
@@ -155,7 +156,7 @@ class _Search:
                         continue
                 event = event.following
                 continue
-            # An end whose operation was not taken, or nothing more to try: the last choice was wrong.
+            # Backtrack: this is the end of an operation that is not linearized yet, or no candidates remain.
             if event is not None and len(stack) > deepest:
                 deepest, blocked = len(stack), event.operation
             if not stack:

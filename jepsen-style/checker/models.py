@@ -1,8 +1,8 @@
-"""What operations do to a state, one model for each kind of object that a history can be of.
+"""Sequential models of the objects that a history can describe.
 
-A model gives the state at the beginning and `step(state, operation)`: the state afterwards, or `IMPOSSIBLE` if the
-operation cannot have had its result in that state. For an operation of unknown outcome (`end` is None) it gives the
-state if it took effect; that it did not is not its affair. States are hashable.
+A model has an initial state and `step(state, operation)`. `step` returns the next state, or `IMPOSSIBLE` if the
+operation cannot have had its result in that state. If the outcome is unknown (`end` is None), the model assumes that
+the operation took effect, and the search handles the other case. States are hashable.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ class Model(Protocol):
 
     @property
     def by_key(self) -> bool:
-        """Operations on different keys touch different objects, and are checked apart."""
+        """Whether keys are independent objects that can be checked separately."""
         ...
 
     def step(self, state: Any, operation: Operation) -> Hashable: ...
 
     def says_nothing(self, operation: Operation) -> bool:
-        """Neither changes the state nor tells of it."""
+        """Return whether the operation neither changes nor observes the state."""
         ...
 
 
@@ -48,14 +48,15 @@ def _unknown(operation: Operation, model: str) -> HistoryInvalid:
 
 @dataclass(frozen=True, slots=True)
 class CasRegister:
-    """read, write, cas([from, to]). With `null_is_value`, a read of null saw a register that holds null."""
+    """A register with read, write, and cas([from, to]). With `null_is_value`, reading null means that it
+    holds null.
+    """
 
     initial: Hashable = None
     null_is_value: bool = True
     by_key: bool = True
 
     def step(self, state: Any, operation: Operation) -> Hashable:
-        """See Model."""
         argument = operation.argument
         match operation.f:
             case "read":
@@ -72,7 +73,6 @@ class CasRegister:
         raise _unknown(operation, "a register")
 
     def says_nothing(self, operation: Operation) -> bool:
-        """See Model."""
         if operation.f != "read":
             return False
         return operation.end is None or (operation.result is None and not self.null_is_value)
@@ -80,13 +80,12 @@ class CasRegister:
 
 @dataclass(frozen=True, slots=True)
 class KvAppend:
-    """get, put, append on strings; keys are independent."""
+    """Strings with get, put, and append. Keys are independent."""
 
     initial: Hashable = ""
     by_key: bool = True
 
     def step(self, state: Any, operation: Operation) -> Hashable:
-        """See Model."""
         match operation.f:
             case "get":
                 return state if operation.end is None or operation.result == state else IMPOSSIBLE
@@ -97,19 +96,19 @@ class KvAppend:
         raise _unknown(operation, "a string")
 
     def says_nothing(self, operation: Operation) -> bool:
-        """See Model."""
         return operation.f == "get" and operation.end is None
 
 
 @dataclass(frozen=True, slots=True)
 class MultiRegister:
-    """txn: a list of ["read" | "write", key, value] that takes effect at once. The state: sorted (key, value) pairs."""
+    """Registers with `txn`, an atomic list of ["read" | "write", key, value]. The state is sorted (key,
+    value) pairs.
+    """
 
     initial: Hashable = (("x", 0), ("y", 0))
     by_key: bool = False
 
     def step(self, state: Any, operation: Operation) -> Hashable:
-        """See Model."""
         parts = operation.argument if operation.result is None else operation.result
         if operation.f != "txn" or not isinstance(parts, tuple):
             raise _unknown(operation, "a set of registers")
@@ -126,19 +125,17 @@ class MultiRegister:
         return tuple(sorted(registers.items()))
 
     def says_nothing(self, operation: Operation) -> bool:
-        """See Model."""
         return False
 
 
 @dataclass(frozen=True, slots=True)
 class Mutex:
-    """acquire needs it free, release needs it held, by anyone."""
+    """A lock. `acquire` requires it to be free, and `release` requires it to be held, by any client."""
 
     initial: Hashable = False
     by_key: bool = True
 
     def step(self, state: Any, operation: Operation) -> Hashable:
-        """See Model."""
         match operation.f:
             case "acquire":
                 return IMPOSSIBLE if state else True
@@ -147,7 +144,6 @@ class Mutex:
         raise _unknown(operation, "a lock")
 
     def says_nothing(self, operation: Operation) -> bool:
-        """See Model."""
         return False
 
 

@@ -1,14 +1,15 @@
-"""Hosts to break: real node processes in network namespaces of their own, a network between them that obeys, faults.
+"""The fault injection lab: real nodes in separate network namespaces, a controllable network, and faults.
 
-switch.py      the wire: a user-space switch with delay, jitter, loss, duplicates, reordering, rates, one-way cuts
-network.py     hosts: namespaces, addresses, the switch's process; all of it goes when the run ends
-layout.py      regions, their voters and round trips; options.py: how commands are told of them
-nodes.py       node processes on these hosts; instrumented.py: what they run
-shim.c, shims.py   wall clocks that jump and drift, syncs that are slow or fail, for one process at a time
-disks.py       file systems that can lose their power
-cluster.py     all of these together, formed
-rig.py         a cluster in regions for tests and benchmarks
-faults/        what is done to it
-cell.py        clients, faults, mending, the last looks: one stretch on a cluster
-record.py, availability.py, health.py, replicas.py, report.py      what is written down, and what it says
+Read `cell.py` first. It runs clients and faults on a cluster, heals it, and does the final checks.
+
+- `switch.py`: a user-space switch with delay, jitter, loss, duplication, reordering, rate limits, and one-way cuts
+- `network.py`: namespaces, addresses, and the switch process, all removed when the run ends
+- `layout.py`, `options.py`: regions with their voters and round trips, and their command-line options
+- `nodes.py`, `instrumented.py`: the node processes, and the program that they run
+- `shim.c`, `shims.py`: clock jumps and drift, and slow or failing syncs, per process
+- `disks.py`: file systems with simulated power loss
+- `cluster.py`: a formed cluster made of all of these
+- `rig.py`: a multi-region cluster for tests and benchmarks
+- `faults/`: the faults
+- `record.py`, `availability.py`, `health.py`, `replicas.py`, `report.py`: recording and analysis
 """

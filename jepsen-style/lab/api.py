@@ -1,4 +1,4 @@
-"""The HTTP API as the clients of a run use it: one try, one node, and an honest account of what is known afterwards."""
+"""The HTTP client for workloads. It tries once, on one node, and separates definite failures from unknown outcomes."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from lab.record import Failed, Unknown
 
 TIMEOUT_S: Final = 5.0
 DEFINITE_503: Final = frozenset({"not_leader", "unavailable"})
-"""docs/api.md, Errors: all other problems with a 5xx say nothing."""
+"""Error codes that guarantee that the request had no effect. Other 5xx errors do not (see Errors in docs/api.md)."""
 
 
 class ApiFailed(Failed):
-    """The node refused; `code` is the problem's."""
+    """The request definitely failed. `code` is the API's error code."""
 
     def __init__(self, status: int, code: str, detail: str) -> None:
         super().__init__(f"{status} {code}: {detail}")
@@ -34,7 +34,7 @@ class Api:
         self._address = address
         self._token = token
         self._session = aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0))
-        # Else it sends a PUT again by itself, and of a connection that is refused nobody knows which of the two it was.
+        # Otherwise aiohttp retries a PUT, and a refused connection would not prove that nothing was sent.
         self._session._retry_connection = False
 
     async def close(self) -> None:
@@ -54,9 +54,9 @@ class Api:
         is_strong: bool = False,
         answer_headers: dict[str, str] | None = None,
     ) -> Any:
-        """The JSON of the answer. Raises ApiFailed when it certainly had no effect, Unknown.
+        """Return the parsed response. Raises `ApiFailed` if the call certainly had no effect, otherwise `Unknown`.
 
-        What is sent twice under one `key` is one request. `answer_headers` gets them, by their names in small letters.
+        `key` is the idempotency key. `answer_headers`, if given, receives the response headers with lowercase names.
         """
         headers = {"Authorization": f"Bearer {self._token(node)}", "X-Thaiyyal-Tenant": self._tenant}
         if method in ("PUT", "DELETE"):
@@ -86,7 +86,9 @@ class Api:
         return _check_response(response.status, answer)
 
     async def stream(self, node: int, path: str, *, after: int) -> AsyncIterator[dict[str, Any]]:
-        """Server-sent events behind the one with this id, until the node ends them. Raises ApiFailed, Unknown."""
+        """Yield server-sent events after the id `after` until the node ends the stream. Raises `ApiFailed` or
+        `Unknown`.
+        """
         headers = {
             "Authorization": f"Bearer {self._token(node)}",
             "X-Thaiyyal-Tenant": self._tenant,
@@ -109,7 +111,7 @@ class Api:
 
 
 def _check_response(status: int, answer: Any) -> Any:
-    """The answer, if it is none of the errors."""
+    """Return the body of a successful response, or raise `ApiFailed` or `Unknown`."""
     if status < 400:
         return answer
     problem = answer if isinstance(answer, dict) else {}

@@ -1,4 +1,4 @@
-"""How well a cluster served while it was broken: to a program with the client library, and how soon again."""
+"""Measures availability during faults, as seen through the client library, and the time to recover."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ PROBE: Final = {"nodes": [{"id": "n", "type": "number", "data": {"value": 1}}], 
 
 
 async def probe(run: Run, addresses: Sequence[str], token: str) -> None:
-    """Begin a start and the reading of it in each second, as a program does that uses the library as it is."""
+    """Start and read one execution every second, using the client library with its defaults."""
     async with Client(addresses, token=token, tenant="probe") as client, asyncio.TaskGroup() as tries:
         while not run.stopping.is_set():
             tries.create_task(_try(run, client), name="probe")
@@ -40,10 +40,10 @@ async def _try(run: Run, client: Client) -> None:
 
 
 async def probe_nodes(run: Run) -> None:
-    """Ask one node after the other to start something, without waiting for the last answer.
+    """Send a start to each node in turn, without waiting for earlier responses.
 
-    The clients of the workloads wait for theirs, so that in the end all of them stand at a node that is cut off: what
-    they get accepted says too little about the cluster.
+    Workload clients do wait, so they all eventually block on an isolated node. Their accepted starts therefore
+    understate the cluster's availability.
     """
     async with asyncio.TaskGroup() as tries:
         for count, node in enumerate(itertools.cycle(run.nodes)):
@@ -59,18 +59,20 @@ async def _probe_node(run: Run, node: int, count: int) -> None:
 
 
 def served(events: Sequence[Mapping[str, Any]]) -> tuple[int, int]:
-    """(seconds in which the library's start and read succeeded, all seconds) of a history."""
+    """Return (seconds in which the library's start and read succeeded, total seconds)."""
     counts = [event["type"] == "served" for event in events if event["workload"] == "probe"]
     return sum(counts), len(counts)
 
 
 def slowest_s(events: Sequence[Mapping[str, Any]]) -> float:
-    """The longest that a program has waited for a start and a read."""
+    """Return the longest time that a successful start and read took."""
     return max((event["value"] for event in events if event["type"] == "served"), default=0.0)
 
 
 def gaps(events: Sequence[Mapping[str, Any]]) -> dict[str, list[float]]:
-    """By fault: the longest time without any accepted start, from its begin to the first one after its end."""
+    """Return, by fault, the longest gap between accepted starts, from each injection to the first start
+    after it ends.
+    """
     starts = [event["at"] for event in events if event["type"] == "ok" and event["f"] == "start"]
     found: dict[str, list[float]] = defaultdict(list)
     struck = [event for event in events if event["type"] in ("strikes", "struck")]
@@ -84,7 +86,7 @@ def gaps(events: Sequence[Mapping[str, Any]]) -> dict[str, list[float]]:
 
 
 def table(found: Mapping[str, Sequence[float]]) -> str:
-    """A line for each kind of fault."""
+    """Format the gaps with one line per kind of fault."""
     lines = [f"{'fault':20} {'times':>5} {'median s':>9} {'most s':>7}"]
     for kind, each in sorted(found.items()):
         lines.append(f"{kind:20} {len(each):5} {median(each):9.2f} {max(each):7.2f}")

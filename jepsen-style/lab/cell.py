@@ -1,4 +1,4 @@
-"""One stretch of faults on a cluster that may have seen others: clients, faults, mending, the last looks."""
+"""Runs one cell: a period of clients and faults, then healing and final checks. The cluster may be reused."""
 
 from __future__ import annotations
 
@@ -28,12 +28,13 @@ from tests.support.servers.ledger import Ledger, ledger
 
 SETTLE_S: Final = 1.0
 PAUSE_S: Final = (0.5, 2.0)
-GONE_AT: Final = (0.3, 0.45)  # of the time: in 600 s the autopilot comes to give up the voters that are gone
+# share of the run time; in a 600 s run, the autopilot then has time to give up the lost voters
+GONE_AT: Final = (0.3, 0.45)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """`every_s`: from one fault to the next; 0: a new one as soon as the last is over."""
+    """The workloads and faults of a cell. `every_s` is the interval between faults, or 0 for back to back."""
 
     workloads: Mapping[str, type[Workload]]
     faults: Sequence[str]
@@ -44,14 +45,17 @@ class Plan:
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """Verdicts by workload: [] when a promise was kept."""
+    """The verdicts by workload, and summary figures. An empty list means that the guarantee held."""
 
     verdicts: dict[str, list[str]]
     figures: dict[str, Any]
 
 
 def run_cell(cluster: Cluster, directory: Path, plan: Plan) -> Outcome:
-    """Leaves the cluster mended. `directory` gets history.jsonl, verdicts.json and report.html. Raises NodeTrouble."""
+    """Run the plan and leave the cluster healed. Raises `NodeTrouble`.
+
+    The results go to history.jsonl, verdicts.json, and report.html in `directory`.
+    """
     directory.mkdir(parents=True, exist_ok=True)
     cluster.wait_whole()
     nodes = cluster.nodes
@@ -90,7 +94,8 @@ def run_cell(cluster: Cluster, directory: Path, plan: Plan) -> Outcome:
     verdicts["logs"] = [
         f"there is a traceback in {path}: {found[-1500:]}"
         for path, begin in logs.items()
-        if not stands_still and (found := _traceback(path, begin))  # else steps have lost their ledger
+        # after an abort, steps fail to reach the ledger
+        if not stands_still and (found := _traceback(path, begin))
     ]
     figures = figures_of(events)
     figures["seen"] = {name: kind.seen(parts[name]) for name, kind in plan.workloads.items()}
@@ -102,7 +107,7 @@ def run_cell(cluster: Cluster, directory: Path, plan: Plan) -> Outcome:
 
 
 async def _run_workloads(cluster: Cluster, plan: Plan, recorder: Recorder, sink: Ledger) -> None:
-    """Clients and faults side by side for so long, then the mending, then the last looks of the workloads."""
+    """Run clients and faults concurrently, then heal the cluster and let the workloads do their final reads."""
     nodes = cluster.nodes
     hosts = [node.host for node in nodes.all]
     api = Api(lambda host: nodes.at(host).api, lambda host: nodes.at(host).token(), tenant=f"seed{plan.seed}")
@@ -127,7 +132,7 @@ async def _run_workloads(cluster: Cluster, plan: Plan, recorder: Recorder, sink:
         await field.mend()
         field.note("mended")
         run.nodes = [node.host for node in nodes.all]
-        api.connect_s = 10.0  # every workload looks at all that it has, at the same time
+        api.connect_s = 10.0  # all workloads now read all their data at once
         await asyncio.sleep(SETTLE_S)
         async with asyncio.TaskGroup() as tasks:
             for workload in workloads:
@@ -137,7 +142,7 @@ async def _run_workloads(cluster: Cluster, plan: Plan, recorder: Recorder, sink:
 
 
 async def _faults(run: Run, field: Field, plan: Plan, possible: Sequence[str]) -> None:
-    """One after the other until the time is over, then the clients are told to stop."""
+    """Inject faults in sequence until the time is up, then stop the clients."""
     loop = asyncio.get_running_loop()
     began = loop.time()
     until = began + plan.time_s
@@ -150,9 +155,8 @@ async def _faults(run: Run, field: Field, plan: Plan, possible: Sequence[str]) -
             await asyncio.sleep(min(max(due - loop.time(), field.rng.uniform(*PAUSE_S)), left))
             if loop.time() >= gone_at:
                 name, names, gone_at = GONE, [name for name in names if name in AFTER_GONE], math.inf
-                until = max(
-                    until, loop.time() + plan.time_s * (1 - GONE_AT[1])
-                )  # however long the last one took
+                # regardless of how long the previous fault took
+                until = max(until, loop.time() + plan.time_s * (1 - GONE_AT[1]))
             elif names and loop.time() < until:
                 name = field.rng.choice(names)
             else:
@@ -179,7 +183,7 @@ def _final_checks(cluster: Cluster, before: Sequence[Health]) -> dict[str, list[
 
 
 def _traceback(path: Path, begin: int) -> str:
-    """The line of the first, but for those of a disk that failed on purpose."""
+    """Return the first log line with a traceback, ignoring injected disk errors."""
     with path.open(errors="replace") as log:
         log.seek(begin)
         return next(
@@ -188,7 +192,7 @@ def _traceback(path: Path, begin: int) -> str:
 
 
 def figures_of(events: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
-    """What a table has of a cell."""
+    """Return the cell's figures for the results table."""
     good, seconds = served(events)
     return {
         "operations": sum(event["type"] == "ok" for event in events),

@@ -1,4 +1,4 @@
-"""A cluster to break: hosts, nodes on them, and what troubles their clocks and disks. All of it goes with the block."""
+"""A cluster for fault injection: hosts, nodes, clock and sync shims, and disks, all cleaned up on exit."""
 
 from __future__ import annotations
 
@@ -18,12 +18,16 @@ from lab.shims import Shim, build
 
 OPTIONS: Final = ("--load", "lab_steps", "--slots", "1", "--allow-http", "--allow-private")
 FAR_LOG_ENTRIES: Final = 300  # a snapshot must reach another region before three newer ones have replaced it
-WHOLE_S: Final = 60.0  # two voters in a row that are new, each well for 10 s before it votes
+WHOLE_S: Final = 60.0  # enough for two new voters in a row, each healthy for 10 s before it votes
 
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """`left_out`: faults that this machine does not allow, and why; `milder`: those that it allows in part."""
+    """A running lab cluster.
+
+    `left_out` maps the faults that this machine cannot inject to the reason. `milder` does the same for faults that it
+    can inject only in part.
+    """
 
     network: Network
     nodes: Nodes
@@ -34,9 +38,9 @@ class Cluster:
     layout: Layout | None = None
 
     def wait_whole(self) -> None:
-        """Until everybody is up and as many losses are survived as can be. Raises NodeTrouble.
+        """Wait until all nodes are up and fault tolerance is at its maximum. Raises `NodeTrouble`.
 
-        With a region gone: until those that are left are up and have a leader.
+        If a region is permanently lost, wait only until the remaining nodes are up and have a leader.
         """
         gone = len(self.nodes.gone)
         losses = 0 if gone else (len(self.nodes.voters) - 1) // 2
@@ -57,7 +61,7 @@ class Cluster:
             raise NodeTrouble(f"{error}\n{seen}") from None
 
     def stop(self) -> list[str]:
-        """End all nodes as a service manager does; a sentence for each that ended badly."""
+        """Stop all nodes as a service manager would, and return a message for each unclean exit."""
         ended = [(node, node.stop()) for node in self.nodes.all if node.runs]
         return [
             f"node {node.host} ended with status {status}:\n{node.log_end(5)}"
@@ -77,9 +81,9 @@ def cluster(
     broken: str = "none",
     layout: Layout | None = None,
 ) -> Iterator[Cluster]:
-    """Formed and whole. Raises LabRefused, NodeTrouble.
+    """Yield a formed, healthy cluster. Raises `LabRefused` or `NodeTrouble`.
 
-    SIGTERM ends the block as Ctrl-C does, and both do so in the background, too.
+    SIGTERM ends the block like Ctrl-C. Both signals also work in a background job.
     """
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, signal.default_int_handler)

@@ -1,7 +1,7 @@
-"""A disk for each node that can lose its power: an ext4 file system in a file, behind a loop device.
+"""Disks with simulated power loss, each an ext4 image on a loop device.
 
-What was synced is there afterwards, what was only written is not. Needs root, mkfs.ext4 and loop devices. The disks
-are mounted for this process and those that it starts, nobody else sees them; they go with it, however it ends.
+Synced data survives a power loss, and unsynced data does not. This needs root, mkfs.ext4, and loop devices. The mounts
+are visible only to this process and its children, and disappear however it exits.
 """
 
 from __future__ import annotations
@@ -27,14 +27,14 @@ BUSY_S: Final = 10.0
 
 
 def enter_private_mount_namespace() -> None:
-    """From now on this thread, and what it starts, mounts for itself alone. There is no way back."""
+    """Move this thread and its future children to a private mount namespace. This cannot be undone."""
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.unshare(CLONE_NEWNS) or libc.mount(b"none", b"/", None, MS_REC | MS_PRIVATE, None):
         raise LabRefused(f"mounts of our own: {os.strerror(ctypes.get_errno())}")
 
 
 class Disk:
-    """Mounted at `place` until `close`; its content is in the file `image`."""
+    """A file system that is stored in the file `image` and mounted at `place` until `close`."""
 
     def __init__(self, place: Path, image: Path) -> None:
         self._place = place
@@ -46,7 +46,7 @@ class Disk:
         self._mount()
 
     def lose_power(self) -> None:
-        """Nothing more reaches the disk, then it is mounted again. No process may have a file open on it."""
+        """Discard unsynced writes and remount. No process may have a file open on the disk."""
         descriptor = os.open(self._place, os.O_RDONLY)
         try:
             fcntl.ioctl(descriptor, SHUTDOWN, struct.pack("I", WITHOUT_FLUSHING))
@@ -56,7 +56,7 @@ class Disk:
         self._mount()
 
     def close(self) -> None:
-        """Unmount it; what ends just now may have files open for a moment."""
+        """Unmount the disk, retrying while exiting processes still have files open."""
         until = time.monotonic() + BUSY_S
         while True:
             try:

@@ -1,4 +1,4 @@
-"""Does a node keep what it should let go? Its open files, memory and tasks before clients came, and after they went."""
+"""Detects resource leaks by comparing a node's open files, memory, and asyncio tasks before and after the load."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from typing import Final
 
 from lab.nodes import CLUSTER_PORT, Node
 
-FILES_MORE_MAX: Final = 24  # a leader has more links, and SQLite opens readers as it needs them
+FILES_MORE_MAX: Final = 24  # a leader has more peer connections, and SQLite opens readers on demand
 TASKS_MORE_MAX: Final = 12
-MEMORY_MAX: Final = 320 << 20  # a new node has 80 MiB; whatever it has seen, it stays below this
+MEMORY_MAX: Final = 320 << 20  # a new node uses 80 MiB, and must stay below this under any load
 SERVING: Final = ("RequestHandler.start", "RequestHandler._handle_request")
 CALM_S: Final = 15.0
 ANSWER_S: Final = 5.0
@@ -23,7 +23,7 @@ ANSWER_S: Final = 5.0
 
 @dataclass(frozen=True, slots=True)
 class Health:
-    """Of one node's process, without its runners."""
+    """The resource use of one node process, excluding its runners."""
 
     files: int
     memory_bytes: int
@@ -31,7 +31,7 @@ class Health:
 
 
 def read_health(node: Node) -> Health:
-    """Raises OSError when its process is gone."""
+    """Read the node's resource use. Raises `OSError` if its process has exited."""
     assert node.process is not None
     node.tasks_path.unlink(missing_ok=True)
     node.signal(signal.SIGUSR2)
@@ -41,19 +41,22 @@ def read_health(node: Node) -> Health:
     while not node.tasks_path.exists() and time.monotonic() < until:
         time.sleep(0.01)
     tasks = Counter(json.loads(node.tasks_path.read_text()))
-    # Which of two nodes has dialled is chance, and who was dialled has these for it. Open files count connections.
+    # Which of two peers accepts their connection is random, so ignore its handler tasks. Leaked connections still show
+    # up as open files.
     tasks -= Counter(dict.fromkeys(SERVING, _inbound_connections(process)))
     return Health(len(list((process / "fd").iterdir())), pages * 4096, tasks)
 
 
 def _inbound_connections(process: Path) -> int:
-    """Connections that are established at its cluster port."""
+    """Count the established connections on the node's cluster port."""
     rows = [line.split() for line in (process / "net" / "tcp").read_text().splitlines()[1:]]
     return sum(row[1].endswith(f":{CLUSTER_PORT:04X}") and row[3] == "01" for row in rows)
 
 
 def find_leaks(nodes: Sequence[Node], before: Sequence[Health]) -> list[str]:
-    """A sentence for each node that has too much, or much more than who had most, also after some time of quiet."""
+    """Return a message for each node that still exceeds a limit, or far exceeds the earlier maximum, after a quiet
+    period.
+    """
     files = max(health.files for health in before) + FILES_MORE_MAX
     most: Counter[str] = Counter()
     for health in before:

@@ -1,13 +1,13 @@
-"""A node as the lab starts it: what users run, and some things more.
+"""Starts a normal node with extra instrumentation for the lab.
 
-    python jepsen-style/lab/instrumented.py none|BROKEN start …       BROKEN: a name of ../broken.py
+    python jepsen-style/lab/instrumented.py none|BROKEN start …       BROKEN: a bug from ../broken.py
 
-- Its log is cut after 80 entries, in regions 300 (LAB_LOG_ENTRIES), so that snapshots are made, sent and installed, and
-  segments dropped, many times in a minute and under every fault. 0: as users have it.
-- With LAB_STABLE_S a node that has caught up votes after so many seconds, not after ten.
-- With LAB_HOST, a network namespace, it goes there first.
-- SIGUSR1: the next write to the log or to a snapshot ends in its middle, by kill -9.
-- SIGUSR2: the names of its asyncio tasks are in the file LAB_TASKS a moment later.
+- LAB_LOG_ENTRIES compacts the log after that many entries: 80, or 300 with regions. Snapshots are then created, sent,
+  and installed, and segments dropped, many times a minute under every fault. 0 keeps the default.
+- LAB_STABLE_S is the time after which a caught-up node becomes a voter, instead of ten seconds.
+- LAB_HOST is a network namespace to enter first.
+- SIGUSR1 makes the node kill itself halfway through its next log or snapshot write.
+- SIGUSR2 makes it write the names of its asyncio tasks to the file LAB_TASKS.
 """
 
 from __future__ import annotations
@@ -25,19 +25,18 @@ from pathlib import Path
 from typing import Any, Final
 
 LAB: Final = Path(__file__).resolve().parent
-CHUNK_BYTES: Final = (
-    64 << 10
-)  # a snapshot of the lab's small state is sent in several pieces; not between regions
+# splits even the lab's small snapshots into chunks; not used with regions
+CHUNK_BYTES: Final = 64 << 10
 
 
 def _name_of(task: asyncio.Task[Any]) -> str:
-    """For one without a name: what it runs."""
+    """Return the task's name, or its coroutine's name if it has none."""
     name = task.get_name()
     return getattr(task.get_coro(), "__qualname__", name) if name.startswith("Task-") else name
 
 
 def dump_tasks(*_: object) -> None:
-    """How many tasks there are of each name, without the ids and numbers in it."""
+    """Write the number of tasks per name to LAB_TASKS, with ids and numbers removed from the names."""
     names = Counter(re.sub(r"[0-9a-f]{6,}|[0-9]+", "#", _name_of(task)) for task in asyncio.all_tasks())
     path = Path(os.environ["LAB_TASKS"])
     path.with_suffix(".new").write_text(json.dumps(names))
@@ -45,7 +44,7 @@ def dump_tasks(*_: object) -> None:
 
 
 def die_in_next_write(*_: object) -> None:
-    """Half of it is written."""
+    """Make the next Raft file write stop halfway and kill the process."""
     from raft.files import LocalFiles
 
     def write_at(self: Any, descriptor: int, parts: Sequence[bytes], offset: int) -> None:
@@ -57,7 +56,7 @@ def die_in_next_write(*_: object) -> None:
 
 
 def snapshot_often(entries: int) -> None:
-    """By the settings of Raft, which no option of the command sets."""
+    """Patch the Raft snapshot settings, which have no command-line option."""
     import node.process.main
 
     original = node.process.main.run_peer
@@ -71,7 +70,7 @@ def snapshot_often(entries: int) -> None:
 
 
 def vote_soon(stable_s: float) -> None:
-    """By the defaults of the autopilot, which no option of the command sets."""
+    """Patch the autopilot's stabilization time, which has no command-line option."""
     from node.cluster.membership.autopilot import AutopilotSettings
 
     AutopilotSettings.__init__.__kwdefaults__.update(stable_s=stable_s, first_stable_s=stable_s)

@@ -1,4 +1,4 @@
-"""Which regions a cluster of the lab stands in, how many may vote in each, and how far they are apart. Pure."""
+"""Describes a lab cluster's regions, their voters, and the round trips between them. Does no I/O."""
 
 from __future__ import annotations
 
@@ -13,11 +13,14 @@ round_trip_ms_max: Final = 1000.0
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """`round_trips_ms`: of the pairs 1-2, 1-3, …, 2-3, …; none: no delay. Raises ValueError."""
+    """The voters per region and the delays between regions. Raises `ValueError` if they are invalid.
+
+    `round_trips_ms` lists the pairs in the order 1-2, 1-3, …, 2-3, …. If it is empty, there is no delay.
+    """
 
     voters: tuple[int, ...] = (2, 2, 1)
     round_trips_ms: tuple[float, ...] = ()
-    has_witness: bool = True  # the only voter of the last of three regions or more
+    has_witness: bool = True  # applies to a sole voter in the last of three or more regions
 
     def __post_init__(self) -> None:
         count = len(self.voters)
@@ -40,7 +43,7 @@ class Layout:
         return "-".join(map(str, self.voters))
 
     def words(self) -> str:
-        """For a report."""
+        """Describe the layout for a report."""
         regions = ", ".join(
             f"{name} {'a witness' if name == self.witness else count}"
             for name, count in zip(self.names, self.voters, strict=True)
@@ -50,12 +53,12 @@ class Layout:
 
     @property
     def names(self) -> tuple[str, ...]:
-        """Of the regions, in their order."""
+        """The region names, in order."""
         return NAMES[: len(self.voters)]
 
     @property
     def witness(self) -> str:
-        """Its region; "": there is none."""
+        """The region of the witness, or an empty string if there is none."""
         return self.names[-1] if self.has_witness and len(self.voters) >= 3 and self.voters[-1] == 1 else ""
 
     @property
@@ -64,10 +67,12 @@ class Layout:
         return tuple(name for name in self.names if name != self.witness)
 
     def round_trips(self) -> dict[tuple[str, str], float]:
-        """Milliseconds, each pair once."""
+        """Return the round trip in milliseconds for each unordered pair of regions."""
         return dict(zip(itertools.combinations(self.names, 2), self.round_trips_ms, strict=False))
 
     def places(self, others: int) -> list[str]:
-        """The region of each host: the voters', then so many others, which take turns in the working regions."""
+        """Return each host's region: the voters first, then `others` hosts spread round robin over the
+        working regions.
+        """
         voters = [name for name, count in zip(self.names, self.voters, strict=True) for _ in range(count)]
         return [*voters, *itertools.islice(itertools.cycle(self.working), others)]

@@ -1,12 +1,12 @@
-"""Hosts of one run: network namespaces on one switch, with nothing that leads out of them.
+"""The hosts of one run: network namespaces on one switch, with no route to the outside.
 
-    with network(5, seed=7) as net:         # host 1 … 5, and one more for the clients: this process is on it
-        net.isolate({1, 2})                 # from 3, 4, 5; clients reach everybody
+    with network(5, seed=7) as net:  # hosts 1 to 5, plus a client host for this process
+        net.isolate({1, 2})          # from 3, 4, and 5; clients still reach all hosts
         net.heal()
-        net.spread({1: "a", 2: "a", 3: "b"}, {("a", "b"): 80})      # regions, 80 ms there and back: `heal` keeps that
+        net.spread({1: "a", 2: "a", 3: "b"}, {("a", "b"): 80})  # 80 ms round trip; survives `heal`
 
-Needs root and /dev/net/tun. Everything has this process's pid in its name and goes with the block; what a run that was
-killed has left is removed by the next one.
+This needs root and /dev/net/tun. All names include this process's pid, and everything is removed when the block ends.
+The next run cleans up after one that was killed.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ NAMESPACES: Final = Path("/run/netns")
 
 
 class LabRefused(Exception):
-    """This machine does not allow what is needed; the text says what."""
+    """This machine lacks a capability that the lab needs. The message says which."""
 
 
 class Network:
-    """The wire between hosts 1 to `count`, and the clients' host behind them. Rules hold until `heal`."""
+    """The network between hosts 1 to `count` and the client host, which comes last. Rules apply until `heal`."""
 
     def __init__(self, names: list[str], switch: subprocess.Popen[str]) -> None:
         self._names = names
@@ -39,24 +39,24 @@ class Network:
         self.hosts = list(range(1, len(names)))
         self.client = len(names)
         self.stats: dict[str, int] = {}
-        self.regions: dict[int, str] = {}  # by host; one without a region is near to everybody
+        self.regions: dict[int, str] = {}  # by host; a host without a region has no added delay
         self._round_trips_ms: dict[frozenset[str], float] = {}
         self._dark: set[int] = set()
 
     def address(self, host: int) -> str:
-        """Its IP address."""
+        """Return the host's IP address."""
         return f"10.77.0.{host}"
 
     def entering(self, host: int) -> list[str]:
-        """What to put before a command that is to run on that host. It replaces itself: the pid is the command's."""
+        """Return the prefix that runs a command on the host. It uses exec, so the pid is the command's."""
         return ["nsenter", f"--net={self.namespace(host)}"]
 
     def namespace(self, host: int) -> Path:
-        """For a process that enters it by itself."""
+        """Return the path of the host's namespace, for a process that enters it directly."""
         return NAMESPACES / self._names[host - 1]
 
     def set_rules(self, rules: Iterable[tuple[int, int, dict[str, float] | None]]) -> None:
-        """See switch.Rule. In force when this returns."""
+        """Apply rules (see `switch.Rule`). They are in effect when this returns."""
         self._order(rules=list(rules))
 
     def _order(self, **order: Any) -> None:
@@ -67,31 +67,31 @@ class Network:
         self.stats = _answer(self._switch)["stats"]
 
     def treat(self, pairs: Iterable[tuple[int, int]], **rule: float) -> None:
-        """The same rule for all these directions."""
+        """Apply one rule to all the given (source, target) pairs."""
         self.set_rules((source, target, rule) for source, target in pairs)
 
     def cut(self, pairs: Iterable[tuple[int, int]]) -> None:
-        """Nothing passes in these directions."""
+        """Drop all traffic for the given (source, target) pairs."""
         self.treat(pairs, loss=1.0)
 
     def isolate(self, group: Collection[int], others: Collection[int] | None = None) -> None:
-        """No frame between the group and the others (default: all other hosts but the clients')."""
+        """Partition `group` from `others`, which defaults to all other hosts except the client host."""
         rest = [host for host in (self.hosts if others is None else others) if host not in group]
         self.cut([pair for a in group for b in rest for pair in ((a, b), (b, a))])
 
     def heal(self) -> None:
-        """Every rule is taken away. Regions stay as far apart as they are, and hosts without power stay so."""
+        """Remove all rules. Delays between regions remain, and powered-off hosts stay off."""
         everybody = [*self.hosts, self.client]
         self.set_rules((a, b, None) for a in everybody for b in everybody if a != b)
 
     def spread(self, regions: Mapping[int, str], round_trips_ms: Mapping[tuple[str, str], float]) -> None:
-        """Where hosts stand, and how long the way between two regions takes, there and back: half of it each way."""
+        """Assign hosts to regions and set the round trips between regions. Each direction gets half the delay."""
         self.regions = dict(regions)
         self._round_trips_ms = {frozenset(pair): trip for pair, trip in round_trips_ms.items()}
         self._set_distances()
 
     def place(self, host: int, region: str | None) -> None:
-        """Move one host, such as `client`. None: near to everybody, as if there were one in each region."""
+        """Move one host, such as `client`, to a region. With None, it has no added delay to any region."""
         if region is None:
             self.regions.pop(host, None)
         else:
@@ -109,14 +109,16 @@ class Network:
         )
 
     def hosts_in(self, region: str) -> list[int]:
-        """Without the clients'. Raises ValueError for a region that has none."""
+        """Return the region's hosts, excluding the client host. Raises `ValueError` if there are none."""
         found = [host for host in self.hosts if self.regions.get(host) == region]
         if not found:
             raise ValueError(f"no host is in {region!r}; there are {sorted(set(self.regions.values()))}")
         return found
 
     def cut_region(self, region: str, *, only_from: str | None = None, clients_too: bool = False) -> None:
-        """It hears no other region, or not that one. `clients_too`: they stay on the side on which they are placed."""
+        """Partition a region from all others, or from `only_from`. With `clients_too`, clients reach only their own
+        side.
+        """
         inside = self.hosts_in(region)
         outside = (
             self.hosts_in(only_from) if only_from else [host for host in self.hosts if host not in inside]
@@ -128,21 +130,23 @@ class Network:
         self.isolate(inside, outside)
 
     def power(self, hosts: Iterable[int], *, on: bool) -> None:
-        """Without it they are silent, to clients as well: no connection is closed or refused."""
+        """Power hosts on or off. A host that is off is silent, even to clients: connections are not closed
+        or refused.
+        """
         self._dark = self._dark - set(hosts) if on else self._dark | set(hosts)
         self._order(dark=sorted(self._dark))
 
     def forget_connections(self, hosts: Iterable[int]) -> None:
-        """As after a boot: what killed processes have left in their sockets is never sent. Where the kernel can."""
+        """Discard unsent data in the sockets of killed processes, as a reboot would, if the kernel supports it."""
         for host in hosts:
             subprocess.run([*self.entering(host), "ss", "--kill", "--tcp"], capture_output=True, check=False)
 
 
 @contextlib.contextmanager
 def network(count: int, *, seed: int) -> Iterator[Network]:
-    """Hosts 1 … count. This thread, and what it starts, is on the clients' host until the block ends.
+    """Create hosts 1 to `count`. This thread and its children run on the client host until the block ends.
 
-    Raises LabRefused.
+    Raises `LabRefused`.
     """
     if os.geteuid() != 0:
         raise LabRefused("network namespaces need root")
@@ -158,7 +162,7 @@ def network(count: int, *, seed: int) -> Iterator[Network]:
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
-            start_new_session=True,  # Ctrl-C is for the harness, which then ends the switch last
+            start_new_session=True,  # Ctrl-C goes to the harness, which stops the switch last
         )
         _answer(switch)
         for number, name in enumerate(names, start=1):
@@ -178,7 +182,7 @@ def network(count: int, *, seed: int) -> Iterator[Network]:
 
 
 def _configure(name: str, number: int, count: int) -> None:
-    """Addresses, and who is where: without ARP a heal is a heal at once."""
+    """Set addresses and static neighbour entries. Without ARP, healing takes effect immediately."""
     lines = [
         "link set lo up",
         f"link set eth0 address 02:00:00:00:00:{number:02x}",
@@ -208,7 +212,7 @@ def _remove(name: str) -> None:
 
 
 def _sweep() -> None:
-    """Remove what runs have left whose process is gone."""
+    """Remove namespaces left by runs whose process no longer exists."""
     for left in NAMESPACES.glob(f"{PREFIX}*"):
         pid = left.name.removeprefix(PREFIX).partition("-")[0]
         if pid.isdigit() and not Path("/proc", pid).exists():

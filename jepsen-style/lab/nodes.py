@@ -1,4 +1,4 @@
-"""Node processes on the hosts of a network, started as a user starts them."""
+"""Runs node processes on the lab's hosts, with the same command that users run."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ ROOT: Final = Path(__file__).resolve().parents[2]
 API_PORT: Final = 7410
 CLUSTER_PORT: Final = 7411
 START_S: Final = 60.0
-LOG_ENTRIES: Final = 80  # a few seconds of work: who was away for longer is sent a snapshot
+LOG_ENTRIES: Final = 80  # a few seconds of work, so a node that is down for longer needs a snapshot
 INSTRUMENTED: Final = (sys.executable, str(Path(__file__).with_name("instrumented.py")))
 _open = build_opener(ProxyHandler({})).open
 
 
 class NodeTrouble(Exception):
-    """A node did not do what it always must; the text has the end of its log."""
+    """A node failed at something that must always work. The message includes the end of its log."""
 
 
 class Node:
@@ -50,18 +50,17 @@ class Node:
         self.process: subprocess.Popen[bytes] | None = None
         self.id = ""
         self.paused = False
-        self.is_copy = False  # of a process that has imported its modules (tests/forks.py)
-        self.has_session = (
-            False  # where the kernel shares the cores by session, one that starts starves no other
-        )
-        self.is_over = False  # a fault that was interrupted may still be about to start it
+        # whether it is forked from a process with preloaded modules (tests/support/nodes/fork_server.py)
+        self.is_copy = False
+        self.has_session = False  # its own session keeps a starting node from starving others (autogroup)
+        self.is_over = False  # stops an interrupted fault from starting it again
         self._network = network
         self.options = [*options, *(("--region", self.region) if self.region else ())]
         self._program = list(program)
         self.directory.mkdir(parents=True)
 
     def launch(self, *more: str) -> None:
-        """Start the process; returns at once. Raises NodeTrouble when the run is over."""
+        """Start the process without waiting for it. Raises `NodeTrouble` if the run is over."""
         if self.is_over:
             raise NodeTrouble(f"node {self.host} is not started any more: the run is over")
         address = self._network.address(self.host)
@@ -70,7 +69,7 @@ class Node:
             "--api", f"{address}:{API_PORT}", "--api-insecure", "--cluster", f"{address}:{CLUSTER_PORT}",
             "--log-format", "json", *self.options, *more,
         ]  # fmt: skip
-        # With compiled modules, as where it is installed: without them a start takes a second more.
+        # Allow cached bytecode, as in an installation. Without it, each start takes a second longer.
         environment = {**os.environ, "PYTHONPATH": str(ROOT), "PYTHONDONTWRITEBYTECODE": "", **self.env}
         with self.log_path.open("ab") as log:
             if self.is_copy:
@@ -94,11 +93,11 @@ class Node:
 
     @property
     def runs(self) -> bool:
-        """Its process is there, paused or not."""
+        """Whether the process exists, even if it is paused."""
         return self.process is not None and self.process.poll() is None
 
     def token(self) -> str:
-        """What its own user gets in with; a new one at each start."""
+        """Return the node's local access token, which changes at every start."""
         try:
             text: str = json.loads((self.data_dir / "local-access.json").read_text())["token"]
         except (OSError, ValueError):
@@ -106,7 +105,7 @@ class Node:
         return text
 
     def ask(self, method: str, path: str, body: Any = None, *, timeout_s: float = 5.0) -> Any:
-        """One plain request, for the harness itself."""
+        """Send one API request on behalf of the harness."""
         headers = {"Authorization": f"Bearer {self.token()}", "Content-Type": "application/json"}
         data = None if body is None else json.dumps(body).encode()
         with _open(Request(self.api + path, data, headers, method=method), timeout=timeout_s) as answer:
@@ -114,7 +113,7 @@ class Node:
         return json.loads(content) if content else None
 
     def wait_ready(self) -> None:
-        """Until it accepts starts. Raises NodeTrouble."""
+        """Wait until the node accepts starts. Raises `NodeTrouble`."""
         wait_until(lambda: self._is_ready(), START_S, f"node {self.host} is not ready", self)
         self.id = self.ask("GET", "/v1/status")["node_id"]
 
@@ -125,38 +124,39 @@ class Node:
         return True
 
     def signal(self, number: int) -> None:
-        """Send one to the node's own process; its runners end with it."""
+        """Send a signal to the node process only. Its runners exit when it does."""
         if self.process is not None and self.process.poll() is None:
             os.kill(self.process.pid, number)
             self.paused = {signal.SIGSTOP: True, signal.SIGCONT: False}.get(number, self.paused)  # type: ignore[call-overload]
 
     def kill(self) -> None:
-        """kill -9, and wait until it is gone."""
+        """Send SIGKILL and wait for the process to exit."""
         self.signal(signal.SIGKILL)
         if self.process is not None:
             self.process.wait()
 
     def wait_end(self, timeout_s: float) -> None:
-        """Until it has ended by itself, or so long."""
+        """Wait up to `timeout_s` for the process to exit."""
         with contextlib.suppress(subprocess.TimeoutExpired):
             if self.process is not None:
                 self.process.wait(timeout_s)
 
     def stop(self, timeout_s: float = 30.0) -> int:
-        """As a service manager stops it; its exit status."""
+        """Stop the node as a service manager would, and return its exit status."""
         self.signal(signal.SIGCONT)
         self.signal(signal.SIGTERM)
         return self.process.wait(timeout_s) if self.process is not None else 0
 
     def log_end(self, lines: int = 15) -> str:
-        """For the reader of a failure."""
+        """Return the last lines of the log, for error messages."""
         return "\n".join(self.log_path.read_text(errors="replace").splitlines()[-lines:])
 
 
 class Nodes:
-    """The cluster: voters on the first hosts, workers behind them, and a host without a node for one that joins.
+    """The cluster's nodes in host order: voters, then workers, then a spare for joining later.
 
-    Each names the region of its host. `witness`: the region whose voter is one; it is given no `step_options`.
+    Each node uses the region of its host. `witness` names the region whose voter is a witness, which gets no
+    `step_options`.
     """
 
     def __init__(
@@ -190,17 +190,17 @@ class Nodes:
         return next(node for node in (*self.all, *self.gone) if node.host == host)
 
     def in_region(self, region: str) -> list[Node]:
-        """Those that stand there, running or not."""
+        """Return the region's nodes, running or not."""
         return [node for node in self.all if node.region == region]
 
     def give_up(self, nodes: Collection[Node]) -> None:
-        """They never come back: they are in no list but `gone` any more."""
+        """Move permanently lost nodes from all other lists to `gone`."""
         self.gone += nodes
         for each in (self.all, self.voters, self.workers):
             each[:] = [node for node in each if node not in nodes]
 
     def form(self) -> None:
-        """Found the cluster, let the others in, wait until all voters vote. Raises NodeTrouble."""
+        """Bootstrap the cluster, join the other nodes, and wait until all voters are live. Raises `NodeTrouble`."""
         founder, *others = self.all
         founder.launch()
         founder.wait_ready()
@@ -220,7 +220,7 @@ class Nodes:
         wait_until(formed, START_S, "the cluster does not form", founder)
 
     def view(self, asked: Collection[Node] | None = None) -> dict[str, Any] | None:
-        """`GET /v1/cluster` of the first that answers."""
+        """Return `GET /v1/cluster` from the first node that responds and knows a leader."""
         for node in asked or self.all:
             if node.runs and not node.paused:
                 try:
@@ -232,7 +232,7 @@ class Nodes:
         return None
 
     def leader(self) -> Node | None:
-        """Who leads, as the others say."""
+        """Return the leader according to the cluster view."""
         view = self.view()
         return next((node for node in self.all if view and node.id == view["leader_id"]), None)
 
@@ -244,7 +244,7 @@ class Nodes:
 
 
 def wait_until(check: Callable[[], bool], timeout_s: float, what: str, node: Node) -> None:
-    """Until it is true; what it raises counts as false, except NodeTrouble."""
+    """Wait until `check` returns true, or raise `NodeTrouble`. Network and parsing errors count as false."""
     deadline = time.monotonic() + timeout_s
     while True:
         try:

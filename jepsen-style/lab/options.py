@@ -1,4 +1,4 @@
-"""The options that run.py, matrix.py and soak.py share: regions, and which faults go with them."""
+"""The region and fault options that run.py, matrix.py, and soak.py share."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from lab.layout import Layout
 
 
 def add_regions(parser: argparse.ArgumentParser) -> None:
-    """`layout_of` reads them."""
+    """Add the `--regions` and `--delays` options, which `layout_of` reads."""
     parser.add_argument(
         "--regions",
         type=_numbers(int, "2,2,1"),
@@ -27,7 +27,7 @@ def add_regions(parser: argparse.ArgumentParser) -> None:
 
 
 def layout_of(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> Layout | None:
-    """None: without regions. Ends the program where the options do not go together."""
+    """Return the layout, or None without `--regions`. Exit if the options are inconsistent."""
     if arguments.regions is None:
         if arguments.delays is not None:
             parser.error("--delays are between regions: give --regions too, such as 2,2,1")
@@ -47,7 +47,7 @@ def layout_of(parser: argparse.ArgumentParser, arguments: argparse.Namespace) ->
 
 
 def faults_of(parser: argparse.ArgumentParser, text: str, layout: Layout | None) -> list[str]:
-    """Of `--faults`. `all` has those of regions where there are several, but not the one from which none comes back."""
+    """Parse `--faults`. With several regions, `all` includes the region faults, except for permanent loss."""
     is_spread = layout is not None and len(layout.names) > 1
     if text == "all":
         return [*FAULTS, MIX, *(name for name in REGION_FAULTS if is_spread and name != GONE)]
@@ -58,7 +58,7 @@ def faults_of(parser: argparse.ArgumentParser, text: str, layout: Layout | None)
 
 
 def names_in(parser: argparse.ArgumentParser, option: str, text: str, known: Sequence[str]) -> list[str]:
-    """Of an option that takes some of these, or `none`."""
+    """Parse an option whose value is `none` or a comma-separated list of `known` names."""
     names = [name for name in text.split(",") if name != "none"]
     if unknown := sorted(set(names) - set(known)):
         parser.error(f"{option}: no {', '.join(map(repr, unknown))}; there are {', '.join(known)}")

@@ -1,4 +1,4 @@
-"""What happened, in the order in which it was seen here: one JSON object a line (../README.md has the fields)."""
+"""Records events as JSON lines, in the order that the harness saw them. ../README.md describes the fields."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class Failed(Exception):
 
 
 class Unknown(Exception):
-    """An operation that may or may not have taken effect: no answer came, or one that says so."""
+    """An operation that may or may not have taken effect, because the response was missing or inconclusive."""
 
 
 class Recorder:
@@ -32,7 +32,7 @@ class Recorder:
         return time.monotonic() - self.began_monotonic
 
     def write(self, workload: str, type: str, **fields: Any) -> None:
-        """One line."""
+        """Append one event."""
         event = {
             "order": self._order,
             "at": round(self.now(), 4),
@@ -47,9 +47,10 @@ class Recorder:
     def operation(
         self, workload: str, client: int, f: str, key: Any = None, value: Any = None, **more: Any
     ) -> Iterator[dict[str, Any]]:
-        """invoke, then ok, fail or info by how the block ends. What the block puts into the dict goes to the last line.
+        """Record `invoke`, then `ok`, `fail`, or `info`, depending on how the block exits.
 
-        A client whose operation has no known outcome goes on as another process, as Jepsen's do.
+        Fields that the block adds to the yielded dict go into the `ok` event. After an unknown outcome, the client
+        continues under a new process id, as in Jepsen.
         """
         number = self._processes.setdefault((workload, client), 0)
         process = f"{client}.{number}"
@@ -70,7 +71,7 @@ class Recorder:
         self.write(workload, "ok", **common, **answer)
 
     def close(self) -> None:
-        """Everything is in the file."""
+        """Flush and close the file."""
         self._file.close()
 
 

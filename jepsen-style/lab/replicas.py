@@ -1,4 +1,4 @@
-"""Do all voters have the same state? Their stores are compared once nothing happens any more."""
+"""Checks that all voters have the same state, by comparing their stores once the cluster is idle."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from pathlib import Path
 from typing import Final
 
 LEFT_OUT: Final = frozenset({"meta", "sqlite_sequence", "members"})
-"""How far a store is, and who is up: the nodes stop one after the other, and the last ones note it."""
+"""Tables that may differ: store progress, and membership, because nodes that stop later see the others go down."""
 
 WRITTEN_S: Final = 15.0
 
 
 def digests(database: Path) -> dict[str, str]:
-    """Table -> hash of its rows."""
+    """Return a hash of the rows of each table."""
     connection = sqlite3.connect(f"file:{database}?mode=ro", uri=True)
     try:
         names = [
@@ -34,7 +34,7 @@ def digests(database: Path) -> dict[str, str]:
 
 
 def differences(data_dirs: Sequence[Path], database: str) -> list[str]:
-    """A sentence for each table in which the replicas differ, also after some time: stores are written behind."""
+    """Return a message for each table that differs between replicas. Retry for a while, because store writes lag."""
     until = time.monotonic() + WRITTEN_S
     while (found := _differences(data_dirs, database)) and time.monotonic() < until:
         time.sleep(0.2)

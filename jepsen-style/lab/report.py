@@ -1,4 +1,4 @@
-"""A run as one HTML page: what clients got, second by second, who led, what was broken when."""
+"""Renders a run as one HTML page with a timeline of client outcomes, leaders, and faults."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def page(
     about: str,
     regions: Mapping[int, str],
 ) -> str:
-    """The whole page; it needs nothing from elsewhere. `regions`: by host."""
+    """Return a self-contained HTML page. `regions` is keyed by host."""
     counts = Counter(event["workload"] for event in events if event["type"] in ("ok", "decided"))
     rows = "".join(
         f"<tr><td>{name}<td>{counts[name]}<td>"
@@ -43,7 +43,7 @@ def page(
 
 
 def picture(events: Sequence[Mapping[str, Any]], regions: Mapping[int, str]) -> str:
-    """Bars: operations a second, answered, refused, unknown. Line: the slowest of twenty. Below: leaders, faults."""
+    """Draw the timeline: bars for ok, failed, and unknown operations per second, a p95 line, leaders, and faults."""
     seconds = int(max((event["at"] for event in events), default=0)) + 1
     x = WIDTH / seconds
     outcomes: dict[int, Counter[str]] = defaultdict(Counter)
@@ -100,7 +100,7 @@ def picture(events: Sequence[Mapping[str, Any]], regions: Mapping[int, str]) -> 
 
 
 def _waits(events: Sequence[Mapping[str, Any]], x: float) -> list[str]:
-    """A dot for each who waited more than a second for a decision, where he began."""
+    """Draw a dot at the start time of each request that waited over a second to be accepted."""
     waits = [event for event in events if event["type"] in ("decided", "undecided")]
     dots = [
         f'<circle cx="{event["began"] * x:.1f}" cy="{200 - min(event["value"], 10.0) * 16.5:.1f}" r="2.5" '

@@ -1,7 +1,9 @@
-"""Real nodes in regions that are apart, for tests and benchmarks, which get it through tests/regions_rig.py.
+"""A real multi-region cluster with network delays. Tests and benchmarks import it through
+tests/support/rigs/regions_rig.py.
 
-Nodes are as users start them, but that they need not be well for ten seconds before they vote. The thread that has
-entered the block, and every thread and process that it starts, is on the clients' host and reaches nothing else.
+The nodes have normal settings, except that they become voters without the ten-second stabilization time. The thread
+that enters the block, and every thread and process that it starts, runs on the client host and can reach only the lab
+network.
 """
 
 from __future__ import annotations
@@ -37,14 +39,14 @@ class Rig:
         self._free = [host for host in net.hosts if host > nodes.spare.host]
         access = {"name": "rig", "role": "admin", "tenant": "*"}
         self.token: str = nodes.all[0].ask("POST", "/v1/access/tokens", access)["text"]
-        """Of an administrator; every node takes it."""
+        """An admin token that every node accepts."""
 
     def node(self, region: str, number: int = 0) -> Node:
-        """The first, second, … node there."""
+        """Return the region's node with the given index."""
         return self.nodes.in_region(region)[number]
 
     def leader(self, *, outside: str | None = None, timeout_s: float = 30.0) -> Node:
-        """Who says of itself that it leads, once one does; not one of the region `outside`. Raises NodeTrouble."""
+        """Wait for a node that reports being the leader, ignoring the region `outside`. Raises `NodeTrouble`."""
         found: list[tuple[int, int]] = []
 
         def leads() -> bool:
@@ -60,12 +62,12 @@ class Rig:
         return self.nodes.at(max(found)[1])
 
     def client(self, *nodes: Node, **retry: Any) -> SyncClient:
-        """The Python client, which knows these nodes (default: all). `retry`: of RetrySettings."""
+        """Return a Python client for these nodes (default: all). `retry` holds fields of `RetrySettings`."""
         addresses = [node.api for node in nodes or self.nodes.all]
         return SyncClient(addresses, token=self.token, retry=RetrySettings(**retry))
 
     def command(self, node: Node, *words: str, timeout_s: float = 120.0) -> subprocess.CompletedProcess[str]:
-        """`thaiyyal-node WORDS` on the clients' host, against this node."""
+        """Run `thaiyyal-node WORDS` on the client host, against this node."""
         environment = {
             **os.environ,
             "COLUMNS": "160",
@@ -79,15 +81,15 @@ class Rig:
         )
 
     def place_client(self, region: str | None) -> None:
-        """Near to the nodes there, and as far from the others as they are. None, as at first: near to all."""
+        """Move the client host to a region. With None, the initial setting, it has no added delay to any node."""
         self.network.place(self.network.client, region)
 
     def cut(self, region: str, *, only_from: str | None = None, clients_too: bool = False) -> None:
-        """See Network.cut_region. Without `clients_too` they reach every node."""
+        """Partition a region (see `Network.cut_region`). Without `clients_too`, clients still reach every node."""
         self.network.cut_region(region, only_from=only_from, clients_too=clients_too)
 
     def lose(self, region: str) -> None:
-        """Its machines fall silent, to clients as well, and its nodes are killed."""
+        """Make the region's hosts unreachable, even for clients, and kill its nodes."""
         self.network.power(self.network.hosts_in(region), on=False)
         for node in self.nodes.in_region(region):
             node.signal(signal.SIGKILL)
@@ -96,7 +98,7 @@ class Rig:
         self.network.forget_connections(node.host for node in self.nodes.in_region(region))
 
     def heal(self) -> None:
-        """Cuts end, nodes that do not run are started; returns when all serve and are up. Raises NodeTrouble."""
+        """Remove all partitions, restart stopped nodes, and wait until all are up. Raises `NodeTrouble`."""
         self.network.heal()
         self.network.power(self.network.hosts, on=True)
         for node in self.nodes.all:
@@ -115,7 +117,7 @@ class Rig:
         wait_until(whole, START_S, "the cluster is not whole", self.nodes.all[0])
 
     def join(self, region: str, *options: str) -> Node:
-        """One more node, of JOINS_MAX, on a host of its own; returns when it serves. Raises NodeTrouble."""
+        """Add a node on a new host and wait until it is ready, at most `JOINS_MAX` times. Raises `NodeTrouble`."""
         if not self._free:
             raise ValueError(f"the rig has hosts for {JOINS_MAX} nodes that join")
         host = self._free.pop(0)
@@ -148,10 +150,11 @@ def rig(
     env: Mapping[str, str] | None = None,
     stable_s: float = STABLE_S,
 ) -> Iterator[Rig]:
-    """eu-west, us-east and ap-south with so many voters; the first of eu-west leads. Raises LabRefused, NodeTrouble.
+    """Yield a cluster with `voters` in eu-west, us-east, and ap-south, led by the first node of eu-west.
 
-    `workers`: the region of each. `options` are for every node, `step_options` for all but the witness. With `env` no
-    node is a copy (tests/forks.py), and each start takes a second more.
+    `workers` lists the region of each worker. `options` apply to every node, and `step_options` to all but the witness.
+    With `env`, nodes cannot be forked (tests/support/nodes/fork_server.py), so each start takes a second longer. Raises
+    `LabRefused` or `NodeTrouble`.
     """
     layout = Layout(tuple(voters), tuple(round_trips_ms), witness)
     places = [*layout.places(0), *workers]

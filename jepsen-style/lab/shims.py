@@ -1,4 +1,4 @@
-"""Trouble for the clock and the disk of one node, by a small preloaded library (shim.c). Needs a C compiler."""
+"""Injects clock and disk faults into one node through a preloaded library (shim.c). Needs a C compiler."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ import time
 from pathlib import Path
 from typing import Final
 
-_CONTROL: Final = struct.Struct("dddiiii")  # as `struct control` in shim.c
+_CONTROL: Final = struct.Struct("dddiiii")  # must match `struct control` in shim.c
 
 
 def build(directory: Path) -> Path | None:
-    """The library; None where there is no compiler."""
+    """Compile the library and return its path, or None if there is no compiler."""
     compiler = shutil.which("cc") or shutil.which("gcc") or shutil.which("clang")
     if compiler is None:
         return None
@@ -26,33 +26,33 @@ def build(directory: Path) -> Path | None:
 
 
 class Shim:
-    """What one node's library does now; nothing at first, and again after `heal`."""
+    """Controls the library in one node. No fault is active initially or after `heal`."""
 
     def __init__(self, library: Path, path: Path) -> None:
         path.write_bytes(bytes(mmap.PAGESIZE))
         with path.open("r+b") as file:
             self._map = mmap.mmap(file.fileno(), mmap.PAGESIZE)
         self.env = {"LD_PRELOAD": str(library), "LAB_SHIM": str(path)}
-        self.clocks: list[tuple[float, float, float]] = []  # since when (monotonic), offset, drift
+        self.clocks: list[tuple[float, float, float]] = []  # (monotonic start time, offset, drift)
 
     def clock(self, *, offset_s: float = 0.0, drift: float = 0.0) -> None:
-        """Wall time is so far off, and goes so much too fast (0.1: 10 %)."""
+        """Shift the wall clock by `offset_s`, and make it run fast by `drift` (0.1 is 10 %)."""
         self._set(offset_s=offset_s, drift=drift)
 
     def slow_sync(self, milliseconds: int) -> None:
-        """Each sync takes so much longer."""
+        """Delay every sync by `milliseconds`."""
         self._set(sync_ms=milliseconds)
 
     def failing_sync(self) -> None:
-        """Each sync fails, as on a dying disk."""
+        """Make every sync fail, as on a dying disk."""
         self._set(sync_errno=errno.EIO)
 
     def full_disk(self) -> None:
-        """No file grows."""
+        """Make every attempt to grow a file fail."""
         self._set(space_errno=errno.ENOSPC)
 
     def heal(self) -> None:
-        """As if there were no library."""
+        """Remove all faults."""
         self._set()
 
     def _set(

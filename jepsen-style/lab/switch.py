@@ -1,15 +1,16 @@
-"""A switch in user space: every frame between the hosts passes here, and is treated as the rules of its pair say.
+"""A user-space Ethernet switch that applies fault rules to the frames between each pair of hosts.
 
     python jepsen-style/lab/switch.py --seed 7 NAMESPACE …
 
-Each namespace gets a TAP device `eth0` with the address 02:00:00:00:00:NN, NN counting from 1 in the order of the
-arguments. Ready when a line says so; then it takes JSON lines on standard input, and ends with it:
+Each namespace gets a TAP device `eth0` with the address 02:00:00:00:00:NN, where NN counts the arguments from 1. The
+switch prints a line when it is ready. It then reads JSON commands until standard input closes, and responds to each
+with `{"done": true, "stats": …}`:
 
-    {"rules": [[1, 2, {"loss": 0.2, "delay_s": 0.05}], [2, 1, null]]}     each answered by {"done": true, "stats": …}
-    {"distances": [[1, 2, 0.04], [2, 1, 0.04]]}       all of them: seconds one way, to which rules add
-    {"dark": [3, 4]}                                  all hosts that are without power: nothing from them, or to them
+    {"rules": [[1, 2, {"loss": 0.2, "delay_s": 0.05}], [2, 1, null]]}
+    {"distances": [[1, 2, 0.04], [2, 1, 0.04]]}   all one-way base delays in seconds; rules add to them
+    {"dark": [3, 4]}                              all powered-off hosts, which neither send nor receive
 
-Devices, and with them every trace of the network, go when this process ends, however it ends.
+The devices, and with them the whole network, disappear however this process exits.
 """
 
 from __future__ import annotations
@@ -35,8 +36,8 @@ CLONE_NEWNET: Final = 0x40000000
 TUNSETIFF: Final = 0x400454CA
 IFF_TAP: Final = 0x0002
 IFF_NO_PI: Final = 0x1000
-FRAMES_AT_ONCE: Final = 64  # of one host, before the next one has its turn
-WAITING_MAX: Final = 20_000  # delayed frames, some 30 MB; more are dropped, as a full queue drops them
+FRAMES_AT_ONCE: Final = 64  # per host, before the next host gets its turn
+WAITING_MAX: Final = 20_000  # delayed frames, about 30 MB; further ones are dropped
 HELD_S: Final = 0.01
 QUEUE_S: Final = 0.25
 NICENESS: Final = -20
@@ -45,34 +46,34 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """What becomes of the frames of one direction of one pair. Probabilities from 0 to 1."""
+    """The faults for one direction between two hosts. Probabilities range from 0 to 1."""
 
-    loss: float = 0.0  # 1: cut
+    loss: float = 0.0  # 1 cuts the connection
     delay_s: float = 0.0
-    jitter_s: float = 0.0  # up to so much more or less delay; frames overtake each other
+    jitter_s: float = 0.0  # maximum random change of the delay, which can reorder frames
     duplicate: float = 0.0
-    reorder: float = 0.0  # so many are held back by HELD_S: later ones overtake them
-    bytes_per_s: float = 0.0  # 0: as fast as it goes; what would wait for more than QUEUE_S is dropped
+    reorder: float = 0.0  # the share of frames delayed by `HELD_S`, so that later ones overtake them
+    bytes_per_s: float = 0.0  # 0 is unlimited; frames that would queue longer than `QUEUE_S` are dropped
 
 
 class Fabric:
-    """Decides about frames; no I/O, so that a seed tells the same story again."""
+    """Decides when each frame is delivered. It does no I/O, so a seed reproduces the same decisions."""
 
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
         self._rules: dict[tuple[int, int], Rule] = {}
-        self._free_at: dict[tuple[int, int], float] = {}  # of a pair with a rate: when its line is free
+        self._free_at: dict[tuple[int, int], float] = {}  # when each rate-limited link is free again
         self._distances: dict[tuple[int, int], float] = {}
-        self._arrives_at: dict[tuple[int, int], float] = {}  # of a pair at a distance: its last frame
+        self._arrives_at: dict[tuple[int, int], float] = {}  # arrival of the last frame on each delayed link
         self.dark: frozenset[int] = frozenset()
         self.stats: Counter[str] = Counter()
 
     def set_distances(self, distances: Iterable[tuple[int, int, float]]) -> None:
-        """(from, to, seconds) of all pairs that are apart. No rule takes them away."""
+        """Replace all base delays, given as (source, target, seconds). Rules do not remove them."""
         self._distances = {(source, target): seconds for source, target, seconds in distances}
 
     def set_rules(self, rules: Iterable[tuple[int, int, Mapping[str, float] | None]]) -> None:
-        """Of these pairs (from, to); None takes a rule away."""
+        """Set the rule for each (source, target). None removes it."""
         for source, target, rule in rules:
             self._free_at.pop((source, target), None)
             if rule is None:
@@ -81,7 +82,7 @@ class Fabric:
                 self._rules[source, target] = Rule(**rule)
 
     def deliveries(self, now: float, source: int, target: int, size: int) -> tuple[float, ...]:
-        """When a frame is handed to `target`: () never, (now,) at once, two moments for a duplicate."""
+        """Return the frame's delivery times: none if it is dropped, and two if it is duplicated."""
         if source in self.dark or target in self.dark:
             self.stats["dropped"] += 1
             return ()
@@ -93,7 +94,7 @@ class Fabric:
             return moments
         if rule is not None and (rule.jitter_s or rule.reorder):
             return tuple(at + distance_s for at in moments)
-        # When a delay ends, what is under way is not overtaken.
+        # When a delay is removed, new frames must not overtake those in flight.
         at = self._arrives_at[pair] = max(moments[0] + distance_s, self._arrives_at.get(pair, 0.0))
         return (at,) * len(moments)
 
@@ -131,13 +132,13 @@ class Switch:
         self._sent = 0
 
     def run(self) -> None:
-        """Until standard input ends."""
+        """Forward frames until standard input closes."""
         hosts = {tap: number for number, tap in self._taps.items()}
         watched = [*hosts, sys.stdin.fileno()]
         _reply({"ready": True})
         pending = b""
         while True:
-            # Not epoll, which rounds each wait up to whole milliseconds.
+            # Use select, because epoll rounds timeouts up to whole milliseconds.
             for descriptor in select.select(watched, (), (), self._wait_s())[0]:
                 if descriptor in hosts:
                     self._take(hosts[descriptor])
@@ -157,7 +158,7 @@ class Switch:
             self._fabric.dark = frozenset(order["dark"])
         if "distances" in order:
             self._fabric.set_distances(order["distances"])
-            with contextlib.suppress(PermissionError):  # a wire does not wait for a core
+            with contextlib.suppress(PermissionError):  # keeps delays accurate under CPU load
                 os.setpriority(os.PRIO_PROCESS, 0, NICENESS)
 
     def _wait_s(self) -> float | None:
@@ -197,12 +198,12 @@ class Switch:
     def _write(self, target: int, frame: bytes) -> None:
         try:
             os.write(self._taps[target], frame)
-        except OSError:  # the host takes no more, or its device is down: lost, as on any wire
+        except OSError:  # the host's queue is full or its device is down, so the frame is lost
             self._fabric.stats["overflowed"] += 1
 
 
 def enter(namespace: int) -> None:
-    """This thread, and what it starts from now on, is in that network namespace. Closes the descriptor."""
+    """Move this thread and its future children into the network namespace, and close the descriptor."""
     try:
         if _libc.setns(namespace, CLONE_NEWNET) != 0:
             number = ctypes.get_errno()
@@ -212,7 +213,7 @@ def enter(namespace: int) -> None:
 
 
 def open_tap(namespace: str) -> int:
-    """A new device `eth0` in that namespace, for reading and writing frames without waiting."""
+    """Create the TAP device `eth0` in the namespace, and return its non-blocking descriptor."""
     enter(os.open(f"/run/netns/{namespace}", os.O_RDONLY))
     tap = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK)
     fcntl.ioctl(tap, TUNSETIFF, struct.pack("16sH22x", b"eth0", IFF_TAP | IFF_NO_PI))
@@ -220,7 +221,7 @@ def open_tap(namespace: str) -> int:
 
 
 def _reply(answer: Mapping[str, Any]) -> None:
-    """One line to whoever started this."""
+    """Send one JSON line to the parent process."""
     print(json.dumps(answer), flush=True)
 
 

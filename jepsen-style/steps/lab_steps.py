@@ -1,4 +1,4 @@
-"""Steps of the workloads: each tells the ledger what it does, with its attempt and idempotency key."""
+"""The steps of the workloads. They report their effects to the ledger, with the attempt and idempotency key."""
 
 from __future__ import annotations
 

@@ -1,6 +1,8 @@
-"""What the clients of a run do, and what must be true of it afterwards.
+"""The client workloads of a run, and the guarantees that each one checks.
 
-A workload is a class with `client` (one of several, until the run stops), `finish` (after the network is whole again)
-and a pure function `check` of the run's history, which gives a sentence for each promise that was broken. All of them
-run at once. base.py has what they share; the table in ../README.md says which failure each one stands for.
+A workload is a class with three parts. `client` runs in several copies until the run stops, and `finish` runs after the
+cluster has healed. `check` is a pure function of the history that returns a message for each violation. All workloads
+run at once.
+
+Read `base.py` first. The table in ../README.md lists the failure that each workload detects.
 """

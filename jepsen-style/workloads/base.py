@@ -1,4 +1,4 @@
-"""What workloads share: the run that they are in, starting executions, waiting for their ends."""
+"""Shared code for workloads: the run context, starting executions, and waiting for them to end."""
 
 from __future__ import annotations
 
@@ -30,27 +30,27 @@ class Run:
     nodes: list[int]  # hosts whose API the clients use
     ledger: Ledger
     seed: int
-    voters: int  # the first so many hosts have them
-    shims: Mapping[int, Shim]  # what was done to the clocks of each host
+    voters: int  # the number of voters, which are on the first hosts
+    shims: Mapping[int, Shim]  # by host, with the history of its clock faults
     stopping: asyncio.Event = field(default_factory=asyncio.Event)
-    regions: Mapping[str, str] = field(default_factory=dict)  # by IP address; none in a cluster without them
+    regions: Mapping[str, str] = field(default_factory=dict)  # by IP address; empty without regions
     working: Sequence[str] = ()  # the regions that run steps
-    gone: Sequence[Node] = ()  # for good; in the quiet after the faults they are not among `nodes`
-    addresses: Sequence[str] = ()  # of all nodes, and a token for the tenant "probe": for the Python client
+    gone: Sequence[Node] = ()  # permanently lost; removed from `nodes` after the faults
+    addresses: Sequence[str] = ()  # all node URLs, for the Python client; `token` is for the tenant "probe"
     token: str = ""
-    down_until: float = 0.0  # when all nodes were back after they were all away; infinite while they are
+    down_until: float = 0.0  # when the last total outage ended; infinite during one
 
     @property
     def strong(self) -> dict[str, str]:
-        """For the query of a read of executions that must be the leader's: with regions it has to say so."""
+        """Query parameters that make the leader serve an execution read. They are needed only with regions."""
         return {"consistency": "strong"} if self.regions else {}
 
     def rng(self, *names: object) -> random.Random:
-        """Chance of its own for each client, the same in each run of this seed."""
+        """Return a separate random generator for these names, determined by the run's seed."""
         return random.Random(f"{self.seed}/{'/'.join(map(str, names))}")
 
     async def pause(self, seconds: float) -> None:
-        """So long, or until the run stops."""
+        """Sleep for `seconds`, or until the run stops."""
         try:
             async with asyncio.timeout(seconds):
                 await self.stopping.wait()
@@ -58,7 +58,7 @@ class Run:
             pass
 
     async def register(self, workflow_id: str, workflow: Mapping[str, Any], rng: random.Random) -> None:
-        """Until a node says that it is there, or the run stops; again and again it is one version."""
+        """Register a workflow, retrying until it succeeds or the run stops. Repeats create no new version."""
         body = {"id": workflow_id, "workflow": workflow}
         while not self.stopping.is_set():
             try:
@@ -70,9 +70,9 @@ class Run:
     async def start(
         self, workload: str, client: int, key: str, body: Mapping[str, Any], rng: random.Random
     ) -> str | None:
-        """Start an execution under `key`, through one node after the other, until one says that it is accepted.
+        """Start an execution under `key`, retrying on random nodes until one accepts it.
 
-        None when the run stopped before that. Each try is an operation of the history.
+        Return its id, or None if the run stopped first. Each try is recorded as an operation.
         """
         body = {**body, "idempotency_key": key, "tags": {"workload": workload, "key": key}}
         while True:
@@ -90,9 +90,9 @@ class Run:
     async def ask(
         self, method: str, path: str, body: Any = None, *, query: Mapping[str, str] | None = None
     ) -> Any:
-        """For the quiet after the faults, and for what may be sent twice: again while nodes are busy, for a minute.
+        """Send a request, retrying for up to a minute while the nodes are busy. Reads go to the leader.
 
-        What it reads, it reads at the leader.
+        Use this after the faults have ended, and for requests that are safe to repeat.
         """
         deadline = asyncio.get_running_loop().time() + PATIENCE_S
         nodes = itertools.cycle(self.nodes)
@@ -108,7 +108,7 @@ class Run:
             await asyncio.sleep(0.5)
 
     async def executions(self, **query: str) -> list[dict[str, Any]]:
-        """All that a list has, page by page. For the quiet after the faults."""
+        """Return all matching executions, across pages. Use this after the faults have ended."""
         found: list[dict[str, Any]] = []
         cursor: str | None = ""
         while cursor is not None:
@@ -119,7 +119,7 @@ class Run:
         return found
 
     async def end_of(self, execution_id: str, timeout_s: float) -> dict[str, Any]:
-        """The execution at its end, or as it is after that time. For the quiet after the faults."""
+        """Return the execution when it ends or the timeout expires. Use this after the faults have ended."""
         deadline = asyncio.get_running_loop().time() + timeout_s
         while True:
             left = deadline - asyncio.get_running_loop().time()
@@ -144,7 +144,7 @@ class Run:
                 return found
 
     async def note_ends(self, workload: str, accepted: Mapping[str, str], timeout_s: float) -> None:
-        """Write how each of these (key -> id) has ended, many at once."""
+        """Record the final status of each execution in `accepted` (key to id), concurrently."""
         semaphore = asyncio.Semaphore(50)
 
         async def note(key: str, execution_id: str) -> None:
@@ -165,7 +165,7 @@ class Run:
 
 
 class Workload(HistoryChecker, Protocol):
-    """One of the modules beside this one."""
+    """The interface of the workloads in this package."""
 
     name: str
     clients: int
@@ -175,12 +175,12 @@ class Workload(HistoryChecker, Protocol):
         ...
 
     async def finish(self, run: Run) -> None:
-        """After the faults: wait for what is under way, and read what has become of it."""
+        """Wait for pending work after the faults, and record its outcome."""
         ...
 
 
 def acknowledged(events: Iterable[Event]) -> dict[str, set[str]]:
-    """The ids that `start` was answered with, by key."""
+    """Return the execution ids that `start` returned for each key."""
     found: dict[str, set[str]] = {}
     for event in events:
         if event["type"] == "ok" and event["f"] == "start":
@@ -194,7 +194,7 @@ def ends(events: Iterable[Event]) -> dict[str, Event]:
 
 
 def ended_once(events: list[Event], *, allowed: frozenset[str] = frozenset({"completed"})) -> list[str]:
-    """Every start that was acknowledged is one execution, which has ended in one of these ways."""
+    """Check that every acknowledged start created exactly one execution, which ended with an allowed status."""
     wrong = []
     found = ends(events)
     for key, ids in acknowledged(events).items():

@@ -1,7 +1,7 @@
-"""Cancelling at any moment: what is cancelled starts nothing more, has one end, and takes along what it started.
+"""Checks that a cancelled execution starts no more steps, ends once, and cancels its children.
 
-No allowance for time is needed to see that: the ledger notes when each payment came. One that came after the cancel
-was answered belongs to a step that ran already; the step behind it must then never have begun.
+The check needs no timing tolerance, because the ledger records when each payment arrived. A payment that arrives after
+the cancel was acknowledged must come from a step that was already running, so the next step must never start.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ from workloads.base import ENDS, Event, Run, ended_once, ends
 WAIT_S = 60.0
 STEPS = 4
 CHILD_STEPS = 3
-LASTS_S = 0.8  # some time more than all steps take
+LASTS_S = 0.8  # slightly longer than all steps together
 RETRY: Final = {"max_attempts": 6, "initial_interval_s": 0.1, "max_interval_s": 1}
 
 
 class Cancel:
-    """Chains of payments, with a sub-workflow of payments beside them that is cancelled too, or goes on alone."""
+    """Runs chains of payments with a parallel sub-workflow, which is either cancelled with its parent or abandoned."""
 
     name = "cancel"
     clients = 3
@@ -31,7 +31,7 @@ class Cancel:
         self._accepted: dict[str, str] = {}
 
     async def client(self, run: Run, number: int) -> None:
-        """One after the other; four of five are cancelled, some just before their end, or after it."""
+        """Start executions in sequence and cancel 80 % of them, some just before or after they end."""
         rng = run.rng(self.name, number)
         await run.register("lab_payments", chain(CHILD_STEPS, "{{ inputs.url }}"), rng)
         count = 0
@@ -55,13 +55,13 @@ class Cancel:
                 await self._cancel(run, number, key, rng.choice(run.nodes))
 
     async def _cancel(self, run: Run, number: int, key: str, node: int) -> None:
-        """Ask for it, and look until it has ended: from then on nothing may happen."""
+        """Request the cancellation and watch for the execution's end, after which nothing may happen."""
         path = f"/v1/executions/{self._accepted[key]}"
         try:
             with run.record.operation(self.name, number, "cancel", key, node=node) as answer:
                 answer["value"] = (await run.api.call(node, "POST", f"{path}/cancel"))["status"]
         except (ApiFailed, Unknown):
-            pass  # it has ended, or is cancelled all the same
+            pass  # it has already ended, or may have been cancelled anyway
         try:
             found = await run.api.call(node, "GET", path, query={"wait_s": "3"}, timeout_s=8)
         except (ApiFailed, Unknown):
@@ -70,7 +70,7 @@ class Cancel:
             run.record.write(self.name, "seen", key=key, value=found["status"])
 
     async def finish(self, run: Run) -> None:
-        """The ends of all and of their children, and what the ledger has of each."""
+        """Record the final status of all executions and their children, and their payments in the ledger."""
         await run.note_ends(self.name, self._accepted, WAIT_S)
         keys = {id: key for key, id in self._accepted.items()}
         for child in await run.executions(workflow="lab_payments"):
@@ -87,7 +87,7 @@ class Cancel:
 
     @staticmethod
     def check(events: list[Event]) -> list[str]:
-        """Times are of the test's own host."""
+        """Return the violations. All times come from the harness's clock."""
         wrong = ended_once(events, allowed=frozenset({"completed", "cancelled"}))
         requested = {event["key"] for event in events if event["type"] == "invoke" and event["f"] == "cancel"}
         answered = {
@@ -128,14 +128,13 @@ class Cancel:
 
     @staticmethod
     def seen(events: list[Event]) -> dict[str, int]:
-        """See Judge."""
         statuses = [end["status"] for end in ends(events).values()]
         children = sum(event["type"] == "child" for event in events)
         return {"executions cancelled": statuses.count("cancelled"), "sub-workflows": children}
 
 
 def _check_child(key: str, status: str, child: Event, paid: int) -> list[str]:
-    """It is cancelled only with who started it, and not when it is to go on alone."""
+    """Check that a child is cancelled only with its parent, and never if it was to be abandoned."""
     may_be_cancelled = key.startswith("along") and status == "cancelled"
     if child["value"] != "completed" and not (may_be_cancelled and child["value"] == "cancelled"):
         return [f"{key}: is {status}, and {child['id']}, which it started, is {child['value']}"]
@@ -145,7 +144,7 @@ def _check_child(key: str, status: str, child: Event, paid: int) -> list[str]:
 
 
 def chain(count: int, url: str) -> dict[str, Any]:
-    """Payments 0, 1, 2 … to this place of the ledger, one after the other."""
+    """Return a workflow that makes payments 0, 1, 2, … in sequence to the ledger URL."""
     nodes = [
         {
             "id": f"p{n}",

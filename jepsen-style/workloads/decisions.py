@@ -1,11 +1,11 @@
-"""Nobody waits longer than 10 s for a decision, whichever region is lost, cut off or slow.
+"""Checks that every start is accepted within 10 s, whichever region is lost, partitioned, or slow.
 
-Two clients want a start each second, whether or not the last one has its answer. One asks any node, and after a
-refusal or a second without an answer the next one as well. The other is the Python client as it comes, with the
-addresses of all nodes; it is called again when it gives up. Both repeat under one key.
+Two clients each request a start every second, without waiting for earlier ones. The first tries a random node, and adds
+the next node after a rejection or a second of silence. The second is the Python client with default settings and all
+node addresses, which is called again if it gives up. Both retry with the same idempotency key.
 
-Measured is the time from the first try to the first answer that says accepted, which a majority of the voters has on
-its disks; not when its step runs. Time in which a fault keeps all nodes down does not count.
+The wait lasts from the first try until the start is accepted, which means that a majority of voters has it on disk. It
+does not include running the step, or time in which a fault keeps all nodes down.
 """
 
 from __future__ import annotations
@@ -33,17 +33,17 @@ WAYS: Final = ("at one node after the other", "through the Python client")
 
 
 class StandsStill(Exception):
-    """Nothing is decided any more: the other clients would wait for ever."""
+    """The cluster no longer accepts starts, so the other clients would wait forever."""
 
 
 class Decisions:
-    """See the module's docstring."""
+    """Measures how long starts wait to be accepted."""
 
     name = "decisions"
     clients = 2
 
     async def client(self, run: Run, number: int) -> None:
-        """Those who wait when the run stops wait on. Raises StandsStill."""
+        """Request starts until the run stops, then wait for the pending ones. Raises `StandsStill`."""
         rng = run.rng(self.name)
         async with (
             Client(run.addresses, token=run.token, tenant="probe") as library,
@@ -113,11 +113,11 @@ class Decisions:
         return False
 
     async def finish(self, run: Run) -> None:
-        """All have their answer by now."""
+        """Do nothing, because every request has completed by now."""
 
     @staticmethod
     def check(events: list[Event]) -> list[str]:
-        """A sentence for the longest wait of each time in which they were too long."""
+        """Report the longest wait of each period in which waits exceeded the limit."""
         late = sorted(
             (event for event in events if event["value"] > LONGEST_S), key=lambda e: (e["client"], e["began"])
         )
@@ -136,7 +136,6 @@ class Decisions:
 
     @staticmethod
     def seen(events: list[Event]) -> dict[str, int]:
-        """See Judge."""
         found = {}
         for client, way in enumerate(WAYS):
             waits = sorted(e["value"] for e in events if e["type"] == "decided" and e["client"] == client)

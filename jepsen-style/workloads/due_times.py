@@ -1,8 +1,8 @@
-"""When the schedules of the lab are due, and which of these times must have been decided.
+"""Computes the scheduled times of the lab's schedules, and which of them must have been decided.
 
-Dates go by what a majority of the voters' clocks shows. While those are wrong, so is the moment at which a schedule is
-made or changed: a due time near it may belong to it or not. Times are Unix seconds, or seconds since the run began
-where a name says `at`.
+The cluster follows the clocks of a majority of voters. While those are wrong, so is the time at which a schedule is
+created or changed, and a nearby scheduled time may or may not belong to it. Times are Unix seconds, except that names
+with `at` are seconds since the run started.
 """
 
 from __future__ import annotations
@@ -17,17 +17,16 @@ from typing import Final
 from node.features.triggers.recurrence.scheduled_times import spread_delay
 from workloads.verdicts import Event
 
-STEP: Final = 7  # from the second of one version to that of the next; 60 versions have seconds of their own
+STEP: Final = 7  # seconds between consecutive versions, so that 60 versions each have their own second
 CLOCK_STALENESS_S: Final = 20.0
-"""So long a leader may go by what a clock has shown before it was set right: a voter that was killed meanwhile tells
-nothing until it is back."""
+"""The time for which a leader may still use a clock's old reading. A killed voter reports nothing until it is back."""
 COUNT_S: Final = 2.0
-"""Within so long it is seen that fewer vote."""
+"""The time within which the workload notices a reduced number of voters."""
 NEVER: Final = float("inf")
 
 
 def name_of(kind: str, second: int, generation: int) -> str:
-    """Of the schedule for this second of each minute: by a `list` of times, or `each` minute with a spread."""
+    """Return the name of the schedule for this second of each minute. `kind` is `list` (times) or `each` (spread)."""
     if kind == "list":
         return f"list{second}.{generation}"
     names = (f"each{second}-{n}.{generation}" for n in count())
@@ -35,38 +34,40 @@ def name_of(kind: str, second: int, generation: int) -> str:
 
 
 def second_of(name: str) -> int:
-    """The one that it was made for."""
+    """Return the second that the schedule was created for."""
     return int(name[4:].partition(".")[0].partition("-")[0])
 
 
 def times_of(name: str, version: int, first: float, last: float) -> list[int]:
-    """What this version lists, or the minutes, between these."""
+    """Return the times from `first` to `last` that this version lists, or the full minutes for an `each` schedule."""
     second = (second_of(name) + STEP * version) % 60 if name.startswith("list") else 0
     return [time for time in range(int(first) // 60 * 60 + second, int(last) + 1, 60) if time >= first]
 
 
 def text_of(time: float) -> str:
-    """As the API writes it."""
+    """Format a time as the API does."""
     return datetime.fromtimestamp(time, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
 def moment_of(text: str) -> float:
-    """Of a time in an answer."""
+    """Parse a time from an API response."""
     return datetime.fromisoformat(text).timestamp()
 
 
 @dataclass(frozen=True, slots=True)
 class ClockBounds:
-    """What the leader may have taken for the time: wall time of this host, and how wrong the clocks of voters were."""
+    """Bounds on the leader's idea of the time, from this host's wall clock and the skew of the voters' clocks."""
 
     began: float
     clocks: dict[int, list[tuple[float, float, float]]]  # host -> (since when, offset, drift)
     fewer: Sequence[tuple[float, int, int]] = ()
-    """(when, its host, how many), of a leader that had fewer voters than there should be."""
+    """(time, leader's host, voter count) for each sighting of a leader with too few voters."""
 
     def latest(self, first_at: float, last_at: float) -> float:
-        """A majority shows no more than this, up to `last_at`. Where fewer voted, it may be those that were ahead;
-        a sole voter is the leader."""
+        """Return an upper bound on the majority's time up to `last_at`.
+
+        With fewer voters, the remaining ones may be those with the fastest clocks. A sole voter is the leader.
+        """
         ahead = dict(zip(self.clocks, map(max, self._offsets(first_at, last_at)), strict=True))
         if not ahead:
             return self.began + last_at
@@ -79,11 +80,13 @@ class ClockBounds:
         return self.began + last_at + max([offsets[len(offsets) // 2], *of_fewer])
 
     def earliest(self, first_at: float, last_at: float) -> float:
-        """No majority shows less than this, from `first_at` on: it may be one that the slowest belongs to."""
+        """Return a lower bound on the majority's time from `first_at` on. The majority may include the
+        slowest clock.
+        """
         return self.began + first_at + min(map(min, self._offsets(first_at, last_at)), default=0.0)
 
     def _offsets(self, first_at: float, last_at: float) -> list[list[float]]:
-        """Of each voter, all that counted between these."""
+        """Return each voter's clock offsets that could have applied during the interval."""
         found = []
         for jumps in self.clocks.values():
             offsets = [0.0]
@@ -95,7 +98,7 @@ class ClockBounds:
 
 
 def clock_bounds(events: Sequence[Event]) -> ClockBounds:
-    """Of a history."""
+    """Build the clock bounds from a history."""
     clocks: dict[int, list[tuple[float, float, float]]] = defaultdict(list)
     for event in events:
         if event["type"] == "clock":
@@ -108,20 +111,20 @@ def clock_bounds(events: Sequence[Event]) -> ClockBounds:
 
 @dataclass(slots=True)
 class Lifetime:
-    """One version of a list, or a schedule with a spread from its beginning to its end."""
+    """The lifetime of one version of a `list` schedule, or of a whole `each` schedule."""
 
     version: int
-    begins: float  # what is due after this may be decided
-    begun: float  # and after this it must
-    closes: float = NEVER  # up to this it must
-    closed: float = NEVER  # and after this it may not
+    begins: float  # later times may be decided
+    begun: float  # later times must be decided
+    closes: float = NEVER  # times up to this must be decided
+    closed: float = NEVER  # later times must not be decided
 
     def may(self, name: str) -> list[int]:
-        """Due times that may have a decision."""
+        """Return the scheduled times that may have a decision."""
         return self._between(name, self.begins, self.closed)
 
     def must(self, name: str) -> list[int]:
-        """Those that must have one."""
+        """Return the scheduled times that must have a decision."""
         return self._between(name, self.begun, self.closes)
 
     def _between(self, name: str, after: float, until: float) -> list[int]:
@@ -132,8 +135,10 @@ class Lifetime:
 
 
 def lifetimes(events: Sequence[Event]) -> dict[str, list[Lifetime]]:
-    """Of each schedule, by what clients were told. Whoever changes or pauses one decides before that what is due; who
-    deletes it does not."""
+    """Return the lifetimes of each schedule, based on the responses that clients got.
+
+    Changing or pausing a schedule first decides everything that is due. Deleting it does not.
+    """
     clocks = clock_bounds(events)
     found: dict[str, list[Lifetime]] = defaultdict(list)
     settled: dict[str, float] = {}

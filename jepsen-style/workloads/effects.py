@@ -1,4 +1,4 @@
-"""Effects outside the cluster: at most as often as the policy says, never lost, once per key at the sink."""
+"""Checks that external effects respect the attempt limit, are never lost, and apply once per idempotency key."""
 
 from __future__ import annotations
 
@@ -7,12 +7,14 @@ from collections import defaultdict
 from workloads.base import Event, Run, ended_once, ends
 
 ATTEMPTS_MAX = 20
-"""A minute of changing leaders puts six in doubt, and then `outcome_unknown` is the truth."""
+"""A generous limit. A minute of leader changes can leave six attempts in doubt, rightly ending in
+`outcome_unknown`.
+"""
 WAIT_S = 90.0
 
 
 class Effects:
-    """Half of the payments may be tried once, the others up to twenty times."""
+    """Makes payments, half of which allow one attempt and the others up to twenty."""
 
     name = "effects"
     clients = 4
@@ -21,7 +23,7 @@ class Effects:
         self._accepted: dict[str, str] = {}
 
     async def client(self, run: Run, number: int) -> None:
-        """One payment after the other, each under way for 0 to 1 s, or for longer than a worker may be silent."""
+        """Start payments in sequence. Each runs for up to 1 s, or for longer than the worker timeout."""
         rng = run.rng(self.name, number)
         count = 0
         while not run.stopping.is_set():
@@ -48,7 +50,7 @@ class Effects:
             await run.pause(rng.uniform(0.0, 0.2))
 
     async def finish(self, run: Run) -> None:
-        """The ends, then what the ledger has."""
+        """Record the final statuses, then the ledger's entries."""
         await run.note_ends(self.name, self._accepted, WAIT_S)
         for attempt in run.ledger.attempts:
             if attempt.name.startswith(("once", "many")):
@@ -65,7 +67,7 @@ class Effects:
 
     @staticmethod
     def check(events: list[Event]) -> list[str]:
-        """`outcome_unknown` is an honest end of what may run once."""
+        """Return the violations. `outcome_unknown` is a valid end for a payment that allows only one attempt."""
         wrong = ended_once(events, allowed=frozenset({"completed", "failed"}))
         effects: dict[str, list[Event]] = defaultdict(list)
         for event in events:
@@ -92,7 +94,6 @@ class Effects:
 
     @staticmethod
     def seen(events: list[Event]) -> dict[str, int]:
-        """See Judge."""
         keys = [key for key, end in ends(events).items() if end["status"] == "completed"]
         once = sum(key.startswith("once") for key in keys)
         return {"payments that may be tried once": once, "payments that may be repeated": len(keys) - once}

@@ -1,4 +1,4 @@
-"""Random graphs (graphs.py): whatever was accepted ends once, with the result that it has where nothing goes wrong."""
+"""Checks that every accepted execution of a random graph (graphs.py) ends once, with its fault-free result."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ WAIT_S = 90.0
 
 
 class Executions:
-    """See the module's docstring."""
+    """Starts executions of random graphs."""
 
     name = "executions"
     clients = 6
@@ -20,7 +20,7 @@ class Executions:
         self._accepted: dict[str, str] = {}
 
     async def client(self, run: Run, number: int) -> None:
-        """Start one after the other; some again when they were accepted, as a client does that lost the answer."""
+        """Start executions in sequence. Repeat some accepted starts, like a client that lost the response."""
         rng = run.rng(self.name, number)
         await run.register(CHILD_ID, CHILD, rng)
         count = 0
@@ -41,7 +41,7 @@ class Executions:
             await run.pause(rng.uniform(0.0, 0.15))
 
     async def finish(self, run: Run) -> None:
-        """How each has ended, and how many there are of each key."""
+        """Record each final status, and the number of executions per key."""
         await run.note_ends(self.name, self._accepted, WAIT_S)
         counts: dict[str, int] = {}
         for item in await run.executions(tag=f"workload:{self.name}"):
@@ -52,7 +52,7 @@ class Executions:
 
     @staticmethod
     def check(events: list[Event]) -> list[str]:
-        """Once each, with the right result, and none that is not over."""
+        """Check that each key has exactly one execution, which ended with the expected result."""
         wrong = ended_once(events)
         found = ends(events)
         expected = {event["key"]: event["value"] for event in events if event["type"] == "expected"}
@@ -73,5 +73,4 @@ class Executions:
 
     @staticmethod
     def seen(events: list[Event]) -> dict[str, int]:
-        """See Judge."""
         return {"executions": len(ends(events))}

@@ -1,7 +1,7 @@
-"""Random workflows with sums, branches that join again, fan-outs, sub-workflows and retries, and what each must give.
+"""Generates random workflows and their expected results.
 
-A graph is a list of stations; each has a number that `result_of` computes without the engine. Numbers stay whole and
-far below 2^53.
+The workflows have sums, branches that rejoin, fan-outs, sub-workflows, and retries. A graph is a list of stages, and
+`result_of` computes the value of each without the engine. All values are integers far below 2^53.
 """
 
 from __future__ import annotations
@@ -29,7 +29,9 @@ WIDTH: Final = 4
 
 
 class Stage(NamedTuple):
-    """Its total is `adds`, the input n and what the stations before it gave; what comes of that depends on the kind."""
+    """One stage of a graph. It sums `adds`, the input `n`, and its sources, then transforms that total by
+    its `kind`.
+    """
 
     kind: str
     adds: int
@@ -37,7 +39,7 @@ class Stage(NamedTuple):
 
 
 def random_graph(rng: random.Random) -> list[Stage]:
-    """3 to 9 stations; the last one sums up all that no other uses."""
+    """Return 3 to 9 stages. The last one sums all stages that no other uses."""
     graph: list[Stage] = []
     for index in range(rng.randint(2, 8)):
         sources = sorted(rng.sample(range(index), rng.randint(0, min(index, 3))))
@@ -48,7 +50,7 @@ def random_graph(rng: random.Random) -> list[Stage]:
 
 
 def result_of(graph: list[Stage], n: int) -> int:
-    """Of the last station."""
+    """Return the expected value of the last stage."""
     values: list[int] = []
     for kind, adds, sources in graph:
         total = adds + n + sum(values[source] for source in sources)
@@ -64,12 +66,16 @@ def result_of(graph: list[Stage], n: int) -> int:
 
 
 def workflow_of(graph: list[Stage]) -> dict[str, Any]:
-    """Level 2. Station 3 begins with step t3, which has the total, and ends with step s3, which has its number."""
+    """Build the workflow in language version 2. Stage 3 starts with step t3 (its total) and ends with s3
+    (its value).
+    """
     nodes: list[dict[str, Any]] = []
     edges: list[dict[str, str]] = []
 
     def step(id: str, type: str, data: dict[str, Any], *sources: str) -> None:
-        """`source:port` for edges from a port. What computes is a task of its own, every third one a write."""
+        """Add a step. A source may be `source:port`. Each expression is a separate task, and about a third
+        are writes.
+        """
         policy: dict[str, Any] = {
             "retry": {"max_attempts": 20, "initial_interval_s": 0.05, "max_interval_s": 1}
         }

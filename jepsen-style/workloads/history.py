@@ -1,7 +1,6 @@
-"""Histories only grow: whoever reads one, from any node, sees a beginning of what is read later.
+"""Checks that histories are append-only: a read from any node is a prefix of every longer read.
 
-Whoever follows one live, and goes on at another node after the last event that he has, misses none and hears none
-twice.
+A client that streams a history, and resumes on another node after its last event, sees every event exactly once.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ class History:
         self._accepted: dict[str, str] = {}
 
     async def client(self, run: Run, number: int) -> None:
-        """Read one until it is over, then the next."""
+        """Start an execution and read its history until it ends, then start the next."""
         rng = run.rng(self.name, number)
         count = 0
         while not run.stopping.is_set():
@@ -50,7 +49,7 @@ class History:
             await following
 
     async def _follow(self, run: Run, key: str, rng: random.Random) -> None:
-        """Through one node after the other, for a moment each, until the execution has ended or the run stops."""
+        """Stream briefly from one random node after another, until the execution ends or the run stops."""
         path = f"/v1/executions/{self._accepted[key]}/events"
         heard: list[list[object]] = []
         parts = 0
@@ -74,7 +73,7 @@ class History:
         )
 
     async def finish(self, run: Run) -> None:
-        """Once more, from every node."""
+        """Record the final statuses, and read some histories once more from every node."""
         await run.note_ends(self.name, self._accepted, WAIT_S)
         for key in sorted(self._accepted)[-20:]:
             for node in run.nodes:
@@ -83,7 +82,7 @@ class History:
 
     @staticmethod
     def check(events: list[Event]) -> list[str]:
-        """Without gaps, and each read a prefix of the next longer one."""
+        """Check that no read has gaps, and that each is a prefix of the longer ones."""
         wrong = ended_once(events)
         longest: dict[str, list[object]] = {}
         for event in events:
@@ -103,14 +102,13 @@ class History:
 
     @staticmethod
     def seen(events: list[Event]) -> dict[str, int]:
-        """See Judge."""
         reads = [event for event in events if event["type"] == "read" and event["value"]]
         taken_up = sum(event.get("parts", 1) > 1 for event in reads)
         return {"histories read": len(reads), "streams taken up again": taken_up}
 
 
 def _stable_fields(event: dict[str, Any]) -> list[object]:
-    """What must be the same whenever and wherever it is read."""
+    """Return the fields of an event that must be identical in every read."""
     return [event["seq"], event["type"], event.get("step"), event.get("attempt")]
 
 

@@ -1,4 +1,4 @@
-"""Who leads and who lives, as every node tells it: one leader in each term, and one view once all is quiet."""
+"""Checks that each term has at most one leader, and that all nodes agree on the membership after the faults."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ AGREE_S = 30.0
 
 
 class Membership:
-    """One client asks all nodes again and again."""
+    """Polls all nodes from one client."""
 
     name = "membership"
     clients = 1
 
     async def client(self, run: Run, number: int) -> None:
-        """Each node in turn, what it knows itself."""
+        """Poll each node for its own view until the run stops."""
         while not run.stopping.is_set():
             await asyncio.gather(*(self._ask(run, node) for node in run.nodes))
             await run.pause(0.25)
 
     async def _ask(self, run: Run, node: int) -> tuple[object, ...] | None:
-        """What it says, so that it can be compared."""
+        """Record whether the node is the leader, and return its member list in a comparable form."""
         try:
             status = await run.api.call(node, "GET", "/v1/status", timeout_s=1.0)
             raft = status.get("raft") or {}
@@ -38,7 +38,7 @@ class Membership:
         return tuple(sorted((member["id"], member["vote"], member["status"]) for member in view["members"]))
 
     async def finish(self, run: Run) -> None:
-        """Until all say the same, or too long."""
+        """Wait until all nodes agree or `AGREE_S` has passed, and record their views."""
         deadline = asyncio.get_running_loop().time() + AGREE_S
         gone = {node.id for node in run.gone}
         while True:
@@ -55,7 +55,7 @@ class Membership:
 
     @staticmethod
     def check(events: list[Event]) -> list[str]:
-        """Over the whole run, restarts included."""
+        """Return the violations over the whole run, including restarts."""
         leaders: dict[int, set[int]] = defaultdict(set)
         wrong = []
         for event in events:
@@ -74,7 +74,6 @@ class Membership:
 
     @staticmethod
     def seen(events: list[Event]) -> dict[str, int]:
-        """See Judge."""
         terms = {event["term"] for event in events if event["type"] == "leads"}
         return {
             "terms with a leader": len(terms),

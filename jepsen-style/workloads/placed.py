@@ -1,5 +1,8 @@
-"""Steps that name regions: one that requires a region runs nowhere else, one that prefers some runs wherever, and of a
-write no attempt begins while an earlier one goes on, also in a region that is cut off and still reaches the ledger."""
+"""Checks the region placement of steps, and that the attempts of a write never overlap.
+
+A step that requires a region runs nowhere else, and one that only prefers regions may run anywhere. No attempt of a
+write starts while an earlier one is running, even in a partitioned region that still reaches the ledger.
+"""
 
 from __future__ import annotations
 
@@ -13,12 +16,12 @@ from workloads.base import Event, Run, ended_once, ends
 
 WAIT_S: Final = 90.0
 SHORT_S: Final = (0.0, 0.5, 2.0)
-LONG_S: Final = 14.0  # outlasts a lease and an election: its next attempt could meet it
+LONG_S: Final = 14.0  # longer than a lease plus an election, so the next attempt could overlap
 RETRY: Final = {"max_attempts": 20, "initial_interval_s": 0.1, "max_interval_s": 1}
 
 
 class Placed:
-    """Writes that tell the ledger again and again that they are at work."""
+    """Runs write steps that report to the ledger continually while they run."""
 
     name = "placed"
     clients = 1
@@ -28,7 +31,7 @@ class Placed:
         self._requires: dict[str, str] = {}
 
     async def client(self, run: Run, number: int) -> None:
-        """Some require a region; the others prefer one or two, and most of these take long."""
+        """Start steps that require one region, or that prefer one or two. Most of the latter run for a long time."""
         rng = run.rng(self.name, number)
         count = 0
         while not run.stopping.is_set():
@@ -49,7 +52,7 @@ class Placed:
             await run.pause(rng.uniform(0.3, 1.2))
 
     async def finish(self, run: Run) -> None:
-        """What requires a region that is gone would wait for ever, and is cancelled."""
+        """Record the outcomes. First cancel executions that require a lost region, which would wait forever."""
         gone = {node.region for node in run.gone}
         for key, id in self._accepted.items():
             if self._requires[key] in gone:
@@ -71,7 +74,7 @@ class Placed:
 
     @staticmethod
     def check(events: list[Event]) -> list[str]:
-        """Moments are those at which the step spoke, on the one monotonic clock of all hosts."""
+        """Return the violations. Steps report times from the monotonic clock that all hosts share."""
         stranded = {event["key"] for event in events if event["type"] == "stranded"}
         wrong = ended_once([event for event in events if event["key"] not in stranded])
         wrong += ended_once(
@@ -103,7 +106,6 @@ class Placed:
 
     @staticmethod
     def seen(events: list[Event]) -> dict[str, int]:
-        """See Judge."""
         ran = {event["key"] for event in events if event["type"] == "worked"}
         required = sum(e["type"] == "asked" and e["key"] in ran and "region" in e["value"] for e in events)
         again = sum(event["type"] == "worked" for event in events) - len(ran)

@@ -1,6 +1,6 @@
-"""Limits by key, dead letters, priorities: never more at once than allowed, no letter lost, the urgent first.
+"""Checks that per-key concurrency limits hold, no dead letter is lost, and higher priorities run first.
 
-Some letters are driven again while the faults are on: each of these steps then takes effect once.
+Some dead letters are redriven during the faults. Each of those steps must take effect exactly once.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ SLOTS = 3
 WAIT_S = 90.0
 ORDERED = 120
 OVERTAKEN_MAX = 12
-"""At one worker: it has eight tasks for its slot (docs/adr/0013), which run at once and overtake each other."""
+"""The tolerated priority inversions per worker, which runs eight tasks per slot concurrently (docs/adr/0013)."""
 
 REDRIVE = ("/v1/dead-letters:redrive", {"code": "curable", "all": True})
 
 
 class Queue:
-    """Steps that share three slots, and steps that always fail and wait to be decided about."""
+    """Runs steps that share three concurrency slots, and steps that fail and become dead letters."""
 
     name = "queue"
     clients = 4
@@ -35,7 +35,7 @@ class Queue:
         self._curable: dict[str, str] = {}
 
     async def client(self, run: Run, number: int) -> None:
-        """Half of them take a slot; the others are poison, or fail until they are driven again."""
+        """Start executions. Half take a slot, and the others fail either always or until they are redriven."""
         rng = run.rng(self.name, number)
         count = 0
         while not run.stopping.is_set():
@@ -79,7 +79,7 @@ class Queue:
             await run.pause(rng.uniform(0.0, 0.3))
 
     async def finish(self, run: Run) -> None:
-        """Slots first, then the letters, which are purged; then an order that is seen from the ledger."""
+        """Finish the slot steps, resolve and purge the dead letters, then test priority order through the ledger."""
         await run.note_ends(self.name, self._held, WAIT_S)
         await self._cure(run)
         letters = await self._letters(run)
@@ -98,7 +98,7 @@ class Queue:
         await self._order(run)
 
     async def _cure(self, run: Run) -> None:
-        """The rest of them, then what the ledger has."""
+        """Redrive the remaining curable dead letters, and record their ledger entries."""
         deadline = asyncio.get_running_loop().time() + WAIT_S
         left = dict(self._curable)
         while left and asyncio.get_running_loop().time() < deadline:
@@ -111,7 +111,7 @@ class Queue:
                 run.record.write(self.name, "cured", key=attempt.name, value=attempt.key)
 
     async def _letters(self, run: Run) -> list[str]:
-        """Ids of the executions that have one."""
+        """Return the ids of the executions that have a poison dead letter."""
         found: list[str] = []
         cursor: str | None = None
         while True:
@@ -123,14 +123,15 @@ class Queue:
                 return found
 
     async def _order(self, run: Run) -> None:
-        """A queue is paused, filled and let go."""
+        """Pause a queue, fill it with random priorities, resume it, and record the order of execution."""
         rng = run.rng(self.name, "order")
         await run.ask("POST", "/v1/queues/ordered/pause", {})
         accepted = {}
+        # not writes, of which a queue grants 64 in arrival order (docs/adr/0005)
         policy = {
             "queue": "ordered",
             "effect": "read",
-        }  # 64 writes of a queue are granted as they come (docs/adr/0005)
+        }
         for count in range(ORDERED):
             priority = rng.randrange(10)
             data = {"url": run.ledger.url("ordered"), "n": priority}
@@ -145,7 +146,7 @@ class Queue:
 
     @staticmethod
     def check(events: list[Event]) -> list[str]:
-        """Of steps that were tried again only the attempt counts that both came and left last."""
+        """Return the violations of the concurrency limit, the dead-letter guarantees, and priority order."""
         poison = [event for event in events if str(event.get("key")).startswith("poison")]
         others = [event for event in events if str(event.get("key")).startswith(("slot", "curable"))]
         wrong = ended_once(others) + ended_once(poison, allowed=frozenset({"failed"}))
@@ -169,7 +170,6 @@ class Queue:
 
     @staticmethod
     def seen(events: list[Event]) -> dict[str, int]:
-        """See Judge."""
         return {
             "steps with a slot": sum(event["type"] == "enter" for event in events),
             "letters": sum(len(event["value"]) for event in events if event["type"] == "letters"),
@@ -179,10 +179,10 @@ class Queue:
 
 
 def _check_concurrency(events: list[Event]) -> list[str]:
-    """More of them at once than there are slots?
+    """Check that no more steps ran at once than there are slots.
 
-    A `read` is sent again when its worker seems lost, and may go on there without its slot: of a step that ran more
-    than once nobody here can tell which run had it, so that it is left out.
+    A `read` is dispatched again if its worker seems lost, and may keep running there without its slot. Steps that ran
+    more than once are ignored, because the history does not show which run held the slot.
     """
     runs: dict[float, list[tuple[float, int]]] = defaultdict(list)
     for event in events:
@@ -198,7 +198,9 @@ def _check_concurrency(events: list[Event]) -> list[str]:
 
 
 def _check_priorities(came: list[tuple[str, int]]) -> list[str]:
-    """How many of lower priority went before one of a higher on the same worker: another one may be slower."""
+    """Check how many lower-priority tasks ran before each task. Compare per worker, because workers differ
+    in speed.
+    """
     for position, (worker, priority) in enumerate(came):
         before = sum(w == worker and other < priority for w, other in came[:position])
         if before > OVERTAKEN_MAX:

@@ -1,7 +1,9 @@
-"""Reads of executions that are answered in the region where they are asked: they may be behind, but they are never
-ahead of the truth, and they show what was acknowledged through the same node.
+"""Checks region-local reads of executions.
 
-An execution here only moves on: by a step for each signal, and to cancelled. So two reads of it can be compared.
+Such reads may be stale. They must never be ahead of the true state, and must reflect everything that was acknowledged
+through the same node.
+
+These executions only move forward, by one step per signal and finally to cancelled, so any two reads are comparable.
 """
 
 from __future__ import annotations
@@ -18,17 +20,19 @@ from lab.record import Unknown
 
 from workloads.base import Event, Run
 
-STEPS: Final = 4  # one more than signals are sent: it ends only by a cancel
+STEPS: Final = 4  # more than the signals sent, so only a cancel ends the execution
 WORKFLOW: Final = {
     "language": 2,
     "nodes": [{"id": f"w{n}", "type": "wait_signal", "data": {"name": "go"}} for n in range(STEPS)],
     "edges": [{"source": f"w{n}", "target": f"w{n + 1}"} for n in range(STEPS - 1)],
 }
-TIMEOUT_S: Final = 2.0  # soon enough at the next node to meet a fault in its beginning
+TIMEOUT_S: Final = 2.0  # short, so that the client reaches the next node early in a fault
 
 
 class Reads:
-    """Each change, whatever its answer, is followed by a read at its node, one at any node, and a strong one."""
+    """Follows each change, successful or not, with a read on the same node, one on a random node, and a
+    strong read.
+    """
 
     name = "reads"
     clients = 3
@@ -37,7 +41,7 @@ class Reads:
         self._accepted: dict[str, str] = {}
 
     async def client(self, run: Run, number: int) -> None:
-        """One execution after the other: started, signalled, cancelled."""
+        """Start, signal, and cancel one execution after another."""
         rng = run.rng(self.name, number)
         for count in itertools.count():
             key, node = f"near{number}.{count}", rng.choice(run.nodes)
@@ -84,7 +88,7 @@ class Reads:
         )
 
     async def finish(self, run: Run) -> None:
-        """The truth about each; then those that still wait are cancelled."""
+        """Record a strong read of each execution, then cancel those that still wait."""
         semaphore = asyncio.Semaphore(20)
 
         async def look(key: str, id: str) -> None:
@@ -103,7 +107,7 @@ class Reads:
 
     @staticmethod
     def check(events: list[Event]) -> list[str]:
-        """A read has [steps done, cancelled], or None for "not found"."""
+        """Return the violations. The value of a read is [steps done, cancelled], or None for "not found"."""
         by_key: dict[str, list[Event]] = defaultdict(list)
         for event in events:
             by_key[event["key"]].append(event)
@@ -111,13 +115,12 @@ class Reads:
 
     @staticmethod
     def seen(events: list[Event]) -> dict[str, int]:
-        """See Judge."""
         kinds = [event["kind"] for event in events if event["type"] == "read"]
         return {"reads answered in their region": kinds.count("near"), "strong ones": kinds.count("strong")}
 
 
 def _progress(found: dict[str, Any] | None) -> list[int] | None:
-    """How far it has come."""
+    """Return [steps done, cancelled], or None if the execution was not found."""
     if found is None:
         return None
     done = sum(step["status"] == "completed" for step in found["steps"])
@@ -125,7 +128,7 @@ def _progress(found: dict[str, Any] | None) -> list[int] | None:
 
 
 def _violations(events: list[Event]) -> list[str]:
-    """Of one execution. Nothing is read before its start was acknowledged."""
+    """Return the violations for one execution. All of its reads come after its start was acknowledged."""
     wrong = []
     reads = [event for event in events if event["type"] == "read"]
     for read in reads:

@@ -17,12 +17,12 @@ from lab.record import Unknown
 from workloads.base import Event, Run
 from workloads.verdicts import Undecided
 
-OPERATIONS_PER_KEY = 150  # the search grows with what is unknown: new keys instead of long histories
+OPERATIONS_PER_KEY = 150  # keeps histories short, because the search grows with the unknown outcomes
 KEYS_AT_ONCE = 4
 
 
 class Register:
-    """See the module's docstring."""
+    """Runs random reads, writes, and compare-and-sets on the key-value store."""
 
     name = "register"
     clients = 8
@@ -31,7 +31,7 @@ class Register:
         self._done = 0
 
     async def client(self, run: Run, number: int) -> None:
-        """One operation after the other, on one of the current keys."""
+        """Run operations in sequence, each on one of the current keys."""
         rng = run.rng(self.name, number)
         while not run.stopping.is_set():
             generation = self._done // (OPERATIONS_PER_KEY * KEYS_AT_ONCE)
@@ -51,7 +51,7 @@ class Register:
             await run.pause(rng.uniform(0.005, 0.04))
 
     async def _write(self, run: Run, number: int, node: int, key: str, rng: random.Random) -> None:
-        """One in ten is sent again some time later, as clients and proxies do that lost the answer."""
+        """Write a value. One write in ten is resent later, as by a client or proxy that lost the response."""
         value, name = rng.randrange(1000), f"{key}/{number}/{self._done}"
         path, body = f"/v1/kv/{key}", {"value": value}
         with run.record.operation(self.name, number, "write", key, value, node=node):
@@ -61,7 +61,7 @@ class Register:
             await run.api.call(rng.choice(run.nodes), "PUT", path, body, key=name)
 
     async def _read(self, run: Run, number: int, node: int, key: str) -> tuple[Any, int]:
-        """The value and its revision; None and 0 without one."""
+        """Return the value and its revision, or (None, 0) if the key does not exist."""
         with run.record.operation(self.name, number, "read", key, node=node) as answer:
             try:
                 found = await run.api.call(node, "GET", f"/v1/kv/{key}")
@@ -73,13 +73,15 @@ class Register:
             return found["value"], found["revision"]
 
     async def _cas(self, run: Run, number: int, node: int, key: str, new: int) -> None:
-        """A revision stands for one value for ever: so this is a cas of the value that was read."""
+        """Read, then write if the revision is unchanged. A revision identifies one value, so this is a cas on the
+        value.
+        """
         old, revision = await self._read(run, number, node, key)
         with run.record.operation(self.name, number, "cas", key, [old, new], node=node):
             await run.api.call(node, "PUT", f"/v1/kv/{key}", {"value": new, "if_revision": revision})
 
     async def finish(self, run: Run) -> None:
-        """One more read of each key that was used last."""
+        """Read the most recent keys once more from every node."""
         generation = self._done // (OPERATIONS_PER_KEY * KEYS_AT_ONCE)
         for number in range(KEYS_AT_ONCE):
             for node in run.nodes:
@@ -88,7 +90,7 @@ class Register:
 
     @staticmethod
     def check(events: list[Event]) -> list[str]:
-        """Wing and Gong's search for an order, key by key."""
+        """Check each key for linearizability."""
         lines = []
         for event in events:
             fields = {name: event[name] for name in ("process", "type", "f", "key", "value") if name in event}
@@ -102,6 +104,5 @@ class Register:
 
     @staticmethod
     def seen(events: list[Event]) -> dict[str, int]:
-        """See Judge."""
         done = Counter(event["f"] for event in events if event["type"] == "ok")
         return {"reads": done["read"], "writes": done["write"], "compare-and-sets": done["cas"]}

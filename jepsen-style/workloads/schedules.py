@@ -1,11 +1,11 @@
-"""Schedules: each due time is decided once, and each that has started is one execution, whoever leads and whatever
-clocks show.
+"""Checks that each scheduled time is decided once, and that each started one has exactly one execution.
 
-A schedule is due once a minute at most, so there are two for each second. One lists its times, with seconds, so that
-something is due from the beginning; the other is due each minute, with `spread`. Each time that a list is written it
-has another second, so that a due time tells which version it is of.
+This must hold across leader changes and clock skew. A schedule fires at most once a minute, so there are two schedules
+for each second of the minute. One lists explicit times with seconds, so that something is due right away. The other
+fires every minute with `spread`. Each version of a list uses a different second, so a scheduled time identifies its
+version.
 
-What is due when is worked out here (due_times.py), from the clock of the test's host.
+due_times.py computes the expected times from the harness's clock.
 """
 
 from __future__ import annotations
@@ -40,34 +40,36 @@ from workloads.due_times import (
 
 WAIT_S: Final = 60.0
 LIST_S: Final = JUMP_S_MAX + 3600.0
-"""So far ahead a list has a due time in each minute. No wrong clock reaches its end, where it would be refused."""
+"""The horizon of a list's times. No skewed clock reaches its end, where the list would be rejected."""
 PATIENCE_S: Final = 15.0
-"""Longer than nodes wait for a leader: they say whether it is done."""
+"""A request timeout that outlasts a node's wait for a leader, so that the node can report the outcome."""
 EARLY_S: Final = 0.05
-"""Two clocks of one machine are read one after the other, and one of them is set right by its time service."""
+"""The tolerance for early runs. Two clocks are read in sequence, and the time service adjusts one of them."""
 WORKFLOW: Final = "lab_due"
 ACTS: Final = ("put", "pause", "resume", "resume", "run", "delete")
 
 
 class Schedules:
-    """A hundred and twenty at a time; each client changes, pauses, runs and deletes a quarter of them."""
+    """Maintains 120 schedules. Each client changes, pauses, runs, and deletes a quarter of them."""
 
     name = "schedules"
     clients = 4
 
     def __init__(self) -> None:
-        self._versions: dict[str, int] = {}  # the last one that was sent
+        self._versions: dict[str, int] = {}  # the last version sent for each schedule
         self._there: set[str] = set()
 
     async def client(self, run: Run, number: int) -> None:
-        """Beside the first one the voters are counted."""
+        """Change schedules. The first client also monitors the number of voters."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._change(run, number))
             for node in run.nodes if number == 0 else ():
                 tasks.create_task(self._count_voters(run, node))
 
     async def _count_voters(self, run: Run, node: int) -> None:
-        """Two that cannot become three are made one, and then dates go by one clock."""
+        """Record a reduced voter count. Two voters that cannot become three shrink to one, whose clock then
+        decides.
+        """
         while not run.stopping.is_set():
             with contextlib.suppress(ApiFailed, Unknown):
                 log = (await run.api.call(node, "GET", "/v1/status", timeout_s=COUNT_S)).get("raft") or {}
@@ -76,7 +78,7 @@ class Schedules:
             await run.pause(COUNT_S / 4)
 
     async def _change(self, run: Run, number: int) -> None:
-        """Nobody else touches its schedules. Of one that may have changed or not it keeps away, and makes another."""
+        """Change this client's own schedules. After an unknown outcome, abandon that schedule and create another."""
         rng = run.rng(self.name, number)
         await run.register(WORKFLOW, workflow(), rng)
         places = [(kind, second) for second in range(number, 60, self.clients) for kind in ("list", "each")]
@@ -91,7 +93,7 @@ class Schedules:
                 elif act == "run":
                     await self._run(run, number, name, rng)
                 elif act != "delete":
-                    reason = {"reason": secrets.token_hex(4)}  # else due times of two pauses are one line
+                    reason = {"reason": secrets.token_hex(4)}  # or two pauses would share one log line
                     await self._until_known(run, number, act, name, rng, "POST", f"/{act}", reason)
                 elif name.startswith("list"):
                     self._there.discard(name)
@@ -102,7 +104,7 @@ class Schedules:
                 await run.pause(rng.uniform(0.1, 1.0))
 
     async def _put(self, run: Run, number: int, name: str, rng: random.Random) -> None:
-        """The next version of it. Raises Unknown."""
+        """Write the next version of the schedule. Raises `Unknown`."""
         version = self._versions[name] = self._versions.get(name, 0) + 1
         self._there.add(name)
         body: dict[str, Any] = {
@@ -117,7 +119,7 @@ class Schedules:
         await self._until_known(run, number, "put", name, rng, "PUT", "", body, value=version)
 
     async def _run(self, run: Run, number: int, name: str, rng: random.Random) -> None:
-        """By hand, under a key. It is refused while another run is under way."""
+        """Start a manual run with an idempotency key. It is rejected while another run is in progress."""
         body = {"key": secrets.token_hex(8)}
         while True:
             try:
@@ -140,7 +142,7 @@ class Schedules:
         body: Any = None,
         value: Any = None,
     ) -> None:
-        """Again while it certainly had no effect, also when the run stops meanwhile. Raises Unknown."""
+        """Retry the request while it certainly had no effect, even after the run stops. Raises `Unknown`."""
         while True:
             node = rng.choice(run.nodes)
             try:
@@ -160,7 +162,7 @@ class Schedules:
             await asyncio.sleep(rng.uniform(0.02, 0.3))
 
     async def finish(self, run: Run) -> None:
-        """What was due is decided by now. Then all are paused, so that what is read of them belongs together."""
+        """Wait for everything due to be decided, then pause all schedules so that the final reads are consistent."""
         run.record.write(self.name, "wall", value=time.time() - run.record.now())
         for host, shim in run.shims.items():
             for moment, offset_s, drift in shim.clocks:
@@ -176,11 +178,13 @@ class Schedules:
                 at = attempt.at - run.record.began_monotonic
                 run.record.write(self.name, "paid", id=attempt.name.removeprefix("due/"), moment=at)
         for name in self._versions:
-            with contextlib.suppress(ApiFailed):  # it was asked twice
+            with contextlib.suppress(ApiFailed):  # the request was sent twice
                 await run.ask("DELETE", f"/v1/schedules/{name}")
 
     async def _look(self, run: Run, name: str, gate: asyncio.Semaphore) -> None:
-        """One that is not there is made again: its log is behind that of the earlier one."""
+        """Pause the schedule and record its log. A deleted schedule is recreated first, which continues its
+        old log.
+        """
         path, rng = f"/v1/schedules/{name}", run.rng(self.name, name)
         async with gate:
             while not await self._is_there(run, path):
@@ -225,7 +229,7 @@ class Schedules:
 
     @staticmethod
     def check(events: list[Event]) -> list[str]:
-        """The log of each schedule against what was due, then the executions and payments against the logs."""
+        """Compare each schedule's log with the expected times, then the executions and payments with the logs."""
         wrong = [f"{e['key']}: {e['value']}: {e['error']}" for e in events if e["type"] == "refused"]
         wrong += [f"{e['key']}: {e['error']}" for e in events if e["type"] == "looked" and e["error"]]
         wrong += [f"{e['key']}: nothing is due any more" for e in events if e["type"] == "used_up"]
@@ -238,7 +242,7 @@ class Schedules:
 
     @staticmethod
     def seen(events: list[Event]) -> dict[str, int]:
-        """See Judge. How late runs were is told and not judged, as for timers."""
+        """Count the decisions. As for timers, lateness is reported but not checked."""
         counts: Counter[str] = Counter()
         for event in events:
             for line in event["value"] if event["type"] == "log" else ():
@@ -252,7 +256,7 @@ class Schedules:
 
 
 def workflow() -> dict[str, Any]:
-    """Pays under the id of its execution; its result is the time for which it was started."""
+    """Return a workflow that pays under its execution id and returns its scheduled time."""
     retry = {"max_attempts": 20, "initial_interval_s": 0.1, "max_interval_s": 1}
     pay = {"url": "{{ inputs.url }}/{{ execution.id }}", "n": 0}
     nodes = [
@@ -263,7 +267,7 @@ def workflow() -> dict[str, Any]:
 
 
 def _decided_once(name: str, found: list[Lifetime], log: list[dict[str, Any]]) -> list[str]:
-    """Each due time has one line, or is one of the several that a line stands for."""
+    """Check that each scheduled time is covered by exactly one log line. A line can cover several times."""
     wrong = []
     may = [life.may(name) for life in found]
     must = {due for life in found for due in life.must(name)}
@@ -285,15 +289,17 @@ def _decided_once(name: str, found: list[Lifetime], log: list[dict[str, Any]]) -
 
 
 def _covered_times(may: list[list[int]], first: float, last: float) -> list[int]:
-    """What a line stands for, of the due times of each version. Clocks that were ahead have decided the future of one
-    version, and not that of later ones."""
+    """Return the scheduled times that a log line covers, given the times of each version.
+
+    A clock that ran ahead may have decided future times of one version, but not those of later versions.
+    """
     ends = [number for number, dues in enumerate(may) if last in dues]
     versions = may[: ends[-1] + 1] if ends else may
     return [due for dues in versions for due in dues if first <= due <= last]
 
 
 def _start_delays(events: list[Event]) -> Iterator[float]:
-    """How long after they were due runs have paid."""
+    """Yield the delay from each run's scheduled start to its payment."""
     began = clock_bounds(events).began
     paid = {event["id"]: began + event["moment"] for event in events if event["type"] == "paid"}
     for event in events:
@@ -303,12 +309,12 @@ def _start_delays(events: list[Event]) -> Iterator[float]:
 
 
 def _starts(name: str, line: dict[str, Any]) -> float:
-    """When this due time was to start."""
+    """Return the planned start for a log line, including the spread."""
     return moment_of(line["time"]) + (0 if name.startswith("list") else second_of(name))
 
 
 def _check_manual_runs(events: list[Event], logs: dict[str, Any]) -> list[str]:
-    """Runs by hand: one for each key that was accepted, and none for what nobody asked for."""
+    """Check that every accepted manual run is in the log, and that there are no more runs than requests."""
     wrong = []
     requested: dict[str, set[str]] = defaultdict(set)
     accepted: dict[str, set[str]] = defaultdict(set)
@@ -326,7 +332,7 @@ def _check_manual_runs(events: list[Event], logs: dict[str, Any]) -> list[str]:
 
 
 def _one_execution_each(events: list[Event], logs: dict[str, Any]) -> list[str]:
-    """What has started is there, once, for this due time, has paid, and not before it was due."""
+    """Check that each started run has exactly one execution, for the right time, which paid and was not early."""
     wrong = []
     ends = {event["id"]: event for event in events if event["type"] == "end"}
     paid: dict[str, list[float]] = defaultdict(list)
@@ -361,7 +367,10 @@ def _one_execution_each(events: list[Event], logs: dict[str, Any]) -> list[str]:
 
 
 def _was_deleted(events: list[Event], name: str, line: dict[str, Any], began: float) -> bool:
-    """Was its schedule being deleted when this run ended? One that is started in the same entry has not begun."""
+    """Return whether the schedule was being deleted when the run ended.
+
+    A run that starts in the same log entry as the deletion never executes.
+    """
     ended = moment_of(line["ended_at"]) - began
     deletes = [e["at"] for e in events if e.get("f") == "delete" and e["key"] == name]
     return any(

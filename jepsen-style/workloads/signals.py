@@ -1,4 +1,4 @@
-"""Signals: those of each sender arrive in his order, each once, whoever leads when they are sent."""
+"""Checks that each sender's signals arrive exactly once and in order, across leader changes."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ REFUSED = ("conflict", "not_found", "not_waiting", "signal_unknown")
 
 
 class Signals:
-    """Executions that take twelve signals of two senders, one after the other."""
+    """Runs executions that each receive twelve signals from two senders."""
 
     name = "signals"
     clients = 3
@@ -41,7 +41,9 @@ class Signals:
             await asyncio.gather(*senders)
 
     async def _send(self, run: Run, execution_id: str, name: str, sender: int, rng: random.Random) -> None:
-        """Each until it is acknowledged, also when the run stops meanwhile: the execution waits for all of them."""
+        """Retry each signal until it is acknowledged, even after the run stops, because the execution waits
+        for all.
+        """
         for position in range(EACH):
             body = {"payload": [sender, position], "key": f"{name}/{position}"}
             while True:
@@ -57,12 +59,12 @@ class Signals:
             await run.pause(rng.uniform(0.0, 0.3))
 
     async def finish(self, run: Run) -> None:
-        """What each execution has heard."""
+        """Record the signals that each execution received."""
         await run.note_ends(self.name, self._accepted, WAIT_S)
 
     @staticmethod
     def check(events: list[Event]) -> list[str]:
-        """Everything that was sent, in the order of each sender."""
+        """Check that all signals arrived, in each sender's order."""
         wrong = ended_once(events)
         wrong += [
             f"{e['key']}: signal {e['value']} was refused: {e['error']}"
@@ -80,12 +82,11 @@ class Signals:
 
     @staticmethod
     def seen(events: list[Event]) -> dict[str, int]:
-        """See Judge."""
         return {"executions with 12 signals each": len(ends(events))}
 
 
 def workflow() -> dict[str, object]:
-    """A chain of waits for the same name, and a list of what came."""
+    """Return a chain of waits for one signal name, whose result lists the received payloads."""
     names = [f"w{index}" for index in range(SENDERS * EACH)]
     nodes: list[dict[str, object]] = [
         {"id": name, "type": "wait_signal", "data": {"name": "go"}} for name in names

@@ -1,4 +1,4 @@
-"""Timers and cancelling: never early, never twice, and nothing more happens once an execution is cancelled."""
+"""Checks that timers never fire early, twice, or after their execution was cancelled."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from lab.record import Unknown
 from workloads.base import Event, Run, acknowledged, ended_once, ends
 
 WAIT_S = 60.0
-EARLY_S = 0.002  # two clocks of one machine are read one after the other
+EARLY_S = 0.002  # tolerance, because two clocks are read in sequence
 
 
 class Timers:
-    """A delay, then an effect that shows when it was over; one in five is cancelled on its way."""
+    """Runs a delay followed by an effect that shows when it ended. One execution in five is cancelled."""
 
     name = "timers"
     clients = 4
@@ -23,7 +23,7 @@ class Timers:
         self._accepted: dict[str, str] = {}
 
     async def client(self, run: Run, number: int) -> None:
-        """One after the other, without waiting for their ends."""
+        """Start executions in sequence, without waiting for them to end."""
         rng = run.rng(self.name, number)
         count = 0
         while not run.stopping.is_set():
@@ -57,10 +57,10 @@ class Timers:
             found = await run.api.call(node, "GET", path, query={"wait_s": "3"}, timeout_s=8)
             run.record.write(self.name, "seen", key=key, value=found["status"])
         except (ApiFailed, Unknown):
-            pass  # it may be cancelled, or not: its end tells
+            pass  # the final status shows whether it was cancelled
 
     async def finish(self, run: Run) -> None:
-        """The ends, then when the ledger heard of each."""
+        """Record the final statuses, then the time of each effect in the ledger."""
         await run.note_ends(self.name, self._accepted, WAIT_S)
         offset = run.record.began_monotonic
         for attempt in run.ledger.attempts:
@@ -71,7 +71,7 @@ class Timers:
 
     @staticmethod
     def check(events: list[Event]) -> list[str]:
-        """From the first try to start it, on one clock."""
+        """Return the violations. Delays are measured on one clock, from the first try to start the execution."""
         wrong = ended_once(events, allowed=frozenset({"completed", "cancelled"}))
         begun = {event["key"]: event for event in events if event["type"] == "begun"}
         cancel_requested = {
@@ -104,7 +104,9 @@ class Timers:
 
     @staticmethod
     def seen(events: list[Event]) -> dict[str, int]:
-        """See Judge. How late they were is told and not judged: it depends on the machine, and on the faults."""
+        """Count the fired timers. Lateness is reported but not checked, because it depends on the machine and the
+        faults.
+        """
         begun = {event["key"]: event["value"] for event in events if event["type"] == "begun"}
         accepted = {
             event["key"]: event["at"] for event in events if event["type"] == "ok" and event["f"] == "start"

@@ -1,4 +1,4 @@
-"""Big values, which lie beside the log: what was acknowledged is there afterwards, byte for byte, in every region."""
+"""Checks that acknowledged large values, which are stored outside the log, stay intact in every region."""
 
 from __future__ import annotations
 
@@ -15,7 +15,8 @@ from workloads.base import Event, Run, ended_once
 
 WAIT_S: Final = 90.0
 UPLOAD_S: Final = 15.0
-BYTES: Final = (20_000, 150_000)  # twice as many characters: more than the 32 KiB that stay in the log
+# doubled by hex encoding, which exceeds the 32 KiB limit for values in the log
+BYTES: Final = (20_000, 150_000)
 MIRROR: Final = {
     "language": 2,
     "nodes": [
@@ -41,7 +42,7 @@ class Values:
         self._accepted: dict[str, str] = {}
 
     async def client(self, run: Run, number: int) -> None:
-        """Uploads are also read while the faults are on, from any node."""
+        """Upload values or start executions. Uploads are also read back from a random node during the faults."""
         rng = run.rng(self.name, number)
         count = 0
         while not run.stopping.is_set():
@@ -69,7 +70,9 @@ class Values:
         run.record.write(self.name, "early", key=key, node=node, value=digest(found))
 
     async def finish(self, run: Run) -> None:
-        """Each one is fetched once more; the nodes that are left take turns. It gives up WAIT_S after the last end."""
+        """Fetch every value again, round robin over the remaining nodes. Give up `WAIT_S` after the last
+        completion.
+        """
         semaphore = asyncio.Semaphore(8)
         until = run.record.now() + WAIT_S
 
@@ -91,7 +94,7 @@ class Values:
         await asyncio.gather(*(fetch(*each) for each in enumerate([*self._uploaded, *self._accepted])))
 
     async def _fetched(self, run: Run, node: int, key: str, until: float) -> str:
-        """Its digest, or why there is none."""
+        """Return the uploaded value's digest, or the error that prevented reading it."""
         while True:
             try:
                 return digest(
@@ -104,7 +107,7 @@ class Values:
 
     @staticmethod
     def check(events: list[Event]) -> list[str]:
-        """Whatever was read is what was sent, and in the end everything is read."""
+        """Check that every read returned the value that was sent, and that every value was read at the end."""
         wrong = ended_once(events)
         expected = {event["key"]: event["value"] for event in events if event["type"] == "expected"}
         wrong += [
@@ -117,7 +120,6 @@ class Values:
 
     @staticmethod
     def seen(events: list[Event]) -> dict[str, int]:
-        """See Judge."""
         results = sum(event["type"] == "end" for event in events)
         return {
             "uploads": sum(event["type"] == "fetched" for event in events) - results,
@@ -126,5 +128,5 @@ class Values:
 
 
 def digest(value: Any) -> str:
-    """Of a text; anything else is shown as it is."""
+    """Return a short hash of a string, or the truncated `repr` of any other value."""
     return sha256(value.encode()).hexdigest()[:16] if isinstance(value, str) else repr(value)[:200]

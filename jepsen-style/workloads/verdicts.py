@@ -1,6 +1,7 @@
-"""What a run may say of a promise: held, BROKEN, or UNKNOWN where nothing in its history could have shown it broken.
+"""The verdicts on a guarantee: held, BROKEN, or UNKNOWN if the history could not have revealed a violation.
 
-A verdict is a list of reasons, [] when the promise held. Those that begin with `UNKNOWN` say why it cannot be told.
+A verdict is a list of reasons, which is empty if the guarantee held. Reasons with the prefix `UNKNOWN` explain why the
+result is inconclusive.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ UNKNOWN: Final = "unknown: "
 
 
 class Undecided(Exception):
-    """A checker met its bound of time or memory before it could tell."""
+    """A checker reached its time or memory limit without a result."""
 
 
 class HistoryChecker(Protocol):
@@ -21,17 +22,17 @@ class HistoryChecker(Protocol):
 
     @staticmethod
     def check(events: list[Event]) -> list[str]:
-        """What is wrong; [] when nothing is. Raises Undecided."""
+        """Return a message for each violation. Raises `Undecided`."""
         ...
 
     @staticmethod
     def seen(events: list[Event]) -> dict[str, int]:
-        """How much of each kind there was to judge. Without any of one kind the verdict is unknown."""
+        """Count the evidence of each kind. If any count is zero, the verdict is unknown."""
         ...
 
 
 def judge(workload: type[HistoryChecker], events: list[Event]) -> list[str]:
-    """The verdict on one workload's part of a history. What is broken is certain, however little else was seen."""
+    """Return the verdict on one workload's events. A violation counts however little other evidence there is."""
     try:
         broken = workload.check(events)
     except Undecided as error:
@@ -42,13 +43,13 @@ def judge(workload: type[HistoryChecker], events: list[Event]) -> list[str]:
 
 
 def word(verdict: Sequence[str]) -> str:
-    """For people."""
+    """Return "held", "UNKNOWN", or "BROKEN"."""
     if not verdict:
         return "held"
     return "UNKNOWN" if all(reason.startswith(UNKNOWN) for reason in verdict) else "BROKEN"
 
 
 def exit_status(verdicts: Mapping[str, Sequence[str]]) -> int:
-    """0 every promise held, 1 one was broken, 2 none was, and of one it is unknown."""
+    """Return 0 if all guarantees held, 1 if any was broken, and otherwise 2 for an unknown verdict."""
     words = {word(verdict) for verdict in verdicts.values()}
     return 1 if "BROKEN" in words else 2 if "UNKNOWN" in words else 0

@@ -1,6 +1,6 @@
-"""One cluster with a scene, a proxy before it, and a Chromium, for all tests of the console. All are real.
+"""Shared fixtures for the console tests: a real cluster with demo data, a reverse proxy, and Chromium.
 
-Without a browser these tests are left out, with the reason; `make soak` installs Debian's.
+The tests are skipped if no browser is installed. `make soak` installs Debian's Chromium.
 """
 
 from __future__ import annotations
@@ -24,12 +24,15 @@ from thaiyyal._transport.credentials import find_local_access
 playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
 
 HOST = "console.test"
-"""What the browser takes for this machine. A page of 127.0.0.1 counts as safe, and may more than one by plain HTTP."""
+"""A host name that the browser resolves to this machine.
+
+Pages on 127.0.0.1 count as a secure context, so they are allowed more than other plain HTTP pages.
+"""
 _NAMES = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
 CHROMIUM = next(filter(None, map(shutil.which, _NAMES)), None)
-"""The first is Chromium without its window, which the others make for each page, unseen."""
+"""The browser executable. The headless shell is preferred, because the others create a hidden window per page."""
 ARGUMENTS = ["--no-sandbox", f"--host-resolver-rules=MAP {HOST} 127.0.0.1"]
-WAIT_MS = 30_000.0  # for what the cluster has to do first; a busy machine takes its time
+WAIT_MS = 30_000.0  # generous, because the cluster can be slow on a busy machine
 playwright.expect.set_options(timeout=WAIT_MS)
 PACKAGED = "tests.browser.package_steps"
 _AUTHORS = itertools.count(1)
@@ -37,12 +40,12 @@ _AUTHORS = itertools.count(1)
 
 @dataclass
 class Scene:
-    """A running cluster, and one execution for each reason to be stuck, by its code."""
+    """A running cluster, with one stuck execution for each reason code."""
 
     cluster: Cluster
     stuck: dict[str, str] = field(default_factory=dict)
     proxy: str = ""
-    """The address of an nginx before all nodes, where there is one."""
+    """The URL of the nginx proxy in front of the nodes, if there is one."""
 
     @property
     def address(self) -> str:
@@ -71,7 +74,7 @@ def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
 
 @pytest.fixture(scope="session")
 def studio(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
-    """One node without a scene, for what is drawn in the editor."""
+    """A single node without demo data, for editor tests."""
     if CHROMIUM is None:
         pytest.skip("no browser: install chromium")
     options = ("--slots", "2", "--load", STEPS, "--load", PACKAGED, "--allow-http", "--allow-localhost")
@@ -95,14 +98,14 @@ def browser() -> Iterator[playwright.Browser]:
 
 
 def login(address: str) -> str:
-    """The link that `thaiyyal-node console` prints."""
+    """Return the login link that `thaiyyal-node console` prints."""
     access = find_local_access(address)
     assert access is not None
     return f"{address}/#/login?token={access.token}"
 
 
 def discard_drafts(scene: Scene) -> None:
-    """Tests of the scene share a login, and the editor would go on with what an earlier one has drawn."""
+    """Discard all drafts. Tests share a login, so the editor would otherwise resume an earlier test's draft."""
     with scene.cluster.client() as client:
         for draft in client.drafts.list():
             client.drafts.discard(draft.id)
@@ -110,7 +113,7 @@ def discard_drafts(scene: Scene) -> None:
 
 @pytest.fixture
 def stranger(browser: playwright.Browser, scene: Scene) -> Iterator[playwright.Page]:
-    """A page of somebody who has not logged in."""
+    """A page that is not logged in."""
     discard_drafts(scene)
     context = browser.new_context(base_url=scene.address)
     context.set_default_timeout(WAIT_MS)
@@ -120,7 +123,7 @@ def stranger(browser: playwright.Browser, scene: Scene) -> Iterator[playwright.P
 
 @pytest.fixture
 def page(browser: playwright.Browser, scene: Scene) -> Iterator[playwright.Page]:
-    """A page of its own, logged in. At its end: no error on its console, no request that failed."""
+    """A new, logged-in page. Teardown checks that there were no console errors or failed requests."""
     discard_drafts(scene)
     context = browser.new_context(base_url=scene.address, viewport={"width": 1400, "height": 900})
     context.set_default_timeout(WAIT_MS)
@@ -130,7 +133,7 @@ def page(browser: playwright.Browser, scene: Scene) -> Iterator[playwright.Page]
     page.on("pageerror", lambda error: found.append(str(error)))
 
     def failed(request: playwright.Request) -> None:
-        if request.failure != "net::ERR_ABORTED":  # given up by the page itself, when it is left
+        if request.failure != "net::ERR_ABORTED":  # the page aborts its requests when the user navigates away
             found.append(f"{request.failure} {request.url}")
 
     def answered(response: playwright.Response) -> None:
@@ -147,14 +150,14 @@ def page(browser: playwright.Browser, scene: Scene) -> Iterator[playwright.Page]
 
 @pytest.fixture
 def author(studio: Scene) -> str:
-    """The token of somebody who has drawn nothing yet."""
+    """The token of a new user, who has no drafts."""
     with studio.cluster.client() as client:
         return client.access.create_token(f"author-{next(_AUTHORS)}", role="admin").text
 
 
 @pytest.fixture
 def editor(browser: playwright.Browser, studio: Scene, author: str) -> Iterator[playwright.Page]:
-    """An empty canvas on the studio's node. At its end: no script has failed, or was refused."""
+    """An empty editor on the `studio` node. Teardown checks that no script failed or was blocked."""
     context = browser.new_context(base_url=studio.address, viewport={"width": 1400, "height": 900})
     context.set_default_timeout(WAIT_MS)
     found: list[str] = []

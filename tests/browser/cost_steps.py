@@ -1,4 +1,4 @@
-"""Steps that cost something."""
+"""Steps that report metered usage."""
 
 from __future__ import annotations
 

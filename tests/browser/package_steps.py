@@ -1,4 +1,4 @@
-"""A step that is little more than a package from PyPI."""
+"""A step that is a thin wrapper around a PyPI package."""
 
 from __future__ import annotations
 

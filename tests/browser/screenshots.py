@@ -1,8 +1,8 @@
-"""Make the pictures of docs/features/console.md: every page, light and dark, of a real cluster with a scene on it.
+"""Takes the screenshots for docs/features/console.md: every page, light and dark, on a cluster with demo data.
 
-    python -m tests.browser.pictures [docs/console [cost|moment|suggestions|templates]]   # only those of a page
+    python -m tests.browser.screenshots [docs/console [cost|moment|suggestions|templates]]   # one page only
 
-They are part of the documentation, and no test: look at each before it is committed.
+The screenshots are documentation, not a test. Look at each one before you commit it.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ from tests.support.servers.ledger import Behaviour, ledger
 from tests.waiting import eventually
 
 SIZE = {"width": 1360, "height": 820}
-DAYS = 100  # some minutes, so that the figures of the last hour have something to show
+DAYS = 100  # takes a few minutes, so that the charts of the last hour have data
 QUALITY = 82
 PAGES = {
     "executions": "executions",
@@ -72,11 +72,11 @@ PAGES = {
     "access": "access?tab=roles",
     "audit": "audit",
     "api": "api",
-    "decisions": "decisions",  # from here on as somebody who is asked to agree
+    "decisions": "decisions",  # this page and the following are shown as an approver
     "request": "decisions/{request}",
     "question": "{question}",
 }
-COST_PAGES = {  # each with words of what comes last
+COST_PAGES = {  # each page's query, and the text that loads last
     "cost": ("last=7d", "Share"),
     "budgets": ("tab=budgets", "Spent"),
     "sizes": ("tab=sizes", "Nodes of class"),
@@ -84,14 +84,14 @@ COST_PAGES = {  # each with words of what comes last
 
 
 def take_screenshot(page: Page, path: Path) -> None:
-    """WebP is a third of PNG here, and every browser shows it."""
+    """Save a screenshot as WebP, which is a third of the size of PNG here and works in every browser."""
     session = page.context.new_cdp_session(page)
     picture = session.send("Page.captureScreenshot", {"format": "webp", "quality": QUALITY})
     path.write_bytes(base64.b64decode(picture["data"]))
 
 
 def master_key(folder: Path) -> tuple[str, str]:
-    """The option for a new one."""
+    """Create a master key file and return the node option for it."""
     (folder / "master.key").write_text(new_key_text(os.urandom(32)))
     return "--master-key-file", str(folder / "master.key")
 
@@ -111,7 +111,7 @@ def main() -> None:
 
 
 def capture_templates(folder: Path) -> None:
-    """The gallery in light, and a trial in dark."""
+    """Capture the gallery in the light theme and a test run in the dark theme."""
     with (
         tempfile.TemporaryDirectory() as data,
         running_cluster(Path(data), voters=1) as cluster,
@@ -136,7 +136,7 @@ def capture_templates(folder: Path) -> None:
 
 
 def capture_suggestions(folder: Path) -> None:
-    """A timeout that is too long, in light; in dark, what an earlier one has brought."""
+    """Capture a suggestion to shorten a timeout (light) and the effect of an earlier suggestion (dark)."""
 
     def orders(count: int) -> list[dict[str, Any]]:
         return [
@@ -187,7 +187,7 @@ def capture_suggestions(folder: Path) -> None:
 
 
 def capture_time_travel(folder: Path) -> None:
-    """A wrong value in a loop, and its origin."""
+    """Capture a wrong value in a loop, and its lineage."""
     with (
         tempfile.TemporaryDirectory() as data,
         ledger() as sink,
@@ -214,7 +214,7 @@ def capture_time_travel(folder: Path) -> None:
 
 
 def capture_cost(folder: Path) -> None:
-    """On a node of their own, which has a week behind it."""
+    """Capture the cost pages on a separate node that has a week of usage."""
     with (
         tempfile.TemporaryDirectory() as data,
         node_with_cost_history(Path(data), days_before=6) as served,
@@ -243,7 +243,7 @@ def capture_cost(folder: Path) -> None:
 
 
 def capture_shop(folder: Path) -> None:
-    """All the others."""
+    """Capture all remaining pages, using the demo shop."""
     with (
         tempfile.TemporaryDirectory() as data,
         ledger() as sink,
@@ -284,9 +284,8 @@ def capture_shop(folder: Path) -> None:
                     page.goto("about:blank")
                     page.goto(f"/#/{place.format(**ids)}")
                     page.locator("main h1").first.wait_for()
-                    page.wait_for_timeout(
-                        2500
-                    )  # for graphs to be laid out; streams never leave the network idle
+                    # wait for graph layout; with open streams the network is never idle
+                    page.wait_for_timeout(2500)
                     if name == "editor":
                         page.locator(".react-flow__node").nth(1).click()
                         page.wait_for_timeout(3000)

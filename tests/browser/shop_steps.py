@@ -1,4 +1,4 @@
-"""Steps of a small shop, for scenes that people look at."""
+"""The steps of the demo shop."""
 
 from __future__ import annotations
 

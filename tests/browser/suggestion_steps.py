@@ -1,4 +1,4 @@
-"""Steps with faults that another attempt never cures, or that hang."""
+"""Steps that hang, or that fail in a way that retries cannot fix."""
 
 from __future__ import annotations
 

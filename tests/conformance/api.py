@@ -1,4 +1,4 @@
-"""Cases through the HTTP API of a running node."""
+"""Runs conformance cases through the HTTP API of a running node."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from tests.support.nodes import login
 from tests.waiting import until
 
 _NODE_SETTINGS = frozenset({"allow_http", "allow_localhost"})
-"""Settings that a node given by its URL was started with; a case that needs others cannot run through it."""
+"""The settings that an externally started node must have. Cases that need other settings cannot run on it."""
 
 wait_s = 60
 NEEDS = "--allow-http --allow-localhost"
 
 
 def unsuitable_reason(case: Case) -> str | None:
-    """Why a case cannot be sent to a node with fixed settings, None when it can."""
+    """Return the reason why a case cannot run on a node with fixed settings, or None if it can."""
     other = sorted(set(case.config) - _NODE_SETTINGS)
     if other:
         return f"needs the settings {', '.join(other)}"
@@ -40,7 +40,7 @@ def unsuitable_reason(case: Case) -> str | None:
 
 
 class StartedNode:
-    """A real node with the settings of some cases, on a free port and a directory of its own; ends with the block."""
+    """A context manager that runs a real node with the given settings, on a free port and in a temporary directory."""
 
     def __init__(self, config: Mapping[str, Any]) -> None:
         self._config = config
@@ -92,7 +92,7 @@ class ApiRunner:
         await self._session.close()
 
     async def run(self, case: Case) -> list[str]:
-        """What is wrong with the case; empty when it holds."""
+        """Run a case, and return its problems. The list is empty if it passes."""
         async with RouteServer(case.http_server or {}) as server:
             outcome = await self._outcome(case, case.payload(server.url))
             return check(case, case.expected(server.url), outcome)
@@ -118,14 +118,15 @@ class ApiRunner:
 
 
 def _stage(case: Case) -> str:
-    # A node refuses before anything runs what the original refuses when it starts to run (cycles).
+    # A node rejects some workflows up front, such as cyclic ones, that the original rejects only at run time.
     return "run" if case.expect.get("stage") == "run" else "load"
 
 
 def _refusal(case: Case, answer: dict[str, Any]) -> str:
-    """The recorded text when the problem carries it, else the problem's own words.
+    """Return the recorded error text if the response contains it, and otherwise the response's own messages.
 
-    A payload that is not JSON breaks the request around it, so there the node cannot use the original's words.
+    A payload that is not JSON makes the whole request invalid, so the node cannot use the original wording. Such a case
+    gets the recorded text too.
     """
     texts = [
         str(answer.get("detail", "")),
@@ -140,7 +141,7 @@ def _refusal(case: Case, answer: dict[str, Any]) -> str:
 
 
 async def wait_until_ready(url: str, seconds: float) -> None:
-    """Wait for the node's readiness. Raises TimeoutError."""
+    """Wait until the node is ready. Raises TimeoutError after `seconds`."""
     async with asyncio.timeout(seconds), login.session() as session:
 
         async def is_ready() -> bool:

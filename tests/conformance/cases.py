@@ -1,4 +1,4 @@
-"""Reading the recordings."""
+"""Loads the recorded cases of the original engine."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ OWN_FAMILIES = (
     "workflows",
 )
 SHARED_FAMILIES = ("examples", "gotests")
-"""Texts of other projects: not copied here, read from beside the checkout where they are."""
+"""Families with material from other projects. They are read from next to the checkout, and not copied into it."""
 
 VECTOR_FAMILY = "vectors"
 FAMILIES = (*OWN_FAMILIES, *SHARED_FAMILIES, VECTOR_FAMILY)
@@ -36,7 +36,7 @@ FAMILIES = (*OWN_FAMILIES, *SHARED_FAMILIES, VECTOR_FAMILY)
 
 @dataclass(frozen=True)
 class Case:
-    """One workflow and what came of it."""
+    """One workflow and its recorded result."""
 
     id: str
     family: str
@@ -48,7 +48,7 @@ class Case:
     nondeterministic: bool = False
 
     def payload(self, server: str) -> bytes:
-        """The payload text, with the address of the loopback server filled in."""
+        """Return the payload, with the URL of the loopback server filled in."""
         text = self.raw if self.raw is not None else json.dumps(self.workflow, ensure_ascii=False)
         return fill_in(text, server).encode("utf-8", "surrogatepass")
 
@@ -62,7 +62,7 @@ def fill_in(text: str, server: str) -> str:
 
 
 def missing_reason(family: str) -> str | None:
-    """Why a family cannot be read here, None when it can."""
+    """Return the reason why a family is unavailable, or None if it can be loaded."""
     if family in SHARED_FAMILIES and not _path(family).exists():
         return f"{_path(family)} is not here: the family {family} is left out"
     return None
@@ -74,7 +74,7 @@ def _path(family: str) -> Path:
 
 @cache
 def load_family(family: str) -> tuple[Case, ...]:
-    """All cases of a family, in the order of the file."""
+    """Return all cases of a family, in file order."""
     if family == VECTOR_FAMILY:
         return tuple(_vector_cases())
     lines = _path(family).read_text(encoding="utf-8").splitlines()
@@ -113,13 +113,13 @@ def _vector_cases() -> Iterator[Case]:
 
 @cache
 def vectors() -> dict[str, Any]:
-    """vectors.json: recorded expressions and workflows."""
+    """Return the recorded expressions and workflows of vectors.json."""
     found: dict[str, Any] = json.loads(VECTORS.read_text(encoding="utf-8"))
     return found
 
 
 def groups(family: str) -> dict[str, list[Case]]:
-    """Cases by the front part of their id, so that a test report has lines of a readable number."""
+    """Group cases by the prefix of their id, so that a test report has a manageable number of lines."""
     found: dict[str, list[Case]] = {}
     for case in load_family(family):
         found.setdefault(case.id.rpartition("/")[0] or case.id, []).append(case)

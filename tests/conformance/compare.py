@@ -1,4 +1,7 @@
-"""When a result counts as equal: numbers as JSON numbers, objects without order, lists with, null is not []."""
+"""Compares results with the recorded ones.
+
+Numbers are compared as JSON numbers. Order matters in lists but not in objects, and null does not equal [].
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ from typing import Any
 
 @dataclass(frozen=True)
 class Outcome:
-    """What came of a case here, as plain JSON data."""
+    """The result of a case on this engine, as plain JSON data."""
 
     ok: bool
     stage: str = "run"
@@ -22,7 +25,7 @@ class Outcome:
 
 
 def same(left: Any, right: Any) -> bool:
-    """Equal as JSON; floats within 1e-9 relative."""
+    """Return whether two values are equal as JSON, with a relative tolerance of 1e-9 for numbers."""
     if isinstance(left, bool) or isinstance(right, bool):
         return left is right
     if isinstance(left, int | float) and isinstance(right, int | float):
@@ -37,7 +40,7 @@ def same(left: Any, right: Any) -> bool:
 
 
 def differences(expect: dict[str, Any], outcome: Outcome) -> list[str]:
-    """What differs, as lines for a person; empty when the case holds."""
+    """Return a readable line for each difference. The list is empty if the case passes."""
     if expect["ok"] != outcome.ok:
         return [f"ok: expected {expect['ok']}, got {outcome.ok} {outcome.error}".rstrip()]
     found = _failure(expect, outcome) if not expect["ok"] else _success(expect, outcome)

@@ -1,6 +1,6 @@
-"""The deliberate differences from the original, in one table; docs/compatibility.md says the same to people.
+"""The table of deliberate differences from the original engine. docs/compatibility.md describes them for users.
 
-An exception names the cases that it is about, why, and what must hold instead of the recorded result.
+Each entry says which cases it applies to, why it exists, and what must hold instead of the recorded result.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from tests.conformance.compare import Outcome, differences, same
 
 @dataclass(frozen=True)
 class Difference:
-    """A deliberate difference. `check` gives lines about what is wrong, none when the case holds."""
+    """A deliberate difference. `check` returns the problems of a case, or an empty list if it passes."""
 
     name: str
     reason: str
@@ -29,7 +29,7 @@ def _crashes_original(case: Case) -> bool:
 
 
 def _has_dangling_edge(case: Case) -> bool:
-    """An edge from a node of the workflow to none: there a crash, here refused at load."""
+    """Return whether the original crashed on an edge to a missing step. This engine rejects that at load time."""
     if not case.expect.get("crash") or not isinstance(case.workflow or case.raw, dict | str):
         return False
     workflow = case.workflow
@@ -181,11 +181,11 @@ TABLE: tuple[Difference, ...] = (
 
 
 def difference_of(case: Case) -> Difference | None:
-    """The exception that a case falls under, None for most."""
+    """Return the deliberate difference that applies to a case, or None."""
     return next((difference for difference in TABLE if difference.applies(case)), None)
 
 
 def check(case: Case, expect: dict[str, Any], outcome: Outcome) -> list[str]:
-    """What is wrong with an outcome; empty when the case holds, as recorded or as the table says."""
+    """Return the problems of an outcome, compared with the recording or with the difference that applies."""
     difference = difference_of(case)
     return differences(expect, outcome) if difference is None else difference.check(case, expect, outcome)

@@ -1,4 +1,4 @@
-"""Cases in this process: step by step through the codec, or segment by segment as a cluster runs them."""
+"""Runs conformance cases in this process, either step by step or segment by segment like a cluster."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class LocalRunner:
         await self._client.close()
 
     async def run(self, case: Case) -> list[str]:
-        """What is wrong with the case; empty when it holds."""
+        """Run a case, and return its problems. The list is empty if it passes."""
         async with RouteServer(case.http_server or {}) as server:
             services = Services(
                 settings=Settings.from_config(case.config), now=lambda: datetime.now(UTC), http=self._client
@@ -56,7 +56,7 @@ class LocalRunner:
 
 
 async def run_in_steps(definition: Definition, services: Services, execution_id: str) -> Outcome:
-    """The whole workflow, every result and the state through the codec after each step."""
+    """Run a whole workflow, encoding and decoding the result and the state after each step."""
     result = await run_local_async(
         definition, None, services, execution_id=execution_id, task_boundaries=True
     )
@@ -76,7 +76,7 @@ async def run_in_steps(definition: Definition, services: Services, execution_id:
 
 
 async def run_in_segments(definition: Definition, services: Services, execution_id: str) -> Outcome:
-    """As a cluster: a coordinator that sees encoded values only, and a runner that loads the plan from its bytes."""
+    """Run a workflow as a cluster does: the coordinator sees only encoded values, and the runner reloads the plan."""
     try:
         sent = compile_plan(definition, services.settings)
     except LoadError as error:
@@ -104,7 +104,7 @@ async def run_in_segments(definition: Definition, services: Services, execution_
 
 
 class Coordinator:
-    """The run rule, sequentially and without durability: a twin of the real one for these tests."""
+    """A minimal coordinator that follows the real execution rules, but sequentially and without durability."""
 
     def __init__(self, control: ControlPlan, plan: Plan, services: Services, execution_id: str) -> None:
         self._control = control
@@ -115,7 +115,7 @@ class Coordinator:
         self.outputs: dict[int, bytes] = {}
 
     async def run(self) -> StepError | None:
-        """The first error, or None when every segment is resolved."""
+        """Run until every segment is resolved. Return the first error, or None."""
         control = self._control
         resolved: set[int] = set()
         live: set[int] = set()

@@ -1,10 +1,12 @@
-"""The command: replay the recordings and print a table per family.
+"""Runs the recorded conformance cases, and prints a table of results by family.
 
     python -m tests.conformance.run [--family NAME]… [--way steps|segments] [--nodes | --api URL [--token TOKEN]]
 
-Exit status 0 when every case holds, 1 otherwise. With --nodes every case goes through a real node: the command starts
-one for each set of settings that cases need. With --api they go through the node at URL, which must have been started
-with --allow-http --allow-localhost; cases about other settings are left out and counted.
+The exit status is 0 if every case passes, and 1 otherwise.
+
+With `--nodes`, the command starts a real node for each combination of settings that the cases need. With `--api`, it
+uses the node at URL, which must have been started with `--allow-http --allow-localhost`. Cases that need other settings
+are then skipped and counted.
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ shown_max = 20
 
 @dataclass
 class Tally:
-    """Counts of one family."""
+    """The result counts of one family."""
 
     family: str
     held: int = 0
@@ -56,7 +58,7 @@ async def run_family(
 
 
 async def run_through_nodes(families: Sequence[str]) -> list[Tally]:
-    """Every case through a node with the case's own settings."""
+    """Run every case on a real node that has the settings of that case."""
     tallies: dict[str, Tally] = {}
     groups: dict[str, list[Case]] = {}
     for family in families:

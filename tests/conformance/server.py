@@ -1,4 +1,4 @@
-"""A loopback HTTP server that answers exactly what a case says, and writes down what it was asked."""
+"""A loopback HTTP server that sends exactly the responses that a case defines, and records the requests."""
 
 from __future__ import annotations
 
@@ -49,13 +49,13 @@ class RouteServer:
             writer.write(await self._answer(f"{method} {target}"))
             await writer.drain()
         except (asyncio.IncompleteReadError, ConnectionError):
-            pass  # the client went away: its own affair
+            pass  # The client has disconnected.
         finally:
             self._answering.discard(task)
             writer.close()
 
     async def _delay(self, seconds: float) -> None:
-        """A late answer; at once when nobody waits for it any more."""
+        """Delay a response by `seconds`, or until the server closes."""
         try:
             async with asyncio.timeout(seconds):
                 await self._closing.wait()

@@ -1,4 +1,4 @@
-"""Every recorded result of the original engine holds, or falls under a named exception."""
+"""Tests that every recorded result of the original engine is reproduced, or is a listed deliberate difference."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a replay computes as the questions of `http` steps is what the original engine's server was asked."""
+"""Tests that a replay computes the same requests for `http` steps as the original engine sent."""
 
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -16,7 +16,7 @@ from node.language.steps.base import HttpFailed, HttpResponse, Services, Setting
 from node.language.steps.registry import LEVEL1
 from tests.conformance.cases import FAMILIES, fill_in, load_family, missing_reason
 
-SERVER = "http://127.0.0.1:8123"  # nothing connects to it: the routes are looked up
+SERVER = "http://127.0.0.1:8123"  # Nothing connects to it, because responses come from the route table.
 REDIRECTS = (301, 302, 303, 307, 308)
 
 
@@ -31,7 +31,7 @@ def redirect_of(case, request):
 
 
 def requests_from_steps(case):
-    """What the server saw, but for what its own redirects have led to."""
+    """Return the requests that the server received, except those caused by its own redirects."""
     seen = case.expected(SERVER)["http_requests"]
     return [each for at, each in enumerate(seen) if not at or not redirect_of(case, seen[at - 1])]
 
@@ -88,7 +88,8 @@ def as_computed(asked):
 
 
 def as_seen(line):
-    method, _, target = line.encode("latin-1").decode().partition(" ")  # it is noted byte by byte
+    # The server records raw bytes as Latin-1.
+    method, _, target = line.encode("latin-1").decode().partition(" ")
     path, _, query = target.partition("?")
     return method, path, parse_qs(query, keep_blank_values=True, errors="backslashreplace")
 

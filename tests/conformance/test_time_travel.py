@@ -1,5 +1,7 @@
-"""The recorded runs of the original engine, stepped through: each step has the result that the original recorded at the
-event that completes it, and none before."""
+"""Tests time travel on the recorded cases of the original engine.
+
+Each step must have its recorded result at the event that completes it, and no result before that.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +40,7 @@ class _RecordingEngine(InProcessEngine):
 
 
 class _Reading(RecordedStateReader):
-    """Of one execution that has ended."""
+    """A reader for one finished execution."""
 
     def __init__(self, witness, id, plan) -> None:
         super().__init__(witness)
@@ -52,7 +54,7 @@ class _Reading(RecordedStateReader):
 
 
 class _Stepper(LocalRunner):
-    """What it hands to the comparison is what the moments have, each result from the event of its step."""
+    """A runner that takes each step result from the reconstructed state at the event that completes the step."""
 
     def __init__(self) -> None:
         super().__init__("segments")
@@ -60,7 +62,9 @@ class _Stepper(LocalRunner):
         self.steps = 0
 
     async def run(self, case: Case) -> list[str]:
-        """With a server only where one is asked: most of the time would go into starting them."""
+        """Run a case. Start an HTTP server only if the case needs one, because starting servers would dominate the
+        time.
+        """
         if case.http_server is not None or b"http" in case.payload("http://server"):
             return await super().run(case)
         services = Services(settings=Settings.from_config(case.config), now=lambda: datetime.now(UTC))
@@ -70,7 +74,7 @@ class _Stepper(LocalRunner):
         try:
             compiled = language_compiler(None, services.settings)(definition.canonical)
         except (RequestInvalid, TooLarge):
-            return await run_in_segments(definition, services, id)  # for the words of its refusal
+            return await run_in_segments(definition, services, id)  # This yields the error message.
         plan = compile_plan(definition, services.settings)
         run = _RecordingEngine(compiled, lambda task: run_segment(plan, task, services), SystemClock())
         x = await run.run(id, None)
@@ -80,7 +84,7 @@ class _Stepper(LocalRunner):
         for count, event in enumerate(completed):
             value = sight.encoded(ExecutionPosition(event.seq, None), event.step)
             assert sight.encoded(ExecutionPosition(event.seq - 1, None), event.step) is None
-            if count < 40 or count % 200 == 0:  # the view of a thousand steps takes its time
+            if count < 40 or count % 200 == 0:  # Building the view of a thousand steps is slow.
                 there = StateAtEventJob(id, event.seq).execute(reading).view.node_results
                 assert (there.keys(), there[event.step]) == ({*results, event.step}, value), (id, event)
             results[event.step] = to_json(codec.decode(value))
@@ -96,7 +100,7 @@ class _Stepper(LocalRunner):
 
 
 def _check_shared(sight: ExecutionInspector) -> None:
-    """What is worked out from the results of steps is what their task has reported."""
+    """Assert that the shared state derived from step results equals the state that each task reported."""
     for turn in sight.timeline.turns:
         if turn.ran is not None and turn.ran.result.outputs and turn.ran.result.state is not None:
             reported, ours = RunState(), sight.shared(ExecutionPosition(turn.last, None)).state

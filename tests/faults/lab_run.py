@@ -15,7 +15,7 @@ NOT_POSSIBLE = 3
 
 
 def run(directory: Path, *options: str, timeout_s: float = 280) -> subprocess.CompletedProcess[str]:
-    """One run; skips the test where the machine does not allow it, and says why."""
+    """Run the fault lab once. Skip the test with the reason if this machine does not support it."""
     command = [*RUN, "--out", str(directory), *options]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=timeout_s, check=False)
     if done.returncode == NOT_POSSIBLE and "not possible here" in done.stderr:

@@ -10,7 +10,7 @@ from tests.faults.lab_run import run
 
 SMALL = "--regions 1,1,1 --delays 80,150,200"
 
-BROKEN = {  # what a node does wrong -> the run that must see it, and whose verdict that is
+BROKEN = {  # bug -> (options of a run that exposes it, the checker that must report it)
     "early-timer": ("--nodes 1 --faults none --time 5 --workloads timers", "timers"),
     "repeated-writes": ("--nodes 1 --faults none --time 8 --workloads register", "register"),
     "no-slots": ("--nodes 1 --faults none --time 5 --workloads queue", "queue"),

@@ -1,4 +1,4 @@
-"""The pods of deploy/kubernetes as processes on hosts of their own: found, join, move, lose a disk, leave."""
+"""Runs the pods of deploy/kubernetes on virtual hosts, where they bootstrap, join, move, lose a disk and leave."""
 
 from __future__ import annotations
 
@@ -26,19 +26,19 @@ NAMESPACE = "thaiyyal"
 
 
 def document(path: str, kind: str) -> Any:
-    """The only one of this kind in a file."""
+    """Return the only document of this kind in a manifest file."""
     [found] = [each for each in yaml.safe_load_all((KUBERNETES / path).read_text()) if each["kind"] == kind]
     return found
 
 
 class Pods:
-    """What kubelet and DNS do for the pods of one namespace."""
+    """Emulates kubelet and DNS for the pods of one namespace."""
 
     def __init__(self, network: Any, directory: Path) -> None:
         self.network = network
         self.directory = directory
         self.secrets: dict[str, str] = {}
-        self.hosts: dict[str, int] = {}  # where each pod is
+        self.hosts: dict[str, int] = {}  # The host of each pod.
         self.pods: dict[str, Pod] = {}
 
     def environment(self, container: Mapping[str, Any], name: str, address: str) -> dict[str, str]:
@@ -59,7 +59,7 @@ class Pods:
         return values
 
     def start(self, name: str, host: int, template: Mapping[str, Any], *, disk: str = "") -> Pod:
-        """A container of this pod template on that host; the disk outlives the pod."""
+        """Start a container from a pod template on the given host. Its disk outlives the pod."""
         [container] = template["spec"]["containers"]
         pod = self.pods.get(disk or name)
         environment = self.environment(container, name, self.network.address(host))
@@ -77,13 +77,13 @@ class Pods:
         return pod
 
     def run(self, name: str, *command: str) -> str:
-        """kubectl exec."""
+        """Run a command in a pod, like `kubectl exec`."""
         done = self.pods[name].run(self.network.entering(self.hosts[name]), *command)
         assert done.returncode == 0, f"{done.stdout}{done.stderr}\n{self.pods[name].log()}"
         return done.stdout
 
     def get(self, name: str, path: str, headers: Mapping[str, str] | None = None) -> bytes:
-        """One request to a pod's API. Raises HTTPError."""
+        """Send a GET request to a pod's API. Raises HTTPError for an error status."""
         request = Request(
             f"https://{self.network.address(self.hosts[name])}:7410{path}", headers=headers or {}
         )
@@ -92,7 +92,7 @@ class Pods:
         return found
 
     def is_ready(self, name: str, template: Mapping[str, Any]) -> bool:
-        """The readiness probe; kubelet does not look at certificates either."""
+        """Run the readiness probe. Like kubelet, it does not verify certificates."""
         probe = template["spec"]["containers"][0]["readinessProbe"]["httpGet"]
         assert (probe["scheme"], probe["port"]) == ("HTTPS", "api")
         try:
@@ -110,7 +110,9 @@ class Pods:
             assert pod.runs, pod.log()
 
     def scaled(self, name: str, token: str) -> int:
-        """What KEDA reads when the service's name leads it to this pod; it trusts the cluster's CA and nothing else."""
+        """Return the metric that KEDA reads if the service name resolves to this pod. Only the cluster's CA
+        is trusted.
+        """
         [trigger] = document("workers/scaling.yaml", "ScaledObject")["spec"]["triggers"]
         url = urlsplit(trigger["metadata"]["url"])
         authority = self.pods["thaiyyal-0"].directory / "lib/thaiyyal/data/security/ca.crt"
@@ -129,7 +131,7 @@ class Pods:
         return found
 
     def cluster(self) -> Any:
-        """GET /v1/cluster, as the pod's own user."""
+        """Return the response to `GET /v1/cluster`, using the local credential of the first pod."""
         access = self.pods["thaiyyal-0"].directory / "lib/thaiyyal/data/local-access.json"
         headers = {"Authorization": f"Bearer {json.loads(access.read_text())['token']}"}
         return json.loads(self.get("thaiyyal-0", "/v1/cluster", headers))
@@ -181,7 +183,7 @@ def test_pods_bootstrap_and_join_a_cluster_and_find_each_other_at_new_addresses(
     pods.wait_ready(*names, template=steady)
     pods.wait_voters(3)
 
-    for name in names:  # all machines fail at once, and the pods come back elsewhere
+    for name in names:  # All machines fail at once, and the pods restart on other hosts.
         assert pods.pods[name].stop() == 0
     pods.hosts.clear()
     for name, host in zip(names, (4, 5, 6), strict=True):

@@ -1,4 +1,7 @@
-"""The Python client when hosts fall silent, as those of a lost region do: no connection is closed or refused."""
+"""Tests the Python client against hosts that go silent without closing or refusing connections.
+
+The hosts of a lost region behave like this.
+"""
 
 from __future__ import annotations
 
@@ -17,12 +20,12 @@ from thaiyyal import Unreachable
 from thaiyyal._transport.connection import ClusterConnection, RetrySettings
 
 HASTY = RetrySettings(late_s=0.05, connect_timeout_s=1.0, answer_timeout_s=600.0, attempts_max=2)
-"""One repeat, so that it has to go to a host that is there; and no answer is given up for being late."""
+"""Settings with a single retry, which therefore has to reach a live host. A slow response never times out."""
 
 
 @dataclass
 class Hosts:
-    """Three that answer with their number, after `pause_s`."""
+    """Three hosts that respond with their number after `pause_s`."""
 
     net: Network
     headers: dict[str, str]

@@ -1,4 +1,4 @@
-"""A node in namespaces of its own: as process 1, as in a container, and where its clocks are far apart."""
+"""Runs a node in its own namespaces: as PID 1, like in a container, and with clocks that are far apart."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ LEAVES = {"nodes": [{"id": "a", "type": "leaves_children"}], "edges": []}
 
 @contextmanager
 def node_in(tmp_path: Path, *namespace: str) -> Iterator[NodeProcess]:
-    """A ready node under unshare(1); skips the test where the machine does not allow it, and says why."""
+    """Yield a ready node under unshare(1). Skip the test with the reason if this machine does not support it."""
     unshare = ["unshare", *namespace, "--fork", "--kill-child"]
     if shutil.which("unshare") is None:
         pytest.skip("unshare(1) is not installed")
@@ -42,7 +42,7 @@ def children_of(parent: int) -> list[int]:
 
 
 def processes() -> dict[int, tuple[str, int]]:
-    """pid -> (state, parent), of all that there are."""
+    """Map the pid of every process to its state and parent pid."""
     found = {}
     for name in os.listdir("/proc"):
         if name.isdigit():
@@ -55,7 +55,7 @@ def processes() -> dict[int, tuple[str, int]]:
 
 
 def below(ancestor: int) -> dict[int, str]:
-    """pid -> state, of all that descend from `ancestor`: in a pid namespace nobody gets away from its process 1."""
+    """Map the pid of each descendant to its state. In a PID namespace, orphans remain descendants of PID 1."""
     known, found = processes(), {}
     for pid in known:
         parent = pid
@@ -70,7 +70,7 @@ def test_a_container_has_no_zombie_after_steps_that_leave_children(tmp_path: Pat
     with node_in(tmp_path, "--pid", "--mount-proc") as node:
         [first] = children_of(node.pid)
         at_rest = len(below(first))
-        os.kill(first, signal.SIGTSTP)  # nobody could let it go on
+        os.kill(first, signal.SIGTSTP)  # The node must not stop, because nothing could resume it.
         with node.client() as client:
             for _ in range(3):
                 assert client.run(LEAVES).status == "completed"
@@ -84,6 +84,6 @@ def test_a_container_has_no_zombie_after_steps_that_leave_children(tmp_path: Pat
 def test_writes_run_when_the_boot_time_and_monotonic_clocks_are_a_day_apart(
     tmp_path: Path,
 ) -> None:
-    """A lease is measured by one clock in the node and in its runners."""
+    """The node and its runners must measure a lease with the same clock."""
     with node_in(tmp_path, "--time", "--monotonic", "86400") as node, node.client() as client:
         assert client.run(LEAVES, timeout_s=30).status == "completed"

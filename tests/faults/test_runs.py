@@ -1,4 +1,4 @@
-"""Clusters on hosts of their own, broken on purpose (jepsen-style/run.py): every guarantee holds."""
+"""Injects faults into clusters on virtual hosts (jepsen-style/run.py), and checks that every guarantee holds."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a feature does in the background of a node: found by its folder, and started and stopped with the node."""
+"""Tests that a feature's background service is discovered, and starts and stops with the node."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ AddService = Callable[[str], list[str]]
 
 @pytest.fixture
 def add_part(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[AddService]:
-    """Adds `node/features/notes/background.py`; the list is what its part has heard."""
+    """Return a function that adds `node/features/notes/background.py` and returns the service's lifecycle log."""
 
     def add(text: str) -> list[str]:
         folder = tmp_path / "features" / "notes"

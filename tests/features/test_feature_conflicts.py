@@ -1,4 +1,4 @@
-"""What two features cannot both have; test_rooms.py has what a folder gives."""
+"""Tests that conflicts between features are detected. `test_feature_discovery.py` tests what a folder provides."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ NOTES = Path(__file__).parent / "rooms" / "notes"
 
 @pytest.fixture
 def add_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[AddFolder]:
-    """Adds `node/features/notes/`, with other words in it if they are given."""
+    """Return a function that adds `node/features/notes/`, optionally replacing `old` with `new` in its files."""
 
     def add(old: str = "", new: str = "") -> None:
         folder = tmp_path / "features" / "notes"
@@ -96,7 +96,7 @@ def test_the_list_has_a_line_for_each_feature() -> None:
 
 
 def test_no_feature_name_shadows_a_definition_in_the_features_package() -> None:
-    """Importing it would put the module in that place."""
+    """Importing such a feature would replace the definition with the module."""
     tree = ast.parse(Path(node.features.__file__).read_text("utf-8"))
     own = {each.name for each in tree.body if isinstance(each, ast.FunctionDef | ast.ClassDef)}
     assert own.isdisjoint(feature.name for feature in node.features.features())

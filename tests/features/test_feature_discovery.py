@@ -1,4 +1,4 @@
-"""A feature is a folder: one that is put there is all over the product, and one that is taken away leaves the rest."""
+"""Tests that adding a folder registers a feature everywhere, and that a node still starts if one is removed."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ CHANGED = ("cli", "node", "node/features")
 
 
 def copy_of_the_tree(to: Path) -> Path:
-    """Of links, and so with its compiled modules. Only the folders that tests change are its own."""
+    """Mirror the source tree with symlinks, so that its compiled modules are reused.
+
+    Only the folders that tests change are real directories.
+    """
     for folder in (".", *CHANGED):
         (to / folder).mkdir()
         for name in PACKAGES if folder == "." else os.listdir(ROOT / folder):
@@ -33,7 +36,7 @@ def copy_of_the_tree(to: Path) -> Path:
 
 
 def run(tree: Path, *arguments: str) -> str:
-    """A command of that tree: what it prints."""
+    """Run a Python module in `tree` and return its standard output."""
     done = subprocess.run(
         [sys.executable, "-m", *arguments],
         cwd=tree,

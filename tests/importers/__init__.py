@@ -1,1 +1,5 @@
-"""Workflows of other engines are imported, run, and compared with what those engines give."""
+"""Imports and runs workflows from other engines, and compares the results with those engines.
+
+Start with `runner.py`. The `*_itself.py` modules run the original engines, and the `*_numbers.py` modules supply the
+coverage statistics for docs/importing.md.
+"""

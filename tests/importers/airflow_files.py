@@ -1,6 +1,6 @@
-"""The files that are compared with Airflow, and Airflow's answers.
+"""The DAG files that are compared with Airflow, and Airflow's recorded results.
 
-python -m tests.importing.airflow_files      installs Airflow under build/tools, and records its answers anew
+Run `python -m tests.importers.airflow_files` to install Airflow under build/tools and record the results again.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from node.features.importers.converters.report import ImportResult
 ROOT = Path(__file__).parents[2]
 DATA = ROOT / "tests/data/importing/airflow"
 EXAMPLES = ROOT / "build/tools/airflow-core/airflow/example_dags"
-"""Where `make soak` unpacks them."""
+"""The folder into which `make soak` unpacks Airflow's example DAGs."""
 AIRFLOW = ROOT / "build/tools/airflow"
 PINS = ("apache-airflow-core==3.3.2", "apache-airflow-providers-standard==1.22.1", "kubernetes==33.1.0")
-"""Two examples make their DAG only where the last is installed."""
+"""The packages to install. Two examples define their DAG only if `kubernetes` is installed."""
 
 
 def examples() -> dict[str, str]:
-    """The texts by their names; none where they are not unpacked."""
+    """Return the source of each example by file name, or nothing if the examples are not unpacked."""
     paths = [path for path in sorted(EXAMPLES.glob("*.py")) if path.name != "__init__.py"]
     return {path.name: path.read_text(encoding="utf-8") for path in paths}
 
@@ -43,12 +43,12 @@ def import_of(name: str) -> ImportResult:
 
 
 def recorded(question: str) -> dict[str, Any]:
-    """`read` or `run`: by the names of files."""
+    """Return the recorded results of `read` or `run`, by file name."""
     return dict(json.loads((DATA / f"{question}.json").read_text(encoding="utf-8")))
 
 
 def run_in_airflow(question: str) -> dict[str, Any]:
-    """The same from Airflow itself, which is installed if it is not there."""
+    """Return the results of `read` or `run` from Airflow itself, installing it if needed."""
     if not list(AIRFLOW.glob("lib/*/site-packages/kubernetes")):
         subprocess.run([sys.executable, "-m", "venv", AIRFLOW], check=True)
         subprocess.run([AIRFLOW / "bin/pip", "install", "-q", *PINS], check=True)
@@ -60,7 +60,7 @@ def run_in_airflow(question: str) -> dict[str, Any]:
             (home / "dags" / name).write_text(text, encoding="utf-8")
         settings = {
             "AIRFLOW_HOME": folder,
-            "AIRFLOW__CORE__LOAD_EXAMPLES": str(question == "read"),  # their plugins
+            "AIRFLOW__CORE__LOAD_EXAMPLES": str(question == "read"),  # loads the examples' plugins
             "AIRFLOW__CORE__DAGBAG_IMPORT_TIMEOUT": "600",
             "AIRFLOW__LOGGING__LOGGING_LEVEL": "CRITICAL",
         }

@@ -1,5 +1,7 @@
-"""Asks Airflow, in its own environment: `read OUT FILE…` for what its DagBag finds, `run OUT FILE` for how tasks
-end."""
+"""Queries Airflow from inside its own virtual environment.
+
+`read OUT FILE…` writes the DAGs that its `DagBag` finds. `run OUT FILE` writes the final states of the tasks.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +19,7 @@ def _dags(path: str) -> dict[str, Any]:
 
 
 def _read(path: str) -> dict[str, Any]:
-    """For each DAG and task: the tasks before it, its trigger rule, and its retries."""
+    """Return the upstream tasks, trigger rule and retries of each task, by DAG."""
     return {
         dag_id: {
             task.task_id: [sorted(task.upstream_task_ids), task.trigger_rule.value, task.retries]

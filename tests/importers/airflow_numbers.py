@@ -1,4 +1,4 @@
-"""What comes along from Airflow."""
+"""Import coverage statistics for Airflow."""
 
 from __future__ import annotations
 

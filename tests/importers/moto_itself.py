@@ -1,7 +1,7 @@
-"""Runs state machines by moto's interpreter, in moto's own environment: a list of runs comes in, their answers go out.
+"""Runs state machines with moto's interpreter, in moto's own environment. Reads a list of runs and writes the results.
 
-No client of AWS is made. Waits are counted and not waited for. Every Task is answered by the rule of `stand_in` in
-`states_cases.py`. moto leaves the evaluation of JSONata open: npm's `jsonata`, the language's own, does it.
+No AWS client is created. Waits are recorded instead of slept. Every Task is mocked by the same rule as `mock_task` in
+`states_cases.py`. moto does not evaluate JSONata, so the reference implementation, npm's `jsonata`, does.
 """
 
 from __future__ import annotations
@@ -80,12 +80,12 @@ def _prepare() -> None:
     tasks = [_part("asl.component.state.exec.state_task.state_task").StateTask]
     for each in tasks:
         each._eval_execution = _mock_task
-        each._from_error = tasks[0]._from_error  # without the names that each service gives to errors
+        each._from_error = tasks[0]._from_error  # skip service-specific error names
         tasks += each.__subclasses__()
 
 
 def _with_mock_resource(fields: dict[str, Any]) -> dict[str, Any]:
-    """moto refuses placeholders for resources, which the stand-in does not read."""
+    """Replace a Task's resource. moto rejects placeholder resources, and the mock ignores the resource."""
     if fields.get("Type") != "Task":
         return fields
     return {name: value for name, value in fields.items() if name != "Credentials"} | {
@@ -95,9 +95,8 @@ def _with_mock_resource(fields: dict[str, Any]) -> dict[str, Any]:
 
 def _run_machine(definition: Any, given: Any) -> dict[str, Any]:
     definition = json.loads(json.dumps(definition), object_hook=_with_mock_resource)
-    _part(
-        "asl.parse.preprocessor"
-    ).Preprocessor._query_language_per_scope.clear()  # a refusal leaves its own there
+    # a rejected definition leaves stale entries
+    _part("asl.parse.preprocessor").Preprocessor._query_language_per_scope.clear()
     details, role = _part("asl.eval.evaluation_details"), "arn:aws:iam::123456789012:role/test"
     worker = _part("backend.execution_worker").SyncExecutionWorker(
         details.EvaluationDetails(
@@ -132,4 +131,4 @@ if __name__ == "__main__":
     Path(sys.argv[1]).write_text(
         json.dumps([_run_machine(*each) for each in json.load(sys.stdin)]), encoding="utf-8"
     )
-    os._exit(0)  # threads of the interpreter may be left
+    os._exit(0)  # interpreter threads may still be running

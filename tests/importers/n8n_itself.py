@@ -1,4 +1,4 @@
-"""n8n as a real process on loopback, asked by its own HTTP interfaces. It is installed apart, and only used."""
+"""Runs a separately installed, unmodified n8n on loopback, and drives it through its HTTP API."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ _DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 def install() -> None:
-    """Without native modules, which it needs only for SQLite, and with libraries that fit its age."""
+    """Install n8n with compatible library versions, and without native modules, which only SQLite needs."""
     if PROGRAM.exists():
         return
     FOLDER.mkdir(parents=True, exist_ok=True)
@@ -77,13 +77,13 @@ class N8n:
         return self.rest("POST", "/workflows", {**fields, "active": False})
 
     def run(self, saved: dict[str, Any], start: str, items: list[Any]) -> dict[str, Any]:
-        """With `items` in the place of what the node `start` gives."""
+        """Run the workflow with `items` pinned as the output of the node `start`."""
         pinned = {start: [{"json": each} for each in items]}
         request = {"workflowData": {**saved, "pinData": pinned}, "triggerToStartFrom": {"name": start}}
         return self.ended(self.rest("POST", f"/workflows/{saved['id']}/run", request)["executionId"])
 
     def post(self, saved: dict[str, Any], path: str, body: Any) -> dict[str, Any]:
-        """To its webhook. `answer` is the body that comes back."""
+        """Post to the workflow's webhook. `answer` in the result is the response body."""
         active = {"versionId": saved["versionId"]}
         self.rest("POST", f"/workflows/{saved['id']}/activate", active)
         _, text = self.ask("POST", f"/webhook/{path}", body)
@@ -93,7 +93,11 @@ class N8n:
         return {**self.ended(newest), "answer": text}
 
     def ended(self, execution_id: str) -> dict[str, Any]:
-        """`nodes`: the items at each output of each node, of all its runs. `failed`: at which node, and `why`."""
+        """Wait for the execution and return its outcome.
+
+        `nodes` holds the items at each output of each node, across all its runs. After a failure, `failed` names the
+        node and `why` is the error message.
+        """
 
         def finished() -> Any:
             found = self.rest("GET", f"/executions/{execution_id}")
@@ -119,7 +123,9 @@ class N8n:
 
 
 def _unflattened(flat: list[Any], value: Any, depth: int = 0) -> Any:
-    """In the format `flatted` a text inside of a value is the place of another value. Errors may have circles."""
+    """Decode the `flatted` format, in which a nested string is the index of another value. Errors may
+    contain cycles.
+    """
 
     def inner(each: Any) -> Any:
         return _unflattened(flat, flat[int(each)], depth + 1) if isinstance(each, str) else each

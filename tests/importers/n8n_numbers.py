@@ -1,4 +1,4 @@
-"""What comes along from n8n, for docs/importing.md."""
+"""Import coverage statistics for n8n."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What Node-RED itself gives for the cases: `python -m tests.importing.node_red_itself` records it.
+"""Runs the cases in the real Node-RED. `python -m tests.importers.node_red_itself` records the results.
 
-One process has a copy of each case's nodes. It gets only types that come along, so no node of it runs a command or
-opens a file or a port; nothing starts by a clock, and requests go to the server of the tests.
+One process gets a copy of each case's nodes. Only importable node types are included, so no node runs a command or
+opens a file or port. No flow starts on a timer, and requests go to the test server.
 """
 
 from __future__ import annotations
@@ -41,7 +41,11 @@ _TYPES = {
 
 
 def run_in_node_red() -> dict[str, Any]:
-    """By the name of the case: `debug` by the id of the node, how many `errors` nothing has caught, or the `answer`."""
+    """Return Node-RED's result for each case, by name.
+
+    A result has either the HTTP response in `answer`, or the `debug` output by node ID and the number of uncaught
+    `errors`.
+    """
     if not (FOLDER / "node_modules" / "node-red").exists():
         options = ["--silent", "--no-audit", "--no-fund", "--ignore-scripts", "--prefix", FOLDER]
         subprocess.run(["npm", "install", *options, f"node-red@{VERSION}"], check=True)

@@ -1,4 +1,4 @@
-"""What comes along from Node-RED."""
+"""Import coverage statistics for Node-RED."""
 
 from __future__ import annotations
 

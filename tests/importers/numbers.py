@@ -1,4 +1,6 @@
-"""What comes along from one engine, for docs/importing.md. Each `ENGINE_numbers.py` has `numbers() -> Numbers`."""
+"""Types for the import coverage in docs/importing.md. Each `ENGINE_numbers.py` defines
+`numbers() -> ImportCoverage`.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +13,10 @@ from node.features.importers.converters.report import ImportResult, Verdict
 
 @dataclass(frozen=True)
 class Row:
-    """Of an engine's table. `constructs`: as that engine calls them. `how`: what they become, or why not. Markdown."""
+    """A row of an engine's conversion table, in Markdown.
+
+    `constructs` uses that engine's terms. `how` says what they are converted to, or why they are not.
+    """
 
     constructs: str
     verdict: Verdict
@@ -20,11 +25,16 @@ class Row:
 
 @dataclass(frozen=True)
 class ImportCoverage:
-    """The texts are Markdown. Making it runs no workflow: a test of the engine shows that `compared` is true.
+    """The import coverage of one engine. All texts are Markdown.
 
-    `files`: what the files are, such as "the flows in npm's `@node-red/nodes` 4". `imports`: one for each of them.
-    `compared`: so many runs or files give what the other engine gives. `compared_with`: such as "the interpreter in
-    `moto`". `table`: for the reader, by kinds. `notes`: paragraphs below it, such as what cannot be compared, and why.
+    Computing it runs no workflow. The engine's tests verify `compared`.
+
+    - `files`: a description of the source files, such as "the flows in npm's `@node-red/nodes` 4".
+    - `imports`: the import result of each file.
+    - `compared`: the number of runs or files whose result matches the other engine.
+    - `compared_with`: the reference, such as "the interpreter in `moto`".
+    - `table`: the conversion table, by kind of construct.
+    - `notes`: paragraphs below the table, such as what cannot be compared and why.
     """
 
     engine: str

@@ -1,4 +1,4 @@
-"""`python -m tests.importing.page` writes docs/importing.md: `manual.txt`, and the numbers of each engine."""
+"""Generates docs/importing.md from `manual.txt` and each engine's statistics: `python -m tests.importers.page`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _VERDICTS = {"same": "Same", "different": "Different", "not_carried_over": "Not 
 
 
 def page() -> str:
-    """Raises FileNotFoundError where the files of an engine are not at hand."""
+    """Return the page. Raises `FileNotFoundError` if the source files of an engine are missing."""
     engines: list[ImportCoverage] = [
         import_module(f"tests.importers.{engine}_numbers").numbers()
         for engine in ENGINES

@@ -1,7 +1,7 @@
-"""Runs an imported workflow in this process, by the coordinator's own rules.
+"""Runs an imported workflow in this process, with the coordinator's own logic.
 
-Its other workflows are registered, the steps of jq, jsonata and javascript are loaded as Python steps, `http` reaches
-loopback and nothing else, and the clock jumps whenever everything waits for it.
+The other workflows of the import are registered, and the jq, JSONata and JavaScript steps are loaded as Python steps.
+`http` steps can reach only loopback. The clock skips forward whenever only timers are pending.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from importlib.util import find_spec
 from typing import Any
 from urllib.parse import urlsplit
 
-import tests.packages  # noqa: F401 - puts them on the path
+import tests.packages  # noqa: F401 - puts the packages on the path
 from cli.executions.local_run import _LocalAttempt
 from node.coordinator.compiler import language_compiler
 from node.coordinator.definition_cache import CompiledDefinition
@@ -49,8 +49,12 @@ _SETTINGS = Settings(allow_http=True, allow_localhost=True)
 
 @dataclass(frozen=True)
 class RunResult:
-    """`results`: of the steps outside of loops. `logs`: (step, message, fields) of `log` steps, also of those in loops
-    and sub-workflows, as they came. `waited_s`: how far the clock has jumped."""
+    """The outcome of running an imported workflow.
+
+    - `results`: the results of the steps outside loops.
+    - `logs`: (step, message, fields) of each `log` step in order, including those in loops and sub-workflows.
+    - `waited_s`: the total time that the clock skipped.
+    """
 
     status: str
     output: Any
@@ -61,7 +65,7 @@ class RunResult:
 
 
 def run(imported: ImportResult, inputs: Mapping[str, Any] | None = None, **options: Any) -> RunResult:
-    """`running`, for a test that has no event loop."""
+    """Call `run_async` from a test that has no event loop."""
     return asyncio.run(run_async(imported, inputs, **options))
 
 
@@ -74,9 +78,10 @@ async def run_async(
     signals: Sequence[tuple[str, Any]] = (),
     step_types: Mapping[str, StepType] | None = None,
 ) -> RunResult:
-    """To its end. `workflow`: another than the main one. `signals`: (name, payload), sent right after the start.
+    """Run the main workflow, or the one named by `workflow`, until it ends.
 
-    Raises LoadError, RequestInvalid for wrong inputs, and AssertionError when it would wait for ever.
+    `signals` are (name, payload) pairs that are sent right after the start. Raises `LoadError`, `RequestInvalid` for
+    invalid inputs, and `AssertionError` if the execution would wait forever.
     """
     types = {**_language_steps(), **(step_types or {})}
     built = {id: _built(json.dumps(tree), {**LEVEL1, **types}) for id, tree in imported.workflows.items()}
@@ -168,7 +173,7 @@ class _LogSteps(logging.Handler):
 
 
 class _InProcessEngine(InProcessEngine):
-    """With registered workflows and signals, and a clock that does not keep anybody waiting."""
+    """An in-process engine that supports registered workflows and signals, and skips waiting time."""
 
     def __init__(
         self, main: CompiledDefinition, run_task: Any, clock: _JumpingClock, signals: Sequence[Any]
@@ -196,7 +201,7 @@ class _InProcessEngine(InProcessEngine):
         super()._perform(fx)
 
     def _jump_if_idle(self, changes: int) -> None:
-        """One turn later, when the attempts that were being withdrawn have been."""
+        """Skip to the next timer if idle. This runs one event loop turn later, after pending cancellations."""
         if changes != self._changes or self._running or self._ready or self._ended.done():
             return
         if not self._timers:
@@ -209,7 +214,7 @@ class _InProcessEngine(InProcessEngine):
         self._fire(timer)
 
     async def _run(self, key: AttemptKey, task: Task) -> None:
-        """A wait for a signal is no failure here."""
+        """Run an attempt. Unlike the base class, allow it to wait for a signal."""
         try:
             async with asyncio.timeout(task.deadline_s):
                 result = await self._run_task(task)

@@ -1,4 +1,4 @@
-"""What comes along from Serverless Workflow."""
+"""Import coverage statistics for Serverless Workflow."""
 
 from __future__ import annotations
 

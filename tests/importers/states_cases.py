@@ -1,6 +1,6 @@
-"""The state machines that are compared with moto, their inputs, and moto's answers.
+"""The state machines that are compared with moto, their inputs, and moto's recorded results.
 
-python -m tests.importing.states_cases      installs moto under build/tools, and records its answers anew
+Run `python -m tests.importers.states_cases` to install moto under build/tools and record the results again.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ CANNOT_RUN = {
     "map-noconfig.asl": "`ItemReader`",
     "path-array-context": "a script in a path",
 }
-"""More is not carried over than the calls of services."""
+"""Definitions with unsupported features other than service calls, and those features."""
 
 _YES, _CAUGHT = {"output": "yes"}, {"output": "States.QueryEvaluationError"}
 _RUNTIME = {"error": "States.Runtime"}
@@ -129,8 +129,9 @@ MOTO_DIFFERS: dict[str, dict[tuple[str, int], Tree]] = {
     },
     "passes over the `Assign` of a rule": {("variables-of-a-rule", 0): {"output": {"by": "rule"}}},
 }
-"""How moto parts from the specification or from the manual of Step Functions: the case, which input, and what is
-right."""
+"""moto's deviations from the specification or the Step Functions manual, with the correct result by (case, input
+index).
+"""
 CORRECT_RESULTS = {run: answer for each in MOTO_DIFFERS.values() for run, answer in each.items()}
 
 
@@ -146,13 +147,13 @@ class Case(NamedTuple):
 
 @cache
 def public(pattern: str = "valid-*.json") -> dict[str, Tree]:
-    """By their names; none where the files are not there."""
+    """Return asl-validator's definitions by name, or nothing if the files are missing."""
     paths = sorted(PUBLIC.glob(pattern))
     return {path.stem.partition("-")[2]: json.loads(path.read_text(encoding="utf-8")) for path in paths}
 
 
 def cases() -> list[Case]:
-    """Those of asl-validator are `valid-NAME`."""
+    """Return all cases. Those from asl-validator are named `valid-NAME`."""
     theirs = [
         Case(f"valid-{name}", definition, _INPUTS.get(name, [{}, {"a": [1]}]))
         for name, definition in public().items()
@@ -162,7 +163,7 @@ def cases() -> list[Case]:
 
 
 def mock_task(given: Any) -> Any:
-    """In the place of every service: fails with `errors[attempt]` if there is one, else gives `answer`, or all."""
+    """Mock any service: fail with `errors[attempt]` if it exists, or else return `answer` or the whole input."""
     if not isinstance(given, dict):
         return given
     if (attempt := int(given.get("attempt", 0))) < len(given.get("errors", ())):
@@ -171,12 +172,12 @@ def mock_task(given: Any) -> Any:
 
 
 def recorded() -> dict[str, Tree]:
-    """By the names of cases: `digest` of what was asked, and `answers`."""
+    """Return moto's recorded `answers` and the `digest` of each case, by case name."""
     return dict(json.loads(RECORDED.read_text(encoding="utf-8")))
 
 
 def run_in_moto(asked: Sequence[Case]) -> dict[str, Tree]:
-    """The same from moto itself, which is installed if it is not there."""
+    """Return results in the format of `recorded` from moto itself, installing it if needed."""
     if not (MOTO / "node_modules/jsonata").is_dir():
         subprocess.run([sys.executable, "-m", "venv", MOTO], check=True)
         subprocess.run([MOTO / "bin/pip", "install", "-q", MOTO_PIN], check=True)

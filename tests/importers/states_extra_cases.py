@@ -1,4 +1,4 @@
-"""State machines for what the files of asl-validator do not reach, each with its inputs."""
+"""State machines and inputs that cover features missing from asl-validator's files."""
 
 from __future__ import annotations
 
@@ -10,7 +10,9 @@ LAMBDA = "arn:aws:lambda:us-east-1:123456789012:function:work"
 
 
 def machine(*states: Tree, **named: Tree) -> Tree:
-    """Those without a name follow each other, and the last of them ends, unless they say otherwise."""
+    """Build a state machine. Unnamed states run in sequence and the last one ends it, unless they specify
+    otherwise.
+    """
     names = [f"{state.get('Type', 'Pass')} {at}" for at, state in enumerate(states, 1)]
     found = {}
     for name, state, after in zip_longest([*names, *named], [*states, *named.values()], names[1:]):

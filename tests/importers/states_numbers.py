@@ -1,4 +1,4 @@
-"""What comes along from Amazon States Language."""
+"""Import coverage statistics for Amazon States Language."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The import of Airflow: against what Airflow reads and does, and what that cannot show."""
+"""Tests the Airflow importer against Airflow's own parsing and execution, and covers further cases."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def tasks_of(made: ImportResult, workflow: str) -> list[ImportedConstruct]:
 
 
 def upstreams_and_retries(made: ImportResult, workflow: str) -> dict[str, Any]:
-    """Read from the edges and policies: for each task those before it, and its retries."""
+    """Return the upstream tasks and retries of each task, derived from the edges and policies."""
     tree, tasks = made.workflows[workflow], tasks_of(made, workflow)
     owners = {step: task.name for task in tasks for step in task.steps}
     policies = {step["id"]: step.get("policy", {}) for step in tree["nodes"]}
@@ -69,7 +69,7 @@ def upstreams_and_retries(made: ImportResult, workflow: str) -> dict[str, Any]:
 
 
 def run_with_stubs(made: ImportResult, workflow: str = "", inputs: Any = None, **bodies: str) -> RunResult:
-    """With its package loaded. `bodies`: what stubs are filled with."""
+    """Run the workflow with its generated package. `bodies` maps a stub's name to the code that fills it."""
     types = {}
     for path, text in made.files.items():
         if path.endswith("_steps.py"):
@@ -216,7 +216,8 @@ def test_no_trigger_rule_continues_after_an_unsupported_task() -> None:
 def test_the_file_is_never_run(tmp_path: Path) -> None:
     marker = tmp_path / "mark"
     imported(
-        f'open("{marker}", "w"); os.mkdir("{marker}"); eval("os.mkdir(\'{marker}\')")\nwith DAG("a"): Empty(task_id="b")'
+        f'open("{marker}", "w"); os.mkdir("{marker}"); '
+        f'eval("os.mkdir(\'{marker}\')")\nwith DAG("a"): Empty(task_id="b")'
     )
     assert not marker.exists()
 

@@ -1,4 +1,4 @@
-"""A script with two braces stays the program that it is."""
+"""Tests that separating double braces in a script does not change its behaviour."""
 
 import pytest
 from py_mini_racer import MiniRacer

@@ -1,4 +1,4 @@
-"""States that jump back go the same way as steps."""
+"""Tests that states with backward jumps are visited in the same order after conversion to steps."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ Graph = dict[str, list[str | None]]
 
 
 def wired(graph: Graph, **options: int) -> ImportResult:
-    """Each state notes its name, and takes the way that the next number of `inputs.ways` says."""
+    """Convert a graph in which each state records its name, and follows the branch that `inputs.ways` selects next."""
     building = ImportBuilder("test")
     flow = building.workflow("test")
     start = flow.step("start", "expression", {"expression": "[]"})

@@ -1,4 +1,4 @@
-"""Imported workflows of n8n do what n8n does with them: by its recorded answers, and in the soak by n8n itself."""
+"""Compares imported n8n workflows with n8n's recorded results, and in soak tests with n8n itself."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def started():
 
 
 def as_json(value: Any) -> str:
-    """To Python `True` is 1."""
+    """Serialize a value for comparison, because Python treats `True` as equal to 1."""
     return json.dumps(value, sort_keys=True, indent=1)
 
 

@@ -1,4 +1,4 @@
-"""docs/importing.md has the numbers of today."""
+"""Tests that the statistics in docs/importing.md are up to date."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What holds for the files of all engines: which it is, keys, bounds, and files that are damaged."""
+"""Tests shared by all importers: engine detection, credentials, limits and corrupt files."""
 
 from __future__ import annotations
 
@@ -286,7 +286,7 @@ ODD = (None, True, -1, 1e300, "", "{{", "${ }", "\ud800", "\0", [], {}, [[]], [N
 
 
 def mutated(value, rng):
-    """With one part of it gone, odd, or the same as another."""
+    """Return a copy with one part removed, replaced by an odd value, or replaced by another part."""
     value, places = copy.deepcopy(value), []
 
     def collect(holder):
@@ -329,7 +329,7 @@ def test_a_damaged_file_is_imported_or_refused_and_nothing_else(engine):
 
 
 def after_start(*nodes):
-    """A file of n8n."""
+    """Return an n8n file in which a manual trigger leads to each node."""
     ends = [{"node": each["name"]} for each in nodes]
     return {
         "nodes": [n8n_node("Start", "manualTrigger", 1), *nodes],
@@ -338,7 +338,7 @@ def after_start(*nodes):
 
 
 def after_inject(*nodes):
-    """A file of Node-RED, whose nodes with wires stand in a row."""
+    """Return a Node-RED file in which the nodes follow an inject node in sequence."""
     row = [{"id": "start", "type": "inject"}, *[each for each in nodes if each["type"] != "mqtt-broker"]]
     wired = [
         each | {"wires": [[after["id"] for after in row[at : at + 1]]]} for at, each in enumerate(row, 1)

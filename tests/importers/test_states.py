@@ -1,4 +1,4 @@
-"""The import of Amazon States Language: against moto's interpreter, and what that cannot show."""
+"""Tests the Amazon States Language importer against moto's interpreter, and covers further cases."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def outcome_of(ran: RunResult) -> Tree:
 
 
 def comparable(answer: Tree) -> str:
-    """Without what is new in each run. Where nothing asks for its name, JSONata fails as any expression does."""
+    """Normalize IDs and times. An uncaught JSONata error counts as `States.Runtime`, like any expression error."""
     text = json.dumps({name: value for name, value in answer.items() if name != "waited_s"}, sort_keys=True)
     text = re.sub(r"[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}", "UUID", text)
     text = re.sub(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z", "TIME", text)
@@ -96,7 +96,7 @@ def test_a_state_machine_gives_what_moto_gives(case: Case) -> None:
         assert comparable(outcome_of(ran)) == comparable(right or answer), (given, ran.error)
         if right is not None:
             assert comparable(right) != comparable(answer), "moto agrees: take it out of MOTO_DIFFERS"
-        elif "waited_s" in answer:  # moto's is the sum of all waits, also of those at the same time
+        elif "waited_s" in answer:  # moto sums all waits, including concurrent ones
             assert answer["waited_s"] * is_in_turn - 2 <= ran.waited_s <= answer["waited_s"] + 2, given
 
 
@@ -281,7 +281,7 @@ def test_a_nested_state_machine_is_a_sub_workflow() -> None:
 
 
 class _Service(BaseHTTPRequestHandler):
-    """Answers with the status that its path says, and with what it was sent."""
+    """Echoes the request, with the status code given in its path."""
 
     def do_POST(self) -> None:
         sent = self.rfile.read(int(self.headers["Content-Length"])).decode()

@@ -1,4 +1,7 @@
-"""The step packages against their real servers. With this package imported, their modules can be imported too."""
+"""Tests the integration packages against real servers. Start with `test_every_package.py`.
+
+Importing this package puts the integration packages on the import path.
+"""
 
 import sys
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""How tests say that something is to fail."""
+"""Helpers for asserting that a step or a connection fails."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def is_in_doubt(step_type: str, error: StepFailed) -> bool:
 
 
 async def connection_test_error(connection: Connection, **how: Any) -> ConnectionFailed:
-    """What Test says of it."""
+    """Return the error from opening and testing the connection."""
     with pytest.raises(ConnectionFailed) as caught:
         async with opened(connection, **how):
             await connection.test()

@@ -1,4 +1,4 @@
-"""Three real nodes that may reach the servers of tests, and have our packages."""
+"""Runs a real cluster that has our packages installed and may connect to the test servers."""
 
 from __future__ import annotations
 

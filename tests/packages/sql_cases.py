@@ -1,5 +1,8 @@
-"""What holds for every SQL package. A test file gives the fixtures `db`, with an empty table `items (id, name, n)`
-whose names are unique, and for a server `connect(**fields)` and `server`."""
+"""Tests that are shared by all SQL packages.
+
+A test file provides the fixture `db`, with an empty table `items (id, name, n)` whose names are unique. For a database
+server, it also provides `connect(**fields)` and `server`.
+"""
 
 from __future__ import annotations
 
@@ -72,7 +75,7 @@ async def names(rows: Any, count: int) -> list[str]:
 
 
 async def wait_until_rows_are_withheld(rows: Any) -> None:
-    """Until the trigger says that rows wait, which it does not give."""
+    """Wait until the trigger reports a backlog, and check that it delivers no row."""
     taking = asyncio.create_task(rows.take())
     await until(lambda: rows.position)
     rows.behind = None
@@ -82,7 +85,7 @@ async def wait_until_rows_are_withheld(rows: Any) -> None:
 
 class AnyDatabase:
     numbers: str  # a query for `n` from 1 to {}
-    megabyte: str  # an expression
+    megabyte: str  # an SQL expression for a megabyte of text
 
     async def test_a_parameter_is_a_value_whatever_it_holds(self, db):
         assert (await db.insert(*ODD))["count"] == len(ODD)
@@ -165,7 +168,7 @@ class AnyDatabase:
         assert (await db.insert())["count"] == 0
 
     async def test_attempts_that_overlap_write_once_and_all_give_the_first_result(self, db, connect):
-        """From two nodes, and before there is a table of keys."""
+        """The attempts come from two nodes, before the table of idempotency keys exists."""
         sql = "insert into items (n) values (%(n)s) returning id, n, %(file)s as file"
         async with opened(connect()) as second:
             results = await asyncio.gather(
@@ -233,12 +236,12 @@ class AnyDatabase:
 
 
 class AnyServer(AnyDatabase):
-    """`watcher` is a `Db` of a user who may only read `items`."""
+    """Additional tests for database servers. The `watcher` fixture is a `Db` whose user may only read `items`."""
 
-    sleep: str  # the name of the function
+    sleep: str  # the name of the SQL sleep function
     session_id: str
     make_read_only: str
-    sleepers: str  # a query that counts them
+    sleepers: str  # a query that counts sleeping sessions
 
     async def test_a_decimal_column_is_a_number_in_every_row_or_an_error(self, db):
         await db.command("alter table items add price decimal(30, 20)")
@@ -436,8 +439,11 @@ class AnyServer(AnyDatabase):
         await self.follow_writers(db, watcher, "select id from items order by id")
 
     async def follow_writers(self, db, watcher, all_ids, ahead_max=10, **fields):
-        """Some roll back, and the trigger is called anew from its position every few rows. Writers wait for it:
-        far behind them it would meet no open transaction."""
+        """Check that the trigger delivers every committed row of concurrent writers, in order.
+
+        Some writers roll back, and the trigger restarts from its position every few rows. The writers wait for the
+        trigger, because a trigger that lags far behind would never meet an open transaction.
+        """
 
         async def write(chance):
             for turn in range(30):

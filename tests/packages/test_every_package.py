@@ -1,4 +1,4 @@
-"""What all packages keep to. Each is imported from its wheel, with only the libraries that it declares."""
+"""Tests the conventions of all packages. Each is imported from its wheel with only its declared dependencies."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The package graphql against PostGraphile."""
+"""Tests thaiyyal-graphql against PostGraphile."""
 
 from datetime import UTC, datetime
 

@@ -1,7 +1,7 @@
-"""kill -9 of the node that holds a trigger, of the leader and of the server: one execution for each message.
+"""Tests that each message starts exactly one execution despite `kill -9` of the trigger's node, leader or server.
 
-Each is killed once during 900 messages; with `THAIYYAL_ENDURANCE=1` ten times during 20,000. Messages come in as many
-bursts as there are kills, and a kill falls into its burst. What counts is the results of the executions.
+Each is killed once during 900 messages, or ten times during 20,000 with `THAIYYAL_ENDURANCE=1`. Messages arrive in
+bursts, with one kill during each burst. The test checks the results of the executions.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from thaiyyal import Client, SyncClient
 
 ENDURANCE = bool(os.environ.get("THAIYYAL_ENDURANCE"))
 MESSAGES, ROUNDS = (20_000, 10) if ENDURANCE else (900, 1)
-FIRST = 2**60  # no float64 tells the numbers behind it apart
+FIRST = 2**60  # float64 cannot distinguish consecutive numbers from here on
 pytestmark = pytest.mark.timeout(1800 if ENDURANCE else 400)
 
 
@@ -70,7 +70,7 @@ def queue(kind: str) -> Iterator[Source]:
 @contextmanager
 def table() -> Iterator[Source]:
     def send(numbers: range) -> None:
-        """The lower ids are committed last."""
+        """Insert the rows so that the lower IDs are committed last."""
         with connect() as slow, connect() as fast:
             for writer, part in ((slow, numbers[:50]), (fast, numbers[50:])):
                 writer.execute("insert into orders (value) select unnest(%s::bigint[])", [list(part)])
@@ -115,7 +115,7 @@ def test_each_message_has_one_execution_whoever_is_killed(cluster: Cluster, name
             sent = min((turn + 1) * burst, MESSAGES)
             with killed(cluster, source, victim, seen) as who:
                 print(f"{victim} ({who}) at {seen.messages} of {sent}")
-                if victim != "server" and turn % 2 == 0:  # the others take over; else it comes back at once
+                if victim != "server" and turn % 2 == 0:  # wait for failover, or else restart immediately
                     wait_for(client, name, sent)
         seen = wait_for(client, name, MESSAGES, behind=0)
         client.schedules.pause(name)

@@ -1,4 +1,4 @@
-"""The package llm against llama.cpp."""
+"""Tests thaiyyal-llm against llama.cpp."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The package llm against Ollama, which truncates long input unless it is told not to."""
+"""Tests thaiyyal-llm against Ollama, which truncates long input by default."""
 
 import asyncio
 

@@ -1,5 +1,7 @@
-"""Each package is added to one real node, and the steps and triggers of its README run there, within a host's limits.
-PostgreSQL and the brokers have files of their own."""
+"""Runs the steps and triggers from each package's README on a real node, within the limits of a package host.
+
+PostgreSQL and the brokers have their own test files.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +48,7 @@ class User:
         assert done.returncode == 0, done.stdout + done.stderr
 
     def add(self, package):
-        """Gives the examples of its README."""
+        """Install the package, and return the JSON examples from its README."""
         if not (self.folder / package).exists():
             wheels = wheels_of(package, self.folder)
             self.command(f"packages add thaiyyal-{package} --find-links {wheels} --no-index")

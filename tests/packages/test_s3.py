@@ -1,4 +1,4 @@
-"""The package s3 against SeaweedFS."""
+"""Tests thaiyyal-s3 against SeaweedFS."""
 
 import asyncio
 import gzip

@@ -1,4 +1,4 @@
-"""Slack's messages, as its own SDK reads them; and the HTTP that five packages share."""
+"""Tests Slack messages against Slack's own SDK, and the HTTP client that five packages share."""
 
 import socket
 import ssl

@@ -1,4 +1,4 @@
-"""The package ssh against OpenSSH."""
+"""Tests thaiyyal-ssh against OpenSSH."""
 
 import asyncio
 import os

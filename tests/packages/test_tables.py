@@ -1,4 +1,4 @@
-"""thaiyyal-tables. openpyxl and LibreOffice are the other side."""
+"""Tests thaiyyal-tables for compatibility with openpyxl and LibreOffice."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The cards for Teams, as a webhook gets them."""
+"""Tests the Teams cards that a webhook receives."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A folder for `packages add`: the wheel of one of our packages, and those of its libraries. No index is asked."""
+"""Builds a folder for `packages add` with the wheels of a package and its dependencies, without using an index."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _INSTALLER_FILES = {"INSTALLER", "RECORD", "REQUESTED", "direct_url.json"}
 
 
 def wheels_of(name: str, parent: Path) -> Path:
-    """Makes the folder `parent/name`. The libraries are those that the tests run with, packed again."""
+    """Create and return the folder `parent/name`. Dependencies are repacked from the test environment."""
     folder = parent / name
     folder.mkdir(parents=True)
     build(name, folder)
@@ -31,7 +31,7 @@ def wheels_of(name: str, parent: Path) -> Path:
 
 
 def libraries_of(package: str) -> set[str]:
-    """Those that it declares, and theirs."""
+    """Return the names of the package's direct and transitive dependencies."""
     project = tomllib.loads((PACKAGES / package / "pyproject.toml").read_text())["project"]
     seen: set[tuple[str, str]] = set()
     waiting = [(text, "") for text in project.get("dependencies", [])]

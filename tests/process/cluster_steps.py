@@ -1,4 +1,4 @@
-"""Step types of the user's for tests of clusters: they write to a ledger and say which attempt they are."""
+"""Custom step types for cluster tests. They record each write, with its attempt number, in a ledger."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def lasts(_: Any = None, *, seconds: float) -> float:
 
 
 async def post_to_ledger(url: str, n: float, ctx: StepContext) -> Any:
-    """One POST on a connection of its own."""
+    """Send one POST request to the ledger on a new connection."""
     parts = urlsplit(url)
     body = json.dumps({"n": n}).encode()
     head = (

@@ -1,4 +1,6 @@
-"""Step types of the user's for the level-2 tests; each process counts in files, since runners come and go."""
+"""Custom step types for the tests of language version 2. They count calls in files, because runners can be
+replaced.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Step types that print and log in every way there is."""
+"""Step types that print and log in every supported way."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any
 
 from thaiyyal import StepContext, step_type
 
-logging.basicConfig(level=logging.ERROR)  # as programs do that know nothing of us
+logging.basicConfig(level=logging.ERROR)  # Typical of code that is unaware of the node.
 log = logging.getLogger("shop")
 
 
@@ -31,7 +31,7 @@ def talks(value: Any = None, *, ctx: StepContext) -> Any:
     log.debug("not wanted")
     ctx.log("through the context", count=2)
     os.write(1, b"from a library\n")
-    time.sleep(0.1)  # the pipe is another way to the node than the socket
+    time.sleep(0.1)  # The pipe and the socket reach the node independently.
     return value
 
 

@@ -1,4 +1,4 @@
-"""Step types of the user's for tests of big values."""
+"""Custom step types for the tests of large payloads."""
 
 from __future__ import annotations
 

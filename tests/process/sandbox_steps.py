@@ -1,4 +1,4 @@
-"""Steps that look around behind their wall."""
+"""Steps that inspect their sandbox."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""steps_41.py with another parameter, another effect, a new type, and without an old one."""
+"""The next version of `steps_41.py`. It changes a parameter and an effect, adds one step type and removes another."""
 
 from thaiyyal import step_type
 

@@ -1,4 +1,4 @@
-"""A real pool with real runners for tests: workflows of one step, outcomes that can be awaited."""
+"""A test harness for a real pool and real runners, with single-step workflows and awaitable outcomes."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ STEPS = "tests.process.worker_steps"
 
 
 class PoolUnderTest:
-    """A pool, what it was given, and what it has delivered."""
+    """A pool, with a record of its definitions and of everything that it has delivered."""
 
     def __init__(
         self,
@@ -79,7 +79,9 @@ class PoolUnderTest:
         return self.definitions[plan_hash]
 
     def frame(self, step_type: str, *, effect: str = "write", **options: Any) -> TaskFrame:
-        """A task that runs one step of this type; `data`, or a whole `definition`, and fields of Task as options."""
+        """Build a task that runs one step of this type. The options are `data` or a whole `definition`, and `Task`
+        fields.
+        """
         data = options.pop("data", {})
         definition = options.pop("definition", None) or definition_of(step_type, data)
         plan_hash = hashlib.sha256(definition).digest()
@@ -122,7 +124,7 @@ class PoolUnderTest:
         return codec.decode(next(iter(result.outputs.values())))
 
     async def until(self, condition: Callable[[], bool]) -> None:
-        """Wait until what the pool has delivered fulfils the condition."""
+        """Wait until the condition is true, checking it after each delivery from the pool."""
         async with asyncio.timeout(DEADLINE_S):
             while not condition():
                 self._changed.clear()
@@ -145,7 +147,6 @@ def result_of(outcome: TaskOutcome) -> SegmentResult:
 
 
 def usage_of(outcome: TaskOutcome) -> Usage:
-    """What the attempt used."""
     usage = result_of(outcome).usage
     assert usage is not None, "a runner measures every attempt"
     return usage
@@ -162,7 +163,7 @@ async def running_pool(**options: Any) -> AsyncIterator[PoolUnderTest]:
 
 
 def is_alive(pid: int) -> bool:
-    """Is there such a process, and is it no zombie?"""
+    """Return whether the process exists and is not a zombie."""
     try:
         with open(f"/proc/{pid}/stat") as stat:
             return stat.read().rpartition(")")[2].split()[0] not in ("Z", "X")

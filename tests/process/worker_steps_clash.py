@@ -1,4 +1,4 @@
-"""Takes a name that is built in."""
+"""A step module that redefines a built-in step type."""
 
 from thaiyyal import step_type
 

@@ -1,4 +1,4 @@
-"""Never finishes importing."""
+"""A step module that never finishes importing."""
 
 import threading
 

@@ -1,4 +1,4 @@
-"""Imports only while a file does not exist."""
+"""A step module that fails to import while the file named by `BROKEN_IF_EXISTS` exists."""
 
 import os
 from pathlib import Path

@@ -1,9 +1,11 @@
-"""Whatever comes from a socket or a disk is read, or refused by the error that its reader expects, in bounded memory.
+"""Every decoder of network or disk data either decodes its input or raises an expected error, in bounded memory.
 
-Each decoder gets noise, and bytes that it knows (tests/data/formats) cut, changed, and with bombs in them: containers
-that nest without end, lengths of 4 GiB. CI tries a few hundred of each; `THAIYYAL_SOAK=1` ten thousand.
-Elsewhere: gossip's packets (property/gossip/test_fuzz.py), the journal and snapshots byte by byte (property/raft),
-workflow payloads and the value codec (property/workflow).
+Each decoder gets random bytes, and known messages from tests/data/formats that are truncated, mutated, or contain
+bombs: very deeply nested containers and lengths of 4 GiB. `TRIES` is the number of inputs, and `THAIYYAL_SOAK=1` raises
+it to ten thousand.
+
+Other tests cover gossip packets (property/gossip/test_fuzz.py), the journal and snapshots (property/raft), and workflow
+payloads and the value codec (property/workflow).
 """
 
 from __future__ import annotations
@@ -46,11 +48,12 @@ from tests import formats
 SOAK: Final = bool(os.environ.get("THAIYYAL_SOAK"))
 TRIES: Final = 10_000 if SOAK else 60
 UNREADABLE: Final = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
-MEMORY_MAX: Final = 16 * 2**20  # for inputs of some KiB: a length is not believed before its bytes are there
+# Inputs are a few KiB, so a decoder must not allocate for a length whose bytes are missing.
+MEMORY_MAX: Final = 16 * 2**20
 
 BOMBS: Final = (
-    b"\x91" * 5_000,  # an array in an array in …
-    b"\x81\xa1a" * 5_000,  # maps likewise
+    b"\x91" * 5_000,  # nested arrays
+    b"\x81\xa1a" * 5_000,  # nested maps
     b"\xdd\xff\xff\xff\xff",  # 4 G elements follow
     b"\xdf\xff\xff\xff\xff",  # entries of a map
     b"\xc6\xff\xff\xff\xff",  # bytes
@@ -61,7 +64,7 @@ BOMBS: Final = (
 
 
 class Reader(NamedTuple):
-    """`family`: of tests/data/formats, whose bytes it is meant for; `errors`: what its callers catch."""
+    """A decoder, the errors that its callers catch, and its family of samples in tests/data/formats."""
 
     read: Callable[[bytes], Any]
     errors: tuple[type[Exception], ...]
@@ -69,7 +72,7 @@ class Reader(NamedTuple):
 
 
 class TaskWire:
-    """Task links that bring what the test says."""
+    """Fake peer connections that deliver the frames that the test supplies."""
 
     def handle(self, *, on_frames: Any, on_up: Any, on_down: Any) -> None:
         self.on_frames = on_frames
@@ -144,7 +147,7 @@ def samples(family: str) -> list[bytes]:
 
 
 def mutated(known: list[bytes]) -> st.SearchStrategy[bytes]:
-    """A known message with something else in the place of some of its bytes."""
+    """Return a strategy for known messages in which some bytes are replaced."""
     other = st.one_of(st.binary(max_size=20), st.sampled_from(BOMBS), st.just(b""))
     return st.builds(
         lambda message, at, length, put: message[:at] + put + message[at + length :],

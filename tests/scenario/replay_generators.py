@@ -1,4 +1,4 @@
-"""Random workflows, and a world that makes trouble for their executions: each is made of its seed alone."""
+"""Generates random workflows and executions with injected faults. Each is determined by its seed."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from node.language.steps.base import HttpFailed, HttpResponse
 from tests.support.rigs.bundles_rig import Run, encoded, step_types_of
 
 CALLED = Counter()
-"""Functions that read or write, as they are called."""
+"""Call counts of the step functions that read or write."""
 
 
 def _book(value, *, ctx):
@@ -163,10 +163,10 @@ def workflow_of(seed: int, address: str, children: tuple[str, ...] = ()):
 
 
 class FaultInjectedRun(Run):
-    """Executions with the same `shape` are of the same workflow."""
+    """An execution of a random workflow with random faults. The same `shape` gives the same workflow."""
 
     def __init__(self, seed: int, shape: int, address: str, *, workflow=None, is_calm: bool = False) -> None:
-        """`is_calm`: what happens to a request depends on it alone, and nobody interferes."""
+        """Run the execution. With `is_calm`, each response depends only on its request, and no operator interferes."""
         rng = self.rng = random.Random(seed)
         self.seed, self.is_calm, self.tries = seed, is_calm, Counter()
         children = {f"child{at}": workflow_of(1000 * shape + at, address) for at in range(2)}
@@ -209,7 +209,7 @@ class FaultInjectedRun(Run):
             f"approval:{node['id']}" for node in self.workflow["nodes"] if node["type"] == "approval"
         ]
         name = self.rng.choice(["go", "paid", *approvals])
-        with suppress(AssertionError):  # refused
+        with suppress(AssertionError):  # the signal may be rejected
             self.signal(name, {"approved": self.rng.random() < 0.5})
 
     def interfere(self) -> None:
@@ -242,7 +242,7 @@ class FaultInjectedRun(Run):
 
 
 def with_random_change(workflow, rng: random.Random):
-    """With one change of any kind, which may well make no difference, or keep it from loading."""
+    """Return a copy with one random change, which may have no effect or may make the workflow invalid."""
     workflow = copy.deepcopy(workflow)
     nodes, edges = workflow["nodes"], workflow["edges"]
     node = rng.choice(nodes)
@@ -267,7 +267,7 @@ def with_random_change(workflow, rng: random.Random):
 
 
 def with_other_segments(workflow, rng: random.Random):
-    """The same, with some steps in tasks of their own."""
+    """Return an equivalent workflow in which some steps run as separate tasks."""
     workflow = copy.deepcopy(workflow)
     for node in workflow["nodes"]:
         if node["type"] in ("expression", "set", "number", "condition") and rng.random() < 0.5:

@@ -1,4 +1,4 @@
-"""The autopilot on real logs: how a cluster grows, replaces who died, and shrinks. Times are shortened."""
+"""The autopilot on real logs: how a cluster grows, replaces dead voters, and shrinks. Timeouts are shortened."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ async def test_a_dead_voter_is_replaced_after_a_while_and_its_return_changes_not
     await rig.until_voters(*others, "n4")
     assert asyncio.get_running_loop().time() - died >= AUTOPILOT.replace_after_s
     await rig.restart(dead)
-    await asyncio.sleep(0.3)  # ten looks
+    await asyncio.sleep(0.3)  # ten autopilot passes
     assert rig.voters() == sorted([*others, "n4"])
 
 
@@ -106,7 +106,7 @@ async def test_three_become_one_when_one_leaves(rig: Rig) -> None:
     await until(lambda: len(rig.voters()) == 1 and len(rig.learners()) == 1)
     view = await (await rig.leader()).control.view()
     assert (view.members, view.voters) == (2, 1)
-    # The leader's voice alone is enough now.
+    # The leader alone is a quorum now.
     await (await rig.leader()).coordinator.create_token("any", 60, 1)
 
 

@@ -1,6 +1,6 @@
-"""A breaker of a cluster: seen and forced at any node, while the leader is killed and a step's host is down.
+"""A circuit breaker can be read and forced from any node while a step's host is down and the leader is killed.
 
-Real logs, coordinators and engines in one process; links in memory.
+The logs, coordinators and engines are real and share one process. Peer connections are in memory.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ PAYLOAD = json.dumps(
 
 
 class Sink:
-    """A service that does not answer while it is `down`; counts how often each execution asked it."""
+    """A service that refuses connections while it is `down`, and counts the calls of each execution."""
 
     def __init__(self) -> None:
         self.down = True

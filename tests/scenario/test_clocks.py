@@ -1,4 +1,4 @@
-"""A cluster in which clocks are wrong: dates come when a majority of the voters' clocks show them."""
+"""A date timer fires when a majority of the voters' clocks reach the date, even if some clocks are wrong."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ async def rig(tmp_path: Path) -> AsyncIterator[Rig]:
 
 
 def work(node: Node, date: float) -> None:
-    """Whoever leads has somebody who runs the step that waits until `date`."""
+    """Attach a worker to the node, which runs the step that waits until `date`."""
 
     def behave(task: Task) -> SegmentResult:
         return waits(DATE, 0, "until", until=date) if task.resume is None else done(DATE, 0)
@@ -68,7 +68,7 @@ async def test_a_leader_whose_clock_is_an_hour_ahead_starts_nothing_early(rig: R
     assert abs(leader.coordinator.consensus_wall_time() - time.time()) < 600.0
     assert (await leader.coordinator.get(view.id)).status == "waiting"
 
-    other.clock.ahead_s = 3600.0  # now two of three show that the date has come
+    other.clock.ahead_s = 3600.0  # now two of three clocks are past the date
     assert (await leader.coordinator.get(view.id, wait_s=10.0)).status == "completed"
 
 

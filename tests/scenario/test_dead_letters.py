@@ -1,7 +1,7 @@
-"""Dead letters of a cluster: asked for at any node, while the leader is killed, cut off, and hands over.
+"""Dead letters can be managed from any node while the leader is killed, is isolated, or transfers leadership.
 
-Real logs, coordinators and engines in one process; links in memory. Letters and waiting steps stay one to one on every
-replica; what is done about a letter is done once.
+On every replica, dead letters match waiting steps one to one, and each action on a dead letter is applied once. The
+logs, coordinators and engines are real and share one process. Peer connections are in memory.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ ALL = DeadLetterFilter()
 
 
 class Sink:
-    """The second step fails while `fails`; counts which keys it has seen."""
+    """Fails the second step while `fails` is set, and counts the idempotency keys that it sees."""
 
     def __init__(self) -> None:
         self.fails = True
@@ -62,7 +62,7 @@ def sink(monkeypatch: pytest.MonkeyPatch) -> Sink:
 
 
 async def make_dead_letters(cluster: Cluster, count: int) -> list[str]:
-    """Start so many through the node without a replica; all become dead letters."""
+    """Start `count` executions through the node without a replica, and wait until all are dead-lettered."""
     engine = cluster.nodes["w"].engine
     requests = [
         StartRequest(execution_id=f"{number:026x}", workflow=b"two") for number in range(1, count + 1)
@@ -77,7 +77,7 @@ async def make_dead_letters(cluster: Cluster, count: int) -> list[str]:
 
 @contextlib.asynccontextmanager
 async def assert_replicas_agree(cluster: Cluster) -> AsyncIterator[None]:
-    """At the end every replica has the same letters, one to one with the steps that wait."""
+    """Assert on exit that all replicas have the same dead letters, one for each waiting step."""
     yield
     leader = await cluster.leader()
     assert leader.coordinator is not None
@@ -131,7 +131,7 @@ async def test_dead_letters_survive_a_leader_failure(tmp_path: Path, sink: Sink)
 async def test_a_bulk_redrive_is_finished_by_the_next_leader_without_duplicates(
     tmp_path: Path, sink: Sink, how: str
 ) -> None:
-    """Each step fails again at once: what is taken twice would be seen as a third generation."""
+    """Each step fails again at once, so a duplicate redrive would show as a third generation."""
     count = 1500
     async with running(tmp_path) as cluster, assert_replicas_agree(cluster):
         ids = await make_dead_letters(cluster, count)
@@ -162,7 +162,7 @@ async def test_a_bulk_redrive_is_finished_by_the_next_leader_without_duplicates(
         assert state.deadletters.totals.redriven == count
         generations = Counter(letter.generation for letter in state.deadletters.letters.values())
         assert generations == {1: count}
-        # writes that were with the leader's own worker are in doubt, and letters without having been seen
+        # Writes on the leader's own worker are in doubt, and may become dead letters without reaching the sink.
         again = {key: seen for key, seen in sink.keys.items() if key.endswith(":r1")}
         assert set(again) <= {f"{id}:s1:r1" for id in ids}
         assert set(again.values()) == {1}
@@ -171,7 +171,7 @@ async def test_a_bulk_redrive_is_finished_by_the_next_leader_without_duplicates(
 
 
 async def test_an_action_that_is_repeated_at_the_next_leader_succeeds(tmp_path: Path, sink: Sink) -> None:
-    """The answer is lost with the leader; the repetition finds in the history that it was done."""
+    """The response is lost with the leader. The retry finds the completed action in the history."""
     async with running(tmp_path) as cluster, assert_replicas_agree(cluster):
         (id,) = await make_dead_letters(cluster, 1)
         leader = await cluster.leader()

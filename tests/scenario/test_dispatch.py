@@ -1,6 +1,6 @@
-"""What leader and workers say to each other, as a text: steps in, transcript out.
+"""Compares transcripts of the messages between the leader and its workers.
 
-`SCENARIO_REWRITE=1` prints the transcripts anew; read the difference before you paste it.
+`SCENARIO_REWRITE=1` prints the current transcripts. Review the difference before you paste them.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def short(key: Any) -> str:
 
 
 def line(source: str, target: str, message: Any) -> str | None:
-    """A message as people read it; heartbeats are the beat of the drum and left out."""
+    """Format a message as a transcript line. Return None for heartbeats."""
     match message:
         case Heartbeat() | HeartbeatTaken():
             return None
@@ -64,7 +64,7 @@ def line(source: str, target: str, message: Any) -> str | None:
 
 
 class Transcript:
-    """What is said with `watched` from one step to the next."""
+    """Records the messages to and from the node `watched`, grouped by test step."""
 
     def __init__(self, cluster: Cluster, watched: str) -> None:
         self.cluster = cluster

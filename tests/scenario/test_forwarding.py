@@ -1,7 +1,8 @@
-"""Thousands of starts through every node of a cluster while its leader is killed, deposed, and hands over.
+"""Thousands of starts through every node while the leader is killed, is deposed, or transfers leadership.
 
-Real logs, coordinators and engines in one process; links in memory, and once real ones over TCP. Each start is answered
-once, with its own result; nothing that was acknowledged is lost; no execution is begun twice.
+Each start gets one response with its own result. No acknowledged start is lost, and no execution starts twice. The
+logs, coordinators and engines are real and share one process. Peer connections are in memory, except in one test that
+uses TCP.
 """
 
 from __future__ import annotations
@@ -43,12 +44,12 @@ NODES = (*VOTERS, "w")
 
 
 def behave(task: Task) -> SegmentResult:
-    """Every step gives the end of its execution's id."""
+    """Complete every step with the last 12 characters of its execution id."""
     return done(TWO, task.segment, task.execution_id[-12:].encode())
 
 
 class Node:
-    """One process: with a replica, or (`w`) without."""
+    """One simulated node. Every node except `w` has a replica."""
 
     def __init__(self, cluster: Cluster, name: str, calls: wire.EngineRpc) -> None:
         self.name = name
@@ -103,7 +104,7 @@ class Node:
         self.coordinator.on_raft_event(event)
 
     def _leader_changed(self, leader_id: str | None, term: int) -> None:
-        """A worker of its own for each office."""
+        """Attach a new worker for each term in which this node leads."""
         assert self.coordinator is not None
         leader = self.coordinator.leader
         if self._worker:
@@ -145,7 +146,7 @@ class Cluster:
         return await until(find, what="a leader", every_s=0.01)
 
     async def kill(self, node: Node) -> None:
-        """Without a goodbye to anybody."""
+        """Stop the node abruptly, without notifying its peers."""
         self.wires.kill(node.name)
         self.network.detach(node.name)
         del self.nodes[node.name]
@@ -176,14 +177,14 @@ async def running(
 
 
 class Load:
-    """Clients of all nodes, until `count` starts are answered."""
+    """Concurrent clients that send `count` starts through random nodes."""
 
     def __init__(self, cluster: Cluster, *, count: int, at_once: int = 100) -> None:
         self.cluster = cluster
         self.count = count
         self.asked: set[str] = set()
         self.answered: dict[str, ExecutionView | ThaiyyalError] = {}
-        self.orphaned: set[str] = set()  # their node died before it answered
+        self.orphaned: set[str] = set()  # their node died before it responded
         self._at_once = at_once
         self._next = 0
         self._rng = random.Random(7)
@@ -207,7 +208,7 @@ class Load:
             pending_start = asyncio.ensure_future(node.engine.start([request], wait_s=20.0 if waits else 0.0))
             while not pending_start.done():
                 await asyncio.wait({pending_start}, timeout=0.05)
-                if self.cluster.nodes.get(name) is not node:  # killed, and its clients' connections with it
+                if self.cluster.nodes.get(name) is not node:  # killed, with its client connections
                     pending_start.cancel()
             if self.cluster.nodes.get(name) is not node:
                 self.orphaned.add(request.execution_id)
@@ -221,7 +222,7 @@ class Load:
         return self.cluster.nodes["w"].engine
 
     async def check(self) -> None:
-        """Every promise, for every start."""
+        """Assert that every acknowledged start completed with its own result, and that none ran twice."""
         begun = self.cluster.begun
         assert len(self.answered) + len(self.orphaned) == self.count
         for id, answer in self.answered.items():
@@ -239,7 +240,7 @@ class Load:
 
 
 async def under_load(cluster: Cluster, disturb: Callable[[], Awaitable[Any]], *, count: int = 2000) -> Load:
-    """Disturb while about a third, and again while two thirds of the starts are answered."""
+    """Run a load, and call `disturb` when 30% and 60% of the starts have a response."""
     load = Load(cluster, count=count)
     async with asyncio.timeout(100), asyncio.TaskGroup() as group:
         group.create_task(load.run())
@@ -266,7 +267,7 @@ async def test_starts_survive_the_death_of_leaders(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 async def test_starts_survive_leaders_that_are_cut_off(tmp_path: Path) -> None:
-    """Deposed, and in reach of clients and other nodes all the time; it leads again later."""
+    """The deposed leader stays reachable for API calls from clients and other nodes, and leads again later."""
     async with running(tmp_path) as cluster:
 
         async def isolate_and_heal() -> None:
@@ -293,7 +294,7 @@ async def test_starts_survive_transfers_of_leadership(tmp_path: Path) -> None:
 
 
 async def test_starts_survive_broken_peer_connections(tmp_path: Path) -> None:
-    """The leader stays: what was sent and not answered is joined."""
+    """The leader does not change, so a resent request joins the one that is still pending."""
     async with running(tmp_path) as cluster:
 
         async def break_links() -> None:

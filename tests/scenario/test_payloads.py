@@ -1,4 +1,6 @@
-"""Payloads among three voters: stored on a majority, copied to all, fetched, deleted, and what faults do to that."""
+"""Payloads on three voters: storing on a majority, replication to all, fetching and deletion, with and
+without faults.
+"""
 
 from __future__ import annotations
 
@@ -102,7 +104,7 @@ async def test_without_a_majority_nothing_is_stored(tmp_path: Path) -> None:
 
 
 async def test_a_leader_that_is_deposed_during_the_request_has_stored_nothing(tmp_path: Path) -> None:
-    """Whoever stores a result goes on trying after that: it is no reason to give the result up."""
+    """A caller that stores a result retries after this error, and does not discard the result."""
     async with three_voters(tmp_path, replace(SETTINGS, leader_wait_s=0.01)) as rig:
         leader = await rig.leader()
         for node in await rig.followers():
@@ -178,7 +180,7 @@ async def test_files_that_no_row_needs_are_swept_once_they_are_old(tmp_path: Pat
 
 
 async def test_a_running_worker_sweeps_old_leftover_files(tmp_path: Path) -> None:
-    """Its runners die, and its clients break off uploads, as those of a voter do."""
+    """Crashed runners and aborted uploads leave files on a worker, just as on a voter."""
     async with three_voters(tmp_path) as rig:
         worker = await rig.start("w1", settings=replace(SETTINGS, sweep_s=0.05))
         folders = (worker.payloads.outbox.directory, worker.payloads.spool)
@@ -194,7 +196,7 @@ async def test_a_running_worker_sweeps_old_leftover_files(tmp_path: Path) -> Non
 async def test_a_result_that_waits_for_a_majority_outlives_every_sweep(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Two voters of three are down for longer than files are left alone, and a step has ended meanwhile."""
+    """Two of three voters are down for longer than the sweep's grace period, and a step ends meanwhile."""
     monkeypatch.setattr("node.cluster.payloads.pool.STORE_RETRY_S", 0.05)
     async with three_voters(tmp_path, replace(SETTINGS, leader_wait_s=0.2)) as rig:
         down = await rig.followers()
@@ -279,7 +281,7 @@ async def test_a_worker_stores_uses_and_reads_without_a_replica(tmp_path: Path) 
         assert len(worker.payloads.store) == 4  # and the manifest
         await worker.payloads.use([references[1].hash], "default")
         worker.payloads.done_with([references[1].hash])
-        await worker.payloads.use([references[2].hash], "default")  # the one that nobody uses makes room
+        await worker.payloads.use([references[2].hash], "default")  # evicts the unused payload
         stored = worker.payloads.store
         for reference, there in zip(references, (True, False, True), strict=True):
             assert (stored.get(reference.hash) is not None) == there
@@ -315,7 +317,7 @@ async def test_no_node_serves_a_payload_to_another_tenant(tmp_path: Path) -> Non
             ):
                 with pytest.raises(NotFound, check=transcribed(theirs.hash.hex())):
                     await ask
-            await node.payloads.use([theirs.hash], "acme")  # on this disk now, and still no other's
+            await node.payloads.use([theirs.hash], "acme")  # cached locally, but still private
             with pytest.raises(NotFound):
                 await node.payloads.use([theirs.hash], "umbrella")
 

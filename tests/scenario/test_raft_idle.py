@@ -1,4 +1,4 @@
-"""A group in which nothing happens sends fewer heartbeats, and loses a leader no later for it."""
+"""An idle Raft group sends fewer heartbeats, and detects a lost leader just as quickly."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ NEVER_IDLE = Settings(rest_after_beats=1 << 60)
 
 
 def run(lab: Lab, seconds: float, *among: str, change=lambda letter: letter) -> list[float]:
-    """Let time pass for these (all); when `a` sent heartbeats to `b`."""
+    """Advance time for the nodes in `among` (default: all). Return the times of the heartbeats from `a` to `b`."""
     names, end, beats = among or tuple(lab.nodes), lab.now + seconds, []
     while (due := min((lab[name].core.next_deadline(), name) for name in names))[0] <= end:
         lab.now = max(lab.now, due[0])

@@ -1,8 +1,8 @@
-"""Named scenarios for the core, each citing the paper, the dissertation or the fault that it guards against.
+"""Named scenarios for the Raft core, each citing the paper, the dissertation or the fault that it guards against.
 
-"Paper" is Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm (Extended Version)";
-"dissertation" is Ongaro, "Consensus: Bridging Theory and Practice". Numbers R1 to R24 are the project's list of
-consensus scenarios. What needs real processes or disks is in tests/process and tests/unit; what needs chance is in
+"Paper" is Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm (Extended Version)".
+"Dissertation" is Ongaro, "Consensus: Bridging Theory and Practice". R1 to R24 refer to the project's list of consensus
+scenarios. Tests that need real processes or disks are in tests/process and tests/unit, and randomized tests are in
 tests/sim/raft.
 """
 
@@ -44,8 +44,7 @@ SCHEDULES = [
 
 @pytest.mark.parametrize("schedule", SCHEDULES, ids=lambda function: function.__name__)
 def test_the_core_passes_every_schedule_that_catches_a_mutant(schedule: Callable[[], None]) -> None:
-    """Each of these stories convicts a mutant (tests/sim/raft/test_mutants.py); the real core passes all. R7, R10,
-    R11."""
+    """Each schedule catches a mutant in tests/sim/raft/test_mutants.py. The real core passes all. R7, R10, R11."""
     schedule()
 
 
@@ -59,7 +58,7 @@ def test_slow_disks_delay_an_election_and_do_not_prevent_it(sync_s: float, is_no
     lab = Lab("abc")
     lab.elect("a")
     rest = [lab["b"], lab["c"]]
-    syncing: dict[str, tuple[float, int, int]] = {}  # ends at, covers
+    syncing: dict[str, tuple[float, int, int]] = {}  # end time, and the writes covered
     synced = {node.name: node.seq for node in rest}
     for node in rest:
         node.auto_sync = False
@@ -157,7 +156,7 @@ def test_a_node_that_heard_a_leader_lately_refuses_even_the_pre_vote() -> None:
 
 
 def test_a_healed_node_does_not_disturb() -> None:
-    """Dissertation 9.6, R9: however long it was alone, its term is that of the others, and they keep their leader."""
+    """Dissertation 9.6, R9: a node does not raise its term while isolated, so the others keep their leader."""
     lab = Lab("abc")
     leader = lab.elect("a")
     term = leader.core.term
@@ -189,7 +188,7 @@ def test_a_leader_that_hears_no_majority_for_an_election_timeout_steps_down() ->
 
 
 def test_a_leader_with_a_majority_stays() -> None:
-    """Dissertation 6.2: one silent voter of three is no reason."""
+    """Dissertation 6.2: one silent voter of three does not make the leader step down."""
     lab = Lab("abc")
     leader = lab.elect("a")
     for _ in range(50):
@@ -223,7 +222,7 @@ def test_stale_terms_change_nothing() -> None:
 
 
 def test_a_closed_leader_connection_shortens_the_timeout_without_deposing_a_live_leader() -> None:
-    """The kill of a leader is noticed at once; a link that closed for another reason deposes nobody."""
+    """A killed leader is noticed at once. A connection that closed for another reason deposes nobody."""
     lab = Lab("abc")
     leader = lab.elect("a")
     b = lab["b"]
@@ -332,7 +331,7 @@ def test_duplicated_and_reordered_appends_add_each_entry_once() -> None:
 
 
 def test_committed_entries_are_never_removed_even_by_a_lying_leader() -> None:
-    """Paper 5.4.3, R10: every leader's log holds the committed entries, so nothing said about them is obeyed."""
+    """Paper 5.4.3, R10: every leader has the committed entries, so a request to replace them is ignored."""
     lab = Lab("abc", logs={"b": [1, 2, 2]}, terms={"b": 3}, commits={"b": 2})
     b = lab["b"]
     b.receive("a", Append(3, 1, 1, 3, 0, [Entry(2, 3, 0, b"\x90"), Entry(3, 3, 0, b"\x90")]))
@@ -341,7 +340,7 @@ def test_committed_entries_are_never_removed_even_by_a_lying_leader() -> None:
 
 
 def test_flow_control_limits_in_flight_appends() -> None:
-    """One follower that does not answer holds back only itself, and only a bounded number of bytes."""
+    """An unresponsive follower delays only itself, and has a bounded number of bytes in flight."""
     settings = Settings(inflight_messages_max=4, append_entries_max=1, inflight_bytes_max=1 << 20)
     lab = Lab("abc", settings=settings)
     leader = lab.elect("a")
@@ -355,7 +354,7 @@ def test_flow_control_limits_in_flight_appends() -> None:
     assert sum(len(m.entries) for m in to_c) == 4
     lab.settle("a", "b")
     assert leader.core.commit_index == leader.core.log.last_index
-    # It answers again: the rest follows without a new command.
+    # Once it responds again, it catches up without a new command.
     for _ in range(4):
         lab.later(0.1)
         lab.tick("a")
@@ -364,7 +363,7 @@ def test_flow_control_limits_in_flight_appends() -> None:
 
 
 def test_a_lost_append_is_noticed_without_a_new_command() -> None:
-    """R10: in replicate state nothing is resent by itself; the next heartbeats ask where the follower is."""
+    """R10: the replicate state resends nothing automatically. The next heartbeats find the follower's position."""
     lab = Lab("abc")
     leader = lab.elect("a")
     lab.settle()
@@ -422,7 +421,7 @@ def test_a_lagging_follower_catches_up_from_a_snapshot_and_the_tail_without_a_ne
 
 
 def test_a_damaged_chunk_is_dropped() -> None:
-    """Paper 7; the checksum of a chunk covers its way."""
+    """Paper 7: a chunk's checksum detects corruption in transit."""
     lab = Lab("abc")
     b = lab["b"]
     data = b"0123456789"
@@ -432,7 +431,7 @@ def test_a_damaged_chunk_is_dropped() -> None:
 
 
 def test_entries_during_an_install_are_not_acknowledged() -> None:
-    """What arrives while the log is being replaced is as if lost."""
+    """Entries that arrive while the log is being replaced are treated as lost."""
     lab = Lab("abc")
     b = lab["b"]
     b._perform = lambda effect: b.effects.append(effect)  # type: ignore[method-assign]
@@ -571,7 +570,7 @@ def test_a_leader_that_removes_itself_commits_that_and_steps_down_and_another_ta
     new = [name for name in "bc" if lab[name].is_leader]
     assert len(new) == 1
     assert lab[new[0]].core.term == term + 1
-    # The removed node goes on asking for pre-votes at most; nobody takes a term from it.
+    # The removed node can only request pre-votes, which raise nobody's term.
     lab.campaign("a")
     lab.settle()
     assert lab[new[0]].is_leader
@@ -592,7 +591,7 @@ def test_a_leader_that_removes_itself_does_not_count_itself() -> None:
     )
 
 
-# -- handing over
+# -- leadership transfer
 
 
 def test_leadership_moves_to_the_target_and_commands_are_refused_meanwhile() -> None:
@@ -641,7 +640,7 @@ def test_only_another_voter_can_be_handed_leadership() -> None:
 
 
 def test_a_deposed_leader_in_a_minority_rejoins_as_follower_of_the_new_one() -> None:
-    """R4, R5, R24: two of five are cut off with the leader; the three go on; then all are equal."""
+    """R4, R5, R24: the leader and one follower are cut off, the other three continue, and then all converge."""
     lab = Lab("abcde")
     old = lab.elect("a")
     lab.settle()
@@ -661,7 +660,7 @@ def test_a_deposed_leader_in_a_minority_rejoins_as_follower_of_the_new_one() -> 
 
 
 def test_a_one_way_cut_does_not_leave_the_group_without_a_leader() -> None:
-    """R24: the leader is heard but hears nobody: it steps down by itself, and another is elected."""
+    """R24: the leader can send but not receive. It steps down automatically, and another is elected."""
     lab = Lab("abc")
     leader = lab.elect("a")
     lab.settle()

@@ -1,4 +1,4 @@
-"""Each voter of 2-2-1 is replaced, on real raft cores, and a region is lost at every step of that."""
+"""Replaces each voter of a 2-2-1 layout on real Raft cores, and loses a region at every step of the replacement."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ REPLACEMENT_STEPS = {
     "b2": ["+cw2", "+b3", "-b2", "-cw2"],
     "cw": ["+cw2", "-cw"],
 }
-"""a1 leads."""
+"""The expected changes that replace each voter, with a1 as the leader."""
 LOSSES = [
     (old, step, region, has_arrived)
     for old, way in REPLACEMENT_STEPS.items()
@@ -28,7 +28,7 @@ LOSSES = [
 
 
 def replacing(old: str, *, knows_regions: bool = True) -> RaftWorld:
-    """`knows_regions` False: by the autopilot of one region."""
+    """Return a cluster in which `old` is draining. Without `knows_regions`, it uses the single-region autopilot."""
     heir = {"a": ["a3"], "b": ["b3"], "c": []}[old[0]]
     helper = ["cw2"] if knows_regions or not heir else []
     world = RaftWorld(TWO_TWO_ONE, [*heir, *helper], voters=3 if knows_regions else 5)
@@ -38,7 +38,10 @@ def replacing(old: str, *, knows_regions: bool = True) -> RaftWorld:
 
 
 def lose(world: RaftWorld, step: int, region: str, has_arrived: bool) -> None:
-    """Run until `region` is lost: when the leader has written that step, or when all have heard of it."""
+    """Run until the leader has written change number `step`, and then lose `region`.
+
+    With `has_arrived`, the change reaches all nodes first.
+    """
 
     def after(action: Action) -> None:
         if not isinstance(action, Learn) and len(world.changes()) == step and not world.dead:

@@ -1,5 +1,7 @@
-"""Executions replay to the same journal and results, and nothing is sent: the examples as a real node has run them, and
-simulated ones with all the trouble that there is."""
+"""Executions replay to the same journal and results without sending any request.
+
+The tests cover the examples as run by a real node, and simulated executions with injected faults.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +46,7 @@ pytestmark = pytest.mark.timeout(900)
 
 @pytest.fixture(scope="module")
 def services() -> Iterator[Services]:
-    """It counts: `calls` has every request."""
+    """Run the example services, which record every request in `calls`."""
     with Services(0) as running:
         thread = threading.Thread(target=running.serve_forever, args=(0.05,))
         thread.start()

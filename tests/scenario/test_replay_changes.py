@@ -1,4 +1,4 @@
-"""Changes are planted in one workflow: a replay tells each at the step where it begins, and nothing of mere form."""
+"""A replay reports each change to a workflow at the first step that it affects, and ignores cosmetic changes."""
 
 import copy
 import json
@@ -65,7 +65,7 @@ def ship(size="small"):
 
 
 def order(*, edges=EDGES, without=(), adding=None, **data):
-    """`data`: by step, fields in the place of its own."""
+    """Return the order workflow. `data` maps step ids to fields that override the step's own."""
     steps = {id: (kind, own | data.get(id, {})) for id, (kind, own) in STEPS.items() if id not in without}
     return workflow(steps | (adding or {}), edges)
 
@@ -80,7 +80,7 @@ def with_rounded_tax(amount, *, rate):
 
 def types(tax=with_tax, mails=None):
     def send_mail(*, to, subject, urgent=False):
-        mails.append(subject)  # in a replay there is no list
+        mails.append(subject)  # `mails` is None in a replay, so a call would fail
 
     return step_types_of(with_tax=("pure", tax), send_mail=("write", send_mail))
 

@@ -1,4 +1,4 @@
-"""What a replay does where it leaves the record, and with what only some executions have."""
+"""Replays that diverge from the recording, and special cases such as retries, functions, children and redaction."""
 
 from __future__ import annotations
 
@@ -131,7 +131,7 @@ def test_a_renamed_and_moved_step_is_matched_by_its_request():
     assert [each.text for each in verdict.differences] in ([], [DIFFERENT_END_TEXT])
 
 
-# --- tries and time
+# --- retries and time
 
 RETRIED = flow([post("p", "1", policy={"retry": {"max_attempts": 3}}), calc("end", "input.ok")])
 
@@ -382,7 +382,7 @@ def test_a_missing_child_uses_its_recorded_result_unless_the_child_is_changed():
     assert replay_bundle(bundle, children={"child": payload_of(CHILD)}).verdict.outcome == "not_recorded"
 
 
-# --- values that are not the real ones
+# --- redacted and overridden values
 
 BRANCHED = flow(
     [
@@ -447,7 +447,7 @@ def test_a_value_overridden_in_the_debugger_applies_from_that_point_on(step, pat
     assert (results(replayed)["z"], differences_of(replayed)[0][:2]) == (expected, ("other_result", "x"))
 
 
-# --- language level 1
+# --- language version 1
 
 
 def test_language_1_carries_the_shared_state_forward_and_detects_a_change():
@@ -476,7 +476,7 @@ def test_the_cases_of_the_original_engine_replay_as_the_same(family):
             assert replay_bundle(bundle).verdict.outcome == "same", case.id
 
 
-# --- what cannot be replayed
+# --- executions that cannot be replayed
 
 
 def test_a_recording_that_is_missing_or_cut_says_so():

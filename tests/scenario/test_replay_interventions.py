@@ -1,4 +1,4 @@
-"""Replays of executions that were forked, have migrated, or were held at a breakpoint."""
+"""Replays of executions that were forked, migrated, or paused at a breakpoint."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Changes that leave every recorded value as it was, or hide behind one that is not recorded, are told."""
+"""A replay reports changes that alter no recorded value, or that depend on a value that was not recorded."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""The built-in templates are run on their samples, and replayed: as they are, renamed, and asking something else.
+"""Runs the built-in templates on their samples, and replays them unchanged, renamed, and with changed requests.
 
-The short run takes the first sample of each template, and changes one of its steps."""
+The short run uses the first sample of each template, and changes one of its steps.
+"""
 
 import copy
 import json
@@ -35,7 +36,10 @@ task_now = ContextVar("task_now")
 
 
 class SampleRun(Run):
-    """Steps that read or write give what the sample has, signals come a minute after their waits, links are signed."""
+    """An execution whose read and write steps return the sample's results.
+
+    Signals arrive one minute after their wait starts, and signed links are available.
+    """
 
     def __init__(self, workflow, sample):
         self.sample, self.asked = sample, []
@@ -103,7 +107,11 @@ def verdict_of(bundle, workflow=None):
 
 
 def with_other_ids(workflow, rng):
-    """But for approvals, which links name in texts, and for a workflow that tells which of its steps has failed."""
+    """Return the workflow with its step ids shuffled.
+
+    Approvals keep their ids, because signed links name them in text. A workflow that reads the id of a failed step is
+    returned unchanged.
+    """
     if re.search(r"\.failed_step|error\??\.(step|place)", json.dumps(workflow)):
         return workflow
     ids = [node["id"] for node in workflow["nodes"] if node["type"] != "approval"]

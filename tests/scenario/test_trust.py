@@ -1,5 +1,7 @@
-"""CA and keys are replaced by real nodes' parts over a shared log: with a leader that dies in the middle, and nodes
-that are away. Identities are real files; only links and the log are in memory."""
+"""Rotation of the CA and gossip keys by real node components, with leader failures and unreachable nodes.
+
+Identities are real files. Only the peer connections and the log are in memory.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +37,7 @@ LIMITS = MembersLimits()
 
 
 class Log:
-    """What is replicated, for all nodes at once; and who leads."""
+    """The replicated state, shared by all nodes, and the current leader."""
 
     def __init__(self, links: Links) -> None:
         self.links = links
@@ -69,7 +71,7 @@ class Log:
 
 
 class Node:
-    """The trust of one node, running."""
+    """The identity, signing and rotation services of one node."""
 
     def __init__(self, log: Log, directory: Path, identity: NodeIdentity) -> None:
         self.name = identity.node_id
@@ -168,7 +170,9 @@ async def log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
 
 
 def settled(log: Log) -> bool:
-    """Nothing is replaced any more, and all nodes have one CA, one key, and certificates that fit."""
+    """Return whether rotation has finished, and all nodes share one CA and one gossip key and have matching
+    certificates.
+    """
     trust = log.trust()
     rings = (trust.authority, trust.gossip)
     identities = [node.keeper.identity for node in log.nodes.values()]
@@ -256,7 +260,7 @@ async def test_a_node_without_a_leader_gets_the_gossip_keys_from_any_peer(log: L
 async def test_a_certificate_that_is_invalid_by_the_local_clock_is_not_installed(
     log: Log, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """The leader's clock is a year behind, or this one ahead: what there is still works."""
+    """The leader's clock is a year behind this node's clock. The existing identity stays in use."""
     node = log.nodes["c"]
     before = node.keeper.identity
     node.follower._wall = lambda: datetime.now(UTC) + timedelta(days=400)

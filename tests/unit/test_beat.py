@@ -1,4 +1,4 @@
-"""Chores of different periods are due at the same moments, and none later than it was asked for."""
+"""Tests that periodic jobs with different periods wake together (on a beat), and never later than requested."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which source a node was built from."""
+"""Tests how a node reports the commit that it was built from."""
 
 from __future__ import annotations
 

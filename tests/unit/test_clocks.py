@@ -1,4 +1,4 @@
-"""Which clock goes on while the machine sleeps."""
+"""Tests which clock advances while the machine is suspended."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def test_elapsed_time_includes_suspended_time() -> None:
 
 @pytest.mark.skipif(os.geteuid() != 0 or shutil.which("unshare") is None, reason="needs root and unshare(1)")
 def test_a_day_of_suspension_advances_only_the_elapsed_clock() -> None:
-    """As a time namespace has it, in which only the clock that counts sleep is ahead."""
+    """A time namespace simulates the suspension by shifting only `CLOCK_BOOTTIME`."""
     command = ["unshare", "--time", "--boottime", "86400", "--fork", sys.executable, "-c", PRINT_CLOCKS]
     done = subprocess.run(command, capture_output=True, text=True, timeout=30)
     if done.returncode != 0:

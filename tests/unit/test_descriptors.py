@@ -1,4 +1,4 @@
-"""Descriptors of memory and processes, on every build of Python."""
+"""Tests the memfd and pidfd helpers, which must work on every Python build."""
 
 from __future__ import annotations
 
@@ -38,4 +38,4 @@ def test_a_pidfd_is_readable_once_the_process_has_exited() -> None:
 
 def test_a_kernel_error_is_raised_with_its_errno() -> None:
     with pytest.raises(ProcessLookupError):
-        open_process(2**22 + 1)  # more than any pid
+        open_process(2**22 + 1)  # above the highest possible PID

@@ -1,4 +1,4 @@
-"""The loop of nodes and runners closes each descriptor once."""
+"""Tests that the event loop of nodes and runners closes each file descriptor only once."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from node.event_loop import EventLoop
 
 
 async def dial_one_that_resets(port: int, has_reset: queue.Queue[None]) -> list[int]:
-    """The numbers that the sockets still hold afterwards."""
+    """Start TLS on connections that were reset, and return the descriptors that the sockets still own."""
     held = []
     for _ in range(20):
         dialled = socket.create_connection(("127.0.0.1", port))

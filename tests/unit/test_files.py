@@ -1,4 +1,4 @@
-"""Files in the values that clients and Python steps take and give."""
+"""Tests `File` values in the inputs and results of clients and Python steps."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the product's code does nowhere, or in named places only. docs/asvs.md relies on it."""
+"""Checks that the product uses dangerous APIs only in the listed files. docs/asvs.md relies on this."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def console() -> dict[str, str]:
 
 
 def files_containing(texts: dict[str, str], *words: str) -> set[str]:
-    """The files in which one of the words stands by itself, and not as the end of a longer name."""
+    """Return the files that contain one of the words, other than as the suffix of a longer name."""
     assert len(texts) > 50
     pattern = re.compile(rf"(?<!\w)(?:{'|'.join(map(re.escape, words))})")
     return {

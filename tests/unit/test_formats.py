@@ -1,8 +1,10 @@
-"""What was ever sent or stored is read for ever: bytes that were written down, and what newer versions may add.
+"""Tests the backward and forward compatibility of wire and storage formats against golden bytes.
 
-When one of the first tests fails, the code has changed a format. New fields go to the end, with defaults; a kind keeps
-its tag; nothing that was is taken away. `python -m tests.formats` writes down new kinds. What no release has had may
-still be changed: delete its entry in tests/data/formats and have it written again.
+Data that any release has sent or stored must stay readable. If a golden test fails, the code has changed a format.
+Append new fields with defaults, never change a tag, and never remove anything.
+
+`python -m tests.formats` records new types. A format that has not been released may still change: delete its entry in
+tests/data/formats and record it again.
 """
 
 from __future__ import annotations
@@ -45,7 +47,7 @@ FUTURE = {"from": ["the", "future"]}
 
 
 def golden(family: str, name: str) -> tuple[bytes, Any, Any]:
-    """(the bytes, what they said, what reads them)"""
+    """Return the golden bytes, their recorded value, and the type that decodes them."""
     entry = read(family)[name]
     known = kinds(FAMILIES[family])
     assert name in known, f"{name} is not read any more; data and members that have it are still there"
@@ -53,14 +55,14 @@ def golden(family: str, name: str) -> tuple[bytes, Any, Any]:
 
 
 def assert_fields_preserved(now: Any, then: Any, where: str) -> None:
-    """Everything that was said is said; there may be more fields."""
+    """Assert that every recorded field has the same value. New fields are allowed."""
     if isinstance(then, dict):
         assert isinstance(now, dict), where
         for field, value in then.items():
             assert field in now, f"{where}.{field} is gone"
             assert_fields_preserved(now[field], value, f"{where}.{field}")
     elif isinstance(then, list):
-        if isinstance(now, dict):  # a tuple has become a struct: the same bytes, which may grow
+        if isinstance(now, dict):  # A tuple became a struct, which has the same encoding but can grow.
             now = list(now.values())[: len(then)]
         assert isinstance(now, list), where
         assert len(now) == len(then), where
@@ -76,7 +78,7 @@ def test_every_wire_and_storage_type_has_golden_bytes():
 
 
 def test_every_array_like_struct_is_covered():
-    """An array's fields have no names: their order is the format."""
+    """An array-like struct is encoded without field names, so its field order is part of the format."""
     for package in (gossip, node, raft):
         for module in pkgutil.walk_packages(package.__path__, package.__name__ + "."):
             importlib.import_module(module.name)
@@ -87,7 +89,7 @@ def test_every_array_like_struct_is_covered():
         if kind.__struct_config__.array_like
         and kind.__module__.partition(".")[0] in ("gossip", "node", "raft")
         and kind.__module__ not in ("node.worker.messages", "node.features.graphql.resolver.messages")
-        and kind.__module__ in sys.modules  # else it was of another test
+        and kind.__module__ in sys.modules  # otherwise another test defined it
     }
     missed = sorted(unseen - seen)
     assert not missed, "put these into a family of tests/formats.py, or into ELSEWHERE"
@@ -109,7 +111,7 @@ def test_bytes_of_every_version_are_read(family: str, name: str):
 
 @pytest.mark.parametrize(("family", "name"), WRITTEN)
 def test_older_versions_can_read_the_current_encoding(family: str, name: str):
-    """As far as it knows the fields: they are at the same places."""
+    """The fields that an older version knows are still in the same positions."""
     data, _, reader = golden(family, name)
     before = msgspec.msgpack.decode(data, strict=False)
     now = msgspec.msgpack.decode(formats.encode(msgspec.msgpack.decode(data, type=reader)), strict=False)
@@ -153,7 +155,7 @@ def test_a_file_of_every_version_is_read(tmp_path: Path, name: str):
 
 
 def test_numeric_codes_and_omitted_defaults_in_recordings_are_stable():
-    """No sample has these: rules leave their defaults out, and `Taken.about` is a plain number."""
+    """The golden samples miss these, because rules omit their defaults and `Taken.about` is a plain number."""
     rules = msgspec.msgpack.decode(msgspec.msgpack.encode([15]), type=RecordedRules)
     then = (15, 200_000, 3, 100, 1_000_000, 28 << 20, 10_000, 8 << 20, 30 * 86_400)
     assert msgspec.structs.astuple(rules)[: len(then)] == then
@@ -169,7 +171,7 @@ def test_the_names_and_defaults_in_bundles_keep_their_meaning():
 
 @pytest.mark.parametrize("file", sorted(formats.DIRECTORY.glob("*.tnx")), ids=lambda file: file.name)
 def test_a_bundle_of_every_version_is_opened_shown_and_replayed(file: Path):
-    """A node has made each. The JSON beside it has its executions' results, as `repr` gives them."""
+    """Each bundle was exported by a real node. The JSON file next to it holds the `repr` of its results."""
     bundle = unpack_bundle(file.read_bytes())
     reading, found = BundleRecordingReader(bundle), {}
     for id in bundle.sources:
@@ -185,7 +187,7 @@ def test_a_bundle_of_every_version_is_opened_shown_and_replayed(file: Path):
         assert replay(reading, bundle.id, ReplayChange()).verdict.outcome == "same"
 
 
-# ---- kinds that this version does not know
+# ---- Message types that this version does not know
 
 UNKNOWN = msgspec.msgpack.encode([99, "from the future"])
 
@@ -200,11 +202,11 @@ def test_an_unknown_gossip_message_is_counted_and_the_rest_of_its_datagram_is_re
     messages, unknown = decode_datagram(msgspec.msgpack.encode([[99, "x"], known]))
     assert (len(messages), unknown) == (1, 1)
     with pytest.raises(MalformedGossipMessage):
-        decode_stream(UNKNOWN)  # a question that cannot be answered: the asker hears so
+        decode_stream(UNKNOWN)  # An unknown request must fail, so that its sender finds out.
 
 
 class Wire:
-    """The one thing that both readers below need of a mesh."""
+    """A minimal fake mesh for the two tests below."""
 
     def __init__(self) -> None:
         self.settings = PeerSettings()
@@ -241,7 +243,7 @@ async def test_an_unknown_rpc_message_is_counted():
 
 
 def test_an_unknown_command_of_the_log_is_never_skipped():
-    """A replica that went on without it would make another state than the others."""
+    """A replica that skipped the command would diverge from the others."""
     batch = msgspec.msgpack.decode(commands.encode(commands.Batch(0.0, 0.0, 1, [])))
     batch[-1] = [[99, "from the future"]]
     with pytest.raises(msgspec.DecodeError):

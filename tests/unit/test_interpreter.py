@@ -1,4 +1,4 @@
-"""Which Python `make` takes, and which one is called slow."""
+"""Tests which Python interpreter `make` selects, and which builds count as slow."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 from node.interpreter import is_fast
 
 ROOT = Path(__file__).parents[2]
-# Without what the `make` that runs the tests has set.
+# The environment without the variables set by the `make` that runs the tests.
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith(("MAKE", "PYTHON"))}
 
 
@@ -63,7 +63,7 @@ def test_make_takes_the_first_python_that_is_fast_unless_one_is_named(
 
 
 def test_a_failed_virtualenv_is_recreated_on_the_next_run(tmp_path: Path) -> None:
-    """As on Debian without python3-venv, where the folder is half there."""
+    """This happens on Debian without python3-venv, which leaves an incomplete folder."""
     if shutil.which("make") is None:
         pytest.skip("make is not installed")
     python, target = tmp_path / "python", tmp_path / "venv" / "bin" / "python"
@@ -79,7 +79,7 @@ def test_a_failed_virtualenv_is_recreated_on_the_next_run(tmp_path: Path) -> Non
 
 
 def test_a_virtualenv_whose_python_is_missing_is_recreated(tmp_path: Path) -> None:
-    """As after an upgrade of the system: what is installed in there is for the old one."""
+    """This happens after a system upgrade. The installed packages belong to the old interpreter."""
     if shutil.which("make") is None:
         pytest.skip("make is not installed")
     venv = tmp_path / "venv"
@@ -88,7 +88,7 @@ def test_a_virtualenv_whose_python_is_missing_is_recreated(tmp_path: Path) -> No
     for link in (venv / "bin").glob("python*"):
         link.unlink()
         link.symlink_to(tmp_path / "gone")
-    quick = tmp_path / "python"  # pip takes its time
+    quick = tmp_path / "python"  # skips pip, which is slow to install
     quick.write_text(f'#!/bin/sh\nshift 2; exec {sys.executable} -m venv --without-pip "$@"\n')
     quick.chmod(0o755)
     command = ["make", f"VENV={venv}", f"PYTHON={quick}", f"{venv}/bin/python"]

@@ -1,4 +1,4 @@
-"""The locked versions fit each other and what the project asks for: nothing is installed that was not tested."""
+"""Checks that the lock files agree with each other and with pyproject.toml, so only tested versions ship."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def pins(name: str) -> dict[str, str]:
 
 
 def needed() -> set[str]:
-    """Everything that the dependencies in pyproject.toml bring along here, by the metadata of what is installed."""
+    """Return the transitive dependencies of pyproject.toml, according to the installed packages' metadata."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     todo = [Requirement(each) for each in project["dependencies"]]
     seen: set[str] = set()
@@ -52,7 +52,7 @@ def test_every_locked_package_of_a_release_has_its_hashes() -> None:
 
 
 def test_every_locked_package_installs_on_the_oldest_python_that_the_project_allows() -> None:
-    """Distributions stay on an early one: Debian 12 has 3.11.2."""
+    """Distributions stay on early patch releases. For example, Debian 12 has 3.11.2."""
     checked, too_new = 0, []
     for name in pins("requirements.lock"):
         try:

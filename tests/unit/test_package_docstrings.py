@@ -1,4 +1,4 @@
-"""The docstring of a folder is its map: what it names is there."""
+"""Checks that every file named in a package docstring exists."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A process that a node has started."""
+"""Tests the confinement of a node's child processes."""
 
 import signal
 import subprocess

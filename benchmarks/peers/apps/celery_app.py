@@ -23,7 +23,7 @@ app = Celery("celery_app", broker=os.environ["REDIS_URL"], backend=os.environ["R
 app.conf.update(
     task_acks_late=True,  # a task whose worker dies is not lost
     task_reject_on_worker_lost=True,
-    broker_transport_options={"visibility_timeout": 2 * TWO_HOURS_S},  # or what waits for longer is run again
+    broker_transport_options={"visibility_timeout": 2 * TWO_HOURS_S},  # or waiting tasks would be redelivered
 )
 
 
@@ -54,7 +54,9 @@ FLOWS = {
 
 
 def run(path):
-    """The result; of `/w4`, the id of what waits. Celery's client blocks, so each request has a thread."""
+    """Return the result, or for `/w4` the waiting task's id. Celery's client blocks, so each request needs
+    a thread.
+    """
     if path == "/w4":
         return {"id": add_one.apply_async((1,), countdown=TWO_HOURS_S).id}
     return FLOWS[path]().get()

@@ -1,6 +1,6 @@
-"""The workloads as DBOS workflows, in the web application that starts them: DBOS is a library and runs in it.
+"""The workloads as DBOS workflows. DBOS is a library, so it runs inside the web application that starts them.
 
-python dbos_app.py PORT     DATABASE_URL says where DBOS keeps its state
+python dbos_app.py PORT     DATABASE_URL says where DBOS stores its state
 """
 
 import asyncio
@@ -55,7 +55,7 @@ async def w3(number: int) -> list[int]:
 
 @DBOS.workflow()
 async def w3_sent(number: int) -> list[int]:
-    """By a queue, from which any process of the application may take them."""
+    """Fan out through a queue, from which any process of the application can take work."""
     handles = [await DBOS.enqueue_workflow_async(QUEUE, w1, number) for _ in range(FAN_OUT)]
     return [await handle.get_result() for handle in handles]
 

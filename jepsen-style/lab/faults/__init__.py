@@ -1,12 +1,16 @@
-"""What is done to a cluster while clients work: each fault is a function that does it, waits, and undoes it.
+"""The faults that are injected while clients run. Each is a function that injects, waits, and reverts.
 
     await FAULTS["pause-leader"].act(field)
 
-They run one at a time, or as a pair that `pairs` allows. After `Field.mend` everything runs and is connected.
+Faults run one at a time, or in a combination that `pairs` allows. After `Field.mend`, all nodes are running and
+connected.
 
-field.py       what faults work on            network.py     the wire
-processes.py   killed, stopped, restarted     disks.py       disks, power and clocks
-members.py     nodes that come and go         regions.py     all nodes of a region at once
+- `field.py`: the context that faults act on (read this first)
+- `network.py`: partitions and degraded networks
+- `processes.py`: kills, pauses, and restarts
+- `disks.py`: disks, power, and clocks
+- `members.py`: nodes that join and leave
+- `regions.py`: faults of a whole region
 """
 
 from __future__ import annotations
@@ -26,7 +30,7 @@ ALL: Final = 100
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """`takes`: so many voters are away at a time; MOST: as many as may be, ALL: more than that."""
+    """A kind of fault. `takes` is how many voters it takes down: `MOST` for the tolerated maximum, `ALL` for more."""
 
     act: Fault
     group: str
@@ -77,21 +81,21 @@ KINDS: Final = FAULTS | REGION_FAULTS
 AFTER_GONE: Final = frozenset(
     {"region-slow", "slow-network", "lossy-network", "reordered-network", "garbage", "clocks", "slow-disk"}
 )
-"""Those that take no voter away: the ones that are left are a bare majority."""
+"""Faults that take down no voter. Only these may follow a permanent region loss, which leaves a bare majority."""
 MIX: Final = "two-at-a-time"
 NEED_SHIM: Final = frozenset({"clocks", "clock-one", "slow-disk", "full-disk", "failing-disk"})
 NEED_DISKS: Final = frozenset({"power-one", "power-all"})
 LIKE_DISKS: Final = frozenset({"region-lost", GONE})
-"""Without disks of their own nodes are only killed."""
+"""Faults that use lab disks if there are any, and otherwise only kill the nodes."""
 
 
 def single(names: Collection[str]) -> list[str]:
-    """The faults among these names; MIX alone means two of any that need no regions."""
+    """Return the individual faults among `names`. `MIX` alone selects all faults that need no regions."""
     return list(FAULTS) if set(names) == {MIX} else [name for name in KINDS if name in names]
 
 
 def pairs(names: Sequence[str], voters: int) -> list[tuple[str, str]]:
-    """Those of different groups that leave a majority when they meet."""
+    """Return the pairs of faults from different groups that together still leave a majority."""
     bearable = (voters - 1) // 2
     return [
         (a, b)
@@ -107,12 +111,12 @@ def _together(a: int, b: int, bearable: int) -> bool:
 
 
 def stops_all(name: str) -> bool:
-    """Whether no cluster could go on during this fault."""
+    """Return whether the fault necessarily makes the cluster unavailable."""
     return name in KINDS and KINDS[name].takes == ALL
 
 
 async def strike(field: Field, name: str, possible: Sequence[str]) -> None:
-    """One fault; for MIX two of the possible ones at a time."""
+    """Inject the named fault or, for `MIX`, a random pair of the `possible` ones."""
     if name != MIX:
         await KINDS[name].act(field)
         return

@@ -1,4 +1,4 @@
-"""Clocks and disks that do what they should not, and power that fails."""
+"""Clock, disk, and power faults."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ async def clocks(field: Field) -> None:
 
 
 async def clock_one(field: Field) -> None:
-    """One voter's clock is wrong, often that of who leads: what the others' clocks show counts."""
+    """Skew one voter's clock, often the leader's. The clocks of the other voters must prevail."""
     node = field.rng.choice([await field.leader(), field.rng.choice(field.nodes.voters)])
     offset_s = field.rng.choice((-JUMP_S_MAX, JUMP_S_MAX, 60.0, -60.0, 3.0, -3.0))
     field.note(f"clock: node {node.host} alone {offset_s:+g} s")
@@ -36,7 +36,7 @@ async def clock_one(field: Field) -> None:
 
 
 async def slow_disk(field: Field) -> None:
-    """Syncs of the leader take 200 ms more."""
+    """Add 200 ms to each of the leader's syncs."""
     node = await field.leader()
     field.note(f"slow disk: node {node.host}")
     field.shims[node.host].slow_sync(200)
@@ -45,7 +45,7 @@ async def slow_disk(field: Field) -> None:
 
 
 async def full_disk(field: Field) -> None:
-    """No file of one voter grows."""
+    """Make one voter run out of disk space."""
     node = field.rng.choice(field.nodes.voters)
     field.note(f"full disk: node {node.host}")
     field.shims[node.host].full_disk()
@@ -54,7 +54,7 @@ async def full_disk(field: Field) -> None:
 
 
 async def failing_disk(field: Field) -> None:
-    """Syncs of one voter fail: it must stop, and not believe later that all is well."""
+    """Make one voter's syncs fail. It must stop, and must not trust a later successful sync."""
     node = field.rng.choice(field.nodes.voters)
     async with field.alone(node):
         field.note(f"failing disk: node {node.host}")
@@ -68,7 +68,7 @@ async def failing_disk(field: Field) -> None:
 
 
 async def corrupt(field: Field) -> None:
-    """A byte of one voter's log or snapshots changes while it is down."""
+    """Corrupt one byte of a voter's log or snapshots while it is down."""
     if not await field.may_lose_one():
         return
     node = field.rng.choice(field.nodes.voters)
@@ -86,12 +86,12 @@ async def corrupt(field: Field) -> None:
 
 
 async def power_one(field: Field) -> None:
-    """The leader or any voter loses its power: what was not synced is gone."""
+    """Cut the power of the leader or a random voter, losing its unsynced data."""
     await kill_and_restart(
         field, [field.rng.choice([await field.leader(), field.rng.choice(field.nodes.voters)])], "power loss"
     )
 
 
 async def power_all(field: Field) -> None:
-    """Everybody loses power at the same moment."""
+    """Cut the power of all nodes at once."""
     await kill_and_restart(field, field.nodes.all, "power loss")

@@ -1,4 +1,4 @@
-"""What faults work on, and how what they did is undone."""
+"""The context that faults act on, with helpers to recover from them."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ from lab.nodes import CLUSTER_PORT, Node, Nodes, NodeTrouble, wait_until
 from lab.record import Recorder
 from lab.shims import Shim
 
-HEALTHY_S: Final = 45.0  # a new voter votes after it was well for 10 s
+HEALTHY_S: Final = 45.0  # a new voter must be healthy for 10 s before it votes
 LEAVE_S: Final = 60.0
-DECIDING_S: Final = 0.05  # a due time is decided and started within that
+DECIDING_S: Final = 0.05  # a scheduled run is decided and started within this time
 
 
 @dataclass(slots=True)
 class Field:
-    """What faults work on. `hold_s`: how long one lasts, from and to."""
+    """The network, nodes, clocks, and disks that faults act on. `hold_s` is the range of a fault's duration."""
 
     network: Network
     nodes: Nodes
@@ -37,25 +37,27 @@ class Field:
     _locks: dict[int, asyncio.Lock] = field(default_factory=dict)
 
     def note(self, text: str) -> None:
-        """For the timeline."""
+        """Add an entry to the fault timeline."""
         self.record.write("faults", "fault", value=text)
 
     async def hold(self) -> None:
-        """As long as this fault is to last."""
+        """Sleep for a random fault duration."""
         await asyncio.sleep(self.rng.uniform(*self.hold_s))
 
     def alone(self, node: Node) -> asyncio.Lock:
-        """Held by whoever stops and starts this node: of two faults at a time, the second one waits."""
+        """Return the lock for stopping and starting this node, which serializes concurrent faults."""
         return self._locks.setdefault(node.host, asyncio.Lock())
 
     async def leader(self) -> Node:
-        """Who leads; any voter when nobody does. Returns when a second begins, as schedules are due then."""
+        """Return the leader, or a random voter if there is none. First wait for the next full second, when schedules
+        fire.
+        """
         found = await asyncio.to_thread(self.nodes.leader) or self.rng.choice(self.nodes.voters)
         await asyncio.sleep(1.0 - time.time() % 1.0 + self.rng.uniform(0.0, DECIDING_S))
         return found
 
     async def restart(self, node: Node) -> None:
-        """Start it again, and wait until it serves. One that may not come back is replaced."""
+        """Restart the node and wait until it is ready. If it refuses to start, replace it."""
         node.launch()
         try:
             await asyncio.to_thread(node.wait_ready)
@@ -66,7 +68,9 @@ class Field:
             await asyncio.to_thread(self.replace, node)
 
     async def may_lose_one(self) -> bool:
-        """Wait until a voter can be lost for good. Not yet after some time: its fault is left out."""
+        """Wait until the cluster can lose a voter permanently. Return False on timeout, so that the fault
+        is skipped.
+        """
 
         def survives() -> bool:
             view = self.nodes.view()
@@ -81,14 +85,14 @@ class Field:
         return True
 
     def replace(self, node: Node) -> None:
-        """The host gets an empty disk, and joins as a new node; the old one is removed."""
+        """Wipe the host's data, join it as a new node, and remove the old member."""
         node.kill()
         old = node.id
         self.join(node)
         self.ask_others(node, "DELETE", f"/v1/cluster/members/{old}?force=1")
 
     def join(self, node: Node, *options: str) -> None:
-        """A new node on this host, with nothing on its disk; returns when it serves."""
+        """Join a new node with an empty data directory on this host, and wait until it is ready."""
         shutil.rmtree(node.data_dir, ignore_errors=True)
         body = {"role": "any", "uses": 1, "ttl_s": 600}
         token = self.ask_others(node, "POST", "/v1/cluster/tokens", body)["text"]
@@ -102,14 +106,16 @@ class Field:
         node.wait_ready()
 
     def leave(self, node: Node) -> None:
-        """It is asked to go for good, and ends by itself. Raises NodeTrouble."""
+        """Ask the node to leave the cluster, and wait for it to exit. Raises `NodeTrouble`."""
         node.ask("POST", "/v1/cluster/leave", {}, timeout_s=30)
         wait_until(lambda: not node.runs, LEAVE_S, f"node {node.host} was asked to leave and is there", node)
         if node.process is not None and node.process.returncode:
             raise NodeTrouble(f"node {node.host} left with {node.process.returncode}:\n{node.log_end()}")
 
     def ask_others(self, node: Node, method: str, path: str, body: Any = None) -> Any:
-        """Ask one after the other of those that run, until one can say; they may be in trouble themselves."""
+        """Try the request on the other running nodes until one succeeds, because they may be affected by a
+        fault too.
+        """
         found: list[Any] = []
 
         def try_others() -> bool:
@@ -127,7 +133,7 @@ class Field:
         return found[0]
 
     async def mend(self) -> None:
-        """Whatever was done is undone."""
+        """Revert all faults and restart stopped nodes."""
         self.network.heal()
         for shim in self.shims.values():
             shim.heal()

@@ -1,4 +1,4 @@
-"""Nodes that come and go for good while clients work."""
+"""Membership changes under load."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from lab.faults.field import Field
 
 
 async def replace_node(field: Field) -> None:
-    """A machine is lost for good, and a new one takes its place."""
+    """Lose a voter permanently and replace it with a new node."""
     if not await field.may_lose_one():
         return
     node = field.rng.choice(field.nodes.voters)
@@ -18,7 +18,7 @@ async def replace_node(field: Field) -> None:
 
 
 async def join_node(field: Field) -> None:
-    """One more joins, as a worker or as one that may vote, serves for a while, and leaves in good order."""
+    """Join an extra worker or voter, let it run for a while, and have it leave gracefully."""
     node = field.nodes.spare
     role = field.rng.choice(("worker", "voter"))
     async with field.alone(node):
@@ -30,10 +30,10 @@ async def join_node(field: Field) -> None:
 
 
 async def leave_node(field: Field) -> None:
-    """A member leaves in good order; a new one takes its place.
+    """Have a member leave gracefully, and replace it with a new node.
 
-    In regions a voter keeps its vote until no region's loss is fatal without it: meanwhile one more node stands in the
-    last region, which is the witness's.
+    With regions, a voter keeps its vote until the cluster can survive any region loss without it. A temporary node
+    therefore joins in the last region, which is the witness's.
     """
     if not await field.may_lose_one():
         return
@@ -53,7 +53,7 @@ async def leave_node(field: Field) -> None:
 
 
 async def drain_node(field: Field) -> None:
-    """A member gets no new tasks and gives its vote and leadership away; later it is taken back."""
+    """Drain a member, so that it gets no new tasks and gives up its vote and leadership. Then undo the drain."""
     node = field.rng.choice([await field.leader(), field.rng.choice(field.nodes.all)])
     async with field.alone(node):
         field.note(f"drain: node {node.host}")

@@ -1,4 +1,6 @@
-"""Faults of the wire. The switch drops frames of one direction of one pair: no rule of a firewall could do more."""
+"""Network faults. The switch drops frames per pair and direction, so it can create any partition that a
+firewall could.
+"""
 
 from __future__ import annotations
 
@@ -11,13 +13,13 @@ from lab.nodes import CLUSTER_PORT
 
 
 async def partition_halves(field: Field) -> None:
-    """Two groups that do not hear each other; one of them has a majority."""
+    """Partition the nodes into two groups, one of which has a majority."""
     hosts = _shuffled(field)
     await _isolated(field, set(hosts[: len(hosts) // 2]), "halves")
 
 
 async def partition_leader(field: Field) -> None:
-    """The leader alone. Clients still reach it."""
+    """Isolate the leader from the other nodes. Clients still reach it."""
     await _isolated(field, {(await field.leader()).host}, "leader alone")
 
 
@@ -29,7 +31,7 @@ async def _isolated(field: Field, group: set[int], what: str) -> None:
 
 
 async def partition_bridge(field: Field) -> None:
-    """Two groups that do not hear each other, and one voter that hears both."""
+    """Partition the nodes into two groups, with one voter that reaches both."""
     bridge = field.rng.choice(field.nodes.voters).host
     hosts = [host for host in _shuffled(field) if host != bridge]
     left, right = hosts[: len(hosts) // 2], hosts[len(hosts) // 2 :]
@@ -40,7 +42,7 @@ async def partition_bridge(field: Field) -> None:
 
 
 async def partition_ring(field: Field) -> None:
-    """Each of five voters hears two others, and no two hear the same ones; of three, two do not hear each other."""
+    """Connect five voters in a ring, so that each reaches only two others. With three, cut one pair of nodes."""
     voters = [node.host for node in field.nodes.voters]
     if len(voters) < 5:
         apart = {tuple(_shuffled(field)[:2])}
@@ -54,7 +56,7 @@ async def partition_ring(field: Field) -> None:
 
 
 async def partition_one_way(field: Field) -> None:
-    """The leader speaks and hears nothing, or hears and cannot speak."""
+    """Drop either all of the leader's inbound traffic from other nodes or all of its outbound traffic."""
     leader = (await field.leader()).host
     others = [host for host in field.network.hosts if host != leader]
     deaf = field.rng.random() < 0.5
@@ -65,7 +67,7 @@ async def partition_one_way(field: Field) -> None:
 
 
 async def partition_workers(field: Field) -> None:
-    """The workers do not hear the coordinator, and it not them; everybody else hears both."""
+    """Partition the workers from the leader. All other nodes reach both."""
     leader = (await field.leader()).host
     workers = [node.host for node in field.nodes.workers if node.host != leader]
     others = workers or [host for host in _shuffled(field) if host != leader][:1]
@@ -76,22 +78,22 @@ async def partition_workers(field: Field) -> None:
 
 
 async def slow_network(field: Field) -> None:
-    """50 ms each way, with jitter."""
+    """Add 50 ms of delay in each direction, with jitter."""
     await _degrade(field, "slow: 50 ± 50 ms", delay_s=0.05, jitter_s=0.05)
 
 
 async def lossy_network(field: Field) -> None:
-    """One frame in ten is lost, one in ten comes twice."""
+    """Drop 10 % of the frames and duplicate 10 %."""
     await _degrade(field, "lossy: 10 %, and 10 % twice", loss=0.1, duplicate=0.1, jitter_s=0.002)
 
 
 async def reordered_network(field: Field) -> None:
-    """Three frames in ten are overtaken by those of the next 10 ms."""
+    """Delay 30 % of the frames by 10 ms, so that later ones overtake them."""
     await _degrade(field, "reordered: 30 %", reorder=0.3)
 
 
 async def narrow_network(field: Field) -> None:
-    """2 Mbit/s each way between any two hosts, and what does not fit is dropped."""
+    """Limit each direction between two hosts to 2 Mbit/s, dropping the excess."""
     await _degrade(field, "narrow: 2 Mbit/s", bytes_per_s=250_000)
 
 
@@ -113,7 +115,7 @@ def _shuffled(field: Field) -> list[int]:
 
 
 async def garbage(field: Field) -> None:
-    """Random datagrams for everybody's gossip port."""
+    """Send random datagrams to the gossip ports of the lab's nodes."""
     field.note("garbage on the gossip port")
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as out:
         for _ in range(300):

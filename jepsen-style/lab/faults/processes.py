@@ -1,4 +1,4 @@
-"""Nodes that are killed, stopped and started."""
+"""Process faults: kills, pauses, and restarts."""
 
 from __future__ import annotations
 
@@ -14,39 +14,38 @@ IDLE_S = 10.0
 
 
 async def kill_leader(field: Field) -> None:
-    """kill -9, and a start some time later."""
+    """Kill the leader with SIGKILL, and restart it later."""
     await kill_and_restart(field, [await field.leader()])
 
 
 async def kill_random(field: Field) -> None:
-    """Any node."""
     await kill_and_restart(field, [field.rng.choice(field.nodes.all)])
 
 
 async def kill_worker(field: Field) -> None:
-    """One that only runs tasks, where there is one."""
+    """Kill a worker, or a voter if there are no workers."""
     await kill_and_restart(field, [field.rng.choice(field.nodes.workers or field.nodes.voters)])
 
 
 async def kill_all(field: Field) -> None:
-    """Everybody at the same moment."""
+    """Kill all nodes at once."""
     await kill_and_restart(field, field.nodes.all)
 
 
 async def kill_writing(field: Field) -> None:
-    """The leader, or any voter, dies in the middle of a write to its log or of a snapshot."""
+    """Kill the leader or a random voter in the middle of a log or snapshot write."""
     node = field.rng.choice([await field.leader(), field.rng.choice(field.nodes.voters)])
     async with field.alone(node):
         field.note(f"kill -9 in a write: node {node.host}")
         node.signal(signal.SIGUSR1)
         await asyncio.to_thread(node.wait_end, IDLE_S)
-        node.kill()  # a follower that nobody writes to
+        node.kill()  # in case it had nothing to write
         await field.hold()
         await field.restart(node)
 
 
 async def kill_and_restart(field: Field, nodes: Sequence[Node], what: str = "kill -9") -> None:
-    """All of them at once. Power losses have disks that forget."""
+    """Kill the nodes at once and restart them later. A "power loss" also discards their unsynced data."""
     async with contextlib.AsyncExitStack() as alone:
         for node in nodes:
             await alone.enter_async_context(field.alone(node))
@@ -65,12 +64,11 @@ async def kill_and_restart(field: Field, nodes: Sequence[Node], what: str = "kil
 
 
 async def pause_leader(field: Field) -> None:
-    """SIGSTOP: it wakes up and believes that it leads."""
+    """Pause the leader with SIGSTOP. When it resumes, it still believes that it is the leader."""
     await _paused(field, await field.leader())
 
 
 async def pause_random(field: Field) -> None:
-    """Any node."""
     await _paused(field, field.rng.choice(field.nodes.all))
 
 
@@ -83,7 +81,7 @@ async def _paused(field: Field, node: Node) -> None:
 
 
 async def rolling_restart(field: Field) -> None:
-    """One after the other, as for an upgrade."""
+    """Restart the nodes one at a time, as in an upgrade."""
     for node in field.nodes.all:
         async with field.alone(node):
             field.note(f"restart: node {node.host}")

@@ -1,7 +1,7 @@
-"""What befalls a whole region. Clients and the ledger stand in none: they reach every host that has power.
+"""Faults that affect a whole region. Clients and the ledger have no region, and reach every powered host.
 
-One region at a time: the next is struck when the cluster says again that it survives the loss of any, which it must
-within HEALTHY_S. Before that the last one is still catching up.
+Only one region is affected at a time. The next fault waits until the previous region has caught up and the cluster
+reports that it can survive any region loss. That must happen within `HEALTHY_S`.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from lab.faults.field import HEALTHY_S, Field
 from lab.nodes import Node, wait_until
 from node.cluster.regions.survival import RegionVote, fatal_regions
 
-LEADERS_SHARE: Final = 0.5  # so often it is the leader's region, and else any: that one again, too
-SHORT_S: Final = (1.0, 6.0)  # over in the middle of the election, or of the leases
-LONG_S: Final = (12.0, 20.0)  # longer than anybody may wait for a decision
+LEADERS_SHARE: Final = 0.5  # the chance of targeting the leader's region instead of a random one
+SHORT_S: Final = (1.0, 6.0)  # ends during the election, or before leases expire
+LONG_S: Final = (12.0, 20.0)  # longer than the allowed wait for a start
 SLOWER_S: Final = (0.05, 0.1, 0.25)
 
 
 async def region_lost(field: Field) -> None:
-    """Its machines lose their power, and get it back."""
+    """Cut the power of a region's hosts, and restore it later."""
     region = await _region(field)
     nodes = field.nodes.in_region(region)
     hosts = [node.host for node in nodes]
@@ -42,7 +42,7 @@ async def region_lost(field: Field) -> None:
 
 
 async def region_gone(field: Field) -> None:
-    """The leader's region loses its power for good."""
+    """Cut the power of the leader's region permanently."""
     await _recovered(field)
     region = (await field.leader()).region
     nodes = field.nodes.in_region(region)
@@ -52,7 +52,7 @@ async def region_gone(field: Field) -> None:
 
 
 async def region_cut(field: Field) -> None:
-    """It runs on and hears no other region; or it is only deaf, only mute, or cut off from one other region alone."""
+    """Partition a running region: completely, inbound only, outbound only, or from just one other region."""
     region = await _region(field)
     net = field.network
     inside = net.hosts_in(region)
@@ -76,7 +76,7 @@ async def region_cut(field: Field) -> None:
 
 
 async def region_slow(field: Field) -> None:
-    """The ways to and from it take longer; half of the time they also vary by a tenth of that, and lose 2 %."""
+    """Add delay to and from a region. Half of the time, also add 10 % jitter and 2 % loss."""
     region = await _region(field)
     net = field.network
     inside = net.hosts_in(region)
@@ -100,7 +100,10 @@ async def _region(field: Field) -> str:
 
 
 async def _recovered(field: Field) -> None:
-    """Where the voters stand so that it never says so: until somebody leads. Raises NodeTrouble."""
+    """Wait until the cluster can survive any region loss. Raises `NodeTrouble`.
+
+    If the layout makes that impossible, wait only for a leader.
+    """
     nodes = field.nodes
     could = not fatal_regions(RegionVote(node.region, is_witness=node.is_witness) for node in nodes.voters)
 
@@ -117,7 +120,7 @@ async def _hold(field: Field) -> None:
 
 
 async def _power_off(field: Field, nodes: Sequence[Node]) -> None:
-    """The wire first: nobody hears that a connection is closed."""
+    """Power off the nodes, cutting the network first so that peers do not see connections close."""
     field.network.power([node.host for node in nodes], on=False)
     for node in nodes:
         node.signal(signal.SIGKILL)

@@ -58,7 +58,8 @@ log = logging.getLogger(__name__)
 BATCH_SIZE_MAX, YIELD_FACTOR = 8, 5.0
 """The number of schedules in a batch, and the pause after a batch as a multiple of its duration.
 
-When thousands are due at once, larger batches start them sooner but delay other requests. See benchmarks/schedules.py.
+When thousands are due at once, larger batches start them sooner but delay other requests. See
+benchmarks/features/schedules.py.
 """
 YIELD_S_MAX: Final = 1.0
 """The longest pause. A batch that took seconds was waiting for a quorum, and did not block other work."""

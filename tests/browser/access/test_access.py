@@ -1,4 +1,4 @@
-"""Who may do what, as the console shows it: tokens, roles for a time, rules, and the answer to one question."""
+"""Tests the Access page: tokens, temporary grants, policies, and permission checks."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.browser.conftest import Scene
 from tests.browser.support.login_link import log_in
 
 playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
-from tests.browser.support.users import RULES, TenantUsers, logged_in_users  # noqa: E402 - it needs playwright
+from tests.browser.support.users import RULES, TenantUsers, logged_in_users  # noqa: E402 - needs playwright
 
 expect = playwright.expect
 pytestmark = pytest.mark.timeout(300)
@@ -89,7 +89,7 @@ def test_policy_errors_are_shown_beside_the_text_with_line_numbers(people: Tenan
 
     page.goto("/#/executions")
     page.goto("/#/access?tab=rules")
-    expect(field).to_have_value(f"{RULES}\n{wrong}\n")  # a look elsewhere loses nothing
+    expect(field).to_have_value(f"{RULES}\n{wrong}\n")  # the text survives navigation
     field.fill(f'{RULES}\n@id("start") forbid (principal, action == Action::"executions:start", resource);\n')
     people.client.start(workflow_id="payout")
     page.get_by_role("button", name="Try them").click()
@@ -115,7 +115,7 @@ def test_a_permission_check_names_the_deciding_policy(people: TenantUsers) -> No
     answer = page.get_by_label("Answer")
     expect(answer).to_contain_text("Once others have agreed: 1 of role:viewer, as rule payouts says.")
     page.reload()
-    expect(answer).to_contain_text("rule payouts")  # the address has the question
+    expect(answer).to_contain_text("rule payouts")  # the URL holds the query
 
     guest = people.page("fay")
     guest.goto("/#/access?permission=workflows:write&who=art")

@@ -1,4 +1,4 @@
-"""The console's login at a company's issuer: a real Chromium, a real node, a real OpenID Connect server."""
+"""Tests SSO login to the console with Chromium, a real node, and a real OpenID Connect server."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ pytestmark = [
 
 
 def options_for(host: str) -> tuple[str, ...]:
-    """Of a node whose people log in there."""
+    """Return the options for a node that uses the OIDC issuer at `host`."""
     grants = "--oidc-grant", "anns=viewer", "--oidc-grant", "adas=admin"
     return "--slots", "1", "--oidc-issuer", f"http://{host}", "--oidc-client-id", CLIENT, *grants
 
 
 @pytest.fixture(scope="module")
 def company(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[NodeProcess, str]]:
-    """A node, and the host of the issuer at which people log in there."""
+    """A node and the host of its OIDC issuer."""
     port = free_port()
     with (
         node(tmp_path_factory.mktemp("company") / "n", *options_for(f"127.0.0.1:{port}")) as running,
@@ -47,7 +47,7 @@ def company(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[NodeProc
 def fresh_page(browser: playwright.Browser, address: str) -> Iterator[Page]:
     context = browser.new_context(base_url=address)
     context.set_default_timeout(WAIT_MS)
-    context.route("https://**", lambda route: route.abort())  # the issuer's pages want fonts from elsewhere
+    context.route("https://**", lambda route: route.abort())  # the issuer's pages load external fonts
     yield context.new_page()
     context.close()
 
@@ -87,7 +87,7 @@ def test_a_user_logs_in_at_the_issuer_and_returns_to_the_same_page(
     guest.evaluate(
         "login => sessionStorage.setItem('thaiyyal.login', login)", json.dumps(login | {"ends_at": 0})
     )
-    guest.evaluate("sessionStorage.setItem('thaiyyal.token', 'x.y.z')")  # as good as one that has ended
+    guest.evaluate("sessionStorage.setItem('thaiyyal.token', 'x.y.z')")  # acts like an expired token
     guest.reload()
     expect(guest.get_by_role("heading", name="Workflows")).to_be_visible()
     assert session_item(guest, "token") not in ("x.y.z", "None")
@@ -99,9 +99,8 @@ def test_a_user_logs_in_at_the_issuer_and_returns_to_the_same_page(
     expect(again).to_be_visible()
     with guest.expect_popup() as opened:
         again.get_by_role("button", name=f"Log in at {company[1]}").click()
-    expect(
-        opened.value.get_by_role("heading", name="Workflows")
-    ).to_be_visible()  # the issuer knows them still
+    # the session at the issuer is still valid
+    expect(opened.value.get_by_role("heading", name="Workflows")).to_be_visible()
     expect(again).to_have_count(0)
 
     guest.get_by_role("button", name="Log out").click()
@@ -148,7 +147,7 @@ def test_two_tabs_renew_their_login_once_even_if_a_proxy_routes_them_to_two_node
             tab.evaluate("location.hash = '#/schedules'")
         while not held:
             guest.wait_for_timeout(50)
-        guest.wait_for_timeout(1000)  # for what must not come
+        guest.wait_for_timeout(1000)  # give an unwanted second renewal time to arrive
         for route, asked in zip(held, (company[0], other), strict=False):
             route.fulfill(json=asked.request("POST", "/v1/login:renew", route.request.post_data_json))
         for tab in tabs:
@@ -160,7 +159,7 @@ def test_two_tabs_renew_their_login_once_even_if_a_proxy_routes_them_to_two_node
 
 @pytest.fixture
 def wants_fresh(company: tuple[NodeProcess, str]) -> Iterator[None]:
-    """People manage access for some seconds after their login."""
+    """A policy that lets SSO users manage access only for a few seconds after login."""
     old = 'when { principal.login == "jwt" && context.login_age > 5 }'
     with company[0].client() as client:
         client.access.put_rules(
@@ -185,7 +184,7 @@ def test_who_needs_a_fresh_login_keeps_the_old_one_and_what_they_have_typed(
     expect(guest.get_by_role("heading", name="Workflows")).to_be_visible()
     guest.go_back()
     note.get_by_role("button", name="Log in afresh").click()
-    enter_credentials(guest, "ada")  # the issuer knows her still, and asks all the same
+    enter_credentials(guest, "ada")  # the issuer prompts again despite her session
     expect(guest.get_by_text("Nobody has a role for a time")).to_be_visible()
     assert guest.url == f"{company[0].address}/#/access?tab=roles"
 
@@ -208,7 +207,7 @@ def test_who_needs_a_fresh_login_keeps_the_old_one_and_what_they_have_typed(
 def test_an_approved_token_is_created_when_its_form_is_submitted_again(
     browser: playwright.Browser, guest: Page, company: tuple[NodeProcess, str]
 ) -> None:
-    """Here, as only logins from outside agree to what an admin asks for."""
+    """This test needs SSO, because only externally authenticated users can approve an admin's request."""
     rule = '@id("tokens") @agree("1 of group:anns") forbid (principal, action == Action::"access:manage", resource);'
     with SyncClient(company[0].address, tenant="vault") as client:
         client.access.put_rules(rule)

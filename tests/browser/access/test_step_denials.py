@@ -1,4 +1,4 @@
-"""What a step was refused, and what rules would cut off, as people see it."""
+"""Tests how the console shows a step's denied accesses, and the accesses that a policy would block."""
 
 from __future__ import annotations
 

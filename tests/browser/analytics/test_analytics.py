@@ -1,4 +1,4 @@
-"""The page of analytics, on one node whose executions have ended."""
+"""Tests the Analytics page on one node with finished executions."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def ended(browser: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[An
 
 @pytest.fixture(scope="module")
 def window(browser: Any, ended: AnalyticsNode) -> Iterator[Page]:
-    """One for all tests: loading the console takes longer than most of what they do."""
+    """A page shared by all tests, because loading the console takes longer than most of them."""
     context = browser.new_context(base_url=ended.address, viewport=WIDE, timezone_id="Asia/Kolkata")
     context.set_default_timeout(WAIT_MS)
     page = context.new_page()
@@ -76,7 +76,7 @@ def window(browser: Any, ended: AnalyticsNode) -> Iterator[Page]:
 
 @pytest.fixture
 def visit(window: Page) -> Iterator[Visit]:
-    """At the end no script has failed, and no request but those with a wrong query."""
+    """A function that opens the page. Teardown checks that no script or request failed, except invalid queries."""
     found: list[str] = []
 
     def printed(message: Any) -> None:
@@ -228,7 +228,7 @@ def test_panels_load_two_at_a_time_and_each_shows_its_own_error(visit: Visit) ->
     page.route("**/v1/analytics/sql", lambda route: held.append(route))
     page.get_by_role("tab", name="Dashboards").click()
     expect(page.get_by_text("The tables are being asked…")).to_have_count(len(PANELS))
-    page.evaluate("fetch('/v1/login').then(() => {})")  # what was sent before it has arrived
+    page.evaluate("fetch('/v1/login').then(() => {})")  # ensures that earlier requests have arrived
     assert len(held) == 2
     page.unroute("**/v1/analytics/sql")
     page.get_by_role("button", name="Refresh").click()

@@ -1,4 +1,4 @@
-"""The question of an approval, as those see it who answer: in Decisions, and by a link without a login."""
+"""Tests approval forms as approvers see them: on the Decisions page, and through a signed link."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ FORM = REFUND["form"] | {
 
 
 class Office:
-    """A tenant of one test, in which art starts what ann and bob are asked."""
+    """A tenant for one test, in which `art` starts executions that `ann` and `bob` approve."""
 
     def __init__(self, browser: Any, studio: Scene, tenant: str) -> None:
         self._browser, self._address = browser, studio.address
@@ -44,7 +44,7 @@ class Office:
         self.client = SyncClient(studio.address, token=self._tokens["art"])
 
     def page(self, name: str | None, **options: Any) -> Any:
-        """Of somebody who has opened Decisions; None: of a stranger."""
+        """Return the user's page, open at Decisions. If `name` is None, the page is not logged in."""
         context = self._browser.new_context(base_url=self._address, reduced_motion="reduce", **options)
         context.set_default_timeout(WAIT_MS)
         self._contexts.append(context)
@@ -68,7 +68,7 @@ def office(browser: Any, studio: Scene) -> Iterator[Office]:
 
 
 def violations(page: Any) -> list[Any]:
-    """Of axe, in light and in dark."""
+    """Return the axe violations in both themes."""
     found = []
     for theme, rules in (("dark", {"runOnly": ["color-contrast"]}), ("light", {})):
         page.emulate_media(color_scheme=theme)
@@ -79,7 +79,7 @@ def violations(page: Any) -> list[Any]:
 
 
 def check_touch_targets(page: Any) -> None:
-    """Without scrolling, and nothing sticks out at the side."""
+    """Check that a thumb can reach the buttons without scrolling, and that nothing overflows sideways."""
     for name in ("Refund", "Voucher", "Nothing"):
         box = page.get_by_role("button", name=name, exact=True).bounding_box()
         assert min(box["width"], box["height"]) >= 44
@@ -124,7 +124,7 @@ def test_on_a_phone_an_approval_is_read_validated_per_field_and_submitted(
 
 
 def tab_to(page: Any, name: str) -> None:
-    """The next thing that is called so."""
+    """Press Tab until the element with this label has the focus."""
     called = "() => (document.activeElement.labels?.[0] ?? document.activeElement).textContent.trim()"
     for _ in range(40):
         page.keyboard.press("Tab")
@@ -162,7 +162,7 @@ def test_an_approval_is_queried_replied_to_delegated_and_submitted_by_keyboard(o
     bob = opened("bob")
     expect(bob.get_by_label("What was said")).to_contain_text("ann handed it on to bob")
     tab_to(bob, "Worth of the voucher")
-    bob.keyboard.type("80\n")  # decides nothing
+    bob.keyboard.type("80\n")  # Enter must not submit the form
     tab_to(bob, "Voucher")
     bob.keyboard.press("Enter")
     expect(ann.get_by_label("Answer of bob")).to_contain_text("bob chose Voucher")
@@ -183,13 +183,13 @@ def test_a_signed_link_works_once_without_a_login_or_javascript(office: Office, 
     page.get_by_label("Time zone of From").select_option("Europe/Berlin")
     worth = page.get_by_label("Worth of the voucher")
     worth.fill("4,5")
-    worth.press("Enter")  # decides nothing
+    worth.press("Enter")  # must not submit the form
     page.get_by_role("button", name="Voucher").click()
     expect(worth).to_have_accessible_description("This must be a number; decimals have a point: 4.5.")
     expect(worth).to_have_value("4,5")
     expect(page.get_by_label('Keep the "box".png')).to_be_checked()
 
-    other = office.page(None, viewport=PHONE)  # axe is a script
+    other = office.page(None, viewport=PHONE)  # axe needs JavaScript
     other.goto(approval.link)
     expect(other.get_by_role("img", name="Photo")).to_have_js_property("naturalWidth", 240)
     other.get_by_role("button", name="Nothing").click()

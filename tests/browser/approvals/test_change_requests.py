@@ -1,4 +1,4 @@
-"""Changes that wait until somebody else has agreed, as those see them who ask for them and who decide."""
+"""Tests change requests in the console, as seen by requesters and approvers."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from tests.browser.conftest import Scene
 
 playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
-from tests.browser.support.users import RULES, TenantUsers, logged_in_users, payout  # noqa: E402 - it needs playwright
+from tests.browser.support.users import RULES, TenantUsers, logged_in_users, payout  # noqa: E402 - needs playwright
 
 Page = playwright.Page
 expect = playwright.expect
@@ -28,17 +28,17 @@ def people(
 
 
 def state(page: Page, text: str) -> None:
-    """Wait for the status in the head of a request's page."""
+    """Wait for the status in the header of a change request's page."""
     expect(page.locator("header.top .status")).to_have_text(text)
 
 
 def waiting(page: Page) -> playwright.Locator:
-    """How many decisions wait, in the navigation."""
+    """Locate the count of pending approvals in the navigation."""
     return page.get_by_role("navigation", name="Pages").locator(".waiting")
 
 
 def delete_payout(page: Page) -> None:
-    """Ask for it, and look at the request."""
+    """Request the deletion of `payout`, and open the change request."""
     page.goto("/#/workflows/payout")
     page.get_by_role("button", name="Delete this workflow").click()
     page.get_by_role("button", name="Delete it").click()
@@ -57,7 +57,7 @@ def test_a_new_version_waits_for_an_approver_who_sees_the_diff(people: TenantUse
     art.get_by_role("button", name="Save", exact=True).click()
     expect(art.get_by_role("dialog")).to_contain_text(NOT_YET)
     expect(art.get_by_text("Saved as version")).to_have_count(0)
-    expect(art.get_by_text("kept at the cluster")).to_be_visible()  # its draft stays, and waits for nobody
+    expect(art.get_by_text("kept at the cluster")).to_be_visible()  # the draft stays and needs no approval
     art.get_by_role("link", name="Request rq-1").click()
     state(art, "waiting")
     expect(art.get_by_role("button", name="Agree…")).to_have_count(0)

@@ -1,4 +1,4 @@
-"""What somebody sees who gets an address of `link(…)` in a mail, and has no login."""
+"""Tests the page that a signed link from `link(…)` opens for a user without a login."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The page of the audit log, on a node with an archive, a time stamp authority and streams."""
+"""Tests the audit log page on a node with an archive, a timestamp authority, and streams."""
 
 from __future__ import annotations
 
@@ -71,7 +71,9 @@ def audited(browser: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
 
 @pytest.fixture
 def visit(browser: Any, audited: Audited) -> Iterator[Callable[..., Page]]:
-    """As the operator, or with a token. At the end no script has failed, and no request."""
+    """A function that opens the page as the operator or with a token. Teardown checks for script and
+    request errors.
+    """
     context = browser.new_context(base_url=audited.address, timezone_id="Asia/Kolkata")
     context.set_default_timeout(WAIT_MS)
     found: list[str] = []
@@ -96,7 +98,7 @@ def test_a_search_continues_through_empty_pages_and_adds_new_records_without_res
     page, held, cursors = visit("tab=streams"), [], []
 
     def slowly(route: Any) -> None:
-        """As the node answers when its time is up after five records."""
+        """Respond like a node whose search runs out of time after five records."""
         query = dict(parse_qsl(urlsplit(route.request.url).query))
         if "since" in query:
             return route.continue_()

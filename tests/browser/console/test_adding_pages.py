@@ -1,4 +1,4 @@
-"""What somebody does who adds a page to the console: one folder in its sources, and a build."""
+"""Tests that adding a console page takes only one source folder and a build."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def test_a_page_is_one_folder(page: playwright.Page, tmp_path: Path) -> None:
         [
             *("Executions", "Workflows", "Templates", "Schedules", "Analytics", "Cost", "Queues"),
             "Dead letters",
-            re.compile("^Decisions"),  # and how many wait
+            re.compile("^Decisions"),  # followed by the pending count
             *("Notes", "Connections", "Packages", "Cluster", "People", "Access", "Audit", "API"),
         ]
     )

@@ -1,4 +1,4 @@
-"""The console as people use it: a real Chromium, three real nodes. What is looked for is what they read."""
+"""End-to-end tests of the console, with Chromium and three real nodes. They check the text that users see."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.timeout(300)
 
 
 def status(page: Page, text: str) -> None:
-    """Wait for the status in the head of an execution's page."""
+    """Wait for the status in the header of an execution's page."""
     expect(page.locator("header.top .status")).to_have_text(text)
 
 
@@ -43,7 +43,7 @@ def test_a_user_logs_in_with_a_token_and_sees_only_what_it_permits(stranger: Pag
     expect(stranger.get_by_role("heading", name="Latest executions")).to_be_visible()
     expect(stranger.get_by_role("button", name="Start…")).to_have_count(0)
     expect(stranger.get_by_role("link", name="Cluster")).to_have_count(0)
-    stranger.evaluate("sessionStorage.setItem('thaiyyal.tenant', 'acme')")  # chosen with another login
+    stranger.evaluate("sessionStorage.setItem('thaiyyal.tenant', 'acme')")  # left by another login
     stranger.reload()
     expect(stranger.get_by_text("the caller has no role in tenant acme")).to_be_visible()
     field.fill(token.text)
@@ -54,7 +54,7 @@ def test_a_user_logs_in_with_a_token_and_sees_only_what_it_permits(stranger: Pag
 def test_the_cli_login_link_also_works_in_an_open_console(stranger: Page, scene: Scene) -> None:
     stranger.goto("/")
     expect(stranger.get_by_text("thaiyyal-node console")).to_be_visible()
-    log_in(stranger, login(scene.address))  # the same page: only what stands behind the # changes
+    log_in(stranger, login(scene.address))  # no page load: only the URL fragment changes
     expect(stranger.get_by_role("heading", name="Executions")).to_be_visible()
     assert "token" not in stranger.url
 
@@ -130,11 +130,11 @@ ECHO: dict[str, Any] = {
     "edges": [],
 }
 LETTER = "Grüße an தமிழ்,\n\nwith an empty line and 5 €\n"
-BIG = "one of many lines\n" * 20_000  # more than a field shows, and than a log takes
+BIG = "one of many lines\n" * 20_000  # too large for a field or a log entry
 
 
 def drop(field: playwright.Locator, name: str, content: bytes) -> None:
-    """A file, as it comes from the desktop."""
+    """Drop a file on the field, as if dragged from the desktop."""
     field.evaluate(
         """(field, [name, content]) => {
             const files = new DataTransfer()
@@ -178,7 +178,7 @@ def test_inputs_accept_multiline_text_and_common_file_encodings(page: Page, scen
         more = page.get_by_label("more")
         drop(more, "more.json", b'{"a": [1, ')
         page.get_by_role("button", name="Start", exact=True).click()
-        expect(page.get_by_text("This is no JSON yet")).to_be_visible()  # and nothing is started without it
+        expect(page.get_by_text("This is no JSON yet")).to_be_visible()  # this blocks the start
         drop(more, "more.json", b'{"a": [1, "\xc3\xbc"]}')
         page.get_by_role("button", name="Start", exact=True).click()
         status(page, "completed")
@@ -239,7 +239,7 @@ def test_settings_of_a_step_mean_what_was_typed(page: Page, scene: Scene) -> Non
     for name, (typed, _) in settings.items():
         page.get_by_label("Properties").get_by_label(name, exact=True).fill("")
         page.get_by_label("Properties").get_by_label(name, exact=True).press_sequentially(typed)
-    page.get_by_role("link", name="Executions").first.click()  # a look elsewhere loses nothing
+    page.get_by_role("link", name="Executions").first.click()  # edits survive navigation
     page.go_back()
     expect(page.get_by_text("not saved")).to_be_visible()
     page.get_by_role("button", name="Save…").click()
@@ -301,7 +301,7 @@ ASKS: dict[str, Any] = {
 
 @pytest.mark.skipif(NGINX is None, reason="no nginx: install nginx-light")
 def test_login_start_approve_and_cancel_work_behind_a_default_nginx(stranger: Page, scene: Scene) -> None:
-    """`proxy_pass` alone, so the nodes see a `Host` that no browser has named."""
+    """The proxy sets only `proxy_pass`, so the nodes see a different `Host` than the browser sent."""
     with scene.cluster.client() as client:
         client.register_workflow(ASKS, workflow_id="asks")
     link = run_cli("console", node=scene.cluster.alive()[0]).stdout.strip()
@@ -323,7 +323,7 @@ def test_login_start_approve_and_cancel_work_behind_a_default_nginx(stranger: Pa
             expect(result).to_contain_text(getpass.getuser())
             expect(result).to_contain_text("Approve, says the boss")
     stranger.get_by_role("button", name="Copy the id").click()
-    expect(stranger.get_by_text("Copied")).to_be_visible()  # plain HTTP: the page gets no clipboard
+    expect(stranger.get_by_text("Copied")).to_be_visible()  # plain HTTP, so no Clipboard API
 
 
 def test_an_approval_shows_its_approvers_and_a_signal_shows_whether_it_was_consumed(
@@ -334,7 +334,7 @@ def test_an_approval_shows_its_approvers_and_a_signal_shows_whether_it_was_consu
         pays = {"id": "order", "type": "wait_signal", "data": {"name": "paid"}}
         later = client.start(workflow=ASKS | {"nodes": [ASKS["nodes"][0], pays]})
     log_in(stranger, f"/#/login?token={carol.text}")
-    stranger.goto(f"/#/executions/{scene.stuck['signal'][-10:]}")  # as lists show it
+    stranger.goto(f"/#/executions/{scene.stuck['signal'][-10:]}")  # the short id from lists
     stranger.get_by_role("button", name="Decide…").click()
     expect(stranger.get_by_text("You cannot answer it")).to_contain_text("that is for ann")
     expect(stranger.get_by_role("button", name="Approve")).to_have_count(0)
@@ -398,7 +398,7 @@ def test_lists_update_live_and_work_by_keyboard(page: Page, scene: Scene) -> Non
     expect(page.get_by_role("toolbar")).to_contain_text("1 marked")
     page.keyboard.press("Enter")
     expect(page).to_have_url(re.compile(started.id))
-    expect(page.locator(".executions")).to_have_count(0)  # keys go to the page that is there
+    expect(page.locator(".executions")).to_have_count(0)  # the next keys must reach the new page
 
     held: list[Any] = []
     page.route("**/v1/workflows?limit=500", held.append)
@@ -406,7 +406,7 @@ def test_lists_update_live_and_work_by_keyboard(page: Page, scene: Scene) -> Non
         page.keyboard.press("Control+k")
     page.keyboard.type("shipp")
     page.keyboard.press("Enter")
-    held[0].continue_()  # whoever types faster than the list comes gets there, too
+    held[0].continue_()  # typing before the list has loaded works too
     expect(page.locator("main h1")).to_have_text("shipping")
 
     with page.context.expect_page() as opened:
@@ -448,7 +448,7 @@ PAGES += tuple(f"access?tab={tab}" for tab in ("tokens", "roles", "rules", "ques
 
 @pytest.mark.parametrize("theme", ["light", "dark"])
 def test_no_page_has_serious_accessibility_violations(page: Page, scene: Scene, theme: str) -> None:
-    """axe-core, on every page."""
+    """Run axe-core on every page."""
     page.emulate_media(color_scheme=theme, reduced_motion="reduce")
     found = []
 
@@ -474,7 +474,7 @@ def test_no_page_has_serious_accessibility_violations(page: Page, scene: Scene, 
 
 
 def test_a_node_that_dies_goes_red_and_comes_back(page: Page, scene: Scene) -> None:
-    """Last: the others want all of them."""
+    """This test comes last, because the others need all nodes."""
     victim = scene.cluster.nodes["v2"]
     address = scene.cluster.cluster_address(victim)
     page.goto("/#/cluster")

@@ -1,4 +1,4 @@
-"""What people bring leaves as it came: numbers with all their digits, and workflows in whatever file they have them."""
+"""Tests that the console preserves every digit of large numbers, and opens all supported workflow file formats."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ Page = playwright.Page
 expect = playwright.expect
 pytestmark = pytest.mark.timeout(300)
 
-ID = "3544790567247868102"  # no double has this number, and so no JavaScript that reads JSON as it usually does
+ID = "3544790567247868102"  # not representable as a double, so plain `JSON.parse` would round it
 TYPED: dict[str, Any] = {
     "language": 2,
     "nodes": [{"id": "a", "type": "set", "data": {"values": {"id": "{{ inputs.id }}"}}}],

@@ -1,4 +1,4 @@
-"""Files in the console: chosen in forms, shown where values are, and saved byte for byte."""
+"""Tests files in the console: upload in forms, display among values, and byte-exact download."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.timeout(300)
 
 
 def png(width: int = 160, height: int = 90) -> bytes:
-    """A picture of noise: every byte of it is wrong when one is changed."""
+    """Return a PNG of random noise, in which any corruption shows."""
 
     def chunk(kind: bytes, data: bytes) -> bytes:
         return struct.pack(">I", len(data)) + kind + data + struct.pack(">I", zlib.crc32(kind + data))
@@ -39,7 +39,7 @@ def png(width: int = 160, height: int = 90) -> bytes:
 
 
 def saved(page: Page, name: str, *, within: playwright.Locator | None = None) -> bytes:
-    """What a click on a file's name brings."""
+    """Click a file's name and return the downloaded bytes."""
     with page.expect_download() as download:
         (within or page).get_by_role("button", name=f"Download {name}").first.click()
     assert download.value.suggested_filename == name
@@ -47,7 +47,7 @@ def saved(page: Page, name: str, *, within: playwright.Locator | None = None) ->
 
 
 def assert_rendered(page: Page, picture: playwright.Locator) -> None:
-    """Browsers draw an <img> that they may not, or cannot, as nothing."""
+    """Check that the image was decoded. Browsers silently render a blocked or broken <img> as nothing."""
     expect(picture).to_be_visible()
     assert picture.evaluate("(img) => img.decode().then(() => img.naturalWidth)") > 0
 
@@ -113,7 +113,7 @@ def start(page: Page) -> None:
 
 
 def test_files_are_chosen_in_the_start_form_and_arrive_with_name_and_type(page: Page, scene: Scene) -> None:
-    picture, film = png(), os.urandom(9 * 2**20)  # more than answers hold
+    picture, film = png(), os.urandom(9 * 2**20)  # too large to be inlined in a response
     with scene.cluster.client() as client:
         client.register_workflow(GALLERY, workflow_id="gallery")
         page.goto("/#/workflows/gallery")

@@ -1,4 +1,4 @@
-"""Lists of more rows than the node gives at once go on to their end, and say how much of them is there."""
+"""Tests that lists longer than one API page load to the end and show how many rows are loaded."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ Page = playwright.Page
 expect = playwright.expect
 pytestmark = pytest.mark.timeout(300)
 
-MANY = 1100  # workflows; the node gives 500 at once
+MANY = 1100  # workflows; the node returns 500 per page
 LAST = f"zz-{MANY - 1:04}"
 
 
 @pytest.fixture(scope="module")
 def many(scene: Scene) -> None:
-    """So many workflows, behind those of other tests, and a record in the audit log for each."""
+    """Register `MANY` workflows, which sort after those of other tests and each add an audit record."""
     one = {"language": 2, "nodes": [{"id": "a", "type": "expression", "data": {"expression": "1"}}]}
     with scene.cluster.client() as client:
         for number in range(MANY):

@@ -1,4 +1,4 @@
-"""What people type and do in the console holds: beside others, in other tabs, and when an answer is lost."""
+"""Tests that user input and actions survive concurrent users, other tabs, and lost responses."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_edits_survive_a_step_rename_navigation_and_a_concurrent_save(page: Page
         page.locator(".react-flow__node").click()
         page.get_by_label("Id", exact=True).fill("two")
         expression = page.get_by_label("expression *")
-        expression.click()  # takes the new id, and is still there to be typed in
+        expression.click()  # commits the new id; the field must stay editable
         page.keyboard.press("End")
         page.keyboard.type(" + 1")
         expect(expression).to_have_text("1 + 1")

@@ -1,4 +1,4 @@
-"""The page of cost, on one node that has worked for two tenants on three days."""
+"""Tests the Cost page on one node with three days of usage by two tenants."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ pytestmark = pytest.mark.timeout(300)
 
 @contextmanager
 def visiting(browser: Any, served: NodeProcess, link: str) -> Iterator[Page]:
-    """At the end no script has failed, and no request."""
+    """Yield a logged-in page, and check afterwards that no script or request failed."""
     found: list[str] = []
     context = browser.new_context(base_url=served.address, viewport=WIDE, timezone_id="Pacific/Honolulu")
     context.set_default_timeout(WAIT_MS)
@@ -58,7 +58,7 @@ def served(browser: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[N
 
 @pytest.fixture(scope="module")
 def admin(browser: Any, served: NodeProcess) -> Iterator[Page]:
-    """Who finds no price list, is told how to set one, and does."""
+    """An admin's page. Setup checks the hint about the missing price list, and then sets one."""
     with visiting(browser, served, login(served.address)) as page:
         page.get_by_role("link", name="Cost").click()
         expect(page.locator(".empty")).to_contain_text("thaiyyal-node cost prices set prices.toml")
@@ -69,7 +69,7 @@ def admin(browser: Any, served: NodeProcess) -> Iterator[Page]:
 
 
 def amounts(page: Page, name: str, *, column: int = -2) -> list[Decimal]:
-    """Of the lines, and then of the total."""
+    """Return the amount of each row, followed by the total."""
     expect(rows(page, name).last).to_contain_text("Total")
     texts = rows(page, name).evaluate_all(
         "(rows, at) => rows.map(row => [...row.cells].at(at).innerText)", column

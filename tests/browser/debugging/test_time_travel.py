@@ -1,4 +1,4 @@
-"""Stepping through an execution in the console: moments, rounds, origins, and a fork from an event. On one node."""
+"""Tests time travel in the console, on one node: past states, loop iterations, value lineage, and forks."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def shop(browser: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sho
 
 @pytest.fixture(scope="module")
 def window(browser: Any, shop: Shop) -> Iterator[Page]:
-    """One for all tests: loading the console takes longer than most of what they do."""
+    """A page shared by all tests, because loading the console takes longer than most of them."""
     context = browser.new_context(base_url=shop.address, viewport=WIDE)
     context.set_default_timeout(WAIT_MS)
     page = context.new_page()
@@ -74,7 +74,7 @@ def window(browser: Any, shop: Shop) -> Iterator[Page]:
 
 @pytest.fixture
 def page(window: Page) -> Iterator[Page]:
-    """At the end no script has failed."""
+    """The shared page. Teardown checks that no script failed."""
     found: list[Exception] = []
 
     def failed(error: Exception) -> None:
@@ -91,7 +91,7 @@ def page(window: Page) -> Iterator[Page]:
 
 
 def assert_accessible(page: Page, within: str = "main") -> None:
-    """axe-core finds nothing serious, in the light nor in the colours of the dark."""
+    """Check that axe-core finds nothing serious in the light theme or in the colours of the dark theme."""
     expect(page.locator("[aria-busy=true]")).to_have_count(0)
     if not page.evaluate("!!window.axe"):
         page.evaluate(axe.Axe().axe_script)
@@ -114,7 +114,7 @@ def expect_panel(page: Page, step: str, seq: int) -> None:
 def test_a_keyboard_user_steps_back_through_a_loop_follows_lineage_and_forks(page: Page, shop: Shop) -> None:
     keys, wrong = Keys(page), shop.ended("discount", 2)
     page.goto(f"/#/executions/{shop.order}?step=charge")
-    expect(value(page, "node.fee")).to_contain_text("value: 8")  # a template names it, and no edge brings it
+    expect(value(page, "node.fee")).to_contain_text("value: 8")  # read by a template, not via an edge
     pages = page.evaluate("history.length")
     for name, *path in (("charge",), ("each",), ("discount", 3), ("basket", 3), ("discount", 2)):
         page.keyboard.press("Shift+ArrowLeft")
@@ -147,7 +147,7 @@ def test_a_keyboard_user_steps_back_through_a_loop_follows_lineage_and_forks(pag
         value(page, "What the fork would do"),
     )
     expect(forecast).to_contain_text(re.compile(r"Runs: 6.*discount\[2\].*Writes sent again: 1charge"))
-    page.keyboard.press("ArrowLeft")  # of the dialog, not of the page
+    page.keyboard.press("ArrowLeft")  # handled by the dialog, not the page
     held: list[Route] = []
     page.route("**/fork", lambda route: held.append(route), times=1)
     with page.expect_request("**/fork"):
@@ -185,7 +185,7 @@ def test_a_fork_takes_a_result_and_a_version_and_starts_paused(page: Page, shop:
 def test_key_repeat_keeps_one_request_in_flight_and_never_shows_a_stale_value(page: Page, shop: Shop) -> None:
     first, wanted = shop.ended("discount", 3), shop.ended("discount", 1)
     held: list[Route] = []
-    # Before the page: a request that follows a new route at once may pass it.
+    # Add the route before loading the page, because a request sent right after it is added can bypass it.
     page.route(re.compile(rf"/at/(?!{first}\?)"), lambda route: held.append(route))
     page.goto(f"/#/executions/{shop.order}?at={first}&step=discount")
     expect_panel(page, "discount[3]", first)

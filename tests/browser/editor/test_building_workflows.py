@@ -1,4 +1,4 @@
-"""Five workflows that people want, each from an empty canvas to a right result, by clicks and keys alone."""
+"""Builds five typical workflows through the UI only, each from an empty canvas to a correct result."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def service() -> Iterator[Ledger]:
 
 @contextlib.contextmanager
 def serving(file: Path) -> Iterator[str]:
-    """Its address."""
+    """Serve the file over HTTP and yield its URL."""
     handler = functools.partial(SimpleHTTPRequestHandler, directory=file.parent)
     with ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
@@ -68,7 +68,7 @@ def begin_schedule(hand: Mouse, name: str, workflow: str) -> None:
 
 
 def post_to(hand: Mouse, url: str, **body: str) -> None:
-    """The fields of the chosen `http` step."""
+    """Fill in the selected `http` step as a POST request."""
     hand.write("url *", url)
     hand.pick("method", "POST")
     hand.pick("Kind", "object")
@@ -80,7 +80,7 @@ def post_to(hand: Mouse, url: str, **body: str) -> None:
 
 
 def open_approval(hand: Mouse, title: str) -> None:
-    """Opens the question under *Decisions*."""
+    """Open the approval from the Decisions page."""
     hand.use(hand.page.get_by_role("navigation").get_by_role("link", name="Decisions"))
     hand.use(hand.page.get_by_role("link", name=title))
     expect(hand.page.get_by_role("heading", name=title)).to_be_visible()
@@ -174,7 +174,7 @@ def test_a_thousand_items_with_a_flaky_service(editor: Page, service: Ledger) ->
     refused: set[int] = set()
 
     def behave(attempt: Attempt) -> Behaviour:
-        """Every tenth item is refused once."""
+        """Reject every tenth item once."""
         number = attempt.body["n"]
         if number % 10 or number in refused:
             return Behaviour()

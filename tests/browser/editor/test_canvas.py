@@ -1,4 +1,4 @@
-"""Drawing on the editor's canvas: by mouse, by keys alone, and with a finger on a phone."""
+"""Tests the editor's canvas with a mouse, with the keyboard only, and with touch on a phone."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def edges(page: Page) -> list[str]:
 
 
 def pick(page: Page, kind: str) -> None:
-    """From the palette that has opened."""
+    """Pick a step type from the open palette."""
     expect(page.get_by_role("dialog", name="Add a step").get_by_label("Find a type of step")).to_be_focused()
     page.keyboard.type(kind)
     page.keyboard.press("Enter")
@@ -71,7 +71,7 @@ def drag(page: Page, what: Locator, x: float, y: float) -> None:
 
 
 def box(what: Locator) -> dict[str, float]:
-    what.hover(trial=True)  # it has come to rest
+    what.hover(trial=True)  # waits until the element stops moving
     return dict(what.bounding_box() or {})
 
 
@@ -126,7 +126,7 @@ def test_new_steps_are_connected_visible_and_focused(editor: Page) -> None:
         "condition false set",
         "set error fail",
     ]
-    page.keyboard.press("Control+z")  # moved and put in: one step back
+    page.keyboard.press("Control+z")  # the move and the insertion are one undo step
     expect(page.get_by_label("Edge from condition to log")).to_be_attached()
 
 

@@ -1,4 +1,4 @@
-"""Nothing that is drawn is lost: to a reload, a crash, a login, another tab, or somebody who saves at once."""
+"""Tests that drafts survive reloads, crashes, new logins, other tabs, and concurrent saves."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ Machine = Callable[[str, str], Page]
 
 @pytest.fixture
 def machine(browser: playwright.Browser, studio: Scene) -> Iterator[Machine]:
-    """Another browser, logged in by a token and at an address."""
+    """A function that opens a URL in a separate browser context, logged in with a token."""
     with contextlib.ExitStack() as closing:
 
         def opened(token: str, address: str) -> Page:
@@ -66,7 +66,7 @@ def is_accessible(page: Page, part: str) -> None:
 
 
 def test_a_draft_survives_a_reload_the_back_button_the_sidebar_and_a_crash(editor: Page, author: str) -> None:
-    editor.route("**/v1/drafts/*", lambda route: route.abort())  # the browser alone keeps it
+    editor.route("**/v1/drafts/*", lambda route: route.abort())  # only the browser stores the draft
     add(editor, "log")
     add(editor, "number")
     value(editor).fill("4")

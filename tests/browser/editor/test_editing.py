@@ -1,4 +1,4 @@
-"""The editor changes what belongs together: a step's id with all that name it."""
+"""Tests that renaming, copying, and pasting steps keeps the references to them consistent."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ READERS: dict[str, Any] = {
 
 
 def saved(page: Page) -> dict[str, Any]:
-    """The definition as it is sent to be kept."""
+    """Save the workflow and return the definition that was sent, without positions."""
     page.get_by_role("button", name="Save…").click()
     with page.expect_request("**/v1/workflows") as request:
         page.get_by_role("button", name="Save", exact=True).click()
@@ -121,7 +121,7 @@ def test_steps_are_copied_cut_and_pasted_with_their_edges_and_references(editor:
     expect(page.locator(".react-flow__node")).to_have_count(len(before) + 2)
     assert step_ids(page) == sorted([*before, "both_2", "last_2"])
 
-    page.keyboard.press("Control+x")  # what was pasted is chosen
+    page.keyboard.press("Control+x")  # the pasted steps are selected
     expect(page.locator(".react-flow__node")).to_have_count(len(before))
     page.keyboard.press("Control+v")  # their ids are free again
     expect(page.locator(".react-flow__node")).to_have_count(len(before) + 2)
@@ -130,7 +130,7 @@ def test_steps_are_copied_cut_and_pasted_with_their_edges_and_references(editor:
     page.get_by_role("button", name="Redo").click()
     found = saved(page)
     assert found["nodes"][5:] == [
-        {"id": "both_2", "type": "set", "data": nodes[2]["data"]},  # it names steps that were not copied
+        {"id": "both_2", "type": "set", "data": nodes[2]["data"]},  # refers to steps that were not copied
         {"id": "last_2", "type": "expression", "data": {"expression": "node.both_2.a[0]"}},
     ]
     assert found["edges"] == [*edges, {"source": "both_2", "target": "last_2"}]

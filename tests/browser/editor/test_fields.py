@@ -1,4 +1,4 @@
-"""The fields of a step: expressions with their values, and forms that need no JSON."""
+"""Tests the fields of a step: expressions with value previews, and forms that need no JSON."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ ORDER = {"customer": {"first name": "Ann", "age": 30}, "lines": [{"price": 4}, {
 
 
 def open_chain(page: Page, *steps: dict[str, Any], **rest: Any) -> None:
-    """Opens a file in which each step leads to the next."""
+    """Open a workflow in which each step leads to the next."""
     ids = [step["id"] for step in steps]
     edges = [{"source": source, "target": target} for source, target in pairwise(ids)]
     content = json.dumps({"language": 2, "nodes": steps, "edges": edges} | rest).encode()
@@ -40,12 +40,12 @@ def field(page: Page, label: str) -> Locator:
 
 
 def input_value(page: Page, path: str) -> Locator:
-    """A value in the tree of what the step gets."""
+    """Locate a value in the tree of the step's inputs."""
     return page.get_by_role("tree").get_by_title(path, exact=True)
 
 
 def drag(page: Page, path: str, box: Locator) -> None:
-    """Both are brought into sight first: what scrolls under a pressed button drags something else."""
+    """Drag a value into a field. Scroll first, because scrolling with the button down drags the wrong element."""
     expect(input_value(page, path)).to_be_visible()
     page.get_by_role("tree").evaluate("(tree) => tree.scrollIntoView()")
     input_value(page, path).drag_to(box)
@@ -56,7 +56,7 @@ def shows(box: Locator, value: str) -> None:
 
 
 def saved(page: Page, name: str) -> dict[str, Any]:
-    """The steps by their ids, as Ctrl S sends them to be kept."""
+    """Save with Ctrl+S, and return the steps that were sent, by id."""
     expect(page.locator(".verdict")).to_contain_text("It runs")
     page.keyboard.press("Control+s")
     page.get_by_role("dialog").get_by_label("Id", exact=True).fill(name)
@@ -75,7 +75,7 @@ def assert_accessible(page: Page) -> None:
 
 def test_a_value_is_dragged_into_a_field_previewed_while_typing_and_matches_the_run(editor: Page) -> None:
     page = editor
-    ask = {"id": "ask", "type": "cache", "data": {"cache_op": "get", "cache_key": "k"}}  # only a run knows
+    ask = {"id": "ask", "type": "cache", "data": {"cache_op": "get", "cache_key": "k"}}  # no value until run
     order = {"id": "order", "type": "set", "data": {"values": ORDER | {"seen": "{{ input.found }}"}}}
     open_chain(page, ask, order, {"id": "letter", "type": "set", "data": {"values": {"text": "Dear "}}})
     choose(page, "letter")
@@ -130,7 +130,7 @@ def test_expressions_of_an_array_step_refer_to_its_element(editor: Page) -> None
     page.keyboard.insert_text(" > 5")
     shows(condition, "false")
 
-    page.keyboard.press("Control+z")  # the field's own way back: the canvas's would take the drop back, too
+    page.keyboard.press("Control+z")  # the field's own undo; the canvas's undo would also revert the drop
     expect(condition).to_have_text("item.price")
     page.keyboard.press("Tab")
     expect(condition).not_to_be_focused()
@@ -176,7 +176,7 @@ def test_forms_are_filled_without_json_and_preserve_unknown_keys(editor: Page) -
     field(page, "Port of case 1").fill("")
     expect(field(page, "Port of case 1")).to_have_attribute("aria-invalid", "true")
     field(page, "Port of case 1").fill("some")
-    field(page, "Port otherwise").press_sequentially("something")  # its edge follows, or it would not run
+    field(page, "Port otherwise").press_sequentially("something")  # the edge must follow the rename
 
     choose(page, "boss")
     page.get_by_role("button", name="Remove url").click()
@@ -216,7 +216,7 @@ def test_forms_are_filled_without_json_and_preserve_unknown_keys(editor: Page) -
 
 
 def stall_requests(page: Page, address: str) -> Callable[[], None]:
-    """Requests to it wait until what this gives is called."""
+    """Stall requests to `address` until the returned function is called."""
     waiting, gone = [], []
     page.route(address, lambda route: route.continue_() if gone else waiting.append(route))
 
@@ -250,4 +250,4 @@ def test_late_responses_do_not_push_the_focused_field_out_of_view(editor: Page) 
 
     editor.get_by_role("complementary", name="Properties").evaluate("(panel) => panel.scrollTo(0, 0)")
     editor.evaluate("() => new Promise((done) => requestAnimationFrame(() => setTimeout(done, 50)))")
-    expect(written).not_to_be_in_viewport()  # who scrolls is not taken back
+    expect(written).not_to_be_in_viewport()  # the user's own scrolling is not undone

@@ -1,4 +1,4 @@
-"""Inputs are declared in a table and asked for in a form; the editor says what keeps a drawing from running."""
+"""Tests how inputs are declared and entered, and how the editor reports why a workflow cannot run."""
 
 from __future__ import annotations
 

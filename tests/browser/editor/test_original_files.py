@@ -1,7 +1,7 @@
-"""The examples of the Thaiyyal editor are opened, get one step more, are saved, and give what the original recorded.
+"""Opens the original Thaiyyal editor's examples, adds a step, saves, and compares with the recorded results.
 
-CI takes one in twenty-five; `THAIYYAL_SOAK=1` all. What was saved runs in this process, with the settings of its
-recording: many name hosts outside, and were recorded without leave to ask them.
+CI runs one example in 25, and `THAIYYAL_SOAK=1` runs all. The saved workflow runs in this process with the settings of
+its recording, because many examples name external hosts and were recorded without permission to call them.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ MISSING = missing_reason("examples")
 pytestmark = [pytest.mark.timeout(300), pytest.mark.skipif(MISSING is not None, reason=str(MISSING))]
 
 NEW = "renderer"
-"""It gives on what it gets."""
+"""The type of the added step, which passes its input through."""
 
 
 def last_of(case: Case) -> str:
-    """The step that the new one is to follow: that which fails, or that whose result is the workflow's."""
+    """Return the step to append to: the one that fails, or the one whose result is the workflow's output."""
     nodes, recorded = case.workflow["nodes"], case.expect
     if not recorded["ok"]:
         return str(recorded["node"])
@@ -48,13 +48,13 @@ def last_of(case: Case) -> str:
 
 
 def add_step_and_save(page: Page, studio: Scene, case: Case, name: str) -> dict[str, Any]:
-    """As the cluster has kept it; as a file, where the editor says why the cluster would not take it."""
+    """Add a step and return the saved workflow. If the editor reports it as invalid, download it instead."""
     if "#/editor" not in page.url:
         page.goto("/#/editor")
     open_file(page, case.workflow)
-    expect(step(page, NEW)).to_have_count(0)  # of the one before
+    expect(step(page, NEW)).to_have_count(0)  # the previous example's step is gone
     expect(page.locator(".react-flow__node")).to_have_count(len(case.workflow["nodes"]))
-    step(page, last_of(case)).press("Space")  # in some files the steps cover each other
+    step(page, last_of(case)).press("Space")  # steps overlap in some files
     page.get_by_role("complementary", name="Types of steps").get_by_role(
         "button", name=NEW, exact=True
     ).click()
@@ -100,7 +100,7 @@ async def differences(case: Case, saved: dict[str, Any]) -> list[str]:
 def test_an_example_with_an_added_step_is_otherwise_unchanged_and_gives_its_recorded_result(
     editor: Page, studio: Scene, part: int
 ) -> None:
-    with ThreadPoolExecutor(1) as beside:  # Playwright has this thread's event loop
+    with ThreadPoolExecutor(1) as beside:  # Playwright owns this thread's event loop
         for number, case in enumerate(load_family("examples")[part::PARTS]):
             saved = add_step_and_save(editor, studio, case, f"original-{part}-{number}")
             check_preserved(case, saved)

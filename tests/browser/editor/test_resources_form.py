@@ -1,4 +1,4 @@
-"""The editor's form for what a step reserves."""
+"""Tests the editor's form for a step's resource reservations."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Run, try and correct in the editor, against a server that counts what reaches it."""
+"""Tests runs, test runs, and reruns in the editor, against a server that counts requests."""
 
 from __future__ import annotations
 

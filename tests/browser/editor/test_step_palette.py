@@ -1,4 +1,4 @@
-"""Steps are found and say what they are for, and an empty cluster begins with examples."""
+"""Tests step search, step descriptions, and the examples that an empty cluster offers."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def test_steps_are_found_by_purpose_and_describe_what_they_do(editor: Page) -> N
     expect(end).not_to_have_text("77")
     editor.keyboard.press("Control+z")
     expect(end).to_have_text("77")
-    editor.keyboard.press("Backspace")  # on a button of the panel: the step stays
+    editor.keyboard.press("Backspace")  # a panel button has the focus, so the step is not deleted
     editor.get_by_role("button", name="Use this example").click()
     editor.get_by_role("button", name="Run", exact=True).click()
     expect(editor.get_by_role("region", name="Last run")).to_contain_text(re.compile(r"\[1, ?2, ?3\]"))

@@ -1,4 +1,4 @@
-"""The page *API*: its editor, its examples, answers and subscriptions, all under the page's policy."""
+"""Tests the API page under its Content Security Policy: the editor, examples, responses, and subscriptions."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def token(studio: Scene) -> str:
 
 @pytest.fixture(scope="module")
 def tab(browser: playwright.Browser, studio: Scene, token: str) -> Iterator[playwright.Page]:
-    """One for all tests: most of a test's time would go to loading the console."""
+    """A tab shared by all tests, which would otherwise spend most of their time loading the console."""
     context = browser.new_context(
         base_url=studio.address, permissions=["clipboard-read", "clipboard-write"], reduced_motion="reduce"
     )
@@ -61,7 +61,7 @@ def tab(browser: playwright.Browser, studio: Scene, token: str) -> Iterator[play
 
 @pytest.fixture
 def page(tab: playwright.Page) -> Iterator[playwright.Page]:
-    """At its end: no script has failed, the policy has refused nothing, and nothing typed is in a storage."""
+    """The shared tab. Teardown checks for script errors, CSP violations, and typed text in browser storage."""
     printed: list[str] = []
     tab.on("console", lambda message: printed.append(message.text) if message.type == "error" else None)
     tab.on("pageerror", lambda error: printed.append(str(error)))
@@ -102,7 +102,7 @@ def run(page: playwright.Page, text: str, variables: Any = None) -> None:
 
 
 def violations(page: playwright.Page) -> list[Any]:
-    """Of axe, in dark and in light; other tests look at the navigation."""
+    """Return the axe violations of the main area in both themes. Other tests cover the navigation."""
     found = []
     for theme, rules in (("dark", {"runOnly": ["color-contrast"]}), ("light", {})):
         page.evaluate("theme => { document.documentElement.dataset.theme = theme }", theme)
@@ -112,7 +112,7 @@ def violations(page: playwright.Page) -> list[Any]:
 
 
 def test_the_editor_knows_the_schema_and_does_not_trap_the_keyboard(page: playwright.Page) -> None:
-    page.goto("/#/editor")  # whose fields are CodeMirror too, and have their styles in the document
+    page.goto("/#/editor")  # also uses CodeMirror, and leaves its styles in the document
     page.locator(".react-flow").wait_for()
     page.get_by_role("link", name="API", exact=True).click()
     expect(page.locator(".cm-scroller")).to_have_css("display", "flex")
@@ -120,7 +120,7 @@ def test_the_editor_knows_the_schema_and_does_not_trap_the_keyboard(page: playwr
     write(page, f"{{ {SECRET} }}")
     expect(page.locator(".finding")).to_contain_text(f'Cannot query field "{SECRET}"')
     page.keyboard.press("Control+a")
-    page.keyboard.type("# ge /\n{ changesCur")  # outside of a field these keys lead away
+    page.keyboard.type("# ge /\n{ changesCur")  # outside a field, these keys are navigation shortcuts
     expect(page.get_by_role("option", name="changesCursor")).to_be_visible()
     expect(page.locator(".cm-completionInfo")).not_to_be_empty()
     page.get_by_role("option", name="changesCursor").click()

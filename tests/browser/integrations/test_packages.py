@@ -1,4 +1,4 @@
-"""Packages, connections and triggers in the console, on a node that may reach no private address by itself."""
+"""Tests packages, connections, and triggers in the console, on a node that blocks private addresses by default."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def client(cluster):
 
 @pytest.fixture(scope="module")
 def acme(client, tmp_path_factory):
-    """Two versions; the step of the second has another field."""
+    """Add two versions of a package. In the second, the step has an extra field."""
     folder = tmp_path_factory.mktemp("acme")
     for version, source in {"1.0": ACME, "2.0": ACME.replace("*, ", "*, loudly: bool = False, ")}.items():
         client.packages.add([make_wheel(folder, "acme", source, version=version)])
@@ -75,7 +75,7 @@ def acme(client, tmp_path_factory):
 
 @pytest.fixture
 def page(browser, cluster):
-    """At its end: no script has failed, and no secret was in an address or is in the browser's storage."""
+    """A logged-in page. Teardown checks for script errors, and for secrets in URLs or browser storage."""
     address = cluster.leader().address
     context = browser.new_context(base_url=address, viewport={"width": 1400, "height": 900})
     context.set_default_timeout(WAIT_MS)
@@ -105,7 +105,7 @@ def database():
 
 
 def check_page(page):
-    """It is accessible, and has no secret in it."""
+    """Check that the page is accessible and contains no secret."""
     found = axe.Axe().run(page).response["violations"]
     assert [f"{one['id']}: {one['nodes'][0]['html']}" for one in found] == []
     assert not re.search(f"{Postgres.password}|xyzzy", page.content())
@@ -192,7 +192,7 @@ def create_trigger(page):
     hand.field("table *").fill("orders")
     hand.field("Begin at").fill("earliest")
     hand.press("Edit the connection shop")
-    hand.press("Save")  # sends its own form, and not the schedule's
+    hand.press("Save")  # submits the connection's form, not the schedule's
     expect(page.get_by_role("dialog")).to_have_count(0)
     hand.press("Dry run")
     coming = page.get_by_role("complementary", name="Next messages")

@@ -1,6 +1,6 @@
-"""Suggestions on the page of a workflow and expected ends on that of an execution, from real executions on one node.
+"""Tests optimizer suggestions and execution ETAs in the console, with real executions on one node.
 
-`THAIYYAL_SOAK=1` does it by keys alone, has axe-core look at each state, and sees a release to its end.
+With `THAIYYAL_SOAK=1`, the tests use only the keyboard, run axe-core on each state, and complete a release.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ def planted(browser: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
         wait_for_rows(client, sum(map(len, HISTORIES.values())))
 
         def has_found_both() -> bool:
-            """On a busy machine a rule may run out of its time."""
+            """Check for both suggestions. This is retried, because a rule can time out on a busy machine."""
             found = client.optimizing.look("parcel")
             assert len(found["suggestions"]) == 2, found
             return True
@@ -74,7 +74,7 @@ def planted(browser: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
 
 @pytest.fixture(scope="module")
 def window(browser: Any, planted: SeededNode) -> Iterator[Page]:
-    """One for all tests: loading the console takes longer than most of what they do."""
+    """A page shared by all tests, because loading the console takes longer than most of them."""
     context = browser.new_context(base_url=planted.address, viewport=WIDE, reduced_motion="reduce")
     context.set_default_timeout(WAIT_MS)
     page = context.new_page()
@@ -87,7 +87,10 @@ def window(browser: Any, planted: SeededNode) -> Iterator[Page]:
 
 @pytest.fixture
 def visit(window: Page) -> Iterator[Visit]:
-    """At the end no script has failed, and no request but a plan with wrong steps, or one that a new login met."""
+    """A function that opens a page. Teardown checks for script errors and failed requests.
+
+    Two failures are expected: a plan with invalid steps, and a request that races with a new login.
+    """
     found: list[str] = []
 
     def answered(response: Any) -> None:
@@ -221,7 +224,7 @@ def test_a_successful_experiment_shows_its_measured_effect(visit: Visit, planted
 def test_the_empty_page_says_why_and_enabling_auto_needs_confirmation(
     visit: Visit, planted: SeededNode
 ) -> None:
-    page = visit("workflows/unused?tab=suggestions")  # which has the rules look
+    page = visit("workflows/unused?tab=suggestions")  # this starts the analysis
     expect(page.locator(".empty")).to_contain_text("Version 1 has had no executions in the last 14 days")
     switch, hands = page.get_by_role("switch", name="Auto"), Hands(page)
     hands.use(switch)

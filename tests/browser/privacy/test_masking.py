@@ -1,4 +1,4 @@
-"""Marked data in the console: masks and *Show*, the page *People*, and marks in graphs and in the editor."""
+"""Tests classified data in the console: masks, Show, the People page, and tags in graphs and in the editor."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def admin(browser, tmp_path_factory):
 
 @pytest.fixture
 def page(browser, admin):
-    """At its end: no script has failed, and no name or account was in an address or is in the browser's storage."""
+    """An admin's page. Teardown checks for script errors, and for personal data in URLs or browser storage."""
     context = browser.new_context(base_url=admin.node.address, viewport={"width": 1400, "height": 900})
     context.set_default_timeout(WAIT_MS)
     page, errors, kept = context.new_page(), [], []
@@ -77,7 +77,7 @@ def reads_of(admin, execution):
 
 
 def test_only_show_writes_audit_records_and_no_mask_is_sent_back(page, admin):
-    scan = b"\x00scan" * 1_800_000  # too big for an answer
+    scan = b"\x00scan" * 1_800_000  # too large to be inlined in a response
     address = f"{admin.node.address}/v1/payloads?format=bytes&name=scan.bin"
     headers = admin.headers | {"Content-Type": "application/octet-stream"}
     with urlopen(Request(address, scan, headers, method="PUT")) as answer:
@@ -157,7 +157,7 @@ def test_show_also_unmasks_lists_the_waiting_banner_and_change_requests(page, ad
     only = ' when { action == Action::"executions:start" } unless { principal in Role::"admin" };'
     admin.send("PUT", "/v1/access/rules", {"text": rule + only})
     waiting = till.start("held", inputs)["request"]
-    unbound = Person(admin.node).post("/v1/access/tokens:recover")["text"]  # nobody has to agree to its calls
+    unbound = Person(admin.node).post("/v1/access/tokens:recover")["text"]  # its calls need no approval
     admin.but(Authorization=f"Bearer {unbound}").send("PUT", "/v1/access/rules", {"text": ""})
     page.goto(f"/#/decisions/{waiting}")
     show(page)

@@ -1,4 +1,4 @@
-"""The page Cluster, on real nodes in three regions."""
+"""Tests the Cluster page on real nodes in three regions."""
 
 from __future__ import annotations
 

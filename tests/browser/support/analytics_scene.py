@@ -1,4 +1,4 @@
-"""Executions that have ended, for the page of analytics: two versions of an order, and a log of four weeks."""
+"""Data for the analytics page: finished executions of two workflow versions, and a four-week event log."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from thaiyyal.client import Start, SyncClient
 
 HOSTILE = '<img src=x onerror="alert(1)">'
 EACH_VERSION = 32
-"""Of which 8 are big, and 2 fail."""
+"""The number of executions per version. Eight of them are big orders, and two fail."""
 LAST_MONDAY = datetime(2024, 3, 25, 9, tzinfo=UTC)
 EACH_WEEK = 60
 
 
 def order(pack: str) -> dict[str, Any]:
-    """`review` is for big ones, and `end` has them as well as the others. None is ever `refused`."""
+    """Return the order workflow. Only big orders pass through `review`, and none reaches `refused`."""
     steps = {
         "check": ("expression", {"expression": "1 / inputs.items.length()"}),
         "is_big": ("condition", {"condition": "inputs.items.length() > 2"}),
@@ -48,7 +48,7 @@ def order(pack: str) -> dict[str, Any]:
 
 
 def workshop() -> bytes:
-    """The same hour of four Mondays. On the last one an activity takes five times as long."""
+    """Return an XES log of the same hour on four Mondays. On the last, one activity takes five times as long."""
 
     def event(name: str, transition: str, at: datetime) -> str:
         return (
@@ -72,7 +72,7 @@ def workshop() -> bytes:
 
 
 def fill(client: SyncClient) -> None:
-    """Returns when the tables have it all."""
+    """Create the data, and wait until it is in the analytics tables."""
     sizes = [0] * 2 + [3, 5] * 4 + [1] * (EACH_VERSION - 10)
     for pack in ("1ms", "1s"):
         client.register_workflow(order(pack), workflow_id="order")

@@ -1,4 +1,4 @@
-"""A question with all that one can have, for tests and for the pictures of its two pages."""
+"""An approval that uses every form feature, for tests and for screenshots of its two pages."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ ORDER: Final = {"customer": "Bo Lind", "number": "A-1042", "paid": 120}
 
 
 def photo(width: int = 240, height: int = 120) -> File:
-    """A PNG of a lamp with a crack."""
+    """Return a PNG of a cracked lamp."""
 
     def colour(x: float, y: float) -> bytes:
         if 0.15 < y < 0.55 and abs(x) < 0.04 + y / 4:
@@ -47,19 +47,19 @@ def photo(width: int = 240, height: int = 120) -> File:
 
 
 class PendingApproval(NamedTuple):
-    """An execution whose step `boss` waits."""
+    """An execution that is waiting at the approval step `boss`."""
 
     id: str
     link: str
 
     @property
     def page(self) -> str:
-        """Of the console, behind `#/`."""
+        """The console route of the approval, without the leading `#/`."""
         return f"decisions/{self.id}/boss"
 
 
 def start_approval(client: SyncClient, **changes: Any) -> PendingApproval:
-    """`changes`: of the data of the approval."""
+    """Start an execution and wait until its approval is open. `changes` overrides the step's data."""
     mail = {"id": "mail", "type": "expression", "data": {"expression": 'link("boss", "ann@example.org")'}}
     workflow = {
         "language": 2,

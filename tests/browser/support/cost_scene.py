@@ -1,4 +1,4 @@
-"""A node that has worked for two tenants on several days: it is started once for each, with its calendar put back."""
+"""A node with several days of usage by two tenants. It is started once per day, with its clock set back."""
 
 from __future__ import annotations
 
@@ -19,27 +19,27 @@ OPTIONS = (
 )  # fmt: skip
 PRICES: Json = {
     "currency": "EUR",
-    "nodes": [{"labels": {}, "per_hour": "90"}],  # it is up for minutes a day
+    "nodes": [{"labels": {}, "per_hour": "90"}],  # high, because the node runs only minutes a day
     "meters": [{"name": "llm_tokens", "price": "3", "per": 1_000_000}, {"name": "sms", "price": "0.075"}],
 }
 DAILY: dict[str, dict[str, dict[str, float]]] = {
     "default": {"summarise": {"llm_tokens": 3_100_001}, "checkout": {"sms": 71, "stamps": 12}},
     "shop": {"recommend": {"llm_tokens": 2_333_333}, "remind": {"sms": 33}},
 }
-"""What the workflows of each tenant buy on a usual day. `stamps` have no price."""
+"""The metered usage of each tenant's workflows on a typical day. `stamps` has no price."""
 TEAMS = {"summarise": "research", "recommend": "research", "checkout": "sales"}
 _EARLIER = "import time\nnow = time.time\ntime.time = lambda: now() - {days} * 86400\n"
 
 
 def metered_workflow(bought: Mapping[str, float], **policy: Any) -> Json:
-    """A workflow of one step, `buy`."""
+    """Return a workflow with the single step `buy`."""
     step = {"id": "buy", "type": "buy", "data": {"bought": bought}, "policy": policy}
     return {"language": 2, "nodes": [step], "edges": []}
 
 
 @contextmanager
 def node_with_cost_history(folder: Path, *, days_before: int) -> Iterator[NodeProcess]:
-    """It runs today, and has no price list."""
+    """Yield a node that has past usage, runs with today's date, and has no price list."""
     for back in range(days_before, 0, -1):
         calendar = folder / f"back-{back}"
         calendar.mkdir()
@@ -53,7 +53,7 @@ def node_with_cost_history(folder: Path, *, days_before: int) -> Iterator[NodePr
 
 
 def token_of(served: NodeProcess, tenant: str, role: str) -> str:
-    """A new one."""
+    """Create a token for the tenant and role."""
     asked = {"name": role, "role": role, "tenant": tenant}
     return str(served.request("POST", "/v1/access/tokens", asked)["text"])
 
@@ -73,7 +73,7 @@ def _work(served: NodeProcess, back: int) -> None:
 
 
 def run_oversized_workflow(served: NodeProcess) -> None:
-    """`thumbnail` asks for more than it needs, and the tables have enough of its attempts to say so."""
+    """Run `thumbnail`, which reserves more than it needs, until analytics recommends a smaller size."""
     with served.client() as client:
         asks = metered_workflow({}, resources={"cpu": 0.5, "memory": "1GiB"})
         client.register_workflow(asks, workflow_id="thumbnail")
@@ -87,7 +87,7 @@ def run_oversized_workflow(served: NodeProcess) -> None:
 
 
 def create_tight_budget(served: NodeProcess, id: str) -> Json:
-    """A budget that will be used up halfway from now to the end of its month."""
+    """Create a budget that is forecast to run out halfway between now and the end of the month."""
     path = f"/v1/cost/budgets/{id}"
     found = served.request("PUT", path, {"amount": "999999"})
     amount = (Decimal(found["spent"]) + Decimal(found["forecast"]["at_end"])) / 2

@@ -1,4 +1,4 @@
-"""What people do in the editor, by clicks and keys."""
+"""Common user actions and locators in the editor."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def open_workflow(page: Page, workflow: dict[str, Any]) -> None:
 
 
 def step_on(page: Page, id: str) -> Locator:
-    """On the canvas."""
+    """Locate a step on the canvas."""
     return page.locator(f'.react-flow__node[data-id="{id}"]')
 
 
@@ -33,10 +33,10 @@ def choose(page: Page, id: str) -> None:
 
 
 def result_of(page: Page, id: str) -> Locator:
-    """In the panel of the chosen step."""
+    """Locate the result in the panel of the selected step."""
     return page.get_by_role("region", name=f"value of {id}", exact=True)
 
 
 def last_run(page: Page) -> Locator:
-    """Its status."""
+    """Locate the status of the last run."""
     return page.get_by_role("region", name="Last run").locator(".status").first

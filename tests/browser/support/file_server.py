@@ -1,4 +1,4 @@
-"""A small service for steps with requests: it gives files by their names, and keeps what is put there."""
+"""A small file server for `http` steps, with downloads and uploads by file name."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import Any
 
 @contextmanager
 def file_server(**files: bytes) -> Iterator[tuple[str, dict[str, bytes]]]:
-    """A server that gives these by their names and keeps what is put there: its address, and what it has."""
+    """Serve `files` by name and store uploads. Yield the URL and the stored files."""
 
     class Handler(BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"

@@ -1,4 +1,4 @@
-"""Somebody at the console: with a mouse, or with keys alone. Neither does what a person could not."""
+"""Drives the console with a mouse or with the keyboard only, using only actions that a real user could take."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ KEY_TOWARDS = """(one) => {
 
 
 class Mouse:
-    """Clicks, and types letter by letter."""
+    """A user who clicks, and types one character at a time."""
 
     def __init__(self, page: Page) -> None:
         self.page = page
@@ -36,7 +36,7 @@ class Mouse:
 
     @property
     def place(self) -> Page | Locator:
-        """A dialog, while one is open."""
+        """The scope for locators: the open dialog if there is one, otherwise the page."""
         dialog = self.page.get_by_role("dialog")
         return dialog if dialog.count() else self.page
 
@@ -47,7 +47,7 @@ class Mouse:
         self.use(self.place.get_by_role(role, name=name, exact=True))
 
     def write(self, label: str, text: str) -> None:
-        """In the place of what is there."""
+        """Replace the text of a field."""
         self.enter(self.field(label))
         self.page.keyboard.press("Control+a")
         self.page.keyboard.type(text)
@@ -60,7 +60,7 @@ class Mouse:
         self.field(f"Type of {name}").select_option(label=kind)
 
     def add(self, sought: str, type: str, id: str, *, behind: str = "") -> None:
-        """The first step that the palette finds, behind the chosen one or one of its ports."""
+        """Add the palette's first match after the selected step, or after its port `behind`."""
         if behind:
             self.press(f"Add a step behind {behind}")
         else:
@@ -75,13 +75,13 @@ class Mouse:
         expect(step_on(self.page, id)).to_be_in_viewport()
 
     def back_to(self, id: str) -> None:
-        """A neighbour of the chosen step."""
+        """Select a neighbour of the selected step."""
         self.use(self.page.get_by_role("region", name="Leads to").get_by_role("button", name=id, exact=True))
         expect(panel(self.page).get_by_role("heading", name=id, exact=True)).to_be_visible()
 
 
 class Keys(Mouse):
-    """Reaches everything by Tab."""
+    """A keyboard-only user, who reaches every control with Tab."""
 
     def enter(self, field: Locator) -> None:
         expect(field).to_be_enabled()

@@ -1,4 +1,4 @@
-"""What a page shows, and what is wrong with how it does. It has to have the script of axe-core."""
+"""Locators for page content, and checks of accessibility and layout. The page must have loaded axe-core."""
 
 from __future__ import annotations
 
@@ -20,8 +20,10 @@ FAULTS = """async (place) => {
 
 
 def check_page(page: Any, place: str = "main") -> None:
-    """No name has become an element, axe-core finds nothing serious in the light nor in the colours of the dark, and
-    a phone has nothing beyond its edge."""
+    """Check the page for injected HTML, serious axe-core violations, and overflow at phone width.
+
+    In the dark theme, only the colours are checked.
+    """
     assert page.evaluate(FAULTS, place) == []
     page.set_viewport_size(WIDE | {"width": 390})
     beyond = page.locator(place).evaluate("(one) => one.scrollWidth - one.clientWidth")

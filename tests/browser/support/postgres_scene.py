@@ -1,4 +1,4 @@
-"""For the pictures: a shop's database, joined by a package, whose new rows start a workflow."""
+"""Data for screenshots: a shop's PostgreSQL database, whose new rows trigger a workflow."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ NEW_ORDERS = {
 
 @contextmanager
 def shop(client: SyncClient, folder: Path) -> Iterator[Callable[[], object]]:
-    """Yields what places an order. One that is there already is refused."""
+    """Yield a function that inserts an order. The table starts with one invalid order, which is rejected."""
     with postgres() as server:
         login = {"host": "127.0.0.1", "port": server.port, "user": server.user, "password": server.password}
         with psycopg.connect(**login, autocommit=True) as session:

@@ -1,4 +1,4 @@
-"""A believable scene for the console: a shop whose cards expire, whose carrier is down, and whose manager is away."""
+"""Realistic demo data for the console: a shop with expired cards, a carrier outage, and an absent manager."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def _step(id: str, type: str, data: Mapping[str, Any], **policy: Any) -> Json:
 
 
 def _edges(*pairs: str) -> list[Json]:
-    """`a > b`, or `a.port > b`."""
+    """Build edges from strings of the form `a > b` or `a.port > b`."""
     edges: list[Json] = []
     for pair in pairs:
         source, target = pair.split(" > ")
@@ -89,7 +89,7 @@ CHECKOUT: Json = {
 
 
 def shipping(url: str) -> Json:
-    """Asks a carrier at `url`."""
+    """Return a workflow that calls a carrier at `url`."""
     call = {"method": "PUT", "url": url, "body": {"n": "{{ inputs.parcel }}"}}
     return {
         "language": 2,
@@ -152,7 +152,7 @@ MACHINE = [{"item": "espresso machine", "price": 1900, "quantity": 1}]
 
 
 def simulate_orders(client: SyncClient, day: int) -> str:
-    """Some seconds of an ordinary day; one of its executions."""
+    """Start a few typical executions, and return the id of one that has finished."""
     shop = {"shop": SHOPS[day % 3]}
     customer = {"customer": f"customer {day}"}
     done = client.start(workflow_id="checkout", inputs=customer, tags=shop)
@@ -165,7 +165,7 @@ def simulate_orders(client: SyncClient, day: int) -> str:
 
 
 def fill(client: SyncClient, carrier_url: str) -> dict[str, Execution]:
-    """Register, run and get stuck. One execution for each reason, by its name; returns when all are where they stay."""
+    """Register and run the demo workflows. Return one stuck execution per reason, once all of them are stuck."""
 
     def register(workflow: Json, id: str, description: str = "") -> None:
         client.register_workflow(workflow, workflow_id=id, name=workflow["name"], description=description)
@@ -220,7 +220,7 @@ BERLIN = "Europe/Berlin"
 
 
 def create_schedules(client: SyncClient) -> None:
-    """Workflows that run by themselves, with a month behind them."""
+    """Create schedules with a month of history."""
     client.register_workflow(REPORT, workflow_id="daily-report", name=REPORT["name"])
     today = datetime.now(ZoneInfo(BERLIN)).date()
     closed = [{"on": str(today + timedelta(days=3)), "why": "stock-taking"}]
@@ -272,7 +272,7 @@ REFUND: Json = {
 
 
 def refund(client: SyncClient, address: str) -> str:
-    """Marked data of a customer, which somebody has looked at: the id of that execution."""
+    """Run refunds with a customer's personal data, and return the id of the one whose data an admin has read."""
     client.erasure.put_class("payment", keep_s=90 * 86400)
     client.register_workflow(REFUND, workflow_id="refund", name=REFUND["name"])
     inputs = {"email": CUSTOMER, "iban": "DE89370400440532013000"}
@@ -285,7 +285,10 @@ def refund(client: SyncClient, address: str) -> str:
 
 
 def set_up_access(client: SyncClient, address: str) -> tuple[str, str]:
-    """People with roles for a time, and a change that one of two has agreed to: its request, and the other's token."""
+    """Create temporary grants, and a change request that has one of its two approvals.
+
+    Return the request id and the second approver's token.
+    """
     roles: dict[str, Role] = {"art": "author", "olga": "operator", "ann": "operator", "sue": "viewer"}
     tokens = {name: client.access.create_token(name, role=role).text for name, role in roles.items()}
     client.access.grant(
@@ -303,7 +306,7 @@ def set_up_access(client: SyncClient, address: str) -> tuple[str, str]:
 
 
 def release(client: SyncClient) -> None:
-    """`invoice` is at the second step of a release, after one that was rolled back."""
+    """Bring `invoice` to the second stage of a canary release, after an earlier release was rolled back."""
 
     def register(tax: str, description: str, *, hold: bool = True) -> None:
         nodes = [

@@ -1,4 +1,4 @@
-"""Workflows whose executions speak for changes."""
+"""Workflows whose executions lead to optimizer suggestions."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def _chain(*steps: Json) -> Json:
 
 
 def parcel(label: str = "Look up the address") -> Json:
-    """Its step is tried three times, and a failure is caught."""
+    """Return a workflow whose step gets three attempts and has an error branch."""
     found = _chain(_service_step("address", **_RETRY))
     found["nodes"][0]["data"]["label"] = label
     found["nodes"].append({"id": "by_hand", "type": "expression", "data": {"expression": "0"}})
@@ -42,7 +42,7 @@ def parcel(label: str = "Look up the address") -> Json:
 
 
 def order() -> Json:
-    """Three services, one after the other."""
+    """Return a workflow that calls three services in sequence."""
     return _chain(
         _service_step("quote", timeout_s=8, **_RETRY),
         _service_step("stock", **_RETRY),
@@ -51,7 +51,7 @@ def order() -> Json:
 
 
 def report() -> Json:
-    """A service, and a pause that the start names."""
+    """Return a workflow that calls a service and then waits for a duration given as an input."""
     found = _chain(_service_step("figures"))
     found["inputs"]["pause"] = {"type": "string", "default": "1ms"}
     found["nodes"].append({"id": "pause", "type": "delay", "data": {"duration": "{{ inputs.pause }}"}})
@@ -60,12 +60,12 @@ def report() -> Json:
 
 
 def start(client: SyncClient, id: str, inputs: Iterable[Mapping[str, Any]]) -> None:
-    """One execution for each, and no two alike."""
+    """Start one execution per item of `inputs`, each with a distinct `number`."""
     client.batch([Start(workflow_id=id, inputs={"number": at, **each}) for at, each in enumerate(inputs)])
 
 
 def wait_for_rows(client: SyncClient, count: int) -> None:
-    """Until the tables have so many executions."""
+    """Wait until the analytics tables hold `count` executions."""
     eventually(
         lambda: client.analytics.sql("select count(*) from executions").rows[0][0] >= count,
         what="all executions in the tables",

@@ -1,4 +1,4 @@
-"""An order whose third basket costs less than its voucher is worth, for the pages that step through an execution."""
+"""Data for the time travel pages: an order whose third basket costs less than its voucher is worth."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ FEE: Final = flow(step("rate", "expression", expression="inputs.baskets * 2"))
 
 
 def order(charges: str) -> dict[str, Any]:
-    """`charge` posts to `charges`, and reads `fee`, from which no edge comes to it."""
+    """Return the order workflow. `charge` posts to `charges`, and reads `fee` without a direct edge from it."""
     body = {"amount": "{{ sum(input.results.map(one => one.total)) }}", "fee": "{{ node.fee.value }}"}
     return flow(
         step("fee", "sub_workflow", workflow_id="fee", inputs={"baskets": "{{ length(inputs.baskets) }}"}),
@@ -25,14 +25,14 @@ def order(charges: str) -> dict[str, Any]:
 
 
 def place_order(client: SyncClient, charges: str) -> str:
-    """The id of one that has completed."""
+    """Run an order to completion and return the execution id."""
     client.register_workflow(FEE, workflow_id="fee")
     client.register_workflow(order(charges), workflow_id="order")
     return client.run(workflow_id="order", inputs={"baskets": BASKETS, "voucher": 15}).id
 
 
 def event_of(client: SyncClient, id: str, type: str, step: str, *path: int) -> int:
-    """Its number in the history."""
+    """Return the sequence number of the matching history event."""
     return next(
         one.seq for one in client.history(id) if (one.type, one.step, tuple(one.path)) == (type, step, path)
     )

@@ -1,4 +1,4 @@
-"""People of a tenant of their own, each with a page of the console, and rules by which some need the others."""
+"""Users of a separate tenant, each with a console page, and policies that require four-eyes approval."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ unless { principal in Role::"admin" };
 
 
 def payout(amount: int) -> dict[str, Any]:
-    """It waits for a signal."""
+    """Return a workflow that waits for a signal."""
     return {
         "language": 2,
         "nodes": [
@@ -36,7 +36,7 @@ def payout(amount: int) -> dict[str, Any]:
 
 
 class TenantUsers:
-    """Who has logged in. `client`: of the admin."""
+    """The users of one tenant and their pages. `client` acts as the admin."""
 
     def __init__(self, browser: Browser, scene: Scene, tokens: dict[str, str], client: SyncClient) -> None:
         self._browser, self._scene = browser, scene
@@ -44,7 +44,7 @@ class TenantUsers:
         self._pages: dict[str, Page] = {}
 
     def page(self, name: str) -> Page:
-        """The same one each time."""
+        """Return the user's page, logging in on first use."""
         if name not in self._pages:
             context = self._browser.new_context(base_url=self._scene.address)
             context.set_default_timeout(WAIT_MS)
@@ -53,7 +53,7 @@ class TenantUsers:
         return self._pages[name]
 
     def sends(self, name: str, method: str, path: str, body: Any = None) -> str:
-        """The request that a call of theirs becomes."""
+        """Make an API call as the user, and return the id of the change request that it creates."""
         headers = {"Authorization": f"Bearer {self.tokens[name]}"}
         answer = self.page(name).request.fetch(path, method=method, data=body, headers=headers)
         assert answer.status == 202, answer.text()
@@ -67,7 +67,7 @@ class TenantUsers:
 
 @contextmanager
 def logged_in_users(browser: Browser, scene: Scene, tenant: str, rules: str = RULES) -> Iterator[TenantUsers]:
-    """`payout` is registered, and the rules are there."""
+    """Yield the users of a tenant that has the `payout` workflow and the given policies."""
     with scene.cluster.client() as client:
         tokens = {
             name: str(client.access.create_token(name, role=role, tenant=tenant).text)  # type: ignore[arg-type]

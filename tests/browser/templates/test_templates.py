@@ -1,4 +1,4 @@
-"""Templates and imports in the console, on a node that has had nothing before."""
+"""Tests templates and imports in the console, on a fresh node."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def client(cluster):
 
 @pytest.fixture
 def page(browser, cluster):
-    """At its end: no script has failed."""
+    """A logged-in page. Teardown checks that no script failed."""
     address = cluster.leader().address
     context = browser.new_context(base_url=address, viewport={"width": 1400, "height": 900})
     context.set_default_timeout(WAIT_MS)
@@ -70,7 +70,7 @@ def page(browser, cluster):
 
 
 def check_page(page):
-    """It is accessible, no wider than its window, and no text has become an element."""
+    """Check that the page is accessible, fits its window, and renders no text as HTML."""
     found = axe.Axe().run(page).response["violations"]
     assert [f"{one['id']}: {one['nodes'][0]['html']}" for one in found] == []
     assert page.locator("main").evaluate("(main) => main.scrollWidth <= main.clientWidth")
@@ -175,7 +175,7 @@ def test_the_wizard_makes_the_connection_the_secret_the_called_workflow_and_the_
         press(top, "Save")
         expect(page.get_by_role("dialog")).to_have_count(1)
         press(page, "Set SHOP_KEY…")
-        press(top, "Close")  # only that one
+        press(top, "Close")  # closes only the top dialog
         press(page, "Set SHOP_KEY…")
         top.get_by_label("Value", exact=True).fill("xyzzy-xyzzy")
         press(top, "Save")

@@ -1,4 +1,4 @@
-"""Schedules in the console: the month, why something did not run, backfills, and the form."""
+"""Tests schedules in the console: the month view, reasons for skipped runs, backfills, and the form."""
 
 from __future__ import annotations
 
@@ -91,7 +91,7 @@ def test_the_form_previews_scheduled_times_and_shows_errors_beside_their_fields(
     following = stranger.get_by_label("Next due times")
     expect(following).to_contain_text(re.compile(r"29 Feb( \d+)? 02:30"))
 
-    stranger.get_by_role("link", name="Executions").first.click()  # a look elsewhere loses nothing
+    stranger.get_by_role("link", name="Executions").first.click()  # input survives navigation
     stranger.go_back()
     expect(expression).to_have_value("30 2 29 2 *")
     stranger.get_by_text("Late, long and failed runs").click()
@@ -100,7 +100,7 @@ def test_the_form_previews_scheduled_times_and_shows_errors_beside_their_fields(
     stranger.get_by_role("button", name="Make it").click()
     expect(deadline).to_have_accessible_description(re.compile("not 'soon'"))
     deadline.select_text()
-    stranger.keyboard.type("4h")  # what was refused is mended where it stands, letter by letter
+    stranger.keyboard.type("4h")  # the rejected value can be fixed in place, key by key
     expect(deadline).to_have_value("4h")
     stranger.get_by_role("button", name="Make it").click()
     expect(stranger.get_by_role("grid")).to_be_visible()
@@ -174,7 +174,8 @@ def test_a_webhook_says_that_deliveries_are_queued_and_accepts_several_secrets(
 
 
 def test_event_runs_are_shown_on_the_day_of_their_time_zone(page: Page, client: SyncClient) -> None:
-    zone = "Pacific/Kiritimati" if datetime.now(UTC).hour >= 10 else "Pacific/Pago_Pago"  # another day there
+    # a zone with another date
+    zone = "Pacific/Kiritimati" if datetime.now(UTC).hour >= 10 else "Pacific/Pago_Pago"
     put(client, "far-away", when={"event": "far.away", "zone": zone})
     client.schedules.run("far-away")
     today = datetime.now(ZoneInfo(zone))

@@ -1,4 +1,4 @@
-"""Versions are released, watched and taken back in the console, and executions are moved to them."""
+"""Tests canary releases, rollbacks, and execution migrations in the console."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def test_a_release_of_a_failing_version_is_shown_to_roll_back(people: TenantUser
         people.client.start(workflow_id="order")
     expect(release.locator(".status")).to_have_text("turned back")
     expect(fact(old, "Bad")).to_have_text("0")
-    side = people.client.releases.labels("order").release.new  # some may have been under way at the verdict
+    side = people.client.releases.labels("order").release.new  # some may have been running at the verdict
     expect(new).to_contain_text(re.compile(rf"{side.judged} failed.* to {side.interval[1] * 100:.3g}\s%"))
     expect(part(page, "Versions").get_by_role("listitem")).to_contain_text(["2turned back", "1live"])
     moves = part(page, "Moves of labels").get_by_role("listitem")
@@ -214,7 +214,7 @@ def test_the_editor_lists_broken_callers_starts_a_release_and_stages_saves_durin
     open_workflow(page, numbers(b=2, a=1) | {"inputs": {"customer": {"type": "string", "required": True}}})
     dialog = open_save_dialog(page)
     expect(dialog).to_contain_text("This breaks 1 caller:shop@1, step call")
-    press(dialog, "Save")  # not without the tick
+    press(dialog, "Save")  # blocked until the checkbox is ticked
     dialog.get_by_label("Step by step").check()
     press(dialog, "Save")
     expect(dialog).to_have_accessible_name("Release order")
@@ -263,7 +263,7 @@ def test_a_layout_change_keeps_the_version_number_and_merges_without_a_staged_ve
     expect(art.locator(".top")).to_contain_text("version 3live")
     assert people.client.get_workflow("order").payload == expected
 
-    art.goto("/#/editor/order?version=2")  # which version 3 has passed by
+    art.goto("/#/editor/order?version=2")  # the staged version, which version 3 skipped
     press(open_save_dialog(art), "Save both")
     expect(art.locator(".top")).to_contain_text("version 4")
     nodes = people.client.get_workflow("order@4").payload["nodes"]

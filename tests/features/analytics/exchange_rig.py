@@ -1,4 +1,4 @@
-"""Logs and rows for the tests of export, import and sync, and the programs of others that read what we write."""
+"""Event logs and rows for the export, import and sync tests, and access to third-party tools that read exports."""
 
 import contextlib
 import json
@@ -29,7 +29,7 @@ START_US = 20_000 * DAY_US
 
 
 def run_external_tools(*tasks):
-    """See others.py."""
+    """Run tasks in PM4Py or polars and return their results. `others.py` defines the tasks."""
     done = subprocess.run(
         [EXTERNAL_PYTHON, "-I", Path(__file__).with_name("others.py")],
         input=json.dumps(tasks, default=str),
@@ -44,7 +44,7 @@ def run_external_tools(*tasks):
 
 @contextlib.contextmanager
 def imported(tmp_path, content):
-    """(what the file has given, the tables with it)."""
+    """Import an XES log, and yield the conversion result and the tables that contain it."""
     with contextlib.chdir(tempfile.mkdtemp(dir=tmp_path)):
         work, file = Path("work"), Path("upload")
         work.mkdir()
@@ -59,7 +59,10 @@ def imported(tmp_path, content):
 
 
 def shop():
-    """Three orders on three days, each with a child that it waits for and one that it does not; and a trial."""
+    """Return rows for one test run and three orders on three days.
+
+    Each order has one child that it waits for and one that it does not wait for.
+    """
     rows = RowBatch()
 
     def add(id, workflow, day, steps, kind="run", **more):
@@ -99,7 +102,7 @@ def shop():
 
 
 def send(node, method, path, body=None, token=None):
-    """(status, headers, content)."""
+    """Send a request to an analytics route and return (status, headers, content)."""
     headers = {} if token is None else {"Authorization": f"Bearer {token}"}
     try:
         answer = urlopen(

@@ -1,4 +1,4 @@
-"""What the tests of analytics do to real nodes."""
+"""Helpers for analytics tests that use real nodes."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ QUICK = {"language": 2, "nodes": [{"id": "one", "type": "expression", "data": {"
 
 
 def run_sql(node, sql, *, token=None, **more):
-    """The whole answer; a problem is one too."""
+    """Run a query and return the response body, even if it is an error."""
     request = Request(node.address + "/v1/analytics/sql", json.dumps({"sql": sql, **more}).encode())
     if token is not None:
         request.add_header("Authorization", f"Bearer {token}")
@@ -28,12 +28,15 @@ def run_sql(node, sql, *, token=None, **more):
 
 
 def rows(node, sql, **more):
-    """None: it was refused."""
+    """Return the rows of a query, or `None` if it was rejected."""
     return run_sql(node, sql, **more).get("rows")
 
 
 def wait_fresh(node):
-    """Until the tables have all that has ended: on a busy machine that takes longer than a query waits."""
+    """Wait until the tables contain every finished execution.
+
+    On a busy machine, this takes longer than a query waits for fresh data.
+    """
     now = datetime.now(UTC)
     eventually(
         lambda: datetime.fromisoformat(run_sql(node, "SELECT 1")["complete_until"]) >= now,
@@ -42,7 +45,7 @@ def wait_fresh(node):
 
 
 def processes(node, kind):
-    """Pids of its keeper, or of its readers."""
+    """Return the PIDs of the node's ingester or readers, depending on `kind`."""
     found = []
     for pid in children_of(node.pid):
         try:

@@ -1,5 +1,8 @@
-"""What PM4Py and polars make of files. It runs in their environment, build/tools/pm4py: PM4Py is under the AGPL, and
-nothing of ours imports it. Reads [[task, argument, …], …], and prints the answers as one line of JSON."""
+"""Reads exported files with PM4Py and polars.
+
+This script runs in their own environment, `build/tools/pm4py`, because PM4Py is under the AGPL and the project does not
+import it. It reads `[[task, argument, …], …]` from standard input and prints the results as one line of JSON.
+"""
 
 import json
 import sys
@@ -30,7 +33,7 @@ def ocel(path):
 
 
 def polars(directory):
-    """The questions of test_sync.py, in the words of polars."""
+    """Run the polars equivalents of the queries in `test_sync.py`."""
     import polars as pl
 
     executions, steps, waits = (

@@ -1,4 +1,4 @@
-"""The tables in this process: real files of made-up rows, and the real views of them."""
+"""Analytics tables in the test process: synthetic rows in real files, read through the real views."""
 
 import contextlib
 from collections import defaultdict
@@ -21,7 +21,7 @@ def by_tenant_and_day(rows):
 
 
 def write_parts(rows):
-    """Into the working directory, as a keeper does."""
+    """Write the rows as parts into the working directory, as the ingester does."""
     Path("work").mkdir(exist_ok=True)
     with contextlib.closing(connect()) as connection:
         written = [write_rows(connection, Path("work"), some) for some in by_tenant_and_day(rows)]
@@ -32,7 +32,7 @@ def write_parts(rows):
 
 @contextlib.contextmanager
 def tables_with(folder, rows, *, now=0.0, tenant=None, workflows=None):
-    """What an inquiry gets. The working directory is `folder` meanwhile."""
+    """Yield the `Tables` that an analytics query receives, with `folder` as the working directory."""
     with contextlib.chdir(folder), contextlib.closing(connect()) as connection:
         parts = [part for part in write_parts(rows) if tenant in (None, part.tenant)]
         yield AnalyticsViews(connection, Path("work"), parts, now=now, workflows=workflows)

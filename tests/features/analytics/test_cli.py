@@ -1,4 +1,4 @@
-"""`thaiyyal-node analytics`, `doctor` and `client.analytics` on a real node, of executions that it has run."""
+"""Tests `thaiyyal-node analytics`, `doctor` and `client.analytics` on a real node with real executions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the commands and `doctor` say of things that take weeks, or broken disks, to come about."""
+"""Tests the output of the commands and `doctor` for conditions that take weeks or a broken disk to occur."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ SLO = {
 
 
 def compared(folder, capsys, before, after):
-    """The lines of `compare` for two weeks, each of executions with such steps."""
+    """Return the summary lines of `compare` for two weeks, whose executions have the steps `before` and `after`."""
     rows, chance, week = RowBatch(), random.Random(1), 7 * 86400
     for since, steps in ((MONDAY, before), (MONDAY + week, after)):
         for at in range(200):

@@ -1,4 +1,4 @@
-"""The tables as files: each has the chosen executions, and any text stays a text."""
+"""Tests table exports: every format contains the selected executions and escapes text correctly."""
 
 import csv
 import json

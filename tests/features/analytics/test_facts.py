@@ -1,4 +1,4 @@
-"""Facts: what `validate` says of them, and what is found in real records."""
+"""Tests the validation of facts, and their extraction from real execution records."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""Logs are imported and exported through real nodes; every voter has them, whatever happens to it."""
+"""Tests the import and export of event logs on real nodes, and their replication to every voter."""
 
 import gzip
 import json

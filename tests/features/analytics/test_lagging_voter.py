@@ -22,7 +22,7 @@ async def done(*_):
 
 
 class IdleReaders:
-    """Stands in for the query processes, and counts the queries that they run."""
+    """A mock of the query processes that counts the queries."""
 
     def __init__(self):
         self.queries = 0

@@ -1,4 +1,4 @@
-"""SQL on a real node: fresh, bounded, for the caller alone; its processes may die and its files rot."""
+"""Tests SQL on a real node: freshness, limits, access control, process crashes and file corruption."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def end_of(execution):
 
 
 def wait_for_executions(node, workflow, executions):
-    """A loaded machine may take longer than a query waits."""
+    """Wait until the tables have that many executions. A loaded machine may take longer than a query waits."""
     eventually(
         lambda: rows(node, COUNT.format(workflow)) == [[executions]], what=f"{executions} of {workflow}"
     )
@@ -145,7 +145,7 @@ def test_a_stalled_ingester_survives_one_retention_period_and_reports_a_gap_afte
     keep_s = 3
 
     def stall(seconds):
-        """With one execution at its beginning, and others meanwhile: retention goes with their flushes."""
+        """Suspend the ingester. Executions continue to run, because their flushes trigger retention."""
         [ingester] = processes(node, "keeper")
         os.kill(ingester, signal.SIGSTOP)
         first = run(node, f"at {seconds}")

@@ -1,9 +1,9 @@
-"""PM4Py reads what we export, and finds in a log the variants that we do.
+"""Tests that PM4Py reads our exports, and finds the same variants in an event log as we do.
 
-Other people's logs are not in this repository. Those that pm4js ships are read where `make soak` installs it; two are
-from life: receipt.xes, of a municipality's permits (Joos Buijs, CoSeLoG), and road traffic fines (Massimiliano de Leoni
-and Felix Mannhardt). THAIYYAL_BPI_2012 names the file of BPI Challenge 2012
-(doi:10.4121/uuid:3926db30-f712-4394-aebc-75976070e91f), which no registry has.
+Third-party logs are not in this repository. The logs that ship with pm4js are read from where `make soak` installs it.
+Two of them are real: `receipt.xes`, about a municipality's permits (Joos Buijs, CoSeLoG), and road traffic fines
+(Massimiliano de Leoni and Felix Mannhardt). `THAIYYAL_BPI_2012` is the path of the BPI Challenge 2012 log
+(doi:10.4121/uuid:3926db30-f712-4394-aebc-75976070e91f), which no package registry has.
 """
 
 import math
@@ -37,7 +37,10 @@ EXPORTS = {
 
 @pytest.fixture(scope="module")
 def theirs(tmp_path_factory):
-    """By file: what PM4Py finds, which takes seconds to start; `ours` is what the export has counted."""
+    """PM4Py's results for each file, with the export's own counts under `ours`.
+
+    All files are read in one run, because PM4Py takes seconds to start.
+    """
     folder, counts = tmp_path_factory.mktemp("pm4py"), {}
     with tables_with(folder, shop()) as tables:
         for name, export in EXPORTS.items():
@@ -50,7 +53,7 @@ def theirs(tmp_path_factory):
 
 
 def found_in(tmp_path, log):
-    """(cases, events, variants)."""
+    """Import the log and return (cases, events, variants)."""
     with imported(tmp_path, log.read_bytes()) as (converted, tables):
         found = FindPaths(InsightScope("log/x"), limit=10_000).answer(tables)
     return (

@@ -1,5 +1,7 @@
-"""The bounds of saved queries and dashboards, and what is let be saved. test_goals_and_saved_on_a_node.py has the
-routes."""
+"""Tests the limits and validation of saved queries and dashboards.
+
+`test_slo_and_saved_query_api.py` tests the routes.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The routes of goals, queries and dashboards on a real node whose values are sealed. Each test has its own tenant."""
+"""Tests the routes for SLOs, saved queries and dashboards on a real node with payload encryption.
+
+Each test has its own tenant.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +42,7 @@ def served(tmp_path_factory):
 
 
 class Person:
-    """Somebody with a new token."""
+    """An API user with a new token."""
 
     def __init__(self, served, tenant, role="author", name="ann"):
         self._served = served

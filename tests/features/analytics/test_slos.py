@@ -1,4 +1,4 @@
-"""Goals without a node: the arithmetic, the counts of real files and of a replica, and what the state decides."""
+"""Tests SLOs without a node: burn rates, counts from real files and from a replica, and breaches in the state."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ NOW = 20_000.0 * DAY_S + 100
 
 
 def slo_status(*ages, terms=TERMS, met_before=0):
-    """`ages`: (seconds ago, met, missed)."""
+    """Build an SLO status from `ages`, whose items are (seconds ago, met, missed)."""
 
     def count(span_s):
         some = [each for each in ages if each[0] <= span_s]
@@ -97,7 +97,7 @@ def test_a_finished_execution_counts_as_met_failed_slow_or_not_at_all(tmp_path):
         row(5, 1, "failed", kind="trial"),
         row(6, 1, "failed", tenant="other"),
         row(7, 1, "failed", workflow="refund"),
-        row(8, 2500),  # its time was over 41 minutes ago
+        row(8, 2500),  # Its deadline passed 41 minutes ago.
         row(27 * DAY_S, 1),
         row(29 * DAY_S, 1, "failed"),
     ]
@@ -134,7 +134,7 @@ BURNS = slo_status((10, 0, 5))
 
 
 class SloState:
-    """A state with one goal; times count from when it was put."""
+    """A replicated state with one SLO. Times are relative to the SLO's creation."""
 
     def __init__(self):
         self.machine = Machine(chain(1))
@@ -202,7 +202,7 @@ def test_a_changed_slo_retains_its_breach_and_ignores_observations_of_its_old_te
 
 def test_voters_that_lag_by_up_to_a_quarter_of_an_hour_make_one_breach_of_each_fault():
     rng, decided, ids = random.Random(1), SloState(), set()
-    faults = (1000, 1400), (1500, 2000), (5000, 5300)  # the first two are one: it flickers
+    faults = (1000, 1400), (1500, 2000), (5000, 5300)  # The first two are one flapping fault.
     for now in range(0, 7000, 45):
         for lag_s in (5, 60, 900):
             as_of = now - rng.uniform(0, lag_s)

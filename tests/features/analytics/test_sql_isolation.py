@@ -1,4 +1,4 @@
-"""A query reads the rows of its caller, and nothing else; it writes nothing. Each wall is tried by itself."""
+"""Tests that a query reads only its caller's rows and writes nothing. Each isolation layer is tested separately."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ BLOCKED_BY_DUCKDB = [
     "SET enable_external_access = true",
     "SET allowed_directories = ['.']",
 ]
-"""What DuckDB itself refuses too."""
+"""Forbidden statements that DuckDB also rejects."""
 ALLOWED_BY_DUCKDB = [
     "FROM '{own}'",
     "FROM read_blob('{own}')",
@@ -76,7 +76,7 @@ ALLOWED_BY_DUCKDB = [
     "",
     "-- nothing",
 ]
-"""What it would let pass."""
+"""Forbidden statements that DuckDB would allow."""
 
 
 @pytest.fixture(scope="module")

@@ -1,4 +1,4 @@
-"""The step `analytics`, and facts of sealed values: on a real node."""
+"""Tests the `analytics` step, and facts that read encrypted values, on a real node."""
 
 import json
 import os
@@ -68,7 +68,7 @@ def facts_in_history(served, id):
                     return fact_reader(payload, decode_control(control))(x)
         return None
 
-    served.request("POST", "/v1/analytics/sql", {"sql": "SELECT 1"})  # has the history written
+    served.request("POST", "/v1/analytics/sql", {"sql": "SELECT 1"})  # A query flushes the history.
     return eventually(read, what="its record")
 
 

@@ -1,4 +1,4 @@
-"""A reader whose start is cut off is not handed to the next query half started."""
+"""Tests that a reader whose startup is cancelled is not given to the next query half started."""
 
 from __future__ import annotations
 

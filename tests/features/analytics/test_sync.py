@@ -1,4 +1,4 @@
-"""`analytics sync`: the copy has the valid files of a real node, whatever happens meanwhile; polars reads it."""
+"""Tests that `analytics sync` mirrors the valid files of a real node despite faults, and that polars reads them."""
 
 import json
 import re
@@ -22,7 +22,7 @@ from thaiyyal.api.analytics.files import AnalyticsFiles
 from thaiyyal.client import Client, SyncClient
 
 SLOW = {"language": 2, "nodes": [{"id": "nap", "type": "delay", "data": {"duration": "20ms"}}]}
-QUERIES = [  # others.py has them in the words of polars
+QUERIES = [  # `others.py` has the polars equivalents.
     "SELECT count(*), count(DISTINCT id), sum(number) FROM executions",
     "SELECT tenant, workflow, status, count(*) FROM executions GROUP BY ALL",
     "SELECT workflow, sum(duration_s), median(duration_s) FROM executions GROUP BY ALL",
@@ -51,7 +51,7 @@ def node(tmp_path_factory):
 
 
 def renew(node):
-    """Two files are valid no more, and two others are."""
+    """Import the event log again, which replaces two valid files with two new ones."""
     assert send(node, "PUT", "logs/bikes", REPAIRS.read_bytes())[0] == 200
 
 

@@ -1,4 +1,4 @@
-"""Foreign logs as tools write them become rows; what is no log is refused with its place."""
+"""Tests that XES logs from other tools become rows, and that invalid input is rejected with its location."""
 
 import gzip
 import random

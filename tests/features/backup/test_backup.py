@@ -1,4 +1,4 @@
-"""A backup of a working coordinator, and what a data directory made of it holds."""
+"""Tests backups of a running coordinator, and the contents of a restored data directory."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def behave(task):
     if task.plan_hash == WAIT.hash:
         return waits(WAIT, 0, duration_s=0.2) if task.resume is None else done(WAIT, 0)
     if task.plan_hash == WRITE.hash:
-        return None  # runs for ever
+        return None  # The task never finishes.
     if task.plan_hash == DEAD.hash:
         return failed("s0")
     return done(TWO, task.segment)
@@ -106,7 +106,7 @@ async def settled(engine: Coordinator) -> None:
 
 @pytest.fixture
 async def backup(tmp_path: Path):
-    """(file, ids that had ended, ids that were waiting, ids of writes that were running)"""
+    """A backup as (file, IDs of finished executions, ID of a waiting one, ID of one with a running write)."""
     async with node(tmp_path / "a") as rig:
         ended = [(await rig.run("two", tags={"n": str(n)})).id for n in range(5)]
         waiting = (await rig.engine.start([rig.request("wait", idempotency_key="k")]))[0].id
@@ -217,7 +217,7 @@ async def test_the_nodes_of_the_old_cluster_are_billed_only_up_to_the_backup(tmp
     budget = ("default", "", "month")
 
     def paid(state, later_s=0.0) -> float:
-        """A second of a node costs 1."""
+        """Return the cost of the nodes, at a price of 1 per node-second."""
         today = int(state.now // DAY_S)
         return float(compute_bill(state, state.now + later_s, range(today - 1, today + 2)).nodes_cost)
 
@@ -307,9 +307,8 @@ async def test_under_load_each_acknowledged_execution_is_in_the_backup_exactly_o
             file = tmp_path / "file"
             with file.open("wb") as out:
                 async for piece in write_backup(rig.engine):
-                    if (
-                        out.tell() == 0
-                    ):  # between the live part and history: what was live ends, and is written
+                    # After the live state and before the history, a running execution ends and is flushed.
+                    if out.tell() == 0:
                         await rig.engine.get(last.id, wait_s=5)
                         target = rig.engine.replica.applied_index
                         await until(lambda target=target: rig.engine.replica.durable_index() >= target)
@@ -430,8 +429,8 @@ async def test_a_restore_onto_a_full_disk_fails_with_an_error_and_no_node_starts
 
 def test_a_backup_omits_only_the_tables_that_are_tied_to_the_old_cluster():
     left_out = {table.name for table in schema().tables if not table.is_copied}
-    of_files = {"analytics_logs"}  # which no backup has
-    of_regions = {"drained_regions", "home_region", "drills"}  # which are where the members stand
+    of_files = {"analytics_logs"}  # Backups do not contain their files.
+    of_regions = {"drained_regions", "home_region", "drills"}  # These describe the members' locations.
     assert left_out == {"members", "tokens", "removed_members", "trust", "sessions", *of_files, *of_regions}
 
 

@@ -1,4 +1,6 @@
-"""The keys of marked data go to a file of their own, and a restore joins a backup with any such file."""
+"""Tests that the keys of classified data are backed up to a separate file, and that a restore accepts any
+such file.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +42,7 @@ async def add_classification_key(rig: Rig) -> None:
 
 
 async def back_up(rig: Rig, file: Path) -> Path:
-    await rig.run("two")  # an entry, with which the rows are flushed
+    await rig.run("two")  # A log entry causes the rows to be flushed.
     keys = bytearray()
     splitter = BackupSplitter(keys.extend)
     file.write_bytes(
@@ -53,7 +55,7 @@ async def back_up(rig: Rig, file: Path) -> Path:
 
 @pytest.fixture
 async def two(tmp_path: Path) -> tuple[Path, Path]:
-    """Backups of before and after something has happened to each row."""
+    """Two backups, taken before and after each key row was changed."""
     async with node(tmp_path / "a") as rig:
         await add_classification_key(rig)
         rows = rig.engine.state.key_rows

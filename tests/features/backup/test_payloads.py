@@ -57,7 +57,8 @@ async def test_a_node_that_lacks_a_payload_makes_no_backup(tmp_path: Path) -> No
         table, store = leader.coordinator.payloads, leader.payloads.store
         await until(lambda: all(map(store.has, table.rows[reference.hash].manifest.chunks)))
         await leader.stop_copying()
-        await leader.payloads.keep(value(1.5, 1), tenant="default")  # time has gone on since the first
+        # Advances the time past the first payload.
+        await leader.payloads.keep(value(1.5, 1), tenant="default")
         leader.payloads.store.delete(manifest_of([value(2.5)[:CHUNK_BYTES]]).chunks[0])
         with pytest.raises(Unavailable, check=transcribed()):
             await back_up(leader.coordinator, tmp_path / "backup")
@@ -68,7 +69,7 @@ async def test_a_payload_that_expires_during_a_backup_does_not_stop_it(tmp_path:
         leader = await rig.leader()
         assert leader.coordinator is not None
         coordinator, store = leader.coordinator, leader.payloads.store
-        await leader.stop_copying()  # so that it goes when the test says so
+        await leader.stop_copying()  # The test controls when it is deleted.
         reference = await leader.payloads.keep(value(2.5), keep_s=0.5, tenant="default")
         chunks = coordinator.payloads.rows[reference.hash].manifest.chunks
         file = tmp_path / "backup"

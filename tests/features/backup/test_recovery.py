@@ -1,4 +1,4 @@
-"""One voter of a lost cluster, made a cluster of its own."""
+"""Tests the recovery of a lost cluster from one voter, which becomes a single-node cluster."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ from tests.unit.raft.test_offline import add_config
 
 
 async def lost_cluster(directory: Path) -> dict[str, str]:
-    """A voter's directory: two others and a learner are in its log, and its newest entries are in no store."""
+    """Create the data directory of a voter from a lost cluster.
+
+    Its log lists two other voters and a learner. Its newest entries have not been flushed to a store.
+    """
     ids: dict[str, str] = {}
     async with node(directory, flush_interval_s=3600.0) as rig:
         ids["ended"] = (await rig.run("two")).id
@@ -76,7 +79,7 @@ async def test_its_keys_are_moved_aside_and_none_are_left(tmp_path):
 
 
 async def test_the_keys_are_moved_before_the_log_changes(tmp_path, monkeypatch):
-    """Killed between the two it is in neither cluster, and is asked again."""
+    """A node that is killed between the two steps is in neither cluster, and the recovery can be repeated."""
     await lost_cluster(tmp_path)
 
     def killed(*arguments):

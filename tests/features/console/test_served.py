@@ -1,4 +1,4 @@
-"""The console as a browser gets it: what is served, under which headers, and that it was built from these sources."""
+"""Tests the console's files and response headers, and that the build matches the current sources."""
 
 from __future__ import annotations
 
@@ -15,8 +15,7 @@ from node.features.console.sources import RECORD, WEB, sources_hash
 from tests.support.nodes.api_server import Served
 from tests.waiting import until
 
-# What the first load may weigh on its way to a browser, what the editor and other pages fetch when they are
-# opened, and what only the page API does.
+# Limits on the compressed size of the initial load, of the lazily loaded pages such as the editor, and of the API page.
 COMPRESSED_BYTES_MAX = 400_000
 LATER_BYTES_MAX = 295_000
 API_PAGE_BYTES_MAX = 100_000
@@ -84,7 +83,7 @@ async def test_if_none_match_accepts_every_form_of_the_etag(served: Served) -> N
     for encoding, known, status in (
         ("identity", "*", 304),
         ("identity", f'"a,b", {plain}', 304),
-        ("identity", f"W/{plain}", 304),  # of a proxy that has compressed it
+        ("identity", f"W/{plain}", 304),  # A proxy that compresses the file makes the ETag weak.
         ("identity", packed, 200),
         ("identity", plain.strip('"'), 200),
         ("gzip", packed, 304),
@@ -116,7 +115,7 @@ async def test_a_client_that_takes_no_gzip_gets_none(served: Served) -> None:
 
 @pytest.mark.parametrize("name", ["..%2findex.html", "%2e%2e", "SOURCES", "", "..%2f..%2ffiles.py", "%00"])
 async def test_only_files_of_the_build_are_served(served: Served, name: str) -> None:
-    url = URL(f"{served.address}/assets/{name}", encoded=True)  # else the client tidies it up
+    url = URL(f"{served.address}/assets/{name}", encoded=True)  # Otherwise the client normalizes the path.
     async with served.http.get(url) as answer:
         assert answer.status == 404
 

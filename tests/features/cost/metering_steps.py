@@ -1,4 +1,4 @@
-"""Steps that meter: a module for `--load`, and the source of a package."""
+"""Step types that call `ctx.meter`. Tests use this file with `--load` and as the source of a package."""
 
 import asyncio
 

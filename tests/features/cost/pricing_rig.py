@@ -1,4 +1,4 @@
-"""Rows of usage and of nodes, made by hand."""
+"""Builds price lists, usage rows and node uptime rows for the cost tests."""
 
 import json
 
@@ -17,7 +17,7 @@ def prices(*nodes, meters=(), currency="EUR"):
 
 
 def up(hours=1, *, day=DAY, labels=None, **has):
-    """One node of 4 slots, 4 processors and 8 GiB."""
+    """Return the uptime row of one node, by default with 4 slots, 4 CPUs and 8 GiB."""
     has = {"nodes": 1, "slots": 4, "cpu": 4, "memory": 8, **has}
     return {(day, json.dumps(labels or {})): {name: amount * hours * HOUR for name, amount in has.items()}}
 

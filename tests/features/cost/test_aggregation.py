@@ -1,4 +1,4 @@
-"""Reports: the lines of a bill summed, and split by the real tables."""
+"""Tests how cost reports aggregate the lines of a bill, and split them using the real analytics tables."""
 
 import msgspec
 import pytest
@@ -11,7 +11,7 @@ from tests.features.analytics.rig import tables_with
 from tests.features.cost.pricing_rig import DAY, HOUR, bill_of, prices, up, used
 
 SPOT = {"class": "spot"}
-# An hour of a slot: 0.25 on the first day, 0.50 on the second, 0.05 on spot.
+# One slot-hour costs 0.25 on the first day, 0.50 on the second, and 0.05 on spot nodes.
 PRICES = prices(
     {"per_hour": "1"},
     {"per_hour": "2", "valid_from": "2026-12-14"},
@@ -30,7 +30,10 @@ BILL = bill_of(PRICES, USAGE, NODES)
 
 
 def add_execution(rows, id, workflow, *steps, tenant="shop", **tags):
-    """Steps: (id, the hours from the first day's begin at which it began and ended, further columns)."""
+    """Add an execution to `rows`.
+
+    Each step is (ID, start hour, end hour, other columns). Hours count from the start of the first day.
+    """
     ended = int((DAY + 5) * 86_400e6)
     rows.executions.append(
         ExecutionRow(id, 1, tenant, workflow, 1, "run", "completed", 0, ended, 1.0, tags=tags)
@@ -47,7 +50,7 @@ def add_execution(rows, id, workflow, *steps, tenant="shop", **tags):
 
 @pytest.fixture(scope="module")
 def tables(tmp_path_factory):
-    """An hour of `order` on the second day is of an execution that still runs."""
+    """Tables that lack one hour of `order` on the second day, because that execution is still running."""
     rows = RowBatch()
     pay = [("pay", 1, 2, {"lost": True}), ("pay", 2, 3, {"meters": {"sms": 3.0}})]
     add_execution(rows, "x1", "order", *pay, team="red")

@@ -1,4 +1,4 @@
-"""What `apply` does with budgets: verdicts, and the gate at which they hold executions."""
+"""Tests how the state machine applies budget verdicts, and blocks executions while a budget is used up."""
 
 from __future__ import annotations
 

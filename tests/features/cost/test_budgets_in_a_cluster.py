@@ -1,4 +1,4 @@
-"""What leaders do about budgets, in virtual time. Each attempt of `work` buys a page, and a page costs 0.40."""
+"""Tests how leaders enforce budgets, in virtual time. Each attempt of `work` buys one page for 0.40."""
 
 from __future__ import annotations
 

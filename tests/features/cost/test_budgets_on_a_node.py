@@ -1,4 +1,4 @@
-"""The routes and commands of budgets on real nodes. Each test has its own tenant; a page costs 0.40."""
+"""Tests the budget routes and commands on real nodes. Each test has its own tenant, and a page costs 0.40."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`ctx.meter`: its rules, in hosts, in a local run, and what is shown of usage."""
+"""Tests `ctx.meter`: its validation, its use in package hosts and local runs, and the reported usage."""
 
 from __future__ import annotations
 

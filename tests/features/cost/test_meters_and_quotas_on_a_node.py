@@ -1,4 +1,4 @@
-"""Meters, warnings about sizes and quotas, through the API and the commands of a real node."""
+"""Tests meters, resource warnings and quotas through the API and the commands of a real node."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ async def test_a_step_too_large_for_every_node_is_registered_with_a_warning(
     def check() -> Any:
         return node.request("POST", "/v1/workflows:validate", {"workflow": HUGE, "cluster": True})
 
-    await until(lambda: check()["warnings"])  # the node has told what it has
+    await until(lambda: check()["warnings"])  # The node has reported its capacity.
     assert [each["path"] for each in check()["warnings"]] == ["nodes[0].policy.resources.memory"]
     assert (check()["valid"], check()["obstacles"]) == (True, [])
     (tmp_path / "huge.json").write_text(json.dumps(HUGE))

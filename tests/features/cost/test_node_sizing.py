@@ -1,4 +1,4 @@
-"""How many nodes would do. The real scheduler runs a load on all of them, and then on as many as are advised."""
+"""Tests the recommended node count. The real scheduler runs a load on all nodes, then on the recommended number."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def pool_of(count, *, voters=1, **more):
 
 
 def waits_on(nodes, tasks):
-    """How long each of (arrival, seconds, size) waits."""
+    """Return how long each task waits on this many nodes. A task is (arrival, seconds, size)."""
     plan = chain(1)
     machine = Machine(plan)
     x = machine.start(plan)

@@ -1,4 +1,4 @@
-"""Quantities times prices, and the list of prices as people write it."""
+"""Tests the calculation of costs from usage and prices, and the validation of price lists."""
 
 from collections import Counter
 from decimal import Decimal
@@ -18,7 +18,7 @@ SPOT = {"class": "spot"}
 
 
 def amounts_by_workflow(bill):
-    """By workflow; idle has none."""
+    """Return the amount for each workflow. Lines without a workflow are summed under `idle`."""
     assert sum(line.billionths for line in bill.lines) == bill.nodes_billionths + bill.meters_billionths
     sums = Counter()
     for line in bill.lines:
@@ -76,7 +76,7 @@ def test_lost_attempts_are_lines_of_their_own():
         ({}, DAY, 1),
         (SPOT, DAY - 1, 2),
         (SPOT, DAY, 3),
-        (SPOT | {"zone": "a"}, DAY, 3),  # as many labels: those that the list names first
+        (SPOT | {"zone": "a"}, DAY, 3),  # A tie goes to the labels that are listed first.
         (SPOT | {"zone": "a"}, DAY + 1, 5),
         ({"zone": "a"}, DAY, 4),
     ],

@@ -1,4 +1,4 @@
-"""`cost`, `cost prices` and `cost export` on a real node, of executions that it has run."""
+"""Tests `cost`, `cost prices` and `cost export` on a real node with real executions."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def buys(**bought):
 
 
 class Person:
-    """Somebody with a new token."""
+    """An API user with a new token."""
 
     def __init__(self, served, tenant, role):
         self._address = served.address
@@ -78,7 +78,7 @@ def served(tmp_path_factory):
         shop, lab = Person(running, "shop", "author"), Person(running, "lab", "author")
         shop.run("order", buys(llm_tokens=1834, stamps=2), team="red")
         shop.run("wages", buys(sms=10))
-        lab.run("huge", buys(sms=1e15), team="blue")  # its billionths have more than 64 bits
+        lab.run("huge", buys(sms=1e15), team="blue")  # The cost in billionths exceeds 64 bits.
         eventually(
             lambda: all(
                 line["what"] != "not_in_tables"
@@ -94,7 +94,7 @@ def units(text):
 
 
 def within_a_minute(served, ask):
-    """Nodes cost more with each minute."""
+    """Return a report and the result of `ask` from the same minute, because node costs grow every minute."""
     while True:
         before, found = served.request("GET", "/v1/cost"), ask()
         if served.request("GET", "/v1/cost")["total"] == before["total"]:
@@ -227,7 +227,7 @@ def test_the_export_adds_up_to_the_report_and_its_names_stay_text(served):
         cost = Decimal(row["ListUnitPrice"]) * Decimal(row["PricingQuantity"])
         assert float(cost) == pytest.approx(float(row["ListCost"]), rel=1e-9)
     assert done.stderr == transcribed()
-    with pytest.raises(HTTPError, match="409"):  # its first days are not kept
+    with pytest.raises(HTTPError, match="409"):  # The first days are beyond retention.
         served.request("GET", "/v1/cost/export?last=90d")
 
 
@@ -253,7 +253,7 @@ def test_the_validator_of_focus_accepts_the_export_and_not_a_broken_one(served, 
     month = served.request("GET", "/v1/cost")["until"][:7]
     run_cli("cost", "export", "--month", month, "--output", str(good), node=served)
     broken.write_bytes(good.read_bytes().replace(b"Usage-Based", b"Often"))
-    # It ends with status 0 whatever it finds, and looks for its list of currencies below the working directory.
+    # The validator always exits with status 0, and looks for its currency list below the working directory.
     [packages] = VALIDATOR.glob("lib/*/site-packages")
     both = "from focus_validator.main import *\nfor file in sys.argv[1:]: sys.argv[1:] = ['--data-file', file]; main()"
     command = [VALIDATOR / "bin/python", "-c", both, good, broken]

@@ -1,4 +1,4 @@
-"""`policy.resources`: what is read, refused and warned of, and where it ends up in a plan."""
+"""Tests the parsing, validation and warnings of `policy.resources`, and its effect on the plan."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ DELAY = {"type": "delay", "data": {"duration": "1s"}}
 
 
 def chain(*steps: dict[str, Any], level: int = 2) -> dict[str, Any]:
-    """Steps s0, s1 … in a row."""
+    """Return a workflow that runs the steps in sequence, with the IDs s0, s1 and so on."""
     return {
         "language": level,
         "nodes": [{"id": f"s{at}", **step} for at, step in enumerate(steps)],

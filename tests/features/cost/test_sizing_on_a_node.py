@@ -1,4 +1,4 @@
-"""`cost sizes` and its routes on a real node, of executions that it has run."""
+"""Tests `cost sizes` and its routes on a real node with real executions."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def served(tmp_path_factory):
 
 
 def get(served, path, token=None):
-    """(status, answer), which the OpenAPI document describes."""
+    """Return (status, body), after validating the body against the OpenAPI document."""
     headers = {"Authorization": f"Bearer {token}"} if token else {}
     try:
         answer = urlopen(Request(served.address + path, headers=headers), timeout=60)

@@ -1,4 +1,4 @@
-"""The advice for a step, from real files of made-up attempts."""
+"""Tests resource recommendations for steps, using synthetic attempts in real files."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ DAY_S = 86_400
 
 
 def attempt(peak, *, has=(2, 8), uses=0.5, seconds=1.0, **more):
-    """`has`: processors and GiB; None: a slot."""
+    """Return the usage columns of an attempt. `has` is the reserved (CPUs, GiB), or `None` for a slot."""
     used = {
         "wall_us": int(seconds * 1e6),
         "cpu_us": int(uses * seconds * 1e6),
@@ -40,7 +40,7 @@ def out_of_memory(reached, **more):
 
 
 def times(count, *attempts):
-    """So many executions with these attempts."""
+    """Return `count` executions that each have these attempts."""
     return [attempts] * count
 
 
@@ -88,7 +88,7 @@ def tables(tmp_path_factory):
 
 
 def advised(tables, step, resources, **more):
-    """(verdict, the object to paste, the reasons)."""
+    """Return the verdict, the recommended `resources` object, and the reasons."""
     asked = StepResourceRequest(
         "order", 1, step, "t", resources and parse_policy({"resources": resources}).resources, **more
     )

@@ -1,4 +1,4 @@
-"""The routes of dead letters: what is asked of the engine, what is answered, and that the document says so."""
+"""Tests the dead letter routes: their requests to the engine, their responses, and the OpenAPI document."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.transcripts import transcribed
 
 
 async def check(served: Served, method: str, path: str, status: int, document: Any) -> None:
-    """The answer keeps to the OpenAPI document."""
+    """Validate a response against the OpenAPI document."""
     whole = (await get(served, "/v1/openapi.json"))[1]
     responses = whole["paths"][path][method]["responses"]
     described = responses.get(str(status)) or responses["default"]

@@ -1,4 +1,4 @@
-"""Dead letters of an engine: looking at them, and doing something about them; across restarts and in copies."""
+"""Tests reading, redriving, resolving and purging dead letters on an engine, including across restarts."""
 
 from __future__ import annotations
 
@@ -41,7 +41,9 @@ OTHER = plan_of("pause", "slow", name="other")
 
 
 class Sink:
-    """Every second step fails until told otherwise; what it was given is in `got`."""
+    """A worker that fails each execution's second step while `fails` is set, and records its key and input
+    in `got`.
+    """
 
     def __init__(self) -> None:
         self.fails = True
@@ -57,7 +59,7 @@ class Sink:
 
 
 async def make_dead_letters(rig, count: int = 1, plan: str = "plan", **fields) -> list[str]:
-    """Start so many and wait until all are dead letters; their execution ids."""
+    """Start `count` executions, wait until all have dead letters, and return their IDs."""
     before = len(rig.engine.replica.state.deadletters)
     views = await rig.engine.start([rig.request(plan, **fields) for _ in range(count)])
     await until(lambda: len(rig.engine.replica.state.deadletters) >= before + count, every_s=0)

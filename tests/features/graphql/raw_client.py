@@ -1,4 +1,4 @@
-"""A client of GraphQL that hides nothing: statuses, headers, and how a stream has ended."""
+"""A low-level GraphQL client that exposes statuses, headers, and how a stream ended."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ QUICK = {
 
 
 class RawGraphQLClient:
-    """Of one node. Without a token it is the node's own user."""
+    """A GraphQL client for one node. Without a token, it uses the node's local credential."""
 
     def __init__(
         self, http: aiohttp.ClientSession, node: NodeProcess, token: str = "", **headers: str
@@ -48,7 +48,7 @@ class RawGraphQLClient:
             return response, json.loads(await response.read())
 
     async def ask(self, query: str, **variables: Any) -> Any:
-        """The data of an answer without errors."""
+        """Run a query, assert that it has no errors, and return its data."""
         _, answer = await self.post({"query": query, "variables": variables})
         assert answer.keys() == {"data", "extensions"}, answer
         return answer["data"]
@@ -101,7 +101,10 @@ class RawGraphQLClient:
 
 
 class Stream:
-    """`ending`: "complete" or "broken", once it has ended. `id`: of the last message."""
+    """A subscription over server-sent events.
+
+    `ending` is "complete" or "broken" once the stream has ended. `id` is the ID of the last message.
+    """
 
     def __init__(self, response: aiohttp.ClientResponse) -> None:
         self.response = response
@@ -109,7 +112,7 @@ class Stream:
         self._rest = b""
 
     async def next(self) -> Any:
-        """The next answer; None at the end."""
+        """Return the next message, or `None` at the end of the stream."""
         async with asyncio.timeout(TIMEOUT_S):
             while not self.ending:
                 event, is_whole, rest = self._rest.partition(b"\n\n")
@@ -134,7 +137,7 @@ class Stream:
         self.ending = "" if part else "broken"
 
     async def until(self, has_come: Callable[[Any], Any]) -> list[Any]:
-        """The `changes` of all messages up to one of which this is true."""
+        """Return the `changes` of all messages, up to and including the first that satisfies `has_come`."""
         told = []
         async with asyncio.timeout(TIMEOUT_S):
             while not told or not has_come(told[-1]):
@@ -154,10 +157,10 @@ class Stream:
 
 
 def resolver_pid(node: NodeProcess) -> int | None:
-    """That which resolves its GraphQL."""
+    """Return the PID of the node's GraphQL resolver process, or `None` if it is not running."""
     for task in os.listdir(f"/proc/{node.pid}/task"):
         children = []
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # threads come and go
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The thread may have ended.
             children = Path(f"/proc/{node.pid}/task/{task}/children").read_text().split()
         for child in children:
             with contextlib.suppress(OSError):

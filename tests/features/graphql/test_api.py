@@ -1,4 +1,4 @@
-"""GraphQL at a real node: HTTP, the feed, the streams of one execution, websockets, trusted documents, its process."""
+"""Tests GraphQL on a real node: HTTP, subscriptions, websockets, trusted documents and the resolver process."""
 
 from __future__ import annotations
 
@@ -230,7 +230,7 @@ async def test_added_and_removed_dead_letters_are_reported(me: RawGraphQLClient)
 
 
 async def test_state_that_is_not_in_the_log_is_polled(me: RawGraphQLClient) -> None:
-    """A step is handed out without an entry."""
+    """Dispatching a task writes no log entry."""
     lasts = {"id": "long", "type": "lasts", "data": {"seconds": 20}, "policy": {"queue": "later"}}
     await me.register("lasts", {"language": 2, "nodes": [lasts], "edges": []})
     await me.ask('mutation { pauseQueue(queue: "later") { name } }')
@@ -329,7 +329,8 @@ async def test_a_long_backlog_arrives_in_messages_within_the_cost_limit(me: RawG
 async def test_a_message_that_is_too_big_comes_in_smaller_ones(me: RawGraphQLClient) -> None:
     await me.register("heavy", {**QUICK, "description": "x" * 1_000_000})
     cursor = await me.cursor()
-    started = {await me.start("heavy", 5) for _ in range(40)}  # one by one: no message ends inside an entry
+    # Start them one by one, because a log entry is never split across messages.
+    started = {await me.start("heavy", 5) for _ in range(40)}
     text, told = CHANGES % "executions { id workflow { definition } }", []
     async with me.socket(max_msg_size=0) as socket, asyncio.timeout(TIMEOUT_S):
         asked = {"query": text, "variables": {"after": cursor, "of": "heavy"}}
@@ -354,7 +355,7 @@ async def test_a_revoked_token_ends_its_streams_on_both_transports(me: RawGraphQ
     assert (one.ending, other.ending, socket.close_code) == ("broken", "broken", 4403)
 
 
-# ---- events and lines -------------------------------------------------------------------------------------------
+# ---- events and logs ---------------------------------------------------------------------------------------
 
 
 async def test_events_and_logs_have_no_gaps_resume_after_a_cursor_and_end_with_the_execution(
@@ -448,7 +449,8 @@ async def test_cancelling_operations_while_the_reader_is_paused_does_not_affect_
     me: RawGraphQLClient,
 ) -> None:
     big = {"query": "{ a: openApi b: openApi c: openApi d: openApi e: openApi f: openApi g: openApi }"}
-    await me.register("long", {**QUICK, "description": "x" * 300_000})  # a short message waits for no reader
+    # A short message would not block on the reader.
+    await me.register("long", {**QUICK, "description": "x" * 300_000})
     follow = {"query": CHANGES % "executions { id status } a: executions { workflow { definition } }"}
     follow["variables"] = {"of": "long"}
     async with me.socket(max_msg_size=0) as socket, asyncio.timeout(TIMEOUT_S):
@@ -457,9 +459,8 @@ async def test_cancelling_operations_while_the_reader_is_paused_does_not_affect_
         socket._conn.transport.pause_reading()
         for at in range(4):
             await socket.send_json({"type": "subscribe", "id": str(at), "payload": big})
-        async with me.stream(
-            follow
-        ) as beside:  # when this one has it, the socket's message waits to be written
+        # Once this stream has the change, the socket's message is waiting to be written.
+        async with me.stream(follow) as beside:
             await beside.until(bool)
             await me.ask(big["query"])
             await beside.until(has(id := await me.start("long", 5)))
@@ -488,7 +489,7 @@ async def test_closing_a_socket_leaves_no_started_mutation_open(
             big = "{ " + " ".join(f"a{at}: openApi" for at in range(25)) + " }"
             socket._conn.transport.pause_reading()
             await socket.send_json({"type": "subscribe", "id": "big", "payload": {"query": big}})
-            for _ in range(2):  # by then the socket's answer is being written
+            for _ in range(2):  # After this, the socket's response is being written.
                 await me.ask(big)
         await socket.send_json(INIT)
         await me.ask("{ __typename }")

@@ -1,4 +1,4 @@
-"""The life of the process that resolves GraphQL, with a real one."""
+"""Tests the lifecycle of a real GraphQL resolver process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Equal subscriptions share their messages, but never a marked value."""
+"""Tests that identical subscriptions share their messages, but never a classified value."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`client.graphql` and `client.subscribe`: against a node, and against a script for breaks that it does not make."""
+"""Tests `client.graphql` and `client.subscribe` against a node, and against a scripted server that injects faults."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def client(running: EmbeddedNode) -> Iterator[SyncClient]:
         yield client
 
 
-# --- a node
+# --- with a real node
 
 
 def test_a_mutation_under_one_key_starts_one_execution(client: SyncClient) -> None:
@@ -145,7 +145,7 @@ async def test_a_subscription_resumes_at_another_address_without_gaps_or_duplica
 
 @asynccontextmanager
 async def relay(running: EmbeddedNode) -> AsyncIterator[tuple[str, Any]]:
-    """Another address of the node, and what makes it die."""
+    """Run a TCP relay to the node, and yield its address and a function that breaks it."""
     writers: list[asyncio.StreamWriter] = []
 
     async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -170,7 +170,7 @@ async def relay(running: EmbeddedNode) -> AsyncIterator[tuple[str, Any]]:
         yield f"127.0.0.1:{server.sockets[0].getsockname()[1]}", cut
 
 
-# --- a script
+# --- with a scripted server
 
 LOST = "the connection is closed without an answer"
 DONE = {"data": {"a": 1}}
@@ -190,7 +190,7 @@ COMPLETE = b"event: complete\ndata:\n\n"
 
 @dataclass
 class Script:
-    """Two addresses that give these answers in turn: JSON, a status, the bytes of a stream, or LOST."""
+    """The responses that a server with two addresses gives in order: JSON, a status, stream bytes, or `LOST`."""
 
     answers: list[Any]
     requests: list[web.BaseRequest] = field(default_factory=list)

@@ -1,4 +1,6 @@
-"""The row of keys of a value with a class. On a real node: tests/process/marked_places."""
+"""Tests the encryption key row of a classified value. The tests on a real node are in
+tests/process/privacy/classified_data.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Small values under names: in the state, the store, and at a leader that changes."""
+"""Tests the key-value store in the replicated state, on disk, and on the leader."""
 
 from __future__ import annotations
 

@@ -1,5 +1,8 @@
-"""A node in this process that tries suggestions: the real coordinator, judge, API and tables. Executions really run,
-and their rows say the times that a test wants. Nothing happens in the background: `settle` does what is due."""
+"""An in-process node for experiments, with the real coordinator, canary analysis, API and tables.
+
+Executions really run, but a test chooses the durations in their rows. Nothing runs in the background: `settle` does the
+work that is due.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ def order(gives=1):
 
 
 def found(step="a", field="policy.timeout_s", value=4, *, kind="timeouts", weight=10, share=1.0, **more):
-    """It promises that its step takes 0.4 to 0.5 s in the place of 1 s."""
+    """Return a suggestion that predicts 0.4 to 0.5 s instead of 1 s for its step."""
     promise = PredictedImprovement("mean_s", step, 1.0, 0.4, 0.5, share, "-0.5 s")
     evidence = Evidence("seen", "SELECT 1 AS n", ("n",), "[[1]]", weight)
     edits, more = (set_field(step, field, value),), {"needs_person": ""} | more
@@ -45,7 +48,7 @@ FAILING = found("a", "data.expression", "inputs.nothing.more * 2")
 
 
 class SyntheticTables(AnalyticsQueryService):
-    """`failure`: raised in the place of an answer. `behind_s`: what they say of their freshness."""
+    """Analytics over a synthetic history. Queries raise `failure` if it is set, and report a lag of `behind_s`."""
 
     def __init__(self):
         self.history, self.asked = History(), Counter()
@@ -62,7 +65,7 @@ class SyntheticTables(AnalyticsQueryService):
 
 
 class ExperimentRig:
-    """Has `order`, live at version 1. `art` is an author."""
+    """A node with version 1 of the workflow `order` live. `art` is the client of an author."""
 
     def __init__(self, node, art, tables):
         self.node, self.art, self.tables, self.leader = node, art, tables, node.level2.engine
@@ -74,7 +77,7 @@ class ExperimentRig:
         return self.has_processor
 
     async def lead_anew(self):
-        """With nothing but the state."""
+        """Simulate a new leader, which has only the replicated state."""
         await self.office.close()
         self.office = OptimizerManager(self.leader, self.tables, self._has_room)
 
@@ -92,7 +95,7 @@ class ExperimentRig:
 
     @property
     def shares(self):
-        """That the last release has had, in percent."""
+        """The traffic shares that the latest release has had, in percent."""
         moves = [each for each in self.workflow.moves if each.number >= self.workflow.release.number]
         return [each.share / 100 for each in moves if each.action in ("release", "grow")]
 
@@ -100,7 +103,7 @@ class ExperimentRig:
         self.leader.cluster_clock.not_before(self.leader.cluster_clock.now() + seconds)
 
     async def find(self, *suggestions, rate=1.0, executions=1000):
-        """As a look does."""
+        """Record the suggestions as the result of an analysis."""
         seen = AnalysisSummary(self.workflow.current.version, (1, 1), executions, rate)
         await self.leader.propose(RecordAnalysis(KEY, seen, list(suggestions), []))
 
@@ -113,7 +116,7 @@ class ExperimentRig:
         return await self.calls.try_out("order", numbers, **TERMS | terms)
 
     async def run(self, count=80, **seconds):
-        """`seconds`: of a step in the new version; else each takes 1 s."""
+        """Run executions. `seconds` sets step durations in the new version; every other step takes 1 s."""
         began = self.leader.cluster_clock.now()
         ended = await self.art.batch([Start(workflow_id="order")] * count, wait_s=20)
         for place, x in enumerate(ended):
@@ -122,7 +125,7 @@ class ExperimentRig:
             self.tables.history.add(
                 *attempts, at=began + 1e-4 - SINCE, version=x.workflow_version, label="live", status=x.status
             )
-            state = self.leader.state  # its workers tell no usage
+            state = self.leader.state  # The rig's workers report no usage.
             state.usage.add(state.now, "default", "order", Usage(), state.limits.usage, is_first=True)
         return ended
 
@@ -132,13 +135,13 @@ class ExperimentRig:
             await self.office.advance(KEY)
 
     async def step(self, count=80, *, after_s=61, **seconds):
-        """Executions, the time of one step, and what follows from them."""
+        """Run executions, advance the clock by one release stage, and process the results."""
         await self.run(count, **seconds)
         self.wait(after_s)
         await self.settle()
 
     async def to_the_end(self, **seconds):
-        """Of the present round."""
+        """Run stages until the current round ends."""
         began = self.book.trying.release
         for _ in range(8):
             if self.book.trying is not None and self.book.trying.release == began:

@@ -1,4 +1,4 @@
-"""Patches are run: by the real coordinator and language, before a service that answers with what it was asked."""
+"""Runs patched workflows on the real coordinator and language, against a service that echoes requests."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ TYPES = {name: each for name, each in load_step_types([STEPS]).items() if name i
 
 
 def stored(payload):
-    """What the leader adds to an inquiry."""
+    """Return the fields that the leader adds to an analytics query."""
     compiled = language_compiler({**LEVEL1, **TYPES})(payload)
     return {"control": compiled.control, "takes": dict(compiled.takes)}
 
@@ -35,7 +35,9 @@ def formula(id, expression, policy=None):
 
 
 class Shop:
-    """It refuses an address with `bad` in it, some turns of the loop later than it answers others."""
+    """An echo service. It rejects a URL that contains `bad`, a few event loop iterations later than it
+    serves others.
+    """
 
     def __init__(self):
         self.calls, self.at_once, self.most_at_once = [], 0, 0
@@ -63,20 +65,20 @@ class _Attempt:
 
 
 class Runs:
-    """Of one cluster, whose cache lasts."""
+    """Runs workflows on one cluster, whose cache persists between executions."""
 
     def __init__(self, engine, shop):
         self.engine, self.shop = engine, shop
 
     async def result(self, payload, inputs):
-        """(status, output, writes)"""
+        """Run the workflow, and return (status, output, writes)."""
         seen = len(self.shop.calls)
         view = await self.engine.run(json.loads(payload), inputs)
         writes = sorted(call for call in self.shop.calls[seen:] if call.startswith("POST"))
         return view.status, output(view), writes
 
     async def compare(self, payload, found, all_inputs):
-        """The patched one gives what the other does; the answer is their statuses."""
+        """Assert that the patched workflow gives the same results as the original, and return the statuses."""
         after, statuses = apply_edits(payload, found.edits), []
         for inputs in all_inputs:
             was = await self.result(payload, inputs)

@@ -1,7 +1,7 @@
-"""Random definitions, and services with faults for them. The real rule of executions runs them, in virtual time.
+"""Random workflow definitions and faulty services, run by the real execution logic in virtual time.
 
-What a service answers depends on the question and on how often it was asked, and on nothing else: so whatever differs
-between two versions is their doing.
+A service's response depends only on the request and on how often it was sent. Any difference between two versions is
+therefore caused by the versions.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ from tests.sim.coordinator.runtime import virtual_loop
 from tests.support.rigs.bundles_rig import encoded
 
 SLOWEST_S = 3.0
-"""No answer takes longer, if it comes at all."""
+"""The maximum response time of a request that does not hang."""
 CURED_BY = 2
-"""What so many attempts have not cured, none does."""
+"""A failure that persists after this many attempts is permanent."""
 SERVICES = ("steady", "hanging", "hanging", "garbled", "flaky", "tailed")
 
 
@@ -93,7 +93,7 @@ class _WorkflowBuilder:
 
 
 def random_workflow(seed):
-    """A payload whose output has all that its steps were answered."""
+    """Return a random definition whose output includes all responses that its steps received."""
     builder = _WorkflowBuilder(rng := random.Random(seed))
     ends = [builder.add([], "set", values={"n": "{{ inputs.n }}"})]
     for _ in range(rng.randint(1, 4)):
@@ -103,7 +103,7 @@ def random_workflow(seed):
 
 
 class _Services:
-    """Of one execution. `writes`: when each began, and when it was answered."""
+    """The mock services of one execution. `writes` records the start and the response of each write."""
 
     def __init__(self):
         self.asked, self.writes = Counter(), []
@@ -147,12 +147,12 @@ class ExecutionOutcome(NamedTuple):
 
     @property
     def result(self):
-        """How it ended, its output, and its writes in their order."""
+        """The status, the output, and the writes in order."""
         return self.execution.status, self.output, self.writes
 
 
 def run(payload, numbers):
-    """An execution for each, ten minutes apart."""
+    """Run one execution for each number, ten minutes apart."""
     compiled, plan = language_compiler()(payload), compile_plan(load(payload))
 
     async def one(number):

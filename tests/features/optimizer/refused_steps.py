@@ -1,4 +1,4 @@
-"""A step whose failures no retry cures: the quickest way to real suggestions."""
+"""A step that fails on every retry, which is the quickest way to get real suggestions."""
 
 from __future__ import annotations
 

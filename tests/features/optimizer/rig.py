@@ -1,4 +1,4 @@
-"""Made-up histories in the real tables, and rules that look at them."""
+"""Writes synthetic histories to real analytics tables, and runs optimizer rules on them."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def step(id, type="http", policy=None, **data):
 
 
 def flow(*steps, edges=None, language=2, **more):
-    """A payload. `edges`: (source, target) and perhaps a port; without them the steps are a chain."""
+    """Return an encoded definition. Each edge is (source, target) with an optional port; the default is a chain."""
     if edges is None:
         edges = [(a["id"], b["id"]) for a, b in pairwise(steps)]
     written = [dict(zip(("source", "target", "sourceHandle"), each, strict=False)) for each in edges]
@@ -42,7 +42,7 @@ def flow(*steps, edges=None, language=2, **more):
 
 
 class History:
-    """Of one workflow."""
+    """The synthetic execution history of one workflow."""
 
     def __init__(self, workflow="order"):
         self.workflow = workflow
@@ -52,9 +52,11 @@ class History:
         weakref.finalize(self, shutil.rmtree, self._folder)
 
     def add(self, *attempts, at=None, version=1, kind="run", **columns):
-        """One execution, accepted `at` seconds into the period. An attempt is (step, seconds that it ran), and perhaps
-        a dict of other columns of `steps`. They follow each other, unless one says `after`: the seconds from the
-        acceptance to its turn. `columns`: of `executions`."""
+        """Add an execution that was accepted `at` seconds into the period.
+
+        An attempt is (step, run seconds), with an optional dict of other `steps` columns. Attempts run in sequence,
+        unless one sets `after`, the seconds from acceptance until it is ready. `columns` sets columns of `executions`.
+        """
         number = len(self.rows.executions) + 1
         began = SINCE + (number * 10.0 if at is None else at)
         id, now, end, rows = f"x{number:06}", began, began, []
@@ -93,14 +95,14 @@ class History:
 
     @contextlib.contextmanager
     def tables(self):
-        """The files are written anew only when the rows have changed."""
+        """Yield the analytics tables. Their files are rewritten only if the rows have changed."""
         with contextlib.chdir(self._folder), contextlib.closing(connect()) as connection:
             if (encoded := msgspec.json.encode(self.rows)) != self._written[0]:
                 self._written = encoded, write_parts(self.rows)
             yield AnalyticsViews(connection, Path("work"), self._written[1], now=UNTIL)
 
     def findings(self, kind, payload, *, version=1, **more):
-        """Each evidence is checked as well: `analytics sql` gives its columns and rows."""
+        """Run a rule, and check that `analytics sql` reproduces the evidence of each suggestion."""
         with self.tables() as tables:
             found = FindSuggestions(self.workflow, version, payload, kind, SINCE, UNTIL, **more).answer(
                 tables
@@ -112,7 +114,7 @@ class History:
         return found
 
     def found(self, kind, payload, **more):
-        """The suggestions of a rule, which has no fault."""
+        """Return a rule's suggestions, and assert that the rule reported no faults."""
         found = self.findings(kind, payload, **more)
         assert not found.faults, found.faults
         return list(found.found)

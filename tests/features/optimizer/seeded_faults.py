@@ -1,4 +1,4 @@
-"""Twelve workflows with a fault each, twelve that look like them and have none, and the service that they call."""
+"""Twelve workflows with one seeded fault each, twelve similar ones without, and the service that they call."""
 
 from __future__ import annotations
 
@@ -19,8 +19,13 @@ _HANGS_S = 35
 
 
 class _Handler(BaseHTTPRequestHandler):
-    """The query says how: `ms` that it takes; in how many of 100 cases it `hangs`, is `garbled`, `down`, `slow`, or
-    `busy` for up to so many `times`; and how many at once it `bears`."""
+    """Responds as the query string specifies.
+
+    - `ms`: the response time.
+    - `hangs`, `garbled`, `down`, `slow`, `busy`: the percentage of requests with that fault.
+    - `times`: the maximum number of tries for which a request stays `busy`.
+    - `bears`: the concurrency above which the service slows down.
+    """
 
     def do_GET(self):
         server, address = self.server, urlsplit(self.path)
@@ -66,7 +71,7 @@ class _Service(ThreadingHTTPServer):
 
 @contextmanager
 def service():
-    """Gives its address."""
+    """Run the service and yield its URL."""
     with _Service() as server:
         thread = threading.Thread(target=server.serve_forever, args=(0.05,))
         thread.start()
@@ -95,7 +100,11 @@ def sized(memory):
 
 
 class Case(NamedTuple):
-    """`finds`: the rule, and a part of the diff. `at_once`: executions, but for the first ones, that come `alone`."""
+    """A workflow and the load to run it with.
+
+    `finds` is the expected rule and a part of its diff. The first `alone` executions run one at a time, and the rest
+    with a concurrency of `at_once`.
+    """
 
     payload: bytes
     finds: tuple[str, str] | None = None

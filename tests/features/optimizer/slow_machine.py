@@ -1,4 +1,4 @@
-"""A node that loads this takes longer for `grind`."""
+"""Slows down the `grind` step on the node that loads this module."""
 
 from tests.features.optimizer import shaped_steps
 

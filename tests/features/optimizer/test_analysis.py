@@ -1,4 +1,4 @@
-"""When the rules look, and what is said where they cannot."""
+"""Tests when the optimizer analyzes workflows, and what it reports when it cannot."""
 
 import asyncio
 import logging

@@ -33,7 +33,9 @@ async def rig(tmp_path):
 
 @pytest.fixture
 def typed(capsys, monkeypatch, tmp_path):
-    """Gives (status, standard output, standard error). `columns`: of a terminal."""
+    """Return a function that runs the command and returns (status, stdout, stderr). `columns` is the
+    terminal width.
+    """
     monkeypatch.setenv("THAIYYAL_API_TOKEN", token("art", "authors"))
     monkeypatch.setenv("NO_COLOR", "1")
     monkeypatch.chdir(tmp_path)
@@ -52,7 +54,7 @@ def typed(capsys, monkeypatch, tmp_path):
 
 
 async def listed(rig, *suggestions):
-    """As a look that is not stale."""
+    """Record the suggestions as the result of an up-to-date analysis."""
     seen = AnalysisSummary(
         1, recent_usage(rig.leader.state, KEY, rig.leader.cluster_clock.now())[0], 1000, 1.0
     )

@@ -1,4 +1,4 @@
-"""What an attempt that reads has asked for is told apart by a hash, which tells nothing else."""
+"""Tests input hashes, which distinguish the requests of read attempts and reveal nothing else."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def test_the_digest_of_a_function_includes_its_edge_input_only_if_it_takes_it():
 
 
 async def recorded(method, *, level=18, workflow_id="order", secret=b"k"):
-    """Of a runner that says a digest whatever it has run."""
+    """Return the hash that is recorded when a runner reports a digest for every task."""
 
     async def service(_):
         return HttpResponse(200, {}, b"")

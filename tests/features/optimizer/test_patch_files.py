@@ -1,4 +1,4 @@
-"""`optimize show --patch`: Git applies it to the user's file, which is otherwise left as it was."""
+"""Tests that Git applies the output of `optimize show --patch` and leaves the rest of the file unchanged."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Edits of definitions, and the frame that checks what rules give."""
+"""Tests edits to definitions, and the rule runner that validates the output of rules."""
 
 import json
 import sys

@@ -1,4 +1,4 @@
-"""The routes of suggestions and what-if: their forms, and who may call them."""
+"""Tests the response schemas and permissions of the suggestion and what-if routes."""
 
 import jsonschema
 import pytest
@@ -32,7 +32,7 @@ async def call(rig, who, route, id="order"):
 
 
 def fitting(answer, name):
-    """With all that the document says, and nothing else."""
+    """Assert that the response has exactly the fields of its OpenAPI schema, and return it."""
     jsonschema.validate(answer, {**schemas()[name], "components": {"schemas": schemas()}})
     assert answer.keys() == schemas()[name]["properties"].keys()
     return answer

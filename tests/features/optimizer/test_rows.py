@@ -1,4 +1,4 @@
-"""Numbers, answers and bounds of suggestions, where the log is applied."""
+"""Tests the numbering, declines and limits of suggestions in the replicated state."""
 
 import pytest
 from msgspec.structs import replace
@@ -40,7 +40,7 @@ def register(m, key, place=0):
 
 
 def look(m, *suggestions, key="w", unseen=(), after=1.0):
-    """{number: step}"""
+    """Record an analysis, and return the stored suggestions as {number: step}."""
     seen = AnalysisSummary(m.state.workflows[key].current.version)
     m.do(RecordAnalysis(key, seen, list(suggestions), list(unseen)), after=after)
     return {each.number: each.found.steps[0] for each in suggestions_row(m.state, key).suggestions}

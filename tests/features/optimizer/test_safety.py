@@ -1,4 +1,4 @@
-"""Which edits `auto` may take."""
+"""Tests which edits auto mode may apply."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Workflows run on two real nodes against a real service; then the command is asked about them, as a person would."""
+"""Runs workflows on real nodes against a real service, then checks what the `optimize` command suggests."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def typed(node, capsys):
 
 
 def listed(node, address, typed, id, case):
-    """After its executions. Those that hang are cancelled, as somebody would."""
+    """Run the case's executions, cancel those that hang, and return the suggestions."""
 
     def one(number):
         started = client.start(workflow_id=id, inputs={"n": number, "service": f"{address}/{id}"})

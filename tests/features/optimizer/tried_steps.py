@@ -1,4 +1,4 @@
-"""A service whose behaviour a test chooses with each start."""
+"""A step whose behaviour a test chooses through the inputs of each execution."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a scaler reads."""
+"""Tests the routes that an autoscaler reads."""
 
 from __future__ import annotations
 

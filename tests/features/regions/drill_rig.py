@@ -1,5 +1,7 @@
-"""Drills in virtual time: the real coordinators, agents and both sides of a drill, over the log and the task links of
-dispatch_rig. Who reaches whom, and elections, are played here."""
+"""Runs failover drills in virtual time, with the real coordinators, agents, controller and participants.
+
+The log and the task connections come from `dispatch_rig`. This module simulates reachability and elections.
+"""
 
 from __future__ import annotations
 
@@ -46,11 +48,11 @@ SITES = {
 VOTERS = frozenset(SITES) - {"euw"}
 WAY_S = 0.04
 NOTICED_S = 1.5
-"""Until a silent link is taken for lost."""
+"""The time after which a silent peer connection counts as lost."""
 
 
 class FakeSilence:
-    """`SimulatedPartition` of one node."""
+    """A mock of one node's `Silence`."""
 
     def __init__(self, world: DrillCluster, id: str) -> None:
         self.world = world
@@ -83,20 +85,21 @@ class FakeSilence:
 
 
 class DrillCluster(Cluster):
-    """`election_s`: how long it takes until another leads."""
+    """A simulated multi-region cluster. `election_s` is the time it takes to elect a new leader."""
 
     def __init__(self, directory: Path, seed: int) -> None:
         super().__init__(directory, PLANS, None)
         self.rng = random.Random(seed)
         self.election_s = 2.5
         self.dead: set[str] = set()
-        self.hard_of_hearing: set[str] = set()  # no word of a drill reaches them
+        self.hard_of_hearing: set[str] = set()  # receive no drill messages
         self.behind: set[str] = set()  # voters that do not keep up with the log
-        self.hanging: list[str] = []  # one word to each of these never arrives, and nobody says so
+        self.hanging: list[str] = []  # One message to each of these nodes hangs without an error.
         self.hushes = {id: FakeSilence(self, id) for id in SITES}
         self.listeners: dict[str, DrillParticipant] = {}
-        self.sends = ""  # what the leader has sent itself
-        self.stays = {PLANS["long"].hash, PLANS["read"].hash}  # tasks of these do not end by themselves
+        self.sends = ""  # the leader's own in-flight sends
+        # Tasks of these plans run until a test ends them.
+        self.stays = {PLANS["long"].hash, PLANS["read"].hash}
         self._apart_since: dict[frozenset[str], float] = {}
         self._leaderless_since: float | None = None
 
@@ -121,7 +124,7 @@ class DrillCluster(Cluster):
         if task.plan_hash not in self.stays:
             asyncio.get_running_loop().call_later(self.rng.uniform(0.1, 3.0), finish)
 
-    # ---- who reaches whom
+    # ---- reachability
 
     def reaches(self, a: str, b: str) -> bool:
         is_silent = self.hushes[a].reason or self.hushes[b].reason
@@ -176,7 +179,7 @@ class DrillCluster(Cluster):
         self.dead.remove(id)
         self.rewire()
 
-    # ---- the node, as a conductor sees it
+    # ---- the node context of the drill controller
 
     def around(self, id: str) -> Any:
         def standings() -> Any:
@@ -209,7 +212,7 @@ class DrillCluster(Cluster):
             background={"streams": SimpleNamespace(unrecorded_sends=lambda: self.sends)},
         )
 
-    # ---- what tests ask
+    # ---- helpers for tests
 
     @property
     def row(self) -> Drill:
@@ -234,7 +237,7 @@ class DrillCluster(Cluster):
 
     @contextlib.asynccontextmanager
     async def paying(self) -> AsyncIterator[None]:
-        """Writes are started all the time. Afterwards each has completed, and was started once."""
+        """Start writes continuously. On exit, assert that each one ran exactly once and completed."""
         ids: list[str] = []
 
         async def pay() -> None:
@@ -258,7 +261,7 @@ class DrillCluster(Cluster):
 
 @contextlib.asynccontextmanager
 async def drill_cluster(directory: Path, seed: int = 1) -> AsyncIterator[DrillCluster]:
-    """2-2-1 and a worker at home; eu1 leads."""
+    """Yield a cluster with a 2-2-1 voter layout and a worker in the home region. eu1 is the leader."""
     world = DrillCluster(directory, seed)
     for id in SITES:
         (directory / id).mkdir(parents=True)

@@ -1,5 +1,7 @@
-"""Nodes of one process in regions: real logs, coordinators, engines and payloads. Links are a table, and the first
-letter of a node's name is its region; `w` is the witness's."""
+"""Nodes of several regions in one process, with real logs, coordinators, engines and payloads.
+
+Peer connections are simulated. The first letter of a node's name is its region; `w` is the region of the witness.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +31,7 @@ from tests.support.rigs.payload_rig import PayloadNode, PayloadRig
 from tests.waiting import until
 
 RAFT = Settings(election_timeout_min_s=30.0, election_timeout_max_s=60.0, heartbeat_interval_s=0.05)
-"""The founder stays the leader, on any machine."""
+"""The long election timeouts keep the founder as leader, even on a slow machine."""
 PACE = ReplicaLagSettings(lag_s_max=0.4, pace_s=0.02, patience_s=0.5)
 VICINITY = CutOffSettings(leaderless_s=0.0, look_s=0.005)
 
@@ -43,7 +45,7 @@ def neighbour(name: str, *, may_vote: bool = True, state: Any = "alive") -> Disc
 
 
 class RegionNode:
-    """One node. It stands in for its mesh and its distances: regions are as far apart as their letters."""
+    """One node, which also mocks its mesh and distances. Regions are as far apart as their letters."""
 
     def __init__(self, rig: RegionLocalRig, node: PayloadNode) -> None:
         self.rig, self.node, self.name = rig, node, node.name
@@ -100,7 +102,7 @@ class RegionNode:
 
 
 class RegionLocalRig(dict[str, RegionNode]):
-    """By name. `answered`: (who asked, whom, method)."""
+    """The nodes by name. `answered` counts successful calls by (caller, peer, method)."""
 
     def __init__(self, payloads: PayloadRig, closing: contextlib.AsyncExitStack) -> None:
         super().__init__()
@@ -111,7 +113,7 @@ class RegionLocalRig(dict[str, RegionNode]):
         self.answered: Counter[tuple[str, str, str]] = Counter()
 
     def starve(self, *names: str) -> None:
-        """The log does not reach them, and they do not notice."""
+        """Stop log replication to these nodes without their noticing."""
         for name in names:
             self[name].node.watch.set = lambda leader_id, term: None  # type: ignore[method-assign]
             self.payloads.links.network.isolate(name)
@@ -133,7 +135,7 @@ class RegionLocalRig(dict[str, RegionNode]):
 async def spread(
     directory: Path, voters: Sequence[str], workers: Sequence[str] = ()
 ) -> AsyncIterator[RegionLocalRig]:
-    """The first voter leads."""
+    """Yield a rig with the given nodes. The first voter is the leader."""
     payloads = PayloadRig(directory, RAFT)
     async with contextlib.AsyncExitStack() as closing:
         rig = RegionLocalRig(payloads, closing)

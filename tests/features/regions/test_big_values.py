@@ -1,4 +1,4 @@
-"""Big values in several regions: where they are when they are acknowledged, and how often they cross the distance."""
+"""Tests where large payloads are stored when they are acknowledged, and how often they cross regions."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ CHUNKS = 3
 
 
 def crossings(rig: RegionLocalRig) -> dict[tuple[str, str], int]:
-    """Chunks that were fetched, by (into which region, from which)."""
+    """Count the chunks fetched across regions, by (destination region, source region)."""
     found: dict[tuple[str, str], int] = {}
     for (by, at, method), count in rig.answered.items():
         if method in (wire.GET, wire.RELAY) and by[0] != at[0]:
@@ -47,7 +47,7 @@ async def test_many_workers_of_a_region_fetch_a_value_once_from_the_nearest_regi
 
 
 async def test_during_a_replacement_a_value_waits_for_copies_that_outlast_it(tmp_path: Path) -> None:
-    """a3 replaces a voter, and w2 votes for the time: if it alone had the value outside of a, nobody would soon."""
+    """While a3 replaces a voter, w2 votes temporarily. If w2 had the only copy outside region a, it would be lost."""
     async with spread(tmp_path, ("a1", "a2", "a3", "b1", "b2", "w1", "w2")) as rig:
         rig.slow_disks = dict.fromkeys(("b1", "b2", "w1"), asyncio.Event())
         keeping = asyncio.create_task(rig["a1"].node.payloads.keep(value(0.1), tenant="default"))

@@ -1,4 +1,4 @@
-"""The client whose region is cut off, against servers that say what a test tells them."""
+"""Tests client failover from a region that is cut off, against scripted servers."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ VALUE = {"key": "k", "value": 1, "revision": 1, "changed_at": "2026-01-01T00:00:
 
 
 class Server:
-    """`names`: it is cut off, and names these. `asked`: (request, token, idempotency key)."""
+    """A scripted server. If `names` is set, it is cut off and offers those URLs.
+
+    `asked` records (method, token, idempotency key) for each request.
+    """
 
     def __init__(self) -> None:
         self.url = ""

@@ -1,5 +1,8 @@
-"""The routes, the client and the commands on real nodes: a voter in each of two regions, a worker beside one, and in a
-third a witness. One cluster, whose tests follow each other: the last one breaks it."""
+"""Tests the region routes, client and commands on real nodes.
+
+Two regions have a voter each, one of them also has a worker, and a third has a witness. The tests share this cluster
+and run in order; the last one breaks it.
+"""
 
 from __future__ import annotations
 

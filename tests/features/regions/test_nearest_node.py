@@ -1,5 +1,7 @@
-"""Working at the nearest node, on real nodes in regions that are apart: one cluster, whole at first, then with us-east
-cut off. The short run has one voter in each region; the soak 2-2-1 at full distance, and a worker."""
+"""Tests requests to the nearest node of a real multi-region cluster, first intact and then with us-east cut off.
+
+The short run has one voter per region. The soak run has a 2-2-1 layout, full latencies and a worker.
+"""
 
 from __future__ import annotations
 
@@ -63,7 +65,7 @@ class World(NamedTuple):
     rig: Rig
     voter: Node
     worker: Node
-    """In the short run the voter."""
+    """A worker in the soak run; otherwise the voter."""
 
     def ask(self, node: Node, request: str, body: Any = None, **headers: str) -> Response:
         return send(node, self.rig.token, request, body, **headers)
@@ -151,7 +153,7 @@ def test_a_cut_off_region_serves_reads_and_rejects_writes_and_its_client_fails_o
 
     rig.cut("us-east")
     with world.client(voter, home_s=0.2) as client:
-        # It leaves for a leader that is out of reach: nobody knows its outcome.
+        # The request is forwarded to an unreachable leader, so its outcome is unknown.
         started = client.start(ECHO, tags={"of": "cut"})
         assert client.wait(started.id).status == "completed"
         assert [each.id for each in client.list(tag=("of", "cut")).executions] == [started.id]
@@ -179,7 +181,7 @@ def test_a_cut_off_region_serves_reads_and_rejects_writes_and_its_client_fails_o
                 ("POST /v1/executions:batch", {"executions": [{"workflow": ECHO}]}),
                 ("PUT /v1/kv/k", {"value": 1}),
                 ("GET /v1/kv/k", None),
-                (f"GET /v1/executions/{classified.id}", None),  # that it was seen cannot be recorded
+                (f"GET /v1/executions/{classified.id}", None),  # the access cannot be recorded
                 ("GET /v1/access/tokens", None),
                 (f"GET /v1/executions/{ended.id}?consistency=strong", None),
                 (f"GET /v1/executions/{started.id}", None),

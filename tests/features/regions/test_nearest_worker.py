@@ -1,4 +1,4 @@
-"""Who gets an attempt when workers stand in several regions. The leader is in `home`."""
+"""Tests which worker gets an attempt when workers are in several regions. The leader is in `home`."""
 
 from __future__ import annotations
 
@@ -134,7 +134,7 @@ def test_a_hedge_goes_to_the_nearest_other_worker() -> None:
 
 
 def worked(world: World, task_s: float, seconds: float, *, waiting: int) -> Counter[str]:
-    """Tasks done by region in the second half of that time, while so many are always there."""
+    """Simulate a constant load of `waiting` tasks. Return the tasks completed per region in the second half."""
     scheduler, now, done = world.scheduler, 0.0, Counter[str]()
     free = {id: [0.0] * worker.slots for id, worker in scheduler.workers.items()}
     reports: list[tuple[float, str, Any]] = []

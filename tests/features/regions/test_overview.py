@@ -1,4 +1,4 @@
-"""From nodes and measurements, through the API's JSON and the client, to what people read. No node runs."""
+"""Tests the region overview from measurements, through the API's JSON and the client, to CLI output. No node runs."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def answer(
 
 
 class ScriptedConnection:
-    """A connection that answers, or raises, what it was given; the last one for ever."""
+    """A connection that returns or raises the given responses in order, and then repeats the last one."""
 
     def __init__(self, *answers: Any) -> None:
         self.left = list(answers)

@@ -1,4 +1,4 @@
-"""A leader whose workers stand in several regions: drains, drills, `why`, and what distance costs an execution."""
+"""Tests a leader with workers in several regions: drains, drills, `why`, and cross-region wait time."""
 
 from __future__ import annotations
 
@@ -46,11 +46,11 @@ PLANS = {
     "wished write": chain(1, effect="write", policy=parse_policy({"prefer": ["us-east"]})),
 }
 COMMIT_S = 0.04
-"""In the rig a packet takes as long as a commit, so a task's way is twice that."""
+"""A packet takes as long as a commit in the rig, so a task's round trip is twice this."""
 
 
 class FakeLatencies:
-    """As measured at a voter in eu-west."""
+    """The latencies that a voter in eu-west would measure."""
 
     region = "eu-west"
     is_spread = True
@@ -97,7 +97,7 @@ async def why(cluster: Cluster, id: str) -> Any:
 
 
 async def as_sent(cluster: Cluster, question: Any) -> tuple[list[int], Any]:
-    """(how many fields each view of the answer travels with, the answer as another node reads it)."""
+    """Return the number of encoded fields of each view in the response, and the response as a peer decodes it."""
     in_doubt = [False] if isinstance(question, Mutation) else []
     sent = msgpack.encode(await question.execute(cluster.coordinator, *in_doubt))
     return [len(view) for view in msgpack.decode(sent)], response_decoder(type(question))(sent)
@@ -249,7 +249,7 @@ async def test_a_write_whose_outcome_is_slow_to_commit_does_not_run_twice_for_a_
         assert (await world.report()).silent_at is not None
 
 
-# ---- what distance costs
+# ---- cross-region wait time
 
 TEN = chain(10)
 WAITED_FOR = {

@@ -1,4 +1,4 @@
-"""Steps with a region on real nodes, and what the API, the client and the commands say of them."""
+"""Tests steps with a region on real nodes, through the API, the client and the CLI."""
 
 from __future__ import annotations
 

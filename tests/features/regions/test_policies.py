@@ -1,4 +1,4 @@
-"""`region` and `prefer` of policies: what is read, refused and warned of, and where it ends up in a plan."""
+"""Tests how the policy fields `region` and `prefer` are parsed, validated and compiled into a plan."""
 
 from __future__ import annotations
 

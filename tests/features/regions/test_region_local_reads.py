@@ -1,4 +1,4 @@
-"""Which replica answers a read, and when none does; when a node counts as cut off, and what it names then."""
+"""Tests which replica serves a read, when a node counts as cut off, and which region it then offers."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ async def start(at: RegionNode) -> str:
 
 
 async def read(reading: Awaitable[T]) -> tuple[T, bool]:
-    """The answer, and whether a replica has given it."""
+    """Return the result of a read, and whether a replica served it."""
     before = current_regional_request.set(visit := RegionalRequest(is_near=True))
     try:
         return await reading, visit.freshness is not None
@@ -152,7 +152,7 @@ async def test_a_cut_off_region_with_old_access_data_serves_only_the_nodes_own_u
 
 
 class NodeView:
-    """What node a1 of 2-2-1 knows."""
+    """The view that node a1 has of a 2-2-1 cluster."""
 
     def __init__(self, *, votes: bool = True, region: str = "a") -> None:
         self.up = {"a2", "b1", "b2", "w1"}
@@ -195,8 +195,8 @@ async def test_with_one_region_there_is_no_vicinity() -> None:
         ("a2 w1", 4.0, False),  # the leader's region is lost, and the others elect
         ("a2", 1.0, False),
         ("a2", 3.0, True),
-        ("a2 w1", 8.0, True),  # the leader is where only the witness reaches it
-        ("a2 b1 b2 w1", 8.0, False),  # the leader is reached: its own word counts
+        ("a2 w1", 8.0, True),  # only the witness can reach the leader
+        ("a2 b1 b2 w1", 8.0, False),  # the leader is reachable, so its response decides
     ],
 )
 async def test_an_election_does_not_count_as_being_cut_off(

@@ -1,4 +1,4 @@
-"""Drains, the home and drills in the replicated state."""
+"""Tests drains, the home region and drills in the replicated state."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node that falls silent: its links, its gossip, and the word that says for how long."""
+"""Tests a node that goes silent for a drill: its peer connections, its gossip, and the messages that control it."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ async def test_connections_to_other_regions_time_out_and_those_inside_the_region
         await until(
             lambda: len(a.mesh.peers_up(TrafficClass.TASK)) == 2 and far.mesh.is_up("a", TrafficClass.TASK)
         )
-        await asyncio.sleep(0.05)  # both have dialled: one link stays
+        await asyncio.sleep(0.05)  # Both sides have dialled; one connection remains.
         far.heard.clear()
         a.mesh.send("far", TrafficClass.TASK, b"queued")
         a.mesh.restrict_to({"a", "b"}, "is silent for a drill of eu")

@@ -21,7 +21,7 @@ LIMIT_S = 5
 
 
 def hurried(step_type: str, **data: Any) -> dict[str, Any]:
-    """One step with limits that a wait for a store outlasts."""
+    """Return a one-step workflow whose time limits are shorter than the wait for a secret store."""
     workflow = one_step("read", step_type, **data)
     workflow["nodes"][0]["policy"] |= {"timeout_s": LIMIT_S, "heartbeat_s": LIMIT_S}
     return workflow
@@ -47,7 +47,7 @@ def ended(served: NodeProcess, id: str) -> Any:
 
 
 def waits(served: NodeProcess, id: str, words: str) -> Any:
-    """Its reason, once `why` says that it waits for a store in these words."""
+    """Wait until `why` reports a wait for a secret store that mentions `words`, and return that reason."""
 
     def look() -> Any:
         why = served.request("GET", f"/v1/executions/{id}/why")

@@ -1,4 +1,4 @@
-"""Links on a real node with one runner, to files and to a program that can be away."""
+"""Tests linked secrets on a real node with one runner, a file store, and a command store that can be unavailable."""
 
 from __future__ import annotations
 
@@ -158,7 +158,7 @@ def test_a_dynamically_chosen_client_authorizes_and_fetches_only_its_own_secrets
             assert (error["code"], error["node"]) == ("step_refused", "call")
         put_rules(served, rule.replace("caller/call", "caller/before"))
         workflow = one_step("call", "http", client='{{ "shop" }}', url="/")
-        del workflow["nodes"][0]["policy"]  # a step with one has a task of its own
+        del workflow["nodes"][0]["policy"]  # A step with a policy gets its own task.
         workflow["nodes"].append(
             {"id": "before", "type": "joined", "data": {"text": "{{ secrets.db.host }}"}}
         )
@@ -181,7 +181,8 @@ def test_tasks_wait_for_a_store_beyond_their_limits_without_blocking_others(serv
     for name, workflow in waiting.items():
         ids[name] = start(served, name, workflow)
         assert waits(served, ids[name], "the line is dead")["text"] == transcribed("flaky", "command")
-    more = [start(served, "plain") for _ in range(20)]  # than a leader sends ahead, or stand-ins there may be
+    # more than the limits on prefetch and on substitute runners
+    more = [start(served, "plain") for _ in range(20)]
     for id in more:
         waits(served, id, "the line is dead")
     assert read(served, "others") == "others"

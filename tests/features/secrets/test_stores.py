@@ -1,4 +1,4 @@
-"""Places, the operator's file, and stores of files and programs, without a node."""
+"""Tests secret locations, the stores configuration file, and the stores themselves, without a node."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def declared(folder, stores, **environment):
 
 
 class Node:
-    """A door whose tenants all have one link, `it`."""
+    """A mock node with an access broker, on which every tenant has one linked secret, `it`."""
 
     def __init__(self, folder, stores, own=()):
         self.place = ""
@@ -176,7 +176,7 @@ def test_store_folders_are_listed_for_the_sandbox_to_hide(tmp_path):
 
 @pytest.fixture
 def files(tmp_path):
-    """Of two tenants; those of `shop` as Kubernetes mounts them."""
+    """A file store for two tenants. The files of `shop` are laid out as Kubernetes mounts them."""
     version = tmp_path / "all/shop/db/..2030_01"
     version.mkdir(parents=True)
     (version.parent / "..data").symlink_to(version.name)
@@ -276,7 +276,7 @@ async def test_command_arguments_are_relative_to_the_folder_of_the_stores_file(t
 
 
 async def test_no_token_is_asked_for_an_attempt_that_is_over(tmp_path):
-    """The leader would write into the audit log that this node wants the name of what it does not run."""
+    """Otherwise the leader would audit that the node requested the identity of an attempt that it does not run."""
     node, asking = program(tmp_path, "echo it", token=True), asyncio.Future()
 
     async def without_a_leader(visit, step, audience):
@@ -322,7 +322,7 @@ async def test_a_program_that_hangs_is_ended_and_waited_for(tmp_path):
 
 @contextmanager
 def fake_vault(asked, *, tls=None, leads_to=""):
-    """Its address. It lets everybody in, and has the engine `sys/` at every path."""
+    """Run a mock Vault and yield its URL. It accepts every login, and reports the engine `sys/` for every path."""
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self):
@@ -352,7 +352,7 @@ def fake_vault(asked, *, tls=None, leads_to=""):
 
 
 async def test_every_request_names_the_namespace_and_vault_system_paths_are_unreachable(tmp_path):
-    """Only Vault's paid edition has namespaces."""
+    """This test uses a mock, because only Vault's paid edition has namespaces."""
     asked = []
     with fake_vault(asked) as address:
         node = Node(tmp_path, {"eu": {"kind": "vault", "address": address, "namespace": "eu"}})

@@ -1,4 +1,4 @@
-"""A real Vault lets steps in by their tokens, and gives them logins at a real PostgreSQL."""
+"""Tests that a real Vault authenticates steps by their tokens and issues credentials for a real PostgreSQL."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def store(tmp_path_factory, database):
 
 @pytest.fixture(scope="module")
 def served(tmp_path_factory, store):
-    """Without a master key, and with a login of its own in the environment that it must not use."""
+    """A node without a master key. Its environment has a Vault token that it must not use."""
     folder = tmp_path_factory.mktemp("linked")
     declared = {"address": store.address, "ca_file": str(store.ca_file), "role": "{tenant}", "lease_s": 3}
     untrusted = {"kind": "vault", "address": store.address}
@@ -93,7 +93,7 @@ def exists(database, login) -> bool:
 
 
 def paying(served, database, folder, **data):
-    """(execution, its first login)."""
+    """Start a payout, and return its execution ID and its first database login."""
     workflow = one_step("pay_out", "pay_out", folder=str(folder), port=database.port, **data)
     workflow["nodes"][0]["policy"]["retry"] = {"max_attempts": 2, "initial_interval_s": 0.01}
     return start(served, "refund", workflow), login_of(folder, 1)
@@ -113,7 +113,7 @@ def test_vault_accepts_the_token_of_refund_and_denies_payroll(served):
     found = run(served, "refund", workflow)["final_output"]
     assert json.loads(found["backwards"][::-1]) == {"key": "of-version-two", "port": 5432}
     assert found["secret"] == {"key": "[secret api.key]", "port": 5432}
-    error = run(served, "payroll", workflow)["error"]  # not from memory either
+    error = run(served, "payroll", workflow)["error"]  # The cache must not serve it either.
     assert error["code"] == "secret_denied"
     assert re.search(r"payroll/read\b.*\bapi\b.*vault:secret/shop/api", error["message"])
     assert 'claim "sub" does not match' in error["message"]
@@ -248,14 +248,14 @@ def test_a_worker_reads_links_reports_waits_to_each_leader_and_revokes_leases_on
             waits(voter, read, "sealed")
             outlast_limits()
             voter.kill()
-            worker.wait_event("worker.alone")  # a leader that is back within the lease was not lost
+            # A leader that returns within the lease does not count as lost.
+            worker.wait_event("worker.alone")
             voter.start()
             waits(voter, read, "sealed")
             outlast_limits()
         assert ended(voter, read)["final_output"][::-1] == "of-version-one"
-        assert (
-            ended(voter, id)["error"]["code"] == "outcome_unknown"
-        )  # a write that began, and lost its leader
+        # The write had started when it lost its leader.
+        assert ended(voter, id)["error"]["code"] == "outcome_unknown"
         put_rules(voter, "")
 
         link(voter, "refund_db", "batch:database/creds/refunds")

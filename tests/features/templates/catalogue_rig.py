@@ -1,4 +1,4 @@
-"""A catalogue as its keeper has it, and a server on loopback that serves folders and, by `git http-backend`, Git."""
+"""A catalogue's source folder, and a loopback server for folders and, through `git http-backend`, Git repositories."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def files_of(
 
 
 class CatalogueFolder:
-    """A folder with two templates and a wheel, sealed as number 1."""
+    """A folder with two templates and a wheel, signed as catalogue number 1."""
 
     def __init__(self, folder: Path, key: Key) -> None:
         self.folder, self.key = folder, key
@@ -82,19 +82,21 @@ class CatalogueFolder:
 
 
 class Server(ThreadingHTTPServer):
-    """`/files/NAME/…` and `/git/NAME/…` lead to the folder NAME of `root`, and `/moved/…` to `moved_to`."""
+    """Serves the folder NAME of `root` at `/files/NAME/…` and `/git/NAME/…`, and redirects `/moved/…` to
+    `moved_to`.
+    """
 
     def __init__(self, root: Path) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
         self.root = root
         self.place = f"127.0.0.1:{self.server_port}"
         self.url = f"http://{self.place}"
-        self.login = ""  # the Authorization that it demands
+        self.login = ""  # the required Authorization header
         self.moved_to = ""
         self.asked: list[tuple[str, str]] = []  # path, Authorization
 
     def handle_error(self, request: Any, client_address: Any) -> None:
-        """A client that has seen enough leaves."""
+        """Ignore errors, because clients may disconnect early."""
 
 
 class _Handler(BaseHTTPRequestHandler):

@@ -34,7 +34,7 @@ def values_of(workflow: dict[str, Any], id: str) -> dict[str, Any]:
 
 
 def greeting() -> Folder:
-    """It needs nothing."""
+    """Return a template that has no requirements."""
     return {
         "workflow.json": chain(
             set_step("words", word="Hello", mark="!", unit="kg"),

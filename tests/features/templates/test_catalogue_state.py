@@ -1,4 +1,4 @@
-"""Catalogues in the replicated state: their payloads, their names, their number."""
+"""Tests catalogues in the replicated state: their payloads, names and count limit."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Catalogues on real nodes, by the command and the client."""
+"""Tests catalogues on real nodes, through the CLI and the client."""
 
 from __future__ import annotations
 

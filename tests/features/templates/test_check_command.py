@@ -1,4 +1,4 @@
-"""`templates check`: what it refuses, where it says that is, and what it lets pass."""
+"""Tests what `templates check` rejects and accepts, and the locations that it reports."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from node.features.templates.format.publishing.secrets import keywords_max
 from tests.support.samples.built_in_templates import FOLDER, NAMES
 from tests.transcripts import note_command, transcribed
 
-# In two parts, so that no scanner takes this file for a leak.
+# The values are split, so that secret scanners do not flag this file.
 TOKEN = "ghp_" + "Zq8xW3vN7mK2pL9rT5yB1cD4fG6hJ0sA8uEo"
 RANDOM = "q7Zx2Lw9Vb4Nk8Rt" + "1Ym5Hs3Pd6Jf0GcAuEoTiW"
 

@@ -1,4 +1,4 @@
-"""What the process that fetches takes and refuses: of a folder that was sent, of a web server, and of real Git."""
+"""Tests what the fetch process accepts and rejects from an uploaded folder, a web server, and real Git."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""From a fresh node to a workflow that has run, and on to its update: the commands, as a person gives them."""
+"""Tests the template commands end to end, from a new node to a workflow that has run, and then to its update."""
 
 from __future__ import annotations
 

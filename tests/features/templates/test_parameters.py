@@ -1,4 +1,4 @@
-"""Places, answers and needs."""
+"""Tests template parameters, their locations and values, and the requirements of a template."""
 
 from __future__ import annotations
 

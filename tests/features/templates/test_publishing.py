@@ -1,4 +1,4 @@
-"""`templates publish`, as a person gives it: from a workflow that has run to another tenant's."""
+"""Tests `templates publish` end to end, from a workflow that has run to its use by another tenant."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tests.transcripts import Transcribed, transcribed
 from thaiyyal import SyncClient
 from thaiyyal.client import ApiError
 
-PLAIN = "correct horse battery"  # no pattern takes it for a secret
+PLAIN = "correct horse battery"  # matches no secret pattern
 
 
 class PublishingNode(TemplateNode):
@@ -92,7 +92,7 @@ def contents(folder: Path) -> dict[Path, bytes]:
 
 
 def saved(folder: Path, workflow: Any, sample: Any = None) -> str:
-    """The arguments that publish it from files."""
+    """Write the workflow and its sample to files, and return the command that publishes them."""
     write(folder, {"flow.json": json.dumps(workflow).encode(), "one.json": json.dumps(sample or {}).encode()})
     return (
         f"templates publish {folder}/flow.json --sample {folder}/one.json --to {folder}/flows --licence MIT"
@@ -223,7 +223,10 @@ def test_classified_values_are_omitted_even_for_an_authorized_reader(
     classified = desk.ran("pay", workflow | {"inputs": {"iban": {"class": "payment"}}}, iban="DE-7788", n=2)
     assert desk.client.get(classified).final_output == {"to": "DE-7788"}
     assert "7788" not in repr(desk.client.templates.sample_from(classified))
-    publish = f"templates publish pay --to {tmp_path} --licence MIT --execution {classified} --execution old={unclassified}"
+    publish = (
+        f"templates publish pay --to {tmp_path} --licence MIT --execution "
+        f"{classified} --execution old={unclassified}"
+    )
     output = desk.says(f"{publish} --yes", 1)
     assert re.search(r"--set completed:inputs\.iban=VALUE .*\[payment\]", output)
     assert "--set old:inputs.iban=VALUE" in output

@@ -1,4 +1,4 @@
-"""Finding templates: words, their beginnings, plurals, synonyms, facets, and what is ready."""
+"""Tests template search: words, prefixes, plurals, synonyms, facets and readiness."""
 
 from __future__ import annotations
 

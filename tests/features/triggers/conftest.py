@@ -1,4 +1,4 @@
-"""The API and the command over a real leader that knows the workflow `report`, whose clock a test sets."""
+"""Fixtures that serve the API over a real leader, with the workflow `report` and a clock that tests set."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ REPORT = {"nodes": [{"id": "a", "type": "number", "data": {"value": 5}}], "edges
 
 
 class ScheduleServer:
-    """What tests do beside the API."""
+    """An API server with direct access to its leader and clock."""
 
     def __init__(self, served: Served, leader: Coordinator) -> None:
         self.address = served.address
@@ -33,7 +33,7 @@ class ScheduleServer:
         leader.set_wall(lambda: self._now)
 
     def set_time(self, text: str) -> None:
-        """Such as 2027-01-04T08:00Z."""
+        """Set the wall clock to an ISO time such as `2027-01-04T08:00Z`."""
         self._now = datetime.fromisoformat(text).timestamp()
 
 

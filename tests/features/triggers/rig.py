@@ -1,4 +1,4 @@
-"""Clusters with schedules, in virtual time: a day passes in a moment."""
+"""Clusters with schedules, in virtual time."""
 
 from __future__ import annotations
 
@@ -34,23 +34,23 @@ TOLD = make_plan([Seg()], name="told")
 
 
 class ScheduleCluster:
-    """A cluster, and what tests ask of its schedules."""
+    """A cluster with helpers to manage and inspect its schedules."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
         self.keepers: dict[str, ScheduleService] = {}
         self.ended: list[Execution] = []
-        """Executions, in that order, as any leader saw it."""
+        """Finished executions, in the order in which the leaders saw them end."""
 
     async def ask(self, question: Any) -> Any:
-        """As any node asks the leader."""
+        """Execute a query or mutation on the leader."""
         leader = self.cluster.coordinator
         if isinstance(question, Mutation):
             return await question.execute(leader, False)
         return await question.execute(leader)
 
     async def put(self, name: str = "s", *, inputs: Any = None, **definition: Any) -> ScheduleView:
-        """Make or change one of the workflow `work`."""
+        """Create or update a schedule of the workflow `work`."""
         text = msgspec_json.encode({"workflow": "work", **definition})
         encoded = codec.encode(inputs) if inputs is not None else None
         return await self.ask(PutSchedule("default", name, text, encoded))
@@ -59,12 +59,12 @@ class ScheduleCluster:
         return await self.ask(GetSchedule("default", name))
 
     async def log(self, name: str = "s") -> list[tuple[Any, ...]]:
-        """(what, due time, how many) of each line, oldest first."""
+        """Return (kind, scheduled time, count) for each log line, oldest first."""
         page: ScheduleLogPage = await self.ask(GetScheduleLog("default", name, 500, None))
         return [(line.what, stamp(line.time), line.count) for line in reversed(page.lines)]
 
     async def lines(self, name: str = "s") -> list[Any]:
-        """Oldest first."""
+        """Return the log lines, oldest first."""
         page: ScheduleLogPage = await self.ask(GetScheduleLog("default", name, 500, None))
         return list(reversed(page.lines))
 
@@ -81,8 +81,11 @@ class ScheduleCluster:
         return self.cluster.coordinator.consensus_wall_time()
 
     async def sleep_until(self, text: str) -> None:
-        """Such as `2023-11-15T02:00Z`. Wall clocks jump over the time in which nothing is due: what the nodes say to
-        each other in a day takes a minute to simulate."""
+        """Sleep until an ISO time such as `2023-11-15T02:00Z`.
+
+        Wall clocks skip periods in which nothing is due, because a day of traffic between nodes takes a minute to
+        simulate.
+        """
         end = datetime.fromisoformat(text).timestamp()
         assert end >= self.now(), f"{text} has passed"
         while (left := end - self.now()) > 0:
@@ -93,19 +96,19 @@ class ScheduleCluster:
             await asyncio.sleep(min(max(end - self.now(), 0.001), 2.0))
 
     def jump(self, seconds: float) -> None:
-        """All wall clocks are set forward."""
+        """Advance all wall clocks."""
         for node in self.cluster.nodes.values():
             node.clock.wall_offset += seconds
 
     def told(self) -> list[dict[str, Any]]:
-        """What the workflow `told` was started with, oldest first."""
+        """Return the inputs of each execution of the failure handler workflow, oldest first."""
         leader = self.cluster.coordinator
         found = [*self.ended, *leader.state.executions.values()]
         return [codec.decode(x.context) for x in found if x.workflow_id == "told" and x.context]
 
 
 def stamp(moment: float) -> str:
-    """A time, short."""
+    """Format a timestamp as day, hour and minute."""
     return datetime.fromtimestamp(moment).astimezone().strftime("%d %H:%M")
 
 
@@ -124,7 +127,7 @@ def _noting(found: ScheduleCluster, coordinator: Any) -> Any:
 async def scheduled(
     directory: Path, *, voters: int = 1, behave: Behave | None = None, **settings: Any
 ) -> AsyncIterator[ScheduleCluster]:
-    """Voters v1…, led by v1, with the workflows `work` and `told`, and their timekeepers."""
+    """Yield a cluster of voters with timekeepers, led by v1, with the workflows "work" and "told"."""
     plans = {"work": WORK, "told": TOLD}
     async with cluster_of(directory, plans, voters=voters, behave=behave, **settings) as cluster:
         found = ScheduleCluster(cluster)

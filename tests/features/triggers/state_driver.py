@@ -1,7 +1,7 @@
-"""Schedules under random histories: somebody who writes them, a leader that decides, workers, operators and retries.
+"""Drives schedules through random histories of edits, leader decisions, task results, operator actions and retries.
 
-Commands are made as the product makes them, from what the state says at that moment, and applied at once or later. What
-the log says is kept beside it in the plainest way, `Book`, and compared after each command.
+Commands are built from the current state as the product builds them, and are applied immediately or later. After each
+command, the schedule log is compared with a simple reference model, `ScheduleModel`.
 """
 
 from __future__ import annotations
@@ -87,24 +87,24 @@ EVENT: Final = encode(NOT_DUE)
 
 
 class ScheduleModel:
-    """What the log of one schedule has to add up to, kept in the plainest way."""
+    """A simple reference model of what one schedule's log must contain."""
 
     def __init__(self, definition: ScheduleDefinition, place: ScheduleProgress) -> None:
         self.definition = definition
         self.mark = place.mark
         self.first = place.number
         self.covered = place.since
-        """Runs leave out no time before this."""
+        """Runs cover all time before this without gaps."""
         self.due: list[float] = []
-        """What has been due up to the mark, and events."""
+        """The scheduled times up to the watermark, and the times of events."""
         self.last = 0.0
         self.unsettled: dict[float, str] = {}
-        """Due times that were missed, or whose run has failed, and that no run has covered since."""
+        """Scheduled times that were missed or whose run failed, and that no run has covered since."""
         self.missed: set[float] = set()
         self.told: set[tuple[str, str]] = set()
 
     def go_on(self, mark: Watermark) -> list[float]:
-        """Walk the rule up to this mark. What has become due on the way."""
+        """Advance the rule to this watermark, and return the scheduled times that it passes."""
         rule, passed = self.definition.rule, []
         while self.mark != mark:
             found = rule.after(self.mark) if rule is not None else None
@@ -127,7 +127,7 @@ class ScheduleModel:
         now: float,
         asked: float,
     ) -> None:
-        """Somebody has changed it: what was due until then has been decided, or is still to come."""
+        """Apply a new definition, and check that each earlier scheduled time is decided or still pending."""
         rule, at = self.definition.rule, self.mark
         passed = [line for line in passed if not line.reason.startswith(ALREADY_DECIDED)]
         if rule is not None and (mark != at or not self.definition.body.calendar):
@@ -153,7 +153,7 @@ def times_between(definition: ScheduleDefinition, after: float, until: float) ->
 
 
 class ScheduleDriver:
-    """Does what a script of bytes says."""
+    """Performs the actions that a script of bytes selects."""
 
     def __init__(self, script: bytes) -> None:
         self.script = list(script)
@@ -161,7 +161,7 @@ class ScheduleDriver:
         self.plan = WORK  # New runs use this plan.
         self.ahead_s = 0.0
         self.proposed_at = 0.0
-        """Of the clocks by which leaders judge, to cluster time."""
+        """The leader's wall time when it proposed the latest command."""
         self.count = 0
         clocks = SystemClock(), ClusterClock(SystemClock())
         self.rights = Authorizer(lambda: self.state, *clocks)
@@ -169,10 +169,10 @@ class ScheduleDriver:
         self.lines: dict[tuple[str, int], ScheduleLogEntry] = {}
         self.books: dict[Key, ScheduleModel] = {}
         self.runs: dict[str, str] = {}
-        """How each run has ended; "" while it is live."""
+        """The final status of each run, or "" while it is running."""
         self.failed: dict[str, bytes] = {}
         self.late: list[c.Command] = []
-        """Decisions that were made, and have not reached the log."""
+        """Decisions that have not reached the Raft log yet."""
         self.decided: list[c.Command] = []
         self.alarms: set[Any] = set()
         self.machine.do(
@@ -197,10 +197,10 @@ class ScheduleDriver:
     # ---- the log -------------------------------------------------------------------------------------------------
 
     def do(self, command: c.Command, after: float = 0.002) -> Any:
-        """Apply it, keep the books, and see that they agree. Its answer."""
+        """Apply a command, update the models, check the invariants, and return the command's result."""
         gates = {x.id: x.gate for x in self.state.executions.values()}
         if isinstance(command, c.Revive):
-            gates[command.id] = Gate.OPEN  # it had begun
+            gates[command.id] = Gate.OPEN  # The retried run had already started.
         fx = self.machine.do(command, after=after)
         for timer in fx.timers_cleared:
             self.alarms.discard(timer)
@@ -279,7 +279,7 @@ class ScheduleDriver:
                 del book.unsettled[starter.time]
 
     def of(self, key: Key) -> list[ScheduleLogEntry]:
-        """The lines of a schedule, oldest first."""
+        """Return the log lines of a schedule, oldest first."""
         found = [
             (n, line)
             for (owner, n), line in self.lines.items()
@@ -290,7 +290,7 @@ class ScheduleDriver:
             found.append((place.number, place.open))
         return [line for _, line in sorted(found, key=lambda each: each[0])]
 
-    # ---- the laws ------------------------------------------------------------------------------------------------
+    # ---- invariants ----------------------------------------------------------------------------------------
 
     def _check(self, gates: dict[str, int]) -> None:
         state = self.state
@@ -327,7 +327,9 @@ class ScheduleDriver:
                 assert held >= first.starter.most, f"{first.id} waits for its turn, and {held} have it"
 
     def waits_for(self, x: Execution, starter: TriggerOrigin) -> list[str]:
-        """Due times of other schedules that have to complete before this run, by the books."""
+        """Return what this run must wait for according to the models: a paused backfill, or runs of other
+        schedules.
+        """
         schedule = SCHEDULES.of(self.state).get((x.tenant, starter.name))
         found = []
         if starter.batch:
@@ -347,7 +349,10 @@ class ScheduleDriver:
         return found
 
     def is_among_missed(self, x: Execution, starter: TriggerOrigin) -> bool:
-        """Of due times that were missed in a row the first and the last are known: what is between them waits, too."""
+        """Return whether the run overlaps a series of missed times of a schedule that it depends on.
+
+        Only the first and last time of a series are stored, so any run between them waits too.
+        """
         rows = INCOMPLETE_RUNS.of(self.state)
         for name in SCHEDULES.of(self.state)[x.tenant, starter.name].after:
             for time in rows.keys_for((x.tenant, name)):
@@ -362,10 +367,10 @@ class ScheduleDriver:
         return self.machine.now + self.ahead_s
 
     def expected_end(self, x: Any) -> None:
-        """Without tables nothing is known."""
+        """Return no ETA, because there are no analytics tables."""
 
     def ask(self, question: Any) -> Any:
-        """As any node asks the leader; None when it is refused."""
+        """Execute a query or mutation as the leader. Return None if it is rejected."""
         answer: Callable[..., Coroutine[Any, Any, Any]] = question.execute
         try:
             return run(answer(self, False) if isinstance(question, q.Mutation) else answer(self))
@@ -373,7 +378,7 @@ class ScheduleDriver:
             return None
 
     async def propose(self, command: c.Command, *, size: int = 0) -> Any:
-        """See Coordinator."""
+        """Apply a command, as `Coordinator.propose` does."""
         self.proposed_at = self.wall()
         answer = self.do(command)
         if isinstance(answer, ThaiyyalError | CommandRefused):
@@ -384,7 +389,7 @@ class ScheduleDriver:
     is_leading = True
 
     async def check_inputs(self, tenant: str, workflow: str, version: str, given: bytes) -> None:
-        """Those of the plays are right."""
+        """Accept all inputs; the driver sends only valid ones."""
 
     def caller_names(self, claimed: str) -> tuple[str, str]:
         return "ann", claimed
@@ -408,7 +413,7 @@ class ScheduleDriver:
         return [FeatureRecord(owner, n, 0, 0.0, encode(line)) for n, line in rows[:limit]]
 
     def next_decision(self, key: Key) -> c.Command | None:
-        """What the leader would propose now."""
+        """Return the command that the leader would propose now, if any."""
         schedule, place = SCHEDULES.of(self.state).get(key), SCHEDULE_PROGRESS.of(self.state).get(key)
         if schedule is None or place is None:
             return None
@@ -433,13 +438,13 @@ class ScheduleDriver:
         )
 
     def start(self, request: Any) -> c.Start:
-        """As the engine makes it of a request."""
+        """Build the `Start` command for a request, as the engine does."""
         self.count += 1
         more = {"tenant": request.tenant, "priority": request.priority, "workflow_id": request.workflow_id}
         return start(self.plan, f"x{self.count}", starter=request.starter, claim=request.claim, **more)
 
     def decide(self, key: Key) -> None:
-        """Until nothing is due."""
+        """Apply decisions until nothing is due."""
         for _ in range(200):
             command = self.next_decision(key)
             if command is None:
@@ -448,10 +453,10 @@ class ScheduleDriver:
                 self.decided.append(command)
         raise AssertionError(f"there is always something to decide about {key}")
 
-    # ---- what happens ---------------------------------------------------------------------------------------------
+    # ---- actions -------------------------------------------------------------------------------------------
 
     def act(self) -> None:
-        """The next thing of the script."""
+        """Perform the next action of the script."""
         kind = self.byte(16)
         key = TENANT, self.one(*NAMES)
         if kind < 5:
@@ -488,7 +493,7 @@ class ScheduleDriver:
             self.work()
 
     def send(self) -> None:
-        """Somebody sends an event."""
+        """Send an event."""
         found = self.ask(q.FindSchedulesByEvent(TENANT, [("paid", "/shop")]))
         for each in found:
             request = run_request(
@@ -503,7 +508,7 @@ class ScheduleDriver:
             self.do(self.start(request))
 
     def put(self, name: str) -> None:
-        """Somebody writes one."""
+        """Create or update a schedule with a definition that the script selects."""
         body: dict[str, Any] = {
             "workflow": "work",
             "when": self.one(*WHENS),
@@ -521,7 +526,7 @@ class ScheduleDriver:
         self.ask(q.PutSchedule(TENANT, name, msgspec_json.encode(body), None))
 
     def run_now(self, key: Key, time: float | None) -> None:
-        """As `POST /v1/schedules/{name}/run`."""
+        """Start a manual run, as `POST /v1/schedules/{name}/run` does."""
         plan = self.ask(q.PlanManualRun(*key, time))
         if plan is not None:
             claim = RunClaim(None, None, "ann")
@@ -531,7 +536,7 @@ class ScheduleDriver:
             )
 
     def backfill(self, key: Key) -> None:
-        """Begin one, go on with it, or change it."""
+        """Start a backfill, advance it, or change its status."""
         rows = BACKFILLS.of(self.state)
         ids = rows.keys_for(key)
         if not ids or not self.byte(6):
@@ -556,13 +561,13 @@ class ScheduleDriver:
                 self.decided.append(command)
 
     def ring(self) -> None:
-        """Runs whose time is over."""
+        """Fire the timers of overdue runs."""
         for x in list(self.state.executions.values()):
             if 0 < x.late_at <= self.machine.now:
                 self.do(c.TimerFired(x.id, LATE_TIMER, (), 0))
 
     def work(self) -> None:
-        """Workers end a step, well or not; somebody cancels a run, or retries one."""
+        """Complete or fail a step, or cancel or retry a run."""
         kind = self.byte(6)
         if kind == 0 and self.failed:
             self.retry(self.one(*self.failed))
@@ -586,14 +591,14 @@ class ScheduleDriver:
         self.do(c.Completed(x.id, 0, (), x.attempts[0].number, result))
 
     def repeat(self, command: c.Command) -> None:
-        """What has been decided is proposed again, by a leader that did not know."""
+        """Propose an applied decision again, as an unaware leader would, and assert that nothing changes."""
         self.machine.do()
         before = contents(self.state)
         self.do(command, after=0.0)
         assert contents(self.state) == before, f"{command} has changed something again"
 
     def calm(self) -> None:
-        """Everybody does their work, and somebody retries and runs what is missing."""
+        """Finish all work, retry failed runs, and run the missed times."""
         self.ahead_s = 0.0
         for key in self.books:
             self.decide(key)
@@ -620,12 +625,12 @@ class ScheduleDriver:
 
 
 def is_covered(time: float, starter: TriggerOrigin) -> bool:
-    """Is it in the period of this run?"""
+    """Return whether the time is in the period of this run."""
     return starter.since < time <= starter.time or time == starter.time
 
 
 def check_decisions(due: list[float], lines: list[ScheduleLogEntry]) -> None:
-    """Each due time is in one line, and each line has the due times that it counts."""
+    """Assert that each scheduled time is in exactly one log line, and that each line's count is correct."""
     place = 0
     for line in lines:
         covered = due[place : place + line.count]

@@ -1,4 +1,4 @@
-"""Schedules of a cluster that goes on from a backup, or from one voter's log."""
+"""Tests schedules in a cluster that is restored from a backup or from one voter's log."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Backfills that cannot go on."""
+"""Tests backfills that are blocked or whose runs fail."""
 
 from __future__ import annotations
 

@@ -158,7 +158,7 @@ def test_both_clients_have_the_same_methods() -> None:
 
 
 async def test_all_calendars_are_listed_however_long_they_are(office: ScheduleServer) -> None:
-    """A page carries a megabyte of them."""
+    """A page holds one megabyte of calendars."""
     closed = [{"on": f"{year}-{month:02}-{day:02}", "why": "w" * 150} for year in range(2027, 2037)
               for month in range(1, 13) for day in range(1, 29)]  # fmt: skip
     names = [f"office{number}" for number in range(4)]

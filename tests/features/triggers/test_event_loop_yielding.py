@@ -1,5 +1,4 @@
-"""The leader has one event loop for everything: what takes long leaves turns of it to others, or takes no longer the
-more there is."""
+"""Tests that schedule work does not block the leader's event loop: it either yields or has a bounded cost."""
 
 from __future__ import annotations
 
@@ -26,7 +25,7 @@ from tests.unit.coordinator.dispatch_rig import virtual
 
 
 async def turns_during(work: Awaitable[Any]) -> int:
-    """How often others had their turn meanwhile."""
+    """Return how often another task ran while `work` was awaited."""
     turns = 0
 
     async def take_turns() -> None:
@@ -54,7 +53,7 @@ async def test_listing_many_scheduled_times_yields_to_the_event_loop(tmp_path):
 
 @virtual
 async def test_catch_up_after_an_outage_yields_to_the_event_loop(tmp_path, monkeypatch):
-    """Of each schedule hundreds of due times are decided, and of many in a row."""
+    """Catch-up decides hundreds of scheduled times for each of many schedules."""
     turns: list[None] = []
     steps: list[int] = []
     next_step = background.next_step
@@ -74,7 +73,7 @@ async def test_catch_up_after_an_outage_yields_to_the_event_loop(tmp_path, monke
 
 
 class Counted:
-    """A rule that counts how often it is asked."""
+    """A rule wrapper that counts the calls of `after`."""
 
     def __init__(self, rule: Any) -> None:
         self._rule = rule

@@ -78,7 +78,7 @@ def test_the_javascript_sdk_starts_one_execution_per_event_in_both_modes(
 
 
 def send(running: EmbeddedNode, *events: dict[str, Any]) -> list[dict[str, Any]]:
-    """In one batch."""
+    """Send the events in one batch."""
     body = json.dumps([{"specversion": "1.0", **event} for event in events]).encode()
     request = Request(
         f"{running.address}/v1/events", body, {"Content-Type": "application/cloudevents-batch+json"}

@@ -1,4 +1,4 @@
-"""Runs that somebody asks for, on a real node."""
+"""Tests manual runs of schedules on a real node."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def test_a_repeated_request_starts_one_run_though_its_inputs_have_the_time_in_th
     for name in ("nightly", "weekly"):
         tenant.request("PUT", f"/v1/schedules/{name}", body)
     first = tenant.request("POST", "/v1/schedules/nightly/run", {"key": "k"})
-    time.sleep(0.01)  # times have thousandths of a second
+    time.sleep(0.01)  # Times have millisecond precision.
     again = tenant.request("POST", "/v1/schedules/nightly/run", {"key": "k"})
     assert first["id"] == again["id"]
     status, why = refusal(tenant, "POST", "/v1/schedules/weekly/run", {"key": "k"})

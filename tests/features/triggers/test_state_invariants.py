@@ -1,4 +1,4 @@
-"""Whatever happens to schedules, their log adds up. `state_play.py` looks at the laws after each command."""
+"""Tests that the schedule log stays consistent in any history. `state_driver.py` checks it after each command."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def _apply(state: State, entry: bytes) -> list[FinishedExecution]:
     return apply(state, batch).finished
 
 
-# ---- what they have found ----------------------------------------------------------------------------------------
+# ---- regression tests --------------------------------------------------------------------------------------
 
 
 def put(play: ScheduleDriver, name: str, **body: Any) -> None:
@@ -86,14 +86,14 @@ def put(play: ScheduleDriver, name: str, **body: Any) -> None:
 
 
 def pass_time(play: ScheduleDriver, seconds: float, *keys: tuple[str, str]) -> None:
-    """And let the leader decide about these."""
+    """Advance the clock, and let the leader decide what is due for these schedules."""
     play.machine.now += seconds
     for key in keys:
         play.decide(key)
 
 
 def run_of(play: ScheduleDriver, name: str) -> Execution:
-    """The newest one that is live."""
+    """Return the schedule's newest unfinished run."""
     runs = play.state.runs_of("schedules", TENANT, name)
     return list(runs.values())[-1]
 
@@ -206,7 +206,7 @@ def test_a_run_that_waits_for_a_missed_run_shows_the_command_that_starts_it():
     put(play, "a", start_within="1s")
     put(play, "b", when={"cron": "*/5 * * * *"}, after=["a"])
     pass_time(play, 61.0, A)  # 22:14 is missed
-    pass_time(play, 39.0, A)  # the run of 22:15 is to cover it, and somebody cancels it
+    pass_time(play, 39.0, A)  # The 22:15 run would cover it, but is cancelled.
     cancelled = run_of(play, "a")
     play.do(c.Cancel(cancelled.id, ""))
     play.end(cancelled, well=False)

@@ -1,5 +1,7 @@
-"""What becomes of due times, with a leader, its clock and its workers, in virtual time. It begins on Tuesday,
-2023-11-14, 22:13:20 UTC."""
+"""Tests how scheduled times are handled, with a leader, its clock and its workers in virtual time.
+
+The clock starts on Tuesday, 2023-11-14, at 22:13:20 UTC.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +27,7 @@ from tests.unit.coordinator.plans import done, failed
 
 
 def fails_while(failing):
-    """Runs of `work` fail while the list has something."""
+    """Return a worker behaviour that fails runs of `work` while `failing` is not empty."""
 
     def behave(task):
         plan = WORK if task.plan_hash == WORK.hash else TOLD
@@ -94,7 +96,7 @@ async def test_an_overlapping_run_is_named_and_the_next_run_covers_the_skipped_p
 
 @virtual
 async def test_an_hourly_and_a_daily_schedule_run_in_order_over_a_clock_change_and_a_failed_import(tmp_path):
-    """In Berlin clocks go back on 2023-10-29; here forward, on 2024-03-31."""
+    """The clocks in Berlin go forward on 2024-03-31."""
     failing = []
     async with scheduled(tmp_path, behave=fails_while(failing)) as c:
         c.jump(137 * 86_400.0)  # 2024-03-30, 22:13:20 UTC
@@ -138,7 +140,7 @@ async def test_late_missed_and_failed_runs_each_call_the_failure_handler_once(tm
             pool.finish(key, failed("it broke"))
         await c.cluster.until(lambda: len(c.told()) == 2)
         assert [each["what"] for each in c.told()] == ["late", "failed"]
-        c.jump(3600.0)  # over the next one and its minute
+        c.jump(3600.0)  # past the next scheduled time and its `start_within`
         await c.cluster.until(lambda: len(c.told()) == 3)
         await asyncio.sleep(5.0)
         assert [each["what"] for each in c.told()] == ["late", "failed", "missed"]
@@ -351,7 +353,7 @@ async def test_an_alarm_that_fired_before_the_clock_went_back_is_set_again(tmp_p
         await c.put(when={"cron": "0 * * * *"})
         alarms = c.cluster.coordinator.leader.timers
         c.keepers["v1"].enqueue([("default", "s")])
-        alarms.clear()  # as if it had rung
+        alarms.clear()  # as if the alarm had fired
         await asyncio.sleep(1.0)
         assert len(alarms) >= 1
         await c.sleep_until("2023-11-14T23:00:05Z")
@@ -454,7 +456,7 @@ async def test_a_line_that_is_written_while_the_log_is_read_is_shown_once(tmp_pa
 
 @virtual
 async def test_a_schedule_that_raises_an_error_does_not_stop_others(tmp_path, monkeypatch):
-    """Else one leader after another would end by it."""
+    """Otherwise the schedule would crash one leader after another."""
 
     def step(outlook, *given):
         if outlook.name == "odd":

@@ -1,4 +1,4 @@
-"""Times that people type are on the clocks of the schedule."""
+"""Tests that the times that users enter are interpreted in the schedule's time zone."""
 
 from __future__ import annotations
 

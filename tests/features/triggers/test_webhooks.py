@@ -58,7 +58,7 @@ class Response(NamedTuple):
 def send(
     url: str, body: bytes | None = b"", headers: dict[str, str] | None = None, method: str = "POST"
 ) -> Response:
-    """As a stranger does."""
+    """Send a request without adding credentials."""
     try:
         with _nobody.open(Request(url, body, headers or {}, method=method), timeout=70) as answer:
             return Response(answer.status, answer.headers["Content-Type"], answer.read(), answer.headers)
@@ -104,14 +104,14 @@ def register(cluster: Cluster, name: str, step: dict[str, Any]) -> None:
 
 
 def admin_request(cluster: Cluster, method: str, path: str, body: Any = None) -> Response:
-    """As an admin of the tenant."""
+    """Send a request as an admin of the tenant."""
     node = follower(cluster)
     headers = {**login(node.address), "X-Thaiyyal-Tenant": TENANT, "Content-Type": "application/json"}
     return send(node.address + path, json.dumps(body).encode() if body is not None else None, headers, method)
 
 
 def admin_json(cluster: Cluster, method: str, path: str, body: Any = None) -> Any:
-    """The same, and it is done."""
+    """Send a request as an admin, assert that it succeeds, and return the JSON body."""
     answer = admin_request(cluster, method, path, body)
     assert answer.status < 300, answer
     return answer.json()
@@ -129,7 +129,7 @@ class Webhook(NamedTuple):
 
 
 def hook(cluster: Cluster, workflow: str = "body", *, secret: str = "", **when: Any) -> Webhook:
-    """A new one, and what its address is."""
+    """Create a webhook, and return its name and URL."""
     name = f"hook-{next(_numbers)}"
     if secret:
         admin_json(cluster, "PUT", f"/v1/secrets/{name.replace('-', '_')}", {"value": secret})
@@ -144,7 +144,7 @@ def hook(cluster: Cluster, workflow: str = "body", *, secret: str = "", **when: 
 
 
 def log_of(cluster: Cluster, hook: Webhook) -> list[dict[str, Any]]:
-    """Oldest first."""
+    """Return the webhook's log, oldest first."""
     lines: list[dict[str, Any]] = admin_json(cluster, "GET", f"/v1/schedules/{hook.name}/log")["items"]
     return lines[::-1]
 
@@ -155,7 +155,7 @@ def result(cluster: Cluster, id: str) -> Any:
     return view["final_output"]
 
 
-# ---- what a schedule says of its hook --------------------------------------------------------------------------------
+# ---- webhook definitions -----------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -182,7 +182,7 @@ def test_an_invalid_webhook_definition_is_rejected_with_its_path(
 
 
 def test_a_signed_webhook_needs_a_secret_in_the_format_of_its_sender(cluster: Cluster) -> None:
-    """Who sets it up learns that before anything is sent."""
+    """A missing or malformed secret is reported at setup, before any delivery."""
 
     def refusal(signed: str) -> str:
         definition = {"workflow": "body", "when": {"hook": True, "signed": signed}}
@@ -193,7 +193,7 @@ def test_a_signed_webhook_needs_a_secret_in_the_format_of_its_sender(cluster: Cl
     assert refusal("standard-webhooks") == transcribed("whsec_")
 
 
-# ---- what senders send ---------------------------------------------------------------------------------------------
+# ---- deliveries --------------------------------------------------------------------------------------------
 
 
 def by_github(
@@ -340,7 +340,7 @@ def test_a_rejected_delivery_can_be_run_later(cluster: Cluster) -> None:
     assert log_of(cluster, to)[-1]["delivery"] == refused["delivery"]
 
 
-# ---- what senders are told -----------------------------------------------------------------------------------------
+# ---- responses to senders ----------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -360,7 +360,7 @@ def test_a_webhook_responds_with_the_result_in_its_content_type(
 
 
 def test_a_large_result_is_returned_inline_and_an_oversized_one_gives_202(cluster: Cluster) -> None:
-    """Its name is no answer: a sender could not ask for the value."""
+    """A payload reference would be useless, because a sender cannot fetch the value."""
     to, kind = hook(cluster, answer=True), {"Content-Type": "application/pdf"}
     file = b"%PDF" + bytes(3 * 1024 * 1024)
     assert send(to.url, file, kind)[:3] == (200, "application/pdf", file)
@@ -442,10 +442,10 @@ def test_a_paused_webhook_that_responds_with_the_result_asks_for_a_retry(cluster
 
 
 def test_a_delivery_is_accepted_even_if_the_sender_cannot_wait_for_the_result(cluster: Cluster) -> None:
-    """Clients that wait are turned away when there is too much to do, and what was sent is not to be lost."""
+    """Waiting clients are rejected under overload, but their deliveries must not be lost."""
     to = hook(cluster, "text", answer=True)
     sent: list[Future[Response]] = []
-    with ThreadPoolExecutor(800) as senders:  # more than three idle workers of quick steps have room for
+    with ThreadPoolExecutor(800) as senders:  # more than the capacity of three idle workers with quick steps
 
         def answered() -> list[Future[Response]]:
             sent.extend(senders.submit(send, to.url, b"{}") for _ in range(20))
@@ -484,7 +484,7 @@ def test_a_full_queue_asks_to_send_again(cluster: Cluster) -> None:
     assert (last["what"], last["reason"]) == ("refused", full.json()["detail"])
 
 
-# ---- what is left behind -------------------------------------------------------------------------------------------
+# ---- durability and stored data ----------------------------------------------------------------------------
 
 
 @pytest.mark.skipif(not IS_SOAK, reason="needs three voters: THAIYYAL_SOAK=1")
@@ -516,7 +516,7 @@ def test_deliveries_wait_through_an_election_and_count_once_when_they_are_repeat
 def test_neither_webhook_urls_nor_deliveries_are_stored_in_plaintext(
     cluster: Cluster, collector: Receiver
 ) -> None:
-    """The last one: it stops all nodes, as what is written behind the log is written then."""
+    """This test must run last. It stops all nodes, so that they flush their stores."""
     to, marker = hook(cluster, signed="github", secret="a secret"), "xyzzy-mörker-73915"
     body, key = json.dumps({"said": marker}, ensure_ascii=False).encode(), to.url.rpartition("/")[2]
     traced = {"Traceparent": "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"}

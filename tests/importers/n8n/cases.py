@@ -1,6 +1,6 @@
-"""The workflows of tests/data/importing/n8n, run by n8n and as imported, with a shop on loopback for their requests.
+"""Runs the workflows in tests/data/importing/n8n both in n8n and as imports, against a mock shop on loopback.
 
-`python -m tests.importing.n8n_cases` records what n8n gives in answers.json.
+`python -m tests.importers.n8n.cases` records n8n's results in answers.json.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from tests.importers.runner import run
 FOLDER = Path(__file__).parents[2] / "data" / "importing" / "n8n"
 FILES = sorted((FOLDER / "workflows").glob("*.json"))
 SHOP = "http://shop.example"
-"""In the files it stands for the shop's address."""
+"""The placeholder for the shop's URL in the workflow files."""
 ERROR_PLACEHOLDER = "some error"
-"""In the place of an error's text, which each engine has its own way to write."""
+"""The placeholder for error messages, which differ between the engines."""
 Tree = dict[str, Any]
 
 
@@ -34,8 +34,13 @@ def data(name: str) -> Any:
 
 
 class Shop(ThreadingHTTPServer):
-    """`/give?json=…` and `/give?text=…` answer so, `/status/N` with N, `/flaky` at the second try; all else says what
-    it has got. `/chat/completions` is a model that repeats the last message."""
+    """A mock service that echoes each request, with these special paths.
+
+    - `/give?json=…` and `/give?text=…` return the given content.
+    - `/status/N` returns status N.
+    - `/flaky` succeeds on the second try.
+    - `/chat/completions` acts as a model that repeats the last message.
+    """
 
     request_queue_size = 64
 
@@ -45,7 +50,9 @@ class Shop(ThreadingHTTPServer):
         self.requests: list[Tree] = []
 
     def taken(self) -> list[Tree]:
-        """In their order; those that follow each other to one place are sent at once, and have none."""
+        """Return and clear the recorded requests. Consecutive requests to one endpoint are concurrent, so they are
+        sorted.
+        """
         found, self.requests = self.requests, []
         runs = groupby(found, key=lambda each: each["path"].split("/")[1])
         return [
@@ -104,7 +111,7 @@ def workflows_in(text: str, server: Shop) -> list[Tree]:
 
 
 def run_in_n8n(engine: N8n, server: Shop, text: str, cases: list[Any]) -> list[Tree]:
-    """A case is the items of the trigger, or what is posted to the webhook."""
+    """Run each case in n8n. A case is the trigger's items, or the body that is posted to the webhook."""
     main, *called = workflows_in(text, server)
     for each in called:
         main = json.loads(json.dumps(main).replace(f'"{each["id"]}"', f'"{engine.save(each)["id"]}"'))
@@ -133,7 +140,10 @@ def run_in_n8n(engine: N8n, server: Shop, text: str, cases: list[Any]) -> list[T
 
 
 def run_imported(server: Shop, text: str, cases: list[Any]) -> list[Tree]:
-    """With a node that does nothing at every output, to see what is there; for the answer also as it is."""
+    """Run each case as an imported workflow.
+
+    A no-op node is attached to every output to capture its items. The final result comes from the unmodified workflow.
+    """
     main, *called = workflows_in(text, server)
     plain, watched = _imported([main, *called]), _imported([_watched(main), *called])
     is_webhook = main["nodes"][0]["type"].endswith(".webhook")
@@ -165,7 +175,10 @@ def _imported(workflows: list[Tree]) -> ImportResult:
 
 
 def _outputs_of(workflow: Tree) -> list[str]:
-    """As `NAME:NUMBER`. Not what a Filter has dropped, what a loop gives to its body, or the request to a webhook."""
+    """Return the outputs to compare, as `NAME:NUMBER`.
+
+    Items that a Filter drops, items that a loop passes to its body, and webhook requests are excluded.
+    """
     found = []
     for node in workflow["nodes"]:
         kind = node["type"].rpartition(".")[2]

@@ -1,4 +1,4 @@
-"""The steps of thaiyyal-postgres for a run without a node, which is what gives them their connections."""
+"""Wraps the thaiyyal-postgres steps for a run without a node, which would otherwise provide their connections."""
 
 from __future__ import annotations
 

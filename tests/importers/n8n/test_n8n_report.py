@@ -1,4 +1,4 @@
-"""What the import of n8n's files says, refuses and leaves out."""
+"""Tests for the n8n importer's report, and for the files and constructs that it rejects or omits."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def node(name: str, kind: str, version: float = 1, parameters: Any = None, **key
 
 
 def graph(nodes: list[Any], *links: tuple[Any, ...]):
-    """A link is (source, target), or has the number of the output too."""
+    """Build an n8n workflow. Each link is (source, target) or (source, target, output index)."""
     connections: dict[str, Any] = {}
     for source, target, *output in links:
         outputs = connections.setdefault(source, {"main": [[], []]})["main"]

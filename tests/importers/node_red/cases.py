@@ -1,5 +1,4 @@
-"""What is compared with Node-RED: each start of its examples that comes along whole, and the flows of
-`node_red_flows`."""
+"""The cases that are compared with Node-RED: each fully imported entry point of its examples, and `node_red_flows`."""
 
 from __future__ import annotations
 
@@ -25,14 +24,14 @@ ENV = {"HOME": "/home/ann"}
 NAMED_IN_FILES = "http://localhost:1880"
 TIMING_DEPENDENT = {
     "sequence/batch/02 - Time-based group mode: a1e311d5.4dca1",  # Node-RED counts its intervals from the deploy
-    "sequence/join/02 - Manual join mode: d873311b.ab6f8",  # a message is due just when the timeout is
+    "sequence/join/02 - Manual join mode: d873311b.ab6f8",  # a message coincides with the timeout
 }
 STARTS = ("inject", "http in")
 
 
 @dataclass(frozen=True)
 class Case:
-    """`starts`: ids of nodes, set off one after the other."""
+    """A flow to compare. `starts` lists the IDs of the nodes to trigger, in order."""
 
     name: str
     nodes: list[dict[str, Any]]
@@ -42,7 +41,7 @@ class Case:
         return next(each for each in self.nodes if each["id"] == id)
 
     def request(self, id: str) -> dict[str, Any]:
-        """For an `http in`."""
+        """Return the test request for an `http in` node."""
         method = self.node(id)["method"].upper()
         headers = {"user-agent": "a <test>", "cookie": "demo-1=5", "content-type": "text/plain"}
         return {"method": method, "headers": headers, "query": {"name": "Ann"}} | (
@@ -51,7 +50,7 @@ class Case:
 
 
 def examples() -> dict[str, str]:
-    """Their texts. Raises FileNotFoundError."""
+    """Return the text of each Node-RED example by name. Raises `FileNotFoundError` if they are not unpacked."""
     if not EXAMPLES.is_dir():
         raise FileNotFoundError(f"{EXAMPLES} is missing: `make soak` unpacks @node-red/nodes {VERSION} there")
     paths = sorted(EXAMPLES.rglob("*.json"))
@@ -65,12 +64,12 @@ def imported_of(nodes: list[dict[str, Any]]) -> ImportResult:
 
 
 def workflow_of(imported: ImportResult, id: str) -> str:
-    """Of a start."""
+    """Return the name of the workflow that was imported for this start node."""
     return next(each.workflow for each in imported.constructs if id_of(each.name) == id)
 
 
 def id_of(name: str) -> str:
-    """Of a node, by its name in a report."""
+    """Return a node's ID, given its name in an import report."""
     return name.rpartition("(")[2].removesuffix(")")
 
 
@@ -79,7 +78,7 @@ def is_fully_imported(workflow: dict[str, Any]) -> bool:
 
 
 def example_cases(address: str) -> Iterator[Case]:
-    """`address`: of the server that stands in for the one that the files name."""
+    """Yield the example cases. `address` is the URL of the mock that replaces the server named in the files."""
     for name, text in examples().items():
         nodes = json.loads(text.replace(NAMED_IN_FILES, address))
         imported = imported_of(nodes)
@@ -103,7 +102,7 @@ def all_cases(address: str) -> list[Case]:
 
 
 def normalize(value: Any, address: str, name: str = "") -> Any:
-    """Without what differs from run to run: the ids of messages and sequences, the time, stacks, the port."""
+    """Remove the data that varies between runs: message and sequence IDs, times, stack traces and the port."""
     if isinstance(value, dict):
         left_out = {"_msgid", {"parts": "id", "error": "stack"}.get(name)}
         return {key: normalize(each, address, key) for key, each in value.items() if key not in left_out}
@@ -120,7 +119,7 @@ def normalize(value: Any, address: str, name: str = "") -> Any:
 
 @contextmanager
 def echo_server() -> Iterator[str]:
-    """Answers with what it was asked: as JSON below /json, with 404 below /missing."""
+    """Run a server that echoes each request, as JSON under /json and with status 404 under /missing."""
     server = ThreadingHTTPServer(("127.0.0.1", 0), _Echo)
     thread = threading.Thread(target=server.serve_forever, args=(0.01,))
     thread.start()

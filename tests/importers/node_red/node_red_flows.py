@@ -1,4 +1,4 @@
-"""Flows for what Node-RED's examples do not have. Their injects are set off in the order in which they stand."""
+"""Flows that cover features missing from Node-RED's examples. Their inject nodes are triggered in the listed order."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ SERVER = "http://localhost:1880"
 
 
 def node(id: str, type: str, *outputs: str, **fields: Any) -> Node:
-    """Each of `outputs` has the ids that it is wired to, with spaces between them."""
+    """Return a node. Each of `outputs` is a space-separated list of the IDs that it is wired to."""
     return {"id": id, "type": type, "z": "tab", "wires": [each.split() for each in outputs], **fields}
 
 
@@ -35,7 +35,7 @@ def rule(path: str, to: str, type: str = "str", does: str = "set", **more: Any) 
 
 
 def row(*parts: tuple[str, Node], payload: Any, complete: str = "payload", **more: Any) -> list[Node]:
-    """From an inject through nodes, given by type and fields, to a debug."""
+    """Return a linear flow from an inject node, through the given (type, fields) nodes, to a debug node."""
     ids = [f"n{at}" for at in range(len(parts))] + ["out"]
     between = [node(ids[at], type, ids[at + 1], **fields) for at, (type, fields) in enumerate(parts)]
     return [inject("in", ids[0], payload, **more), *between, debug("out", complete)]

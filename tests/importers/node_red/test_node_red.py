@@ -1,4 +1,4 @@
-"""Node-RED's flows give what they give in Node-RED, and what does not come along is said."""
+"""Tests that imported flows give the same results as in Node-RED, and that unsupported nodes are reported."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def address():
 
 
 def run_imported(case, address):
-    """In the form of `node_red_itself.answers`."""
+    """Run the imported case, and return its result in the format of `run_in_node_red`."""
     debugs = {f"debug_{at}_": each["id"] for at, each in enumerate(case.nodes) if each["type"] == "debug"}
     names = {id: name for name, id in debugs.items()}
     imported = imported_of(
@@ -48,7 +48,7 @@ def run_imported(case, address):
         "env": cases.ENV,
         "request": case.request(start) if case.node(start)["type"] == "http in" else {},
     }
-    if more:  # by one execution, for them to have one cache
+    if more:  # use one execution, so that they share a cache
         ids = [workflow_of(imported, id) for id in case.starts]
         steps = [
             {"id": f"s{at}", "type": "sub_workflow", "data": {"workflow_id": id}} for at, id in enumerate(ids)
@@ -72,7 +72,7 @@ def run_imported(case, address):
 
 
 def comparable(answers):
-    """Where the clock decides how messages are grouped, only they and their order count."""
+    """Normalize results. Where timing determines the grouping, only the messages and their order are compared."""
     return {
         name: re.findall(r"\w+", json.dumps([*each["debug"].values()]).replace(".0", ""))
         if name in cases.TIMING_DEPENDENT
@@ -291,7 +291,7 @@ def test_starts_bring_their_schedules_and_their_connection():
 
 
 def _doubling(levels):
-    """Each subflow has the next one twice."""
+    """Return a flow in which each subflow contains the next one twice."""
     nodes = [inject("in", "first", 1), node("first", "subflow:s0")]
     for at in range(levels):
         nodes.append(

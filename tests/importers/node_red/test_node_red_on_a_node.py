@@ -1,4 +1,4 @@
-"""A flow is imported by the command, and runs on a real node: from MQTT to MQTT, and behind a hook."""
+"""Imports a flow with the CLI and runs it on a real node, with MQTT input and output and a webhook."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A server on loopback in the place of the services that files of Serverless Workflow call."""
+"""A loopback mock of the services that Serverless Workflow files call."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ paths:
 
 
 class Server(ThreadingHTTPServer):
-    """`asked`: the paths so far. `/busy/N/…` answers 503 so often."""
+    """A mock server that records request paths in `asked`. `/busy/N/…` returns 503 for the first N requests."""
 
     asked: list[str]
 
@@ -90,7 +90,7 @@ class _Handler(BaseHTTPRequestHandler):
         return 404, {}
 
     def log_message(self, *arguments: Any) -> None:
-        """Says nothing."""
+        """Suppress request logging."""
 
 
 @contextmanager

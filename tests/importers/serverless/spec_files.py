@@ -1,4 +1,4 @@
-"""The conformance kit and the examples of the specification, read where they lie."""
+"""Reads the conformance kit and the examples of the Serverless Workflow specification."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _STEP = re.compile(r'^\s*(?:Given|When|Then|And) (.*?)\s*$(?:\s*"""yaml\n((?s:.*
 
 @dataclass(frozen=True)
 class Scenario:
-    """`stated`: each sentence on what follows, with its value."""
+    """A conformance scenario. `stated` lists each expectation as a sentence and its value."""
 
     name: str
     workflow: str

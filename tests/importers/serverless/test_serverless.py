@@ -1,4 +1,4 @@
-"""Serverless Workflow against the specification's own files: what its scenarios state, and nothing dropped."""
+"""Tests the Serverless Workflow importer with the specification's scenarios and examples."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def test_an_expression_sees_the_document_of_its_workflow():
 
 
 def in_order(tree, names, steps):
-    """Tasks by how many steps their edges make them wait for."""
+    """Sort the task names by their number of upstream steps."""
 
     def before(step):
         sources = {edge["source"] for edge in tree["edges"] if edge["target"] == step}
@@ -85,7 +85,7 @@ def in_order(tree, names, steps):
 
 
 def names_of_tasks(value, key=""):
-    """Whatever has the look of a task, at any depth."""
+    """Yield the name of everything that looks like a task, at any depth."""
     if isinstance(value, list):
         for entry in value:
             if key != "switch" and isinstance(entry, dict) and len(entry) == 1:

@@ -1,4 +1,4 @@
-"""What the scenarios of Serverless Workflow leave open: jumps, retries, events, logins, and their mixtures."""
+"""Tests Serverless Workflow features beyond the conformance scenarios: jumps, retries, events and authentication."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The package kafka against Kafka."""
+"""Tests thaiyyal-kafka against Kafka."""
 
 from __future__ import annotations
 
@@ -290,7 +290,7 @@ async def test_a_second_broker_has_to_be_allowed_and_its_death_fails_no_reading(
                 pass
         async with AsyncExitStack() as stack:
             sources = []
-            for partition in "01" * 4:  # each connection asks a broker that was drawn for it
+            for partition in "01" * 4:  # each connection queries a random broker
                 bus = await stack.enter_async_context(opened(Kafka(**first.plain())))
                 sources.append(await stack.enter_async_context(read(bus, "both", partition=partition)))
             for number in range(2):

@@ -1,4 +1,4 @@
-"""What the packages of brokers share."""
+"""Tests for the code that the message broker packages share."""
 
 from __future__ import annotations
 

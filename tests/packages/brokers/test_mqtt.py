@@ -1,4 +1,4 @@
-"""The package mqtt against Mosquitto."""
+"""Tests thaiyyal-mqtt against Mosquitto."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ async def subscribed(bus, topic, dry_run=False, **fields):
 
 
 async def values(events, count):
-    """Acknowledges them."""
+    """Read and acknowledge `count` events, and return their values."""
     taken = [await anext(events) for _ in range(count)]
     await asyncio.gather(*(each.ack() for each in taken if each.ack))
     return [each.value["value"] for each in taken]
@@ -210,7 +210,7 @@ async def test_a_killed_broker_restores_its_saved_state_and_ids_identify_redeliv
     async with subscribed(bus, topic) as events:
         await run_step(publish, connection=bus, topic=topic, value="saved")
         first = await anext(events)
-        server.process.send_signal(signal.SIGUSR1)  # as at its autosave
+        server.process.send_signal(signal.SIGUSR1)  # save now, as an autosave would
         await until(saved.exists)
         await first.ack()
         server.send(topic, [b"not saved"])

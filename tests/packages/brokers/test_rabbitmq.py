@@ -1,4 +1,4 @@
-"""The package rabbitmq against RabbitMQ."""
+"""Tests thaiyyal-rabbitmq against RabbitMQ."""
 
 from __future__ import annotations
 
@@ -188,7 +188,7 @@ async def test_a_deleted_or_missing_queue_is_reported(server, bus, queue):
 
 
 async def test_nothing_is_confirmed_or_acknowledged_without_a_reply_from_the_broker(server, bus, queue):
-    """The last of this file: the broker stays dead."""
+    """This test must be the last in the file, because it leaves the broker dead."""
     await run_step(publish, connection=bus, key=queue, value=0)
     async with read(bus, queue) as source:
         await source.take()

@@ -270,7 +270,8 @@ async def test_a_row_waits_for_an_allocated_id_and_then_for_its_prepared_transac
     pool = db.connection.pool
     await db.insert("old")
     async with pool.session() as slow, pool.session() as report, watcher.rows("2") as rows:
-        await report.run([pool.call("begin"), pool.call("select * from items")])  # holds nothing up
+        # a reader does not block the trigger
+        await report.run([pool.call("begin"), pool.call("select * from items")])
         await slow.run([pool.call("begin"), pool.call("select nextval('items_id_seq')")])
         await db.insert("fast")
         await wait_until_rows_are_withheld(rows)

@@ -96,7 +96,7 @@ async def test_sql_reaches_no_other_file(db, tmp_path):
     ):
         await failure(db.query(sql))
         await failure(db.execute(sql))
-        async with pool.session() as session:  # also past what reads the statement
+        async with pool.session() as session:  # also when the statement parser is bypassed
             assert "authoriz" in (await failure(session.run([pool.call(sql)]))).message
     assert not other.exists()
 

@@ -1,4 +1,4 @@
-"""Mails as they are in the wild. The corpus is the test data of CPython's `email`."""
+"""Tests for parsing real-world email. The corpus is the test data of CPython's `email` package."""
 
 import email
 import email.policy

@@ -1,4 +1,4 @@
-"""The trigger mail.received and the steps on one mail, against Dovecot."""
+"""Tests the `mail.received` trigger and the IMAP steps against Dovecot."""
 
 import uuid
 from datetime import UTC, datetime

@@ -1,4 +1,4 @@
-"""mail.send against Mailpit, whose own parser says what has arrived."""
+"""Tests `mail.send` against Mailpit, whose own parser verifies the delivered mail."""
 
 import asyncio
 import email

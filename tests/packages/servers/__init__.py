@@ -1,1 +1,1 @@
-"""Real servers on loopback, one a file."""
+"""Real servers for tests, on loopback, with one module for each. Start with `daemons.py` and `broker.py`."""

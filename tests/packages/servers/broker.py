@@ -1,4 +1,4 @@
-"""What the three brokers have in common: a process that is killed, and started again on the same ports and files."""
+"""The base class for test servers that can be killed and restarted with the same ports and files."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ READY_TIMEOUT_S = 240.0
 
 
 class Broker:
-    """On 127.0.0.1: `port` is plain; `tls_port` has a certificate for localhost, and wants user and password."""
+    """A server process on 127.0.0.1.
+
+    `port` is unencrypted. `tls_port` has a certificate for localhost, and requires a user and password.
+    """
 
     user = "tester"
     password = "of-the/test:@1"
@@ -41,7 +44,7 @@ class Broker:
         self._stack.close()
 
     def plain(self) -> dict[str, Any]:
-        """The fields of a connection."""
+        """Return the connection fields for the unencrypted port."""
         return {"host": "127.0.0.1", "port": self.port, "tls": "off"}
 
     def secured(self) -> dict[str, Any]:
@@ -63,7 +66,7 @@ class Broker:
 
     @contextmanager
     def stopped(self) -> Iterator[None]:
-        """Its sockets stay open, and it answers nothing."""
+        """Suspend the process, so that its sockets stay open but it does not respond."""
         self.process.send_signal(signal.SIGSTOP)
         os.waitid(os.P_PID, self.process.pid, os.WSTOPPED)
         try:
@@ -72,7 +75,7 @@ class Broker:
             self.process.send_signal(signal.SIGCONT)
 
     def _prepare(self) -> list[str]:
-        """Write its files; the answer is its command."""
+        """Write the server's files, and return its command line."""
         raise NotImplementedError
 
     def _spawn(self, command: list[str], log: Path) -> subprocess.Popen[bytes]:

@@ -1,4 +1,4 @@
-"""A certificate for a server of a test, from an authority of its own."""
+"""Generates certificates for test servers, signed by a temporary certificate authority."""
 
 from __future__ import annotations
 
@@ -14,21 +14,21 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 
 class Certificates(NamedTuple):
-    """As PEM."""
+    """A CA certificate, a server certificate and its private key, in PEM format."""
 
     ca: str
     certificate: str
     key: str
 
     def write(self, folder: Path) -> None:
-        """As ca.pem, certificate.pem and key.pem."""
+        """Write ca.pem, certificate.pem and key.pem."""
         for name, text in self._asdict().items():
             (folder / f"{name}.pem").write_text(text)
         (folder / "key.pem").chmod(0o600)
 
 
 def certificates(names: tuple[str, ...] = ("localhost", "127.0.0.1")) -> Certificates:
-    """Each call has another authority."""
+    """Return a certificate for `names`, signed by a new authority on each call."""
     signer, key = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
     now = datetime.now(UTC)
 

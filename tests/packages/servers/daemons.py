@@ -1,6 +1,7 @@
-"""Starting a program that listens.
+"""Helpers for starting server processes.
 
-OpenSSH and Dovecot are only unpacked, into DEBIAN: installing them would add users and services to the machine.
+OpenSSH and Dovecot are only unpacked into `DEBIAN`, because installing them would add users and services to the
+machine.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ def free_ports(count: int) -> list[int]:
 
 
 def chown_to_account(folder: Path) -> dict[str, Any]:
-    """Gives the folder to ACCOUNT, and says how to run a program as that."""
+    """Make `ACCOUNT` the owner of the folder, and return the `Popen` arguments to run as that user."""
     if os.geteuid() != 0:
         return {}
     for path in (folder, *folder.rglob("*")):
@@ -41,7 +42,7 @@ def chown_to_account(folder: Path) -> dict[str, Any]:
 
 @contextmanager
 def daemon(command: Sequence[Any], ports: Sequence[int], *, ready: bytes = b"", **how: Any) -> Iterator[None]:
-    """From when it listens on all ports and has printed `ready`."""
+    """Run a server. Yield once it listens on all ports and has printed `ready`."""
     with tempfile.NamedTemporaryFile() as file:
         log = Path(file.name)
         process = subprocess.Popen([*map(str, command)], stdout=file, stderr=file, process_group=0, **how)

@@ -23,7 +23,7 @@ create function letters(count int) returns text stable language sql as $$ select
 
 @contextmanager
 def postgraphile(more: str = "") -> Iterator[dict[str, Any]]:
-    """The fields of a connection. `more`: SQL that adds to its schema."""
+    """Run PostGraphile and yield its connection fields. `more` is SQL that extends the schema."""
     with postgres() as server:
         address = f"postgres://{server.user}:{server.password}@127.0.0.1:{server.port}/{server.database}"
         with psycopg.connect(address) as database:

@@ -24,11 +24,11 @@ class KafkaServer(Broker):
     says_when_ready = "Kafka Server started"
 
     def __init__(self, joins: KafkaServer | None = None) -> None:
-        """`joins`: it is only a broker, the second of that one's cluster."""
+        """Configure a server. With `joins`, it is a second broker in that server's cluster, and not a controller."""
         self._joins = joins
 
     def settings(self, **more: Any) -> dict[str, Any]:
-        """For clients of the test's own."""
+        """Return settings for the test's own Kafka clients."""
         named = {name.replace("_", "."): value for name, value in more.items()}
         return {"bootstrap.servers": f"127.0.0.1:{self.port}", "log_level": 0, **named}
 
@@ -38,7 +38,7 @@ class KafkaServer(Broker):
         self.wait_for(topic, partitions)
 
     def wait_for(self, topic: str, partitions: int) -> None:
-        """The controller has answered before the broker leads them."""
+        """Wait until the broker leads the partitions, which happens after the controller has responded."""
         admin = AdminClient(self.settings())
         wanted = {TopicPartition(topic, number): OffsetSpec.latest() for number in range(partitions)}
         eventually(lambda: len(admin.list_topics(topic, 60).topics[topic].partitions) >= partitions)
@@ -54,7 +54,7 @@ class KafkaServer(Broker):
 
     def _prepare(self) -> list[str]:
         controller, alias, self.named_port = self._other_ports
-        self.alias_port = alias  # here it sends clients on to `named_port`, where it does not listen
+        self.alias_port = alias  # advertises `named_port`, where Kafka does not listen
         (self.folder / "both.pem").write_text(self.certificates.key + self.certificates.certificate)
         listeners = {"PLAIN": self.port, "SAFE": self.tls_port, "ALIAS": alias, "CONTROLLER": controller}
         if self._joins:

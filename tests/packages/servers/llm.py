@@ -1,4 +1,4 @@
-"""llama.cpp and Ollama with a model that is made on the spot, and talks nonsense."""
+"""Runs llama.cpp and Ollama with a tiny generated model whose output is random."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ GGUF = TOOLS / "gguf/bin/gguf-dump"
 
 @contextmanager
 def llama() -> Iterator[dict[str, Any]]:
-    """The fields of a connection."""
+    """Run llama.cpp and yield its connection fields."""
     (port,) = free_ports(1)
     token = "key-of-the-test"
     with tempfile.TemporaryDirectory(prefix="llama-") as name:

@@ -1,4 +1,4 @@
-"""Writes a Llama of one layer with random weights to the path that it is given. It runs in gguf's own environment."""
+"""Writes a one-layer Llama model with random weights to the given path. Runs in gguf's own environment."""
 
 import string
 import sys
@@ -27,7 +27,7 @@ model.add_token_types(
 
 chance = numpy.random.default_rng(1)
 output = chance.standard_normal((len(tokens), WIDTH), "f")
-output[: -len(letters)] = 0  # so that it says letters, and does not end by itself
+output[: -len(letters)] = 0  # generate only characters, never the end token
 model.add_tensor("output.weight", output)
 model.add_tensor("token_embd.weight", chance.standard_normal((len(tokens), WIDTH), "f"))
 for name in ("output_norm", "blk.0.attn_norm", "blk.0.ffn_norm"):

@@ -1,4 +1,4 @@
-"""A way to a server of a test, on which one answer is lost."""
+"""A TCP proxy in front of a test server that drops one response."""
 
 from __future__ import annotations
 
@@ -11,8 +11,11 @@ from typing import Literal
 
 @dataclass
 class LossyProxy:
-    """The answer to the first request that has `word` is lost. `then` that connection is cut, all are refused from
-    then on, or it hangs."""
+    """A proxy that drops the response to the first request that contains `word`.
+
+    `then` selects what follows: `cut` closes that connection, `refuse` also refuses all new ones, and `hang` leaves it
+    open.
+    """
 
     word: bytes
     then: Literal["cut", "refuse", "hang"]

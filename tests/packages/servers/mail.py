@@ -1,4 +1,4 @@
-"""Mailpit, which takes mail and passes none on, and Dovecot without privileges."""
+"""Runs Mailpit, which accepts mail without relaying it, and an unprivileged Dovecot."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from tests.packages.servers.daemons import ACCOUNT, DEBIAN, chown_to_account, da
 
 MAILPIT = shutil.which("mailpit")
 DOVECOT = DEBIAN / "usr/sbin/dovecot"
-CORPUS = sorted(DEBIAN.glob("usr/lib/python3*/test/test_email/data/msg_*.txt"))  # of CPython
+CORPUS = sorted(DEBIAN.glob("usr/lib/python3*/test/test_email/data/msg_*.txt"))  # from CPython
 USER, PASSWORD = "shop@example.test", "of-the-tést"
 
 
 class Mailpit(NamedTuple):
-    fields: dict[str, Any]  # of a connection
+    fields: dict[str, Any]  # connection fields
     api_port: int
 
     def get(self, path: str) -> Any:
@@ -34,7 +34,7 @@ class Mailpit(NamedTuple):
 
 @contextmanager
 def mailpit(tls: str = "--smtp-require-starttls", recipients: str = r"\.test$") -> Iterator[Mailpit]:
-    """It takes mails of 1 MB, to addresses that `recipients` finds."""
+    """Run Mailpit. It accepts mail of up to 1 MB for addresses that match `recipients`."""
     port, api_port = ports = free_ports(2)
     with tempfile.TemporaryDirectory(prefix="mailpit-") as name:
         (made := certificates()).write(Path(name))
@@ -53,7 +53,7 @@ def mailpit(tls: str = "--smtp-require-starttls", recipients: str = r"\.test$") 
 
 
 class Dovecot(NamedTuple):
-    fields: dict[str, Any]  # of a connection with TLS from the start
+    fields: dict[str, Any]  # connection fields for implicit TLS
     plain_port: int  # with STARTTLS
     maildir: Path
 
@@ -80,7 +80,7 @@ def dovecot() -> Iterator[Dovecot]:
             "plain_port": plain_port,
         }
         (folder / "config").write_text(_CONFIG % named)
-        # What dovecot would itself run first, but from /usr/bin.
+        # Dovecot would run doveconf itself, but would look for it in /usr/bin.
         command = [folder / "doveconf", "-f", "service=master", "-c", folder / "config", "-m", "master", "-e"]
         command += [folder / "dovecot", "-F", "-c", folder / "config"]
         env = {
@@ -94,7 +94,7 @@ def dovecot() -> Iterator[Dovecot]:
 
 
 def _relocate(folder: Path) -> None:
-    """Where the module for TLS lies is compiled in: the copy gets a path of the same length."""
+    """Patch the compiled-in path of the TLS module in the copied library, preserving its length."""
     (folder / "m").symlink_to("lib/modules")
     library, built = folder / "lib/libdovecot.so.0", b"/usr/lib/dovecot/modules"
     library.write_bytes(library.read_bytes().replace(built, bytes(folder / "m").ljust(len(built), b"/")))

@@ -25,7 +25,7 @@ class Mosquitto(Broker):
         publish.multiple([(topic, each, qos, retain) for each in payloads], "127.0.0.1", self.port)
 
     def _prepare(self) -> list[str]:
-        self.mutual_port = self._other_ports[0]  # wants a certificate of the client
+        self.mutual_port = self._other_ports[0]  # requires a client certificate
         command = ["mosquitto_passwd", "-c", "-b", "users", self.user, self.password]
         subprocess.run(command, cwd=self.folder, check=True)
         (self.folder / "rights").write_text(f"topic #\nuser {self.user}\ntopic deny closed/#\ntopic #\n")

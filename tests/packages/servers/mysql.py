@@ -17,7 +17,7 @@ MARIADB = shutil.which("mariadbd") or shutil.which("mariadbd", path="/usr/sbin")
 
 
 class Mariadb:
-    """With a user who may do everything."""
+    """A MariaDB server with a user that has all privileges."""
 
     user = "owner"
     password = "of-the-tëst"
@@ -50,7 +50,7 @@ class Mariadb:
         )
 
     def start(self, *, tls: bool = True) -> None:
-        """Also after `kill`, with the same port and data."""
+        """Start the server, or restart it after `kill` with the same port and data."""
         folder, log = self._folder, self._folder / "log"
         options = [
             "--bind-address=127.0.0.1",

@@ -63,7 +63,7 @@ class RabbitServer(Broker):
             "RABBITMQ_NODENAME": "rabbit@localhost",
             "RABBITMQ_LOGS": "-",
             "RABBITMQ_DIST_PORT": distribution,
-            "RUNNING_UNDER_SYSTEMD": "true",  # its script becomes the server: there is one process to kill
+            "RUNNING_UNDER_SYSTEMD": "true",  # the script execs the server, leaving one process to kill
             "ERL_EPMD_ADDRESS": "127.0.0.1",
             "ERL_EPMD_PORT": mapper,
             "ERL_AFLAGS": "+S 1 +sbwt none +sbwtdcpu none +sbwtdio none -start_epmd false "

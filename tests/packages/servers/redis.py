@@ -10,7 +10,7 @@ VALKEY = shutil.which("valkey-server")
 
 
 class Valkey(Broker):
-    """`lines` are further ones of its configuration."""
+    """A Valkey server. `lines` are added to its configuration file."""
 
     says_when_ready = "Ready to accept connections"
 

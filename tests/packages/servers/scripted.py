@@ -1,4 +1,4 @@
-"""An HTTP server that answers what a test says: for services that cannot be run here, and for faults."""
+"""An HTTP server with scripted responses, for services that cannot run locally and for injecting faults."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from aiohttp import web
 
 @dataclass
 class ScriptedServer:
-    status: int | None  # None: it hangs up
+    status: int | None  # None closes the connection
     body: Any
     headers: dict[str, str] = field(default_factory=dict)
     by_path: dict[str, tuple[int, Any]] = field(default_factory=dict)  # Overrides status and body for a path.

@@ -1,4 +1,4 @@
-"""OpenSSH without privileges. Its one account is in a file of its own, which nss_wrapper shows it."""
+"""Runs an unprivileged OpenSSH server. nss_wrapper supplies its single account from a private file."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ SSHD = DEBIAN / "usr/sbin/sshd"
 
 
 class OpenSsh(NamedTuple):
-    fields: dict[str, Any]  # of a connection with the password
-    key: asyncssh.SSHKey  # which is let in too
+    fields: dict[str, Any]  # connection fields with the password
+    key: asyncssh.SSHKey  # an authorized client key
     home: Path
 
 

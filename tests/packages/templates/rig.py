@@ -1,4 +1,4 @@
-"""One node, and a template that is put to use on it as a person would: packages, connections, answers, schedule."""
+"""Runs a node and deploys templates on it as a user would: packages, connections, parameters and schedule."""
 
 from __future__ import annotations
 
@@ -42,15 +42,11 @@ from thaiyyal.client import Execution, SyncClient
 
 WAIT_S = 90.0
 _SQL = re.compile(r"```sql\n(.*?)```", re.DOTALL)
-_UNCHECKED_STEP_TYPES = (
-    "approval",
-    "wait_signal",
-    "cache",
-)  # whose entries in a sample are not what a server gives
+_UNCHECKED_STEP_TYPES = ("approval", "wait_signal", "cache")  # their sample entries are not server results
 
 
 class Rig:
-    """What all templates share."""
+    """The node client, servers and installed packages that all templates share."""
 
     def __init__(self, client: SyncClient, servers: Servers, folder: Path) -> None:
         self.client, self.servers, self._folder = client, servers, folder
@@ -58,7 +54,7 @@ class Rig:
         self._thread = ThreadPoolExecutor(1)
 
     def add(self, packages: Iterable[str]) -> list[Future[None]]:
-        """In the background, each once."""
+        """Install each package once, in the background."""
         wanted = list(packages)
         for package in wanted:
             if package not in self._added:
@@ -75,12 +71,15 @@ class Rig:
 
 @contextmanager
 def running_rig(folder: Path, names: list[str]) -> Iterator[Rig]:
-    """The servers of these templates start while the node does, and their packages are added while the first run."""
+    """Run a node for these templates.
+
+    Their servers start in parallel with the node, and their packages are installed while the first templates run.
+    """
     (key := folder / "master.key").touch(0o600)
     key.write_text(new_key_text(os.urandom(32)))
     options = ["--slots", "1", "--allow-http", "--allow-localhost", "--master-key-file", str(key)]
     for file in (file for name in names for file in built_in(name).python):
-        options += ["--load", f"examples.{Path(file).stem}"]  # a link to it
+        options += ["--load", f"examples.{Path(file).stem}"]  # a symlink to the template's file
     with closing(Servers(folder)) as servers:
         servers.start(each.connection for name in names for each in parameters_of(built_in(name)))
         with (
@@ -109,14 +108,14 @@ def _needs(name: str) -> WorkflowRequirements:
 
 
 class DeployedTemplate:
-    """One template on the node. Each parameter that names a connection gets one of its own, `TEMPLATE-PARAMETER`.
+    """A template on the node. Each connection parameter gets its own connection, named `TEMPLATE-PARAMETER`.
 
-    | type | leads to |
-    | --- | --- |
-    | `postgres` | a database of that name, with the tables of the README |
-    | `s3` | a bucket of that name |
-    | `http`, `slack`, `teams` | `services`, below the name that the template's file has for it |
-    | others | the one server of the kind |
+    The target depends on the connection type:
+
+    - `postgres`: a database with that name and the tables from the README.
+    - `s3`: a bucket with that name.
+    - `http`, `slack`, `teams`: `services`, under the connection name from the template's file.
+    - Other types: the shared server of that type.
     """
 
     def __init__(self, rig: Rig, name: str) -> None:
@@ -131,7 +130,7 @@ class DeployedTemplate:
         return self.servers["http"]
 
     def use(self, *, fields: Mapping[str, Mapping[str, Any]] | None = None, **answers: Any) -> None:
-        """Registers it under its name. `fields`: of connections, by parameter, beside or in place of the usual."""
+        """Register the template under its name. `fields` adds or overrides connection fields, by parameter."""
         needs = _needs(self.name)
         for adding in self.rig.add(needs.packages):
             adding.result()
@@ -156,7 +155,7 @@ class DeployedTemplate:
         return self.client.start(workflow_id=self.name, inputs=inputs).id
 
     def end(self, execution_id: str) -> Execution:
-        """A dead letter ends the wait too, as a failure of the test."""
+        """Wait for the execution to end. A dead letter fails the test."""
 
         def look() -> Any:
             try:
@@ -169,24 +168,24 @@ class DeployedTemplate:
         return found
 
     def run(self, *, signals: Mapping[str, Any] | None = None, **inputs: Any) -> Any:
-        """Its final output. `signals` are kept until a step waits for them."""
+        """Run the workflow and return its final output. `signals` are buffered until a step waits for them."""
         execution_id = self.start(**inputs)
         for name, payload in (signals or {}).items():
             self.client.signal(execution_id, name, payload)
         return self._output(execution_id)
 
     def follow(self, **changes: Any) -> None:
-        """Sets up its schedule, which is taken away after the test."""
+        """Create the template's schedule, which `close` deletes."""
         self.client.schedules.put(self.name, {"workflow": self.name, **self._schedule, **changes})
         self._is_followed = True
 
     def outputs(self, count: int) -> list[Any]:
-        """Of all its executions, oldest first, once there are so many."""
+        """Wait for `count` executions, and return the outputs of all executions, oldest first."""
         eventually(lambda: len(self.executions()) >= count, what=f"{count} executions")
         return [self._output(each) for each in self.executions()]
 
     def sql(self, statement: str, *values: Any, on: str = "database") -> list[tuple[Any, ...]]:
-        """At the database of the parameter `on`."""
+        """Run SQL on the database of the parameter `on`."""
         return self.sql_at(self._connections[on], statement, *values)
 
     def executions(self) -> list[str]:
@@ -198,7 +197,9 @@ class DeployedTemplate:
             return cursor.fetchall() if cursor.description else []
 
     def mails(self, subject: str) -> list[dict[str, Any]]:
-        """Those at Mailpit with this in their subject, oldest first; `Files` has their attachments by name."""
+        """Return the mails in Mailpit whose subject contains `subject`, oldest first. `Files` holds the attachments by
+        name.
+        """
         post = self.servers["smtp"]
         listed = post.get("messages?limit=1000")["messages"]
         found = [post.get(f"message/{each['ID']}") for each in reversed(listed) if subject in each["Subject"]]
@@ -208,7 +209,7 @@ class DeployedTemplate:
         return found
 
     def posts(self, word: str) -> list[str]:
-        """The texts with this word that the stand-in for Slack has got, oldest first."""
+        """Return the messages to the mock Slack that contain `word`, oldest first."""
         sections = [body["blocks"][0]["elements"][0] for body in self.services.bodies("chat")]
         texts = ["".join(part.get("text", "") for part in each["elements"]) for each in sections]
         return [text for text in texts if word in text]
@@ -216,7 +217,7 @@ class DeployedTemplate:
     def deliver(
         self, folder: str, subject: str, text: str = "Hello.", files: Iterable[tuple[str, bytes]] = ()
     ) -> str:
-        """A mail arrives at Dovecot. Its id."""
+        """Deliver a mail to Dovecot and return its ID."""
         mail = EmailMessage()
         mail["From"], mail["To"], mail["Subject"] = "ann@example.org", "office@example.com", subject
         mail.set_content(text)
@@ -228,7 +229,7 @@ class DeployedTemplate:
 
     @contextmanager
     def mailbox(self, folder: str) -> Iterator[IMAPClient]:
-        """With this folder open, which is made if it is missing."""
+        """Yield an IMAP client with this folder selected, creating the folder if needed."""
         server = self.servers["imap"]
         with IMAPClient("127.0.0.1", server.plain_port, ssl=False) as mailbox:
             mailbox.plain_login(server.fields["user"], server.fields["password"])
@@ -238,32 +239,32 @@ class DeployedTemplate:
             yield mailbox
 
     def store(self, objects: Mapping[str, bytes]) -> None:
-        """Into the bucket of the parameter `bucket`."""
+        """Upload objects to the bucket of the parameter `bucket`."""
         for key, content in objects.items():
             _s3_client(self.servers["s3"]).put_object(
                 Bucket=self._connections["bucket"], Key=key, Body=content
             )
 
     def objects(self) -> dict[str, bytes]:
-        """All of that bucket."""
+        """Return all objects in the bucket of the parameter `bucket`."""
         bucket, name = _s3_client(self.servers["s3"]), self._connections["bucket"]
         keys = [each["Key"] for each in bucket.list_objects_v2(Bucket=name).get("Contents", ())]
         return {key: bucket.get_object(Bucket=name, Key=key)["Body"].read() for key in keys}
 
     @property
     def login(self) -> str:
-        """Of the test, as `approvers` names it."""
+        """The test's own login, in the form that `approvers` expects."""
         return self.client.access.whoami()["subject"]
 
     def close(self) -> None:
-        """Also sets up a schedule that no run has: the node has to take it."""
+        """Delete the schedule. If no run created it, create it first to check that the node accepts it."""
         if self._schedule and not self._is_followed:
             self.follow()
         if self._is_followed:
             self.client.schedules.delete(self.name)
 
     def wrong_samples(self) -> list[str]:
-        """For each result in a sample, the step has to have given one of its shape."""
+        """Describe each sample result whose shape matches no real result of its step."""
         ended: dict[str, list[tuple[str, Any]]] = {}
         for execution_id in self.executions():
             for event in self.client.history(execution_id):

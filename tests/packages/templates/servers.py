@@ -1,4 +1,4 @@
-"""The servers of all runs: one of each kind, started when it is first asked for."""
+"""The servers that all template runs share. Each type is started once, on first use."""
 
 from __future__ import annotations
 
@@ -35,14 +35,14 @@ language sql as $$
 
 
 class MoreServices(Services):
-    """Those of the examples, and `routes`: by method and path, a function of the body that gives status and answer."""
+    """The example services, plus `routes`: a map from (method, path) to a function from body to (status, response)."""
 
     def __init__(self) -> None:
         super().__init__(0)
         self.routes: dict[tuple[str, str], Callable[[Any], tuple[int, Any]]] = {}
 
     def bodies(self, path: str, word: str = "") -> list[Any]:
-        """Of the requests to this path that have the word in key or body."""
+        """Return the bodies of the requests to this path whose idempotency key or body contains `word`."""
         return [call.body for call in self.calls if call.path == path and word in f"{call.key} {call.body}"]
 
     def _act(self, method: str, path: str, query: Any, key: str, body: Any) -> tuple[int, Any]:
@@ -84,8 +84,10 @@ KINDS = {  # by the type of the connection
 
 
 class Servers:
-    """`servers["kafka"]` is what tests/packages/servers gives for it; where that is not installed, the test is
-    skipped."""
+    """Provides a server from tests/packages/servers by type, as in `servers["kafka"]`.
+
+    The test is skipped if that server is not installed.
+    """
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -94,7 +96,7 @@ class Servers:
         self._threads = ThreadPoolExecutor(2)
 
     def start(self, kinds: Iterable[str]) -> None:
-        """In the background."""
+        """Start the servers in the background."""
         for kind in kinds:
             if kind in KINDS and KINDS[kind].is_installed and kind not in self._started:
                 server = KINDS[kind].start(self._folder)

@@ -1,4 +1,4 @@
-"""Whether what a sample says that a step gives has the shape of what that step really gives."""
+"""Compares the shape of a step result in sample data with the shape of the real result."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ _FREE = ("headers", "metadata")  # objects whose keys are data
 
 
 def values_of(entry: Any, depth: int) -> Iterator[Any]:
-    """The results in an entry of a sample, for a step within `depth` loops. Failures are none."""
+    """Yield the results in a sample entry for a step inside `depth` loops, skipping failures."""
     directives = entry if isinstance(entry, dict) else {}
     if depth and entry is not None:
         for each in [directives["$each"]] if directives else entry:
@@ -22,7 +22,7 @@ def values_of(entry: Any, depth: int) -> Iterator[Any]:
 
 
 def difference(sampled: Any, real: Any, place: str = "result") -> str:
-    """Empty when they have one shape: the same kinds, and objects the same keys. Null fits every kind."""
+    """Describe the first difference in types or object keys, or return an empty string. Null matches every type."""
     if sampled is None or real is None:
         return ""
     if _kind(sampled) != _kind(real):

@@ -1,6 +1,6 @@
-"""Every built-in template has its effect at real servers, and its samples have the shapes of what these give.
+"""Tests that every built-in template works against real servers, and that its samples have realistic shapes.
 
-All are in one file, since the stage gives a file to one process: so they share a node and the servers.
+The tests are in one file so that they run in one process, and share a node and the servers.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Rules, agreements and approvals as people type them, on a cluster of three and a worker."""
+"""Tests the CLI commands for policies, change requests and approvals on three voters and a worker."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ forbid (principal, action == Action::"workflows:write", resource == Workflow::"p
 forbid (principal, action == Action::"workflows:write", resource == Secret::"BANK");
 """
 GROUPS = {"ada": "admins", "art": "authors", "amy": "authors", "fay": "finance"}
-"""Everybody else is an operator."""
+"""The group of each user. All other users are operators."""
 
 
 class Result(NamedTuple):
@@ -43,7 +43,7 @@ class Result(NamedTuple):
 
 
 class Office:
-    """People who type commands. Without a name it is the user that runs the nodes."""
+    """Runs CLI commands as named users. An empty name means the user that runs the nodes."""
 
     def __init__(self, cluster: Cluster, issuer: Issuer, directory: Path) -> None:
         self.cluster = cluster
@@ -52,7 +52,7 @@ class Office:
 
     @contextmanager
     def begun(self, who: str, line: str, at: str = "w0", stdin: str = "") -> Iterator[subprocess.Popen[str]]:
-        """A command that runs; it is over with the block."""
+        """Start a command, and kill it when the block exits."""
         env = {**os.environ, "COLUMNS": "200", "THAIYYAL_NODE": self.cluster.nodes[at].address}
         if who:
             env["THAIYYAL_API_TOKEN"] = self._issuer.token(who, GROUPS.get(who, "operators"))
@@ -72,12 +72,12 @@ class Office:
                 process.kill()
 
     def types(self, who: str, line: str, at: str = "w0", stdin: str = "") -> Result:
-        """A command to its end."""
+        """Run a command to completion."""
         with self.begun(who, line, at, stdin) as process:
             return ended(process)
 
     def write_payout(self, expression: str) -> None:
-        """As payout.json."""
+        """Write a workflow with this expression to `payout.json`."""
         step = {"id": "fee", "type": "expression", "data": {"expression": expression}}
         (self.directory / "payout.json").write_text(json.dumps({"language": 2, "nodes": [step]}))
 
@@ -95,7 +95,7 @@ def request_in(text: str) -> str:
 
 
 def pending_request_id(process: subprocess.Popen[str]) -> str:
-    """The request that a command says it waits for."""
+    """Return the ID of the change request that a running command is waiting for."""
     assert process.stderr is not None
     return request_in(process.stderr.readline())
 

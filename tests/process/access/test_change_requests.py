@@ -1,4 +1,4 @@
-"""Calls that wait for others, where it takes real nodes: secrets, tokens, logins by an issuer, and nodes that die."""
+"""Change request tests that need real nodes: secrets, tokens, SSO logins and node failures."""
 
 from __future__ import annotations
 

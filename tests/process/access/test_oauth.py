@@ -1,4 +1,4 @@
-"""`http` steps get a token of a real OAuth server, and it is one."""
+"""Tests that `http` steps get a valid token from a real OAuth server."""
 
 from __future__ import annotations
 

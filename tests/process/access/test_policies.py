@@ -1,4 +1,4 @@
-"""Rules, roles for a time and agreements, on a cluster of three and a worker."""
+"""Tests policies, temporary grants and change requests on three voters and a worker."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def workflow(expression: str) -> dict[str, Any]:
 
 
 class Person:
-    """Somebody who is logged in by the issuer."""
+    """A user who is logged in through SSO."""
 
     def __init__(self, issuer: Issuer, name: str, *groups: str) -> None:
         self.token = issuer.token(name, *groups)
@@ -44,7 +44,7 @@ class Person:
     def ask(
         self, node: NodeProcess, method: str, path: str, body: Any = None, **headers: str
     ) -> tuple[int, Any]:
-        """(status, answer)"""
+        """Send a request, and return the status and JSON body of the response."""
         data = None if body is None else json.dumps(body).encode()
         sent = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json", **headers}
         request = Request(node.address + path, data=data, method=method, headers=sent)

@@ -1,5 +1,7 @@
-"""Every route of a real node, as callers for whom a tenant has rules: nobody may do more by rules that change nothing,
-and nothing is told of workflows that a caller may not read."""
+"""Calls every route of a real node in a tenant that has policies.
+
+Policies without effect must grant nothing, and no response may reveal a workflow that the caller cannot read.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +30,7 @@ pytestmark = pytest.mark.timeout(300)
 TENANT = "acme"
 NOTHING = '@id("nobody") forbid (principal == User::"nobody", action, resource);'
 PRICES = {"currency": "EUR", "nodes": [{"per_hour": "0"}], "meters": [{"name": "sms", "price": "0.07"}]}
-"""The last digit of a share of a node moves as time goes by; that of a meter does not."""
+"""Prices with free nodes, because the last digit of allocated node cost changes over time. Metered cost is stable."""
 STREAM = "a stream"
 ENDS_THE_NODE = {"leaveCluster", "replaceTrust"}
 _TIMES = re.compile(r"\d{4}-\d\d-\d\d[T ][0-9:.]+Z?( UTC \([0-9ms]+\))?")
@@ -43,7 +45,7 @@ class Response(NamedTuple):
 
 
 class Caller:
-    """Somebody with a token of the cluster."""
+    """A caller with an API token of the cluster."""
 
     def __init__(self, served: NodeProcess, role: str, tenant: str = TENANT) -> None:
         self._served = served
@@ -52,7 +54,7 @@ class Caller:
         self.id, self._token = made["id"], made["text"]
 
     def open(self, method: str, path: str, body: Any = None) -> Any:
-        """The answer, of which nothing is read yet. Raises HTTPError."""
+        """Send a request and return the unread response. Raises `HTTPError`."""
         data = None if body is None or method == "GET" else json.dumps(body).encode()
         request = Request(self._served.address + path, data=data, method=method)
         request.add_header("Authorization", f"Bearer {self._token}")
@@ -67,7 +69,7 @@ class Caller:
         try:
             with self.open(method, path, body) as answer:
                 if answer.headers.get_content_type() == "text/event-stream":
-                    return Response(answer.status, STREAM)  # it has no end
+                    return Response(answer.status, STREAM)  # The stream never ends.
                 return Response(answer.status, answer.read().decode("utf-8", "replace"))
         except HTTPError as error:
             with error:
@@ -75,7 +77,7 @@ class Caller:
 
 
 class WorkflowResources(NamedTuple):
-    """What there is of a workflow. Its name is in all of it."""
+    """The resources of one workflow. Each of them contains the workflow's name."""
 
     name: str
     waiting: str
@@ -85,7 +87,7 @@ class WorkflowResources(NamedTuple):
     breakpoint: str
 
     def path(self, route: Route, *, ended: bool = False) -> str:
-        """Of a route, about these."""
+        """Return the route's path with the IDs of these resources filled in."""
         area = route.path.split("/")[2] if route.path.count("/") > 2 else ""
         id = {
             "executions": self.ended if ended else self.waiting,
@@ -102,13 +104,15 @@ class WorkflowResources(NamedTuple):
             path = path.replace("{number}", "1")
         if route.name in ("getTemplate", "useTemplate"):
             path = path.replace("{catalogue}/{name}", "built-in/order")
-        if route.name == "getStatistics":  # figures move from part to part each minute
+        if route.name == "getStatistics":  # Counts move between time buckets each minute.
             path += "?parts=1"
         return re.sub(r"\{\w+\}", quote(self.name), path)
 
 
 def make(admin: Caller, name: str) -> WorkflowResources:
-    """One that has ended, one that waits for a signal, a dead letter, lines of logs, and a schedule with a backfill."""
+    """Create a workflow with a finished and a waiting execution, a dead letter, logs, and a schedule with a
+    backfill.
+    """
 
     def done(method: str, path: str, body: Any = None) -> Any:
         answer = admin.ask(method, path, body)
@@ -192,7 +196,7 @@ def shown(admin: Caller) -> WorkflowResources:
 
 
 def body_of(route: Route, about: WorkflowResources) -> Any:
-    """One with which the route does something, to these things."""
+    """Return a request body that makes the route act on these resources."""
     workflow = {"language": 2, "nodes": [], "edges": []}
     start = {"workflow_id": about.name}
     nodes = [{"id": "s", "type": "expression", "data": {"expression": "inputs"}}]
@@ -295,14 +299,15 @@ def test_policies_without_effect_change_no_permissions(
 
 
 def seen(answers: dict[str, Response]) -> dict[str, Any]:
-    """What they say, as far as that is the same a moment later."""
+    """Return the parts of the responses that are stable over time."""
+    # Its placeholders differ each time.
     lasting = {
         route.request for route in routes() if route.permission in (Permission.READ, Permission.WORKFLOWS)
-    } - {"GET /v1/executions/{id}/bundle"}  # its stand-ins are others each time
+    } - {"GET /v1/executions/{id}/bundle"}
     return {
         at: _TIMES.sub("", answer.text) if answer.status == 200 and at in lasting else answer.status
         for at, answer in answers.items()
-        if "export" not in at  # it is signed anew
+        if "export" not in at  # Each export has a new signature.
     }
 
 
@@ -314,15 +319,14 @@ def is_for(route: Route, role: str, everywhere: bool) -> bool:
 
 
 def is_empty(answer: Response) -> bool:
-    """An answer that tells of nothing, and says that nothing was done."""
-    if answer.status == 200 and answer.text.startswith(
-        '{"executions":[{"problem"'
-    ):  # of a batch each has its own
+    """Return whether the response reveals nothing and reports that nothing was done."""
+    # Each item of a batch has its own status.
+    if answer.status == 200 and answer.text.startswith('{"executions":[{"problem"'):
         return all(each["problem"]["status"] == 403 for each in answer.json()["executions"])
     return answer.status == 200 and answer.text != STREAM and "shown" not in answer.text
 
 
-# ---- what is hidden ----------------------------------------------------------------------------------------------
+# ---- Hidden workflows --------------------------------------------------------------------------------------
 
 SHOWN_ALONE = """
 @id("shown alone") permit (principal == Token::"%s",
@@ -384,7 +388,7 @@ LISTS = [
     "/v1/secrets",
     "/v1/decisions",
 ]
-MAKES_A_NEW_ONE = {"originalExecute", "originalSave", "trySample"}  # under an id of its own
+MAKES_A_NEW_ONE = {"originalExecute", "originalSave", "trySample"}  # These generate a new workflow ID.
 
 
 class Hidden(NamedTuple):
@@ -404,7 +408,7 @@ def lists(callers: dict[str, Caller]) -> dict[str, Any]:
 
 @pytest.fixture(scope="module")
 def hidden(served: NodeProcess, admin: Caller, shown: WorkflowResources) -> Hidden:
-    """A workflow that some callers may not read, and what lists said to them before it was there."""
+    """Create a workflow that some callers may not read, and record their list responses from before it existed."""
     reader = Caller(served, "guest")
     barred = {
         "operator": Caller(served, "operator"),
@@ -427,7 +431,7 @@ def test_a_hidden_workflow_does_not_change_any_list(served: NodeProcess, hidden:
         assert "shown" in hidden.before[f"author: /v1/{path}"], path
     assert "shown" in hidden.before["reader: /v1/workflows:from-templates"]
     assert lists(hidden.callers) == hidden.before
-    served.kill()  # what has ended is in another place now
+    served.kill()  # After a restart, finished executions come from another store.
     served.start()
     assert lists(hidden.callers) == hidden.before
 
@@ -459,7 +463,7 @@ def test_a_hidden_resource_gets_the_same_response_as_a_nonexistent_one(hidden: H
 
 
 def normalize_response(answer: Response, about: WorkflowResources) -> tuple[int, str]:
-    """Without the names that were asked for."""
+    """Return the status and body without request IDs, times and the requested names."""
     text = re.sub(r'"request_id":"[^"]*"', "", _TIMES.sub("", answer.text))
     for name in about:
         text = text.replace(name, "it")

@@ -1,4 +1,4 @@
-"""docs/features/signed_workflows.md by its commands, at a worker that forwards them; and a node's bill of materials."""
+"""Runs the commands of docs/features/signed_workflows.md through a worker, and checks a node's SBOM."""
 
 from __future__ import annotations
 

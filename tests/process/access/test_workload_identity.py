@@ -1,4 +1,4 @@
-"""Names of steps in a cluster of processes. `THAIYYAL_SOAK=1` adds what is done to its keys in the worst cases."""
+"""Tests workload identity in a cluster. `THAIYYAL_SOAK=1` adds key rotation, revocation and recovery."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ OPTIONS = ("--slots", "1", "--load", STEPS)
 
 
 def begin(via: NodeProcess, folder: Path, **labels: str) -> str:
-    """A step that asks for names until it has had enough."""
+    """Start a step that requests identities until the file `enough` exists."""
     folder.mkdir()
     workflow = one_step("pay_out", "names_until", folder=str(folder))
     workflow["nodes"][0]["policy"]["labels"] = labels
@@ -58,7 +58,7 @@ def keys_at(served: NodeProcess) -> set[str]:
 
 
 async def refusals(cluster: Cluster, worker: NodeProcess, *questions: tuple[str, bytes]) -> list[str]:
-    """What the leader says to somebody who has the certificate of this worker."""
+    """Send requests to the leader with this worker's certificate, and return the errors."""
     identity, leader = load_identity(worker.data_dir), cluster.leader()
     leader_id = leader.wait_event("node.ready")["node_id"]
     mesh = Mesh(

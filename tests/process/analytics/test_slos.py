@@ -1,5 +1,7 @@
-"""Goals on three real voters: a made fault burns, and its workflow starts once, whoever dies. With `THAIYYAL_SOAK=1`
-nodes are also killed in the moment in which they have decided."""
+"""Tests that an SLO breach starts its alert workflow exactly once, whichever voter dies.
+
+With `THAIYYAL_SOAK=1`, nodes are also killed immediately after they detect the breach.
+"""
 
 from __future__ import annotations
 
@@ -74,7 +76,8 @@ def deciders(cluster: Cluster, name: str) -> list[NodeProcess]:
 def test_a_breach_detected_before_a_failover_alerts_once(cluster: Cluster) -> None:
     create_slo(cluster, "order")
     leader = cluster.leader()
-    leader.request("DELETE", "/v1/workflows/tell-order")  # so the start is still owed when it dies
+    # The alert is then still pending when the leader dies.
+    leader.request("DELETE", "/v1/workflows/tell-order")
     cause_failures(cluster, "order")
     other = next(node for node in cluster.alive() if node is not leader)
 
@@ -114,7 +117,7 @@ def test_killing_the_detecting_node_and_then_all_nodes_loses_and_duplicates_no_a
             for node in cluster.nodes.values():
                 node.launch()
         told[name] = [breach_with("execution_id", cluster.alive()[0], name)["execution_id"]]
-    time.sleep(3 * EVALUATE_EVERY_S)  # nothing is to happen, at any look
+    time.sleep(3 * EVALUATE_EVERY_S)  # No further evaluation may start an alert.
     assert {name: started(cluster, name) for name in told} == told
 
 
@@ -122,7 +125,7 @@ def test_killing_the_detecting_node_and_then_all_nodes_loses_and_duplicates_no_a
     not os.environ.get("THAIYYAL_ENDURANCE"), reason="`make soak SHARD=endurance-cluster` runs it"
 )
 def test_a_breach_ends_after_its_quiet_period_and_the_next_one_alerts_again(cluster: Cluster) -> None:
-    worker = cluster.add("w0")  # it has neither tables nor a replica
+    worker = cluster.add("w0")  # A worker has neither tables nor a replica.
     create_slo(cluster, "twice")
     cause_failures(cluster, "twice")
     first = breach_with("execution_id", worker, "twice")

@@ -1,4 +1,4 @@
-"""Three voters and a worker: each voter makes its own tables, and all of them say the same."""
+"""Tests that the analytics tables, which each voter builds independently, are identical on all voters."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def order(number):
 
 
 def wait_for_identical_tables(cluster, executions):
-    """What all nodes say of every cell, once each has all executions."""
+    """Wait until all nodes report the same table checksums for all executions, and return their responses."""
 
     def same():
         answers = [run_sql(node, ALL) for node in cluster.alive()]
@@ -59,7 +59,8 @@ def wait_for_identical_tables(cluster, executions):
         assert all(each == (found[0][0], []) for each in found), str(answers)
         assert found[0][0][0][0] == executions
         voters = [name for name, node in cluster.nodes.items() if name[0] == "v" and node in cluster.alive()]
-        assert {each["node"] for each in answers} == {cluster.ids[name] for name in voters}  # None is behind.
+        # No voter is lagging.
+        assert {each["node"] for each in answers} == {cluster.ids[name] for name in voters}
         return answers
 
     return eventually(same, what="the same tables everywhere", every_s=0.5)

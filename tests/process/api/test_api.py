@@ -1,4 +1,4 @@
-"""The API of a real node: bad input of every kind leaves it healthy, and its OpenAPI document is what it does."""
+"""Tests that the API of a real node survives invalid input and conforms to its OpenAPI document."""
 
 from __future__ import annotations
 
@@ -241,9 +241,9 @@ async def test_many_slow_clients_do_not_hold_up_a_quick_one(served: NodeProcess)
 
 
 async def test_no_route_reveals_or_changes_the_data_of_another_tenant(served: NodeProcess) -> None:
-    """Every route of the document, as an admin of umbrella who knows the ids and names of what acme has.
+    """Call every documented route as an admin of `umbrella` who knows the IDs and names of the resources of `acme`.
 
-    Before the next one: what an admin does there by chance can stop queues.
+    This test must run before the next one, whose random admin calls can pause queues.
     """
     with served.client() as client:
         tokens = [client.access.create_token("t", role="admin", tenant=name) for name in ("acme", "umbrella")]
@@ -294,11 +294,11 @@ async def test_no_route_reveals_or_changes_the_data_of_another_tenant(served: No
         assert sum(text.count(MARK) for text in before) > 3
         for path, operations in json.loads((await ask(acme, "GET", "/v1/openapi.json"))[1])["paths"].items():
             if path.endswith(("/events", "/changes", "/live")):
-                continue  # they do not end
+                continue  # These streams never end.
             place = re.sub(
                 r"\{\w+\}", ids.get(path.split("/")[2] if path.count("/") > 1 else "", "thing"), path
             )
-            # `get` before `put`: what umbrella has put there is its own.
+            # `get` runs before `put`, because `umbrella` may read what it has stored itself.
             for method in sorted(operations.keys() & {"get", "post", "put", "delete"}):
                 status, text = await ask(umbrella, method, place, None if method == "get" else {})
                 assert MARK not in text, f"{method} {place}"
@@ -322,10 +322,10 @@ EXAMPLES = 10 if os.environ.get("THAIYYAL_SOAK") == "1" else 3
 def test_schemathesis_finds_no_response_that_violates_the_openapi_document(
     served: NodeProcess, tmp_path: Path, role: Any, tenant: str, phases: list[str]
 ) -> None:
-    """As each role. Left out: event streams (they do not end), and the two checks that take every rule for a schema's.
+    """Run Schemathesis as each role, excluding the event streams, which never end.
 
-    A start may be refused for what no schema says (a payload's graph), and the validate routes answer 200 to
-    what is wrong: that is what they are for.
+    Two checks are disabled because they assume that the schema expresses every rule. A start can be rejected for an
+    invalid graph, and the validation routes return 200 for invalid input by design.
     """
     with served.client() as client:
         token = client.access.create_token("schemathesis", role=role, tenant=tenant).text
@@ -338,7 +338,7 @@ def test_schemathesis_finds_no_response_that_violates_the_openapi_document(
         "--checks=all",
         "--exclude-checks=positive_data_acceptance,negative_data_rejection",
         r"--exclude-path-regex=/(\{id\}/events|changes|logs/live)$",
-        "--generation-database=none",  # nobody reads what it would write
+        "--generation-database=none",  # The database would never be read.
         "--seed=1",
         "--no-color",
         "--warnings=off",

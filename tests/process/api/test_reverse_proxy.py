@@ -1,4 +1,4 @@
-"""Three nodes behind a real nginx as people find it: `proxy_pass` alone, and so a `Host` that is the proxy's own."""
+"""Tests three nodes behind nginx with only `proxy_pass` configured, so the proxy sends its own `Host` header."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def behind(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Nginx, Cl
 
 
 class Page:
-    """Asks as a page does that was loaded through the proxy, over plain HTTP: there browsers send no Sec-Fetch-Site."""
+    """Sends requests like a page loaded through the proxy over plain HTTP, where browsers omit `Sec-Fetch-Site`."""
 
     def __init__(self, address: str, token: str) -> None:
         self.address = address
@@ -77,13 +77,13 @@ def page(behind: tuple[Nginx, Cluster]) -> Page:
 
 
 def test_the_link_of_one_node_logs_in_at_every_node(page: Page) -> None:
-    who = [page.ask("GET", "/v1/whoami") for _ in range(6)]  # nginx asks one node after the other
+    who = [page.ask("GET", "/v1/whoami") for _ in range(6)]  # nginx uses round robin.
     assert {each["role"] for each in who} == {"admin"}
 
 
 def test_a_page_behind_a_proxy_starts_approves_and_cancels(page: Page) -> None:
     approved, cancelled = (page.ask("POST", "/v1/executions", {"workflow": ASKS})["id"] for _ in range(2))
-    for _ in range(3):  # each node is asked once at least
+    for _ in range(3):  # Reach each node at least once.
         page.ask("POST", "/v1/workflows:validate", {"workflow": ASKS})
     page.ask(
         "POST",
@@ -110,12 +110,12 @@ def test_a_cross_origin_request_is_rejected_and_the_error_names_the_option(page:
     assert "`--public-url https://evil.example`" in problem["what_to_do"]
 
 
-# ---- the lines of docs/operations/reverse-proxy.md ------------------------------------------------------------
+# ---- The configuration in docs/operations/reverse-proxy.md -------------------------------------------------
 
 
 @pytest.fixture(scope="module")
 def documented(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Nginx, NodeProcess]]:
-    """nginx as the manual writes it, before one node with TLS; what is changed are addresses and files."""
+    """Run the documented nginx configuration in front of one TLS node. Only addresses and file paths are changed."""
     folder = tmp_path_factory.mktemp("documented")
     with running_nginx(folder / "nginx") as proxy:
         public = f"https://127.0.0.1:{proxy.port}"
@@ -150,9 +150,8 @@ async def test_the_documented_proxy_streams_events_while_the_execution_is_runnin
     async with through as client:
         execution = await client.start(ASKS)
         async for event in client.events(execution.id):
-            if (
-                event.type == "step_waiting"
-            ):  # held back, this would come with the end, and there is none before it
+            # If the proxy buffered events, this one would never arrive.
+            if event.type == "step_waiting":
                 await client.signal(execution.id, "approval:boss", {"approved": True, "by": "ann"})
         assert event.type == "execution_completed"
 

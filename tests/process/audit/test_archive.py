@@ -1,4 +1,4 @@
-"""The audit log of three real nodes: its archive in a real bucket through changes of leader, and a full disk."""
+"""Tests the audit log archive on real nodes, with a real bucket, failovers and a full disk."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ KEYS = {
 
 @pytest.fixture
 def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
-    """With the bucket `audit`, which has object lock."""
+    """Yield an S3 client whose store has the bucket `audit`, with object lock enabled."""
     if s3_store.WEED is None:
         pytest.skip("LEFT OUT: an archive in a bucket needs SeaweedFS (`weed`)")
     for name, value in KEYS.items():
@@ -74,7 +74,7 @@ def all_records(client: SyncClient, **wanted: Any) -> list[Any]:
 
 
 def wait_until_archived(client: SyncClient) -> Any:
-    """The status, once archive and authority have all that was sealed."""
+    """Wait until all finalized segments are archived and timestamped, and return the status."""
 
     def look() -> Any:
         status = client.audit.status()
@@ -147,11 +147,11 @@ def test_no_segment_is_missing_or_written_twice_after_changes_of_leader(tmp_path
 
 
 def check_bucket(store: Any, address: str) -> None:
-    """An object is whole or not there, and the first stays."""
+    """Assert that objects are written atomically and are never overwritten."""
 
     class Torn(BytesIO):
         def read(self, size: int | None = -1) -> bytes:
-            if size not in (-1, 1 << 20):  # as the connection reads, when the headers are out
+            if size not in (-1, 1 << 20):  # A read by the connection, after the headers were sent.
                 raise ConnectionAbortedError
             return super().read(size)
 
@@ -262,7 +262,8 @@ def test_with_a_full_archive_and_audit_quota_the_node_keeps_working_and_reports_
             assert "No space left" in warned["audit archive"]["text"]
             assert client.start(NUMBER, wait_s=60).status == "completed"
             said = re.search(r"gone +records 1 to (\d+)\n", run_cli("audit", "status", node=one).stdout)
-            assert gone[0][1] <= int(said[1]) <= client.audit.status()["gone"][0][1]  # more may go meanwhile
+            # More may be dropped meanwhile.
+            assert gone[0][1] <= int(said[1]) <= client.audit.status()["gone"][0][1]
             ballast.unlink()
             client.audit.seal()
             status = wait_until_archived(client)

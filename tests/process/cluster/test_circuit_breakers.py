@@ -1,4 +1,4 @@
-"""A service that is down, on three real nodes, with the leader killed while its breaker is open."""
+"""Tests a service outage on three nodes, with the leader killed while the circuit breaker is open."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def test_calls_to_a_failing_service_are_parked_and_run_when_it_recovers(tmp_path
             sink.behave = lambda _: Behaviour()
             ended = [client.wait(view.id, timeout_s=90) for view in views]
             restart(cluster, name)
-            # at most the probes that found it down have cost anybody an attempt, and nobody both
+            # Only failed probes consume an attempt, and no execution runs out of attempts.
             assert [view.status for view in ended] == ["completed"] * 30
             assert not [b for b in client.breakers() if b["state"] != "closed"]
             calls = [attempt.body["n"] for attempt in sink.of("down") if attempt.body["n"] >= 100]

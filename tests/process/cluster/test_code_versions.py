@@ -1,4 +1,4 @@
-"""Old and new Python modules side by side on real nodes, each for the executions of its own version."""
+"""Runs old and new step modules side by side, each for the executions of its own workflow version."""
 
 from __future__ import annotations
 

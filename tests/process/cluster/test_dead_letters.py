@@ -1,5 +1,4 @@
-"""Dead letters on three real nodes: made while the sink is down, kept through kill -9 of the leader, redriven all at
-once while the next leader is killed too. Each decision has its effect once."""
+"""Tests that dead letters survive a failover, and that a bulk redrive takes effect once across a second failover."""
 
 from __future__ import annotations
 
@@ -61,7 +60,7 @@ def payload(sink: Ledger, name: str) -> dict[str, Any]:
 
 
 def create_dead_letters(cluster: Cluster, sink: Ledger, name: str, count: int) -> dict[str, int]:
-    """Start so many while the sink is down; execution id -> n."""
+    """Start `count` executions while the sink is down. Return the input `n` by execution ID."""
     sink.behave = lambda attempt: Behaviour(status=503)
     with cluster.client() as client:
         workflow_id = client.register_workflow(payload(sink, name), name=name).id
@@ -108,7 +107,7 @@ def test_dead_letters_survive_a_failover_and_are_redriven_once_across_another(
         with cluster.client(total_max_s=120.0) as client:
             changes.append(client.dead_letters.redrive_all(workflow="shop", code="ledger"))
 
-    # the client talks to nodes that stay
+    # The client falls back to the surviving nodes.
     second = cluster.leader().data_dir.name
     redriving = threading.Thread(target=redrive)
     redriving.start()
@@ -121,7 +120,7 @@ def test_dead_letters_survive_a_failover_and_are_redriven_once_across_another(
     with cluster.client() as client:
 
         def settled() -> bool:
-            """Done, or in doubt about the payment: then by hand, as the ledger says."""
+            """Resolve in-doubt payments manually, and return whether all executions have completed."""
             for letter in client.dead_letters.list(workflow="shop", limit=500)[0]:
                 assert letter.error["code"] == "outcome_unknown", letter
                 assert letter.generation == 1
@@ -139,7 +138,7 @@ def test_dead_letters_survive_a_failover_and_are_redriven_once_across_another(
     assert max(sink.effects("shop").values()) == 1
     restart(cluster, second)
     eventually(lambda: cluster.view()["voters_live"] == 3, what="three voters again")
-    for node in cluster.alive():  # every replica has the same
+    for node in cluster.alive():  # All replicas agree.
         stats = node.request("GET", "/v1/status")["engine"]["dead_letters"]
         assert (stats["waiting"], stats["made_total"]) == (
             0,

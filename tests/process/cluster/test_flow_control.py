@@ -1,4 +1,4 @@
-"""Priorities, shares, limits by key and workers that follow the load on three real nodes, with the leader killed."""
+"""Tests priorities, fair shares, concurrency limits and autoscaling on three nodes, across failovers."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def test_concurrency_limits_hold_and_no_slot_leaks_across_a_failover(cluster: Cl
 
 
 def test_a_slow_read_is_hedged_and_usage_adds_up_across_a_failover(cluster: Cluster, sink: Ledger) -> None:
-    """Of call 100 the first request is never answered, of 101 the first two are slow and the leader dies meanwhile."""
+    """The first request of call 100 hangs. The first two of call 101 are slow, and the leader dies meanwhile."""
 
     def behave(attempt: Attempt) -> Behaviour:
         number, before = attempt.body["n"], len(requests(attempt.body["n"]))
@@ -113,7 +113,7 @@ def test_a_slow_read_is_hedged_and_usage_adds_up_across_a_failover(cluster: Clus
 
 
 def test_a_start_of_the_highest_priority_passes_a_backlog_of_the_lowest(cluster: Cluster) -> None:
-    """Each task takes a core's time of a slot; the nodes' workers would have taken all of them ahead."""
+    """Each task blocks a slot. Without a prefetch limit, the workers would have prefetched the whole backlog."""
     work = {"language": 2, "nodes": [{"id": "s", "type": "lasts", "data": {"seconds": 0.2}}], "edges": []}
     low = started(cluster, [Start(workflow=work, priority=0) for _ in range(150)])
     # The leader needs some results to know how long these tasks take.
@@ -128,7 +128,7 @@ def test_a_start_of_the_highest_priority_passes_a_backlog_of_the_lowest(cluster:
         left = sum(not client.get(view.id).is_terminal for view in low)
         assert left >= 50, f"it took {took:.1f} s, and {left} of lower priority are left"
         for view in low:
-            with contextlib.suppress(ApiError):  # it has just ended
+            with contextlib.suppress(ApiError):  # It has just finished.
                 client.cancel(view.id)
 
 

@@ -1,4 +1,4 @@
-"""Migrations on three real nodes: the leader is killed in the middle, all start again, and values are marked."""
+"""Tests migrations on three nodes, with a failover, a full restart and classified values."""
 
 from __future__ import annotations
 

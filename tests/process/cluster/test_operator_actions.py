@@ -1,4 +1,4 @@
-"""What operators do, on three real nodes: kept through kill -9 of the leader, and carried out once by the next one."""
+"""Tests that operator actions survive `kill -9` of the leader, and that the next leader performs them once."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory, sink: Ledger) -> Iterator[
 
 
 def payload(sink: Ledger, name: str) -> dict[str, Any]:
-    """A signal, then an effect, then a result."""
+    """Return a workflow that waits for a signal, makes a payment and computes a result."""
     once = {"retry": {"max_attempts": 1}}
     pays = {"url": sink.url(name), "n": "{{inputs.n}}", "seconds": 0.05}
     return {
@@ -56,7 +56,7 @@ def payload(sink: Ledger, name: str) -> dict[str, Any]:
 
 
 def begin(client: SyncClient, sink: Ledger, name: str) -> dict[str, int]:
-    """Start COUNT of them; execution id -> n. They wait for their signal."""
+    """Start `COUNT` executions that wait for a signal. Return the input `n` by execution ID."""
     workflow_id = client.register_workflow(payload(sink, name), name=name).id
     begun = {}
     for n, answer in enumerate(
@@ -68,7 +68,7 @@ def begin(client: SyncClient, sink: Ledger, name: str) -> dict[str, int]:
 
 
 def replace_leader(cluster: Cluster) -> None:
-    """kill -9 of the leader, and its return."""
+    """Kill the leader, and restart it once another has been elected."""
     name = cluster.leader().data_dir.name
     kill(cluster, name)
     cluster.leader()
@@ -77,7 +77,7 @@ def replace_leader(cluster: Cluster) -> None:
 
 
 def login(cluster: Cluster) -> str:
-    """Who the tests are, whatever they say."""
+    """Return the authenticated subject of the tests, regardless of the name that they claim."""
     subject: str = cluster.leader().request("GET", "/v1/whoami")["subject"]
     return subject
 
@@ -123,7 +123,8 @@ def test_failed_executions_are_retried_once_while_the_leader_is_killed(
         for id, n in begun.items():
             ended = client.wait(id, timeout_s=60)
             retries = 1
-            if ended.status == "failed":  # it may have been paid when the leader, a worker too, was killed
+            # The killed leader was also a worker, so the payment may be in doubt.
+            if ended.status == "failed":
                 assert ended.error is not None
                 assert ended.error.code == "outcome_unknown"
                 client.retry(id, by="ann", reason="the ledger was looked at")

@@ -1,4 +1,4 @@
-"""Step packages on real nodes, by the command line. No node is ever told of an index."""
+"""Tests step packages on real nodes through the CLI. No node has access to a package index."""
 
 from __future__ import annotations
 
@@ -83,11 +83,12 @@ def voter(cluster: Cluster) -> NodeProcess:
 
 
 def test_a_new_package_is_built_added_and_runs_on_each_of_three_nodes(cluster, voter, tmp_path):
+    # Build with the installed hatchling.
     env = {
         **os.environ,
         "THAIYYAL_NODE": voter.address,
         "UV_NO_BUILD_ISOLATION": "1",
-    }  # our hatchling builds it
+    }
     for words in (["new", "acme"], ["add", "./acme", "--no-index"]):
         subprocess.run([*fork_server.AS_SCRIPT, "packages", *words], cwd=tmp_path, env=env, check=True)
     definition = json.loads((tmp_path / "acme" / "workflow.json").read_text())

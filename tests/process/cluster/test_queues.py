@@ -1,4 +1,4 @@
-"""Where tasks go: queues and labels of workers, on real processes. What nobody can take waits, and it is said why."""
+"""Tests task routing by queue and worker labels. A task that no worker can run waits, and the reason is reported."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def client(cluster: Cluster) -> Iterator[SyncClient]:
 
 
 def who(count: int = 1, **policy: Any) -> dict[str, Any]:
-    """Steps side by side that tell which node's runner ran them."""
+    """Return a workflow of parallel steps that each report the node that ran them."""
     steps = [
         {"id": f"s{n}", "type": "who", "data": {"seconds": 0.05}, "policy": policy} for n in range(count)
     ]
@@ -47,7 +47,7 @@ def ran_on(cluster: Cluster, execution: Execution) -> set[str]:
 
 
 def why(cluster: Cluster, queue: str) -> dict[str, Any]:
-    """What the leader says of the tasks of a queue that wait; {} when none does."""
+    """Return the leader's reason why tasks of this queue are waiting, or `{}` if none is."""
     engine = cluster.leader().request("GET", "/v1/status")["engine"]
     found = [reason for reason in engine["waiting_reasons"] if reason["queue"] == queue]
     return found[0] if found else {}

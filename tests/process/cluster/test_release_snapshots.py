@@ -1,4 +1,4 @@
-"""A voter is away during a migration and a release, catches up by snapshot, and leads both to their end."""
+"""Tests a voter that is down during a migration and a release, catches up by snapshot, and finishes both as leader."""
 
 import sys
 from collections import Counter
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.timeout(180)
 
 @pytest.fixture
 def cluster(tmp_path):
-    """Its nodes cut their logs every few entries."""
+    """Yield a cluster whose nodes compact their logs every few entries."""
     options = "--slots", "1", "--allow-http", "--allow-localhost"
     made = Cluster(tmp_path, options=options, env={"LAB_LOG_ENTRIES": "10"})
     try:
@@ -75,7 +75,7 @@ def test_a_voter_that_caught_up_by_snapshot_ends_a_migration_and_a_release(clust
         start("shop", 30, wait_s=20)
         client.register_workflow(FAILS, workflow_id="shop", hold=True)
         client.releases.release("shop@2")
-        start("shop", 2, wait_s=20)  # the third turns it back
+        start("shop", 2, wait_s=20)  # A third failure triggers the rollback.
         moving, release = migration(), client.releases.labels("shop").release
         assert (release.status, release.new.failed) == ("running", 2)
 

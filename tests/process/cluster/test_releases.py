@@ -1,4 +1,4 @@
-"""Releases on three nodes, by commands, while the leader is killed."""
+"""Tests canary releases through the CLI on three nodes, across a failover."""
 
 import json
 

@@ -1,5 +1,4 @@
-"""The commands of schedules on three real nodes, each at another one, and a leader that dies in the second in which
-something is due."""
+"""Tests the schedule commands on each of three nodes, and a leader that dies exactly at a scheduled time."""
 
 from __future__ import annotations
 
@@ -38,7 +37,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 @pytest.fixture
 def command(cluster: Cluster) -> Any:
-    """`thaiyyal-node ARGUMENTS --json`, each time at another node. Its answer."""
+    """Return a function that runs `thaiyyal-node ARGUMENTS --json` against each node in turn and parses the output."""
     asked = 0
 
     def run(*arguments: str) -> Any:
@@ -70,7 +69,7 @@ def test_each_command_works_at_any_node(command: Any, tmp_path: Path) -> None:
     command("schedules", "pause", "nightly")
     command("schedules", "resume", "nightly")
     assert command("schedules", "run", "nightly")["status"] == "completed"
-    week = ("--from", "2026-12-01", "--to", "2026-12-08")  # a Tuesday, and a week after it
+    week = ("--from", "2026-12-01", "--to", "2026-12-08")  # From a Tuesday to the next.
     command("schedules", "backfill", "nightly", *week, "--max", "4", "--yes")
 
     def is_done() -> bool:
@@ -90,7 +89,7 @@ def test_each_command_works_at_any_node(command: Any, tmp_path: Path) -> None:
 
 
 def test_inputs_that_the_workflow_does_not_take_are_refused_at_once(cluster: Cluster) -> None:
-    """And not at two in the morning."""
+    """The error must appear when the schedule is saved, not when it first runs."""
     with cluster.client() as client, pytest.raises(ApiError, check=transcribed("'to'", "string")):
         client.schedules.put("lacks", {"workflow": "report", "when": {"cron": "@daily"}, "inputs": {"to": 5}})
 

@@ -1,5 +1,7 @@
-"""Addresses without a login in a cluster whose payloads are sealed: any node takes what is sent to those of `link(…)`,
-also after the loss of the leader, and of the node that has made them, and what is signed for a hook."""
+"""Tests signed links and signed webhooks in a cluster with encrypted payloads.
+
+Any node accepts them, even after the loss of the leader or of the node that created the link.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +38,7 @@ ORDER = {
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    """Three that vote, and one without a copy of the state, which runs the queue `far`."""
+    """Yield three voters and one worker, which has no replica and serves the queue `far`."""
     keys = {"THAIYYAL_MASTER_KEY": new_key_text(os.urandom(32))}
     formed = Cluster(tmp_path, options=("--slots", "1", "--encrypt-payloads"), env=keys)
     try:

@@ -1,4 +1,4 @@
-"""A breakpoint on three real nodes, through kill -9 of the leader, which is the worker that has stopped at it too."""
+"""Tests that a breakpoint survives `kill -9` of the leader, which is also the worker that hit it."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def test_a_paused_write_survives_a_failover_and_is_sent_once_and_an_expired_paus
         workflow = client.register_workflow(flow(price, charge, edges="price>charge"), name="order").id
         leader = cluster.leader()
         others = [id for name, id in cluster.ids.items() if cluster.nodes[name] is not leader]
-        for id in others:  # so the leader is the only worker
+        for id in others:  # Make the leader the only worker.
             leader.request("POST", f"/v1/cluster/members/{id}/pause", {})
 
         def holds(id):

@@ -118,7 +118,7 @@ def test_vsce_packs_the_extension(tmp_path: Path) -> None:
 
 @contextmanager
 def adapter(address: str) -> Iterator[tuple[Editor, Any]]:
-    """The command, with `--node`."""
+    """Start `thaiyyal-node dap --node ADDRESS`, and yield a connected editor and the process."""
     ours, theirs = socket.socketpair()
     with ours:
         with theirs:

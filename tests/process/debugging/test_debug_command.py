@@ -1,4 +1,4 @@
-"""`debug` and `fork` as a person or a script uses them, on executions of the examples with a planted wrong value."""
+"""Tests `debug` and `fork`, interactively and in scripts, on example executions with a planted wrong value."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def five(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PlantedFaults]:
 def script(
     running: NodeProcess, execution_id: str, *lines: str, as_json: bool = False, token: str = ""
 ) -> tuple[int, str, str]:
-    """(status, standard output, standard error) of `debug` with these lines on its standard input."""
+    """Run `debug` with these lines as input, and return its exit status, stdout and stderr."""
     command = [*fork_server.AS_SCRIPT, "debug", execution_id, *(["--json"] if as_json else [])]
     with (
         tempfile.TemporaryFile("w+") as typed,
@@ -86,7 +86,7 @@ def event_summary(moment: Any) -> tuple[str, str | None, list[int]]:
 
 
 def seq_of(five: PlantedFaults, name: str) -> int:
-    """The event at which the wrong value is there."""
+    """Return the sequence number of the event that produces the wrong value."""
     fault = FAULTS[name]
     wanted = ("step_completed", fault.step, fault.path)
     return next(
@@ -321,7 +321,7 @@ def test_a_classified_value_is_shown_as_masked_to_an_unauthorized_user(five: Pla
 
 
 def test_the_commands_of_the_guide_print_what_it_says(five: PlantedFaults, tmp_path: Path) -> None:
-    """docs/how-to/find-a-wrong-value.md as it stands, in one shell."""
+    """Run the commands of docs/how-to/find-a-wrong-value.md in one shell."""
     guide = (ROOT / "docs" / "how-to" / "find-a-wrong-value.md").read_text()
     (_, workflow), *blocks = re.findall(r"```(\w+)\n(.*?)```", guide, re.DOTALL)
     (tmp_path / "order.json").write_text(workflow)

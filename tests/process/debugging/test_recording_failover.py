@@ -1,4 +1,4 @@
-"""A voter joins by snapshot while an execution is live, and the leader is killed: every node shows the same moments."""
+"""Tests that time travel gives the same states on every node after a join by snapshot and a failover."""
 
 import os
 import sys
@@ -22,7 +22,7 @@ pytestmark = [
 
 @pytest.fixture
 def cluster(tmp_path):
-    """Its nodes cut their logs every few entries."""
+    """Yield a cluster whose nodes compact their logs every few entries."""
     made = Cluster(tmp_path, options=("--slots", "1"), env={"LAB_LOG_ENTRIES": "10"})
     try:
         yield made
@@ -86,7 +86,7 @@ def test_a_late_voter_and_a_killed_leader_show_the_same_state_at_every_event(clu
     cluster.wait_formed(voters=3, up=3)
 
     shown = []
-    for name, node in cluster.nodes.items():  # the leader computes, from its own history.db
+    for name, node in cluster.nodes.items():  # Each leader computes the states from its own history.db.
         body = {"to": cluster.ids[name]}
         eventually(
             lambda node=node, body=body: (

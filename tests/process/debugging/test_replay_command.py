@@ -43,7 +43,7 @@ soak: Final = pytest.mark.skipif(
     not os.environ.get("THAIYYAL_SOAK"), reason="each start of a process takes a second"
 )
 
-# As in a container: the command and all below it are refused namespaces, and filters of their own.
+# Imitates a container: the command and its children cannot create namespaces or install seccomp filters.
 REFUSING: Final = """
 import ctypes, errno, os, sys
 from node.features.debugging.replay.runners.isolation import _Program
@@ -110,7 +110,7 @@ def listener() -> Iterator[socket.socket]:
 
 
 def count_connections(listener: socket.socket) -> int:
-    """Since it was asked last."""
+    """Return the number of connections since the previous call."""
     count = 0
     while True:
         try:
@@ -130,7 +130,7 @@ def has_namespaces() -> bool:
 
 
 def verdicts(bundle: bytes, *workflows: dict[str, Any], timeout_s: float = 60) -> list[ReplayVerdict]:
-    """Of one process."""
+    """Replay the bundle with each workflow in one process, and return the verdicts."""
 
     async def work() -> list[ReplayVerdict]:
         runner = await ReplayRunner.start(ReplayRunnerSetup(modules=(STEPS,)))
@@ -232,11 +232,11 @@ def test_a_step_that_retries_forever_is_reported_for_its_side_effect(
     assert count_connections(listener) == 0
 
 
-# ---- a function costs its execution, and no more
+# ---- A faulty function fails only its own execution
 
 
 def misbehaving_replay_arguments(place: ReplayRig, id: str, *planned: str) -> list[str]:
-    """Arguments by which executions that have done nothing do these, in this order."""
+    """Run harmless executions, and return `replay` arguments that make them perform the planned actions in order."""
     for does in reversed(planned):
         place.client.run(action_workflow(id=id), inputs={"does": does})
     changed = place.file(f"{id}.json", action_workflow("{{ inputs.does }}", id=id))
@@ -279,7 +279,9 @@ def test_a_function_that_hangs_or_exits_fails_its_execution(place: ReplayRig) ->
 
 @contextmanager
 def hanging(place: ReplayRig, id: str) -> Iterator[tuple[subprocess.Popen[bytes], Any]]:
-    """The command and its output, once the second of three executions hangs. Its process has to end in the block."""
+    """Yield the command and its output once the second of three executions hangs. The runner must exit within the
+    block.
+    """
     arguments = [
         *fork_server.AS_SCRIPT,
         "replay",
@@ -315,7 +317,7 @@ def test_no_process_outlives_a_command_that_is_killed(place: ReplayRig) -> None:
         command.kill()
 
 
-# ---- which executions, and what a pipeline gets
+# ---- Selecting executions, and output for pipelines
 
 
 def test_a_listing_omits_test_runs_other_versions_and_running_executions(place: ReplayRig) -> None:
@@ -409,7 +411,7 @@ def test_bundles_need_no_node_and_a_change_applies_wherever_its_workflow_runs(pl
 
 
 def encrypted_bundle(place: ReplayRig) -> tuple[str, str]:
-    """A bundle, and the key that opens it."""
+    """Return the paths of an encrypted debug bundle and its key."""
     pyrage = pytest.importorskip("pyrage")
     key = pyrage.x25519.Identity.generate()
     content = pyrage.encrypt(place.bundle(computing("kept", "1")), [key.to_public()])
@@ -469,7 +471,7 @@ def test_only_a_terminal_has_the_progress(place: ReplayRig) -> None:
 
 
 def test_the_commands_of_the_guide_print_what_it_says(place: ReplayRig) -> None:
-    """docs/how-to/try-a-change.md as it stands, in one shell."""
+    """Run the commands of docs/how-to/try-a-change.md in one shell."""
     commands = ""
     shown: list[str] = []
     for kind, _, text in BLOCKS:

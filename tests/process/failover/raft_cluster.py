@@ -1,4 +1,4 @@
-"""Starts, kills, pauses and asks voters in processes of their own (see `raft_voter.py`)."""
+"""Starts, kills, pauses and calls Raft voters that run as separate processes (see `raft_voter.py`)."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ ROOT = Path(__file__).parents[3]
 
 
 class Refused(Exception):
-    """The voter answered with an error; `definite` says whether the command is certainly not in the log."""
+    """An error response from a voter. `definite` is true if the command is certainly not in the log."""
 
     def __init__(self, code: str, definite: bool, leader_id: str | None) -> None:
         super().__init__(f"{code} (leader {leader_id})")
@@ -38,7 +38,7 @@ def free_port() -> int:
 
 
 class Voter:
-    """One process and a connection to it."""
+    """A voter process and the connection to it."""
 
     def __init__(self, name: str, options: dict[str, Any]) -> None:
         self.name = name
@@ -91,7 +91,9 @@ class Voter:
             self._waiting.clear()
 
     async def ask(self, operation: str, *arguments: Any, timeout_s: float = 15.0) -> Any:
-        """Raises Refused; a lost connection and a timeout are indefinite."""
+        """Send a request and return its result, or raise `Refused`. Lost connections and timeouts are indefinite
+        errors.
+        """
         if self._writer is None or not self.is_up:
             raise Refused("down", True, None)
         self._number += 1
@@ -110,14 +112,14 @@ class Voter:
         os.kill(self.process.pid, number)
 
     async def kill(self) -> None:
-        """kill -9"""
-        with contextlib.suppress(ProcessLookupError):  # it may be dead already, and not reaped
+        """Send SIGKILL and wait for the process to exit."""
+        with contextlib.suppress(ProcessLookupError):  # It may have exited without being reaped.
             if self.is_up:
                 self.signal(signal.SIGKILL)
         await self._gone()
 
     async def stop(self) -> None:
-        """SIGTERM, and wait."""
+        """Send SIGTERM and wait for the process to exit."""
         if self.is_up:
             self.signal(signal.SIGTERM)
         await self._gone()
@@ -125,7 +127,7 @@ class Voter:
     async def _gone(self) -> None:
         if self.process is not None:
             await self.process.wait()
-            # asyncio keeps the pipe's transport open until its end was read
+            # asyncio keeps the pipe's transport open until EOF has been read.
             assert self.process.stdout is not None
             await self.process.stdout.read()
             self.process._transport.close()  # type: ignore[attr-defined]
@@ -141,7 +143,7 @@ class Voter:
 
 
 class Cluster:
-    """`count` voters on loopback; use as an async context manager."""
+    """A cluster of `count` voters on loopback. Use it as an async context manager."""
 
     def __init__(
         self,
@@ -187,7 +189,7 @@ class Cluster:
         return self.voters[name]
 
     async def leader(self, timeout_s: float = 10.0) -> Voter:
-        """The voter that says it leads, in the highest term, once its no-op is applied."""
+        """Wait until a voter reports that it is the leader, and return the one with the highest term."""
 
         async def find() -> Voter | None:
             terms: dict[int, Voter] = {}
@@ -201,7 +203,7 @@ class Cluster:
         return await until(find, what="a leader", every_s=0.01, timeout_s=timeout_s)
 
     async def propose(self, command_id: str, size: int = 40, timeout_s: float = 20.0) -> Any:
-        """Until some leader has applied it; retries under the same id."""
+        """Propose a command, and retry with the same ID until a leader has applied it."""
         command = msgspec.msgpack.encode([command_id, bytes(size)])
         hint: str | None = self._leader_seen
         async with asyncio.timeout(timeout_s):
@@ -219,8 +221,10 @@ class Cluster:
                 await asyncio.sleep(0.02)
 
     async def same_digests(self, timeout_s: float = 20.0) -> dict[int, str]:
-        """Until all voters have applied equally far; then every index that two of them know must have one state.
-        Returns the digests of the furthest."""
+        """Wait until all voters have caught up, and assert that their states match at every index that they share.
+
+        Returns the state digests by index.
+        """
 
         async def caught_up() -> list[Voter]:
             up = [voter for voter in self.voters.values() if voter.is_up]
@@ -240,7 +244,7 @@ class Cluster:
 
 
 class Writers:
-    """Writes under ids of their own, one after the other each, until stopped; remembers what was acknowledged."""
+    """Concurrent writers that each propose unique commands until stopped, and record the acknowledged ones."""
 
     def __init__(self, cluster: Cluster, count: int = 8) -> None:
         self._cluster = cluster
@@ -256,7 +260,7 @@ class Writers:
 
     async def __aexit__(self, kind: object, *_: object) -> None:
         self._stop.set()
-        if kind is not None:  # the story has failed: do not hide why behind writers that cannot end
+        if kind is not None:  # The test has failed. Stuck writers must not hide the cause.
             for task in self._tasks:
                 task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=kind is not None)
@@ -270,13 +274,13 @@ class Writers:
             number += 1
 
     async def more(self, count: int = 100, timeout_s: float = 30.0) -> None:
-        """Until `count` more have been acknowledged."""
+        """Wait until `count` more writes have been acknowledged."""
         target = len(self.acknowledged) + count
         await until(lambda: len(self.acknowledged) >= target, timeout_s=timeout_s)
 
 
 async def check(cluster: Cluster, acknowledged: list[str]) -> None:
-    """Every acknowledged write is on every voter that is up, once; and their states agree at every index."""
+    """Assert that every running voter has each acknowledged write once, and that their states match at every index."""
     await cluster.propose("the last one")
     await cluster.same_digests()
     for voter in cluster.voters.values():

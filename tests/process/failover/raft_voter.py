@@ -1,8 +1,8 @@
-"""One voter in a process of its own, for tests and benchmarks of raft/: a key-value state machine behind a TCP port.
+"""A voter process that serves a key-value state machine over TCP, for the Raft tests and benchmarks.
 
-`python -m tests.process.raft_voter <json options>`. Prints one line of JSON when it listens, then serves requests:
-frames of msgpack with a length of four bytes, `[id, operation, arguments]` -> `[id, code, definite, result]`, where the
-code is "ok" or that of a RaftError.
+Run it with `python -m tests.process.failover.raft_voter <json options>`. It prints one line of JSON once it is
+listening. Messages are msgpack frames with a four-byte length prefix. A request is `[id, operation, arguments]`, and a
+response is `[id, code, definite, result]`, where the code is "ok" or that of a `RaftError`.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ _LENGTH = struct.Struct(">I")
 
 
 class CountingStateMachine:
-    """Keeps every command once by its id, and a hash of the state after each index.
+    """Stores each command once by its ID, and records a hash of the state after each index.
 
-    A command is `[id, value]` in msgpack. Applying one twice (a client's retry) changes nothing and answers the same.
+    A command is `[id, value]` in msgpack. A client's retry changes no value and returns the same result.
     """
 
     def __init__(self) -> None:
@@ -68,7 +68,7 @@ class CountingStateMachine:
 
 
 class NullStateMachine(CountingStateMachine):
-    """Applies nothing, for benchmarks: the log is what is measured."""
+    """Ignores all commands, so that benchmarks measure only the log."""
 
     def apply(self, index: int, term: int, commands: Sequence[bytes]) -> Sequence[object]:
         self.applied_index = index
@@ -156,7 +156,7 @@ async def perform(raft: Raft, machine: CountingStateMachine, operation: str, arg
 
 
 async def load(raft: Raft, *, seconds: float, size: int, window: int, warmup: float = 0.2) -> dict[str, Any]:
-    """Generate commands inside the leader, `window` of them waiting at any time; the rate and latencies."""
+    """Generate commands inside the leader, with `window` of them in flight. Return the throughput and latencies."""
     loop = asyncio.get_running_loop()
     payload = os.urandom(size)
     begin = perf_counter()

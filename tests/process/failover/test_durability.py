@@ -1,6 +1,6 @@
-"""What was acknowledged survives kill -9 of the node at a random moment: it ends once, with the right result.
+"""Tests that acknowledged executions survive `kill -9` at random times, and finish once with the correct result.
 
-CI runs 5 kills; `THAIYYAL_SOAK=1` 20. The seed is printed; FRESH_SEED replays it.
+The node is killed 5 times, or 20 with `THAIYYAL_SOAK=1`. Set `FRESH_SEED` to replay the printed seed.
 """
 
 from __future__ import annotations
@@ -91,7 +91,7 @@ class Node:
 
 
 async def start_batch(session: aiohttp.ClientSession, node: Node, factors: list[int]) -> dict[str, int]:
-    """Ids of the executions that the node acknowledged, with their factor; nothing when it died before it answered."""
+    """Start a batch, and return the factors by acknowledged ID, or `{}` if the node died before responding."""
     body = {
         "executions": [
             {"workflow": WORKFLOW, "inputs": {"factor": factor}, "idempotency_key": f"run-{factor}"}
@@ -151,7 +151,8 @@ async def test_every_acknowledged_execution_ends_once_with_the_right_result(tmp_
                 assert accepted, "the node answers no longer"
                 acknowledged.update(accepted)
                 del unanswered[:BATCH]
-            assert len(acknowledged) == EXECUTIONS  # a start repeated under its key is the same execution
+            # Retried starts are deduplicated by their idempotency key.
+            assert len(acknowledged) == EXECUTIONS
             await _check_all(session, node, acknowledged)
         assert node.process is not None
     finally:

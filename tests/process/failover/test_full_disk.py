@@ -1,4 +1,4 @@
-"""Three real nodes, and the disk of the one that leads is full."""
+"""Tests a three-node cluster whose leader runs out of disk space."""
 
 from __future__ import annotations
 

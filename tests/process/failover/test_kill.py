@@ -1,8 +1,8 @@
-"""kill -9 in a cluster of three voters and three workers: every acknowledged execution ends once, with the right
-result, and its effects outside were never repeated behind anybody's back.
+"""Kills nodes with `kill -9` in a cluster of three voters and three workers.
 
-The ledger (tests/ledger.py) is the outside: it counts what was really sent. CI has some hundreds of executions under
-way in each test; `THAIYYAL_ENDURANCE=1` 10,000.
+Every acknowledged execution must finish once with the correct result, and no side effect may be repeated silently. The
+ledger (tests/support/servers/ledger.py) is the external service, and counts the requests that were really sent. Each
+test runs a few hundred executions, or 10,000 with `THAIYYAL_ENDURANCE=1`.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ from thaiyyal.client import Start
 ENDURANCE = bool(os.environ.get("THAIYYAL_ENDURANCE"))
 EXECUTIONS = 10_000 if ENDURANCE else 240
 ATTEMPTS_MAX = 8
-ANSWER_WITHIN_S = 8.0  # on a busy machine; benchmarks/failover.py measures it
+ANSWER_WITHIN_S = 8.0  # Allows for a busy machine. benchmarks/failover.py measures the real time.
 OPTIONS = ("--slots", "1", "--allow-http", "--allow-localhost", "--load", "tests.process.cluster_steps")
 VOTERS, WORKERS = ("v0", "v1", "v2"), ("w0", "w1", "w2")
 pytestmark = pytest.mark.timeout(1800 if ENDURANCE else 300)
-numbers = itertools.count(0, 100_000)  # of executions: each test has its own
+numbers = itertools.count(0, 100_000)  # Each test has its own range of execution numbers.
 
 
 @pytest.fixture(scope="module")
@@ -49,7 +49,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory, sink: Ledger) -> Iterator[
 
 
 def order(sink: Ledger, first: int, once_max: int | None) -> Any:
-    """A workflow with two effects: an http step that is retried, and a step of the user's that never is."""
+    """Return a workflow with both kinds of side effects: steps that are retried, and a custom step that never is."""
     retried = {"retry": {"max_attempts": ATTEMPTS_MAX, "initial_interval_s": 0.1, "max_interval_s": 0.5}}
     once: dict[str, Any] = {"retry": {"max_attempts": 1}}
     if once_max is not None:
@@ -80,7 +80,7 @@ def order(sink: Ledger, first: int, once_max: int | None) -> Any:
 
 
 class Round:
-    """One test's executions, and what must hold of them at the end."""
+    """The executions of one test, and the invariants that they must satisfy."""
 
     def __init__(self, cluster: Cluster, sink: Ledger, *, once_max: int | None = None) -> None:
         """`once_max` limits the number of executions that are in the unrepeatable step at the same time."""
@@ -102,12 +102,12 @@ class Round:
         )
 
     def wait_under_way(self) -> None:
-        """Until a part has been started, and effects of all kinds are being sent."""
+        """Wait until a third of the executions have started and side effects of every kind are being sent."""
         self.load.wait_started(EXECUTIONS // 3)
         eventually(lambda: self.sink.of(f"once-{self.first}"), what="effects")
 
     def check(self, *, lost_max: int) -> None:
-        """All have ended, once; at most `lost_max` in doubt about the effect that may not be repeated."""
+        """Assert that every execution finished once, and that at most `lost_max` failed with an in-doubt write."""
         views = self.views = self.load.finish(1200 if ENDURANCE else 120)
         assert sorted(views) == list(range(self.first, self.first + EXECUTIONS))
         statuses = Counter(view.status for view in views.values())
@@ -193,7 +193,7 @@ def test_kill_everything(cluster: Cluster, sink: Ledger) -> None:
 
 
 def test_the_ledger_detects_duplicates(sink: Ledger) -> None:
-    """So that the tests above can fail: a repeat is seen, and an effect under two keys too."""
+    """The tests above can fail only if the ledger detects a repeated request, and an effect sent under two keys."""
     row = Attempt(at=0.0, method="POST", name="x", key="a", number=2, body={"n": 1}, is_first=True)
     own = Ledger(attempts=[row, row])
     with pytest.raises(AssertionError, match="2 attempts"):

@@ -1,7 +1,6 @@
-"""A long loop with two writes for each item: a node is killed in the middle of it, and it is retried until it is
-through. The service outside has done each write once.
+"""Kills a node during a long loop, retries until the loop completes, and checks that each write took effect once.
 
-CI has some hundreds of items; `THAIYYAL_ENDURANCE=1` 100,000, which is more than the history holds.
+The loop has a few hundred items. With `THAIYYAL_ENDURANCE=1` it has 100,000, which exceeds the history limit.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ def cluster(tmp_path: Any) -> Iterator[Cluster]:
 
 
 def payment_loop(sink: Ledger) -> dict[str, Any]:
-    """Each item is paid, and then told."""
+    """Return a workflow that sends a payment and then a notification for each item."""
 
     def post(name: str) -> dict[str, Any]:
         return {"method": "POST", "url": sink.url(name), "body": {"n": "{{ item }}"}}

@@ -1,5 +1,7 @@
-"""Most voters are gone: what the one that is left still tells, and that it ticks nothing that it cannot know. Before
-that, nodes leave and end by themselves."""
+"""Tests what the last voter reports after quorum is lost. It must not pass checks that it cannot verify.
+
+Earlier tests on the same cluster cover tenant access and nodes that leave.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Nodes that stand still (SIGSTOP) and come back: alive for the system, dead for everybody else, and full of old plans.
+"""Tests nodes that are paused with SIGSTOP and resume with stale state.
 
-The leader: another one leads, and what the old one says when it wakes is neither committed nor answered. A worker: it
-gets nothing new, what it had is decided without it, and what it says when it wakes is too late.
+A paused leader is replaced, and after it resumes, it neither commits nor serves stale data. A paused worker gets no new
+tasks. Its attempts are resolved without it, and its late results are dropped.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from thaiyyal.client import Execution, Start
 
 SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 PAUSE_S = 10.0 if SOAK else 5.0
-WORK_S = 6.0  # of a write: it ends in its runner while the node stands still
+WORK_S = 6.0  # The write finishes in its runner while the node is paused.
 OPTIONS = ("--slots", "1", "--allow-http", "--allow-localhost", "--load", "tests.process.cluster_steps")
 pytestmark = pytest.mark.timeout(300)
 
@@ -48,7 +48,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 
 def pays(sink: Ledger, name: str, *, attempts_max: int, seconds: float, **policy: Any) -> dict[str, Any]:
-    """One write: works for some seconds, then tells the ledger."""
+    """Return a workflow with one write, which waits for `seconds` and then posts to the ledger."""
     data = {"url": sink.url(name), "n": "{{ inputs.n }}", "seconds": seconds}
     retry = {"max_attempts": attempts_max, "initial_interval_s": 0.05, "max_interval_s": 0.1}
     step = {"id": "pay", "type": "pays", "data": data, "policy": {"retry": retry, **policy}}
@@ -63,7 +63,7 @@ SIGNAL = {
 
 
 class QueuedRequest:
-    """A request that lies in a stopped process's socket: the first thing that it reads when it wakes."""
+    """A request that waits in the socket of a paused process, and is read as soon as the process resumes."""
 
     def __init__(self, node: NodeProcess, method: str, path: str, body: Any = None) -> None:
         content = b"" if body is None else json.dumps(body).encode()
@@ -74,7 +74,7 @@ class QueuedRequest:
         self._socket.sendall(head.encode() + f"Content-Length: {len(content)}\r\n\r\n".encode() + content)
 
     def answer(self) -> tuple[int, Any]:
-        """Status and JSON."""
+        """Return the status and JSON body of the response."""
         received = b""
         with self._socket:
             while part := self._socket.recv(65536):
@@ -136,7 +136,7 @@ def test_a_paused_leader_is_replaced_and_serves_nothing_stale_when_it_resumes(
         accepted = [view["id"] for status, view in answers[len(reads) : -1] if status < 300]
         status = answers[-1][0]
         with others[0].client() as client:
-            for execution_id in accepted:  # acknowledged: the others have it
+            for execution_id in accepted:  # An acknowledged start must be known to the other nodes.
                 assert not client.get(execution_id).is_terminal
                 client.cancel(execution_id)
             ended = client.signal(untouched, "go", 7) if status >= 300 else client.get(untouched)
@@ -154,7 +154,7 @@ def test_a_paused_leader_is_replaced_and_serves_nothing_stale_when_it_resumes(
 
 
 def ran_on(cluster: Cluster, name: str, execution: Execution) -> bool:
-    """Did the step `who` of this execution run on this node?"""
+    """Return whether the execution's `who` step ran on this node."""
     return bool(execution.final_output == cluster.nodes[name].pid)
 
 
@@ -232,7 +232,7 @@ def test_a_paused_worker_gets_no_work_and_its_late_results_are_dropped(
 
 
 def track_status(cluster: Cluster, name: str, seen: list[str]) -> str:
-    """Its status on the leader; each change is noted."""
+    """Return the member's status according to the leader, and append it to `seen` if it changed."""
     status = str(cluster.members(cluster.leader())[name]["status"])
     if not seen or seen[-1] != status:
         seen.append(status)
@@ -240,13 +240,13 @@ def track_status(cluster: Cluster, name: str, seen: list[str]) -> str:
 
 
 def dropped_total(cluster: Cluster) -> int:
-    """Reports that came too late, by the leader's count."""
+    """Return the number of reports that the leader dropped as late."""
     engine = cluster.leader().request("GET", "/v1/status")["engine"]
     return int(engine["reports_dropped_total"]) + int(engine.get("stale_total", 0))
 
 
 def test_an_isolated_voter_reports_when_it_lost_contact(cluster: Cluster) -> None:
-    """Nothing closes a link here: the others stand still."""
+    """The other voters are paused, so no peer connection is closed."""
     leader = cluster.leader()
     last, other = (node for node in cluster.alive() if node is not leader and node.data_dir.name[0] != "w")
     cluster.pause(leader)

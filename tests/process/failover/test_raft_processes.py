@@ -1,7 +1,7 @@
-"""Voters in processes of their own on loopback, killed and paused for real.
+"""Kills and pauses Raft voters that run as separate processes on loopback.
 
-After each story: no acknowledged write is missing, and the hash of the state after every index is equal on all voters
-(an "acked is a subset of final" check alone does not see divergence).
+After each scenario, no acknowledged write may be missing, and the state hash at every index must be equal on all
+voters. The first check alone would not detect divergence.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from tests.process.failover.raft_cluster import Cluster, Refused, Writers, check
 from tests.waiting import DEADLINE_S, until
 
 SMALL = {"snapshot_log_entries": 300}
-"""Snapshots come often, so that restarts and catching up go through them."""
+"""Settings for frequent snapshots, so that restarts and catch-up use them."""
 
 
 async def test_a_killed_leader_is_replaced_soon(tmp_path: Path) -> None:
@@ -67,7 +67,7 @@ async def test_a_leader_that_was_paused_for_five_seconds_does_no_harm(tmp_path: 
             finally:
                 leader.signal(signal.SIGCONT)
             with pytest.raises(Refused):
-                # What it was asked right after waking up it answers as a follower, or not at all.
+                # Right after resuming, the old leader responds as a follower or not at all.
                 await leader.ask("load", {"seconds": 5, "size": 10, "window": 1})
             await writers.more(50)
             status = await leader.ask("status")
@@ -151,7 +151,7 @@ async def test_three_voters_become_five_and_three_again_under_load(tmp_path: Pat
             status = await (await cluster.leader()).ask("status")
             assert sorted(status["voters"]) == ["n3", "s1", "s2"]
             term = status["term"]
-            # The removed ones are still there, and disturb nobody.
+            # The removed voters are still running, and must not disrupt the cluster.
             await asyncio.sleep(1.5)
             assert (await (await cluster.leader()).ask("status"))["term"] == term
         for name in ("n1", "n2"):
@@ -160,7 +160,9 @@ async def test_three_voters_become_five_and_three_again_under_load(tmp_path: Pat
 
 
 async def _as_leader(cluster: Cluster, operation: str, *arguments: str) -> None:
-    """Ask whoever leads until it is done; a change may have to wait for the one before, or for a learner."""
+    """Retry an operation on the current leader until it succeeds. It may have to wait for an earlier change or a
+    learner.
+    """
     async with asyncio.timeout(DEADLINE_S):
         while True:
             leader = await cluster.leader()

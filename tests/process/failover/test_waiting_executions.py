@@ -1,5 +1,7 @@
-"""Many executions that wait at once on three nodes, for time and for signals, through the loss of the leader: all wake,
-none early, none twice. CI has 1,000; `THAIYYAL_ENDURANCE=1` 10,000."""
+"""Tests that executions waiting for timers or signals all resume once, and never early, across a failover.
+
+The tests use 1,000 executions, or 10,000 with `THAIYYAL_ENDURANCE=1`.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +20,7 @@ from thaiyyal.client import ApiError, Event, Execution, Start
 ENDURANCE = bool(os.environ.get("THAIYYAL_ENDURANCE"))
 WAITING = 10_000 if ENDURANCE else 1_000
 NAP_S = 60 if ENDURANCE else 15
-WAKE_WITHIN_S = 20.0  # of when it is due: the whole crowd at once, on a machine with other work
+WAKE_WITHIN_S = 20.0  # Allows for all timers firing at once on a busy machine.
 pytestmark = pytest.mark.timeout(900 if ENDURANCE else 240)
 
 NAP = {
@@ -92,7 +94,7 @@ def test_many_timers_fire_once_and_never_early_across_a_failover(cluster: Cluste
         eventually(lambda: waiting(cluster) == WAITING, timeout_s=10, what="the next leader has them all")
         restart(cluster, name)
         time.sleep(max(0.0, first_due - time.monotonic()))
-        name = lose_leader(cluster)  # while they are due
+        name = lose_leader(cluster)  # While the timers are firing.
         views = load.finish(NAP_S + 120)
         for number, view in views.items():
             assert view.status == "completed", view
@@ -100,7 +102,7 @@ def test_many_timers_fire_once_and_never_early_across_a_failover(cluster: Cluste
         lateness = []
         for events in load.histories(list(load.acknowledged)).values():
             late = event(events, "timer_fired") - event(events, "step_waiting") - NAP_S
-            assert late >= -0.001, "a durable timer fired early"  # times are shown in whole milliseconds
+            assert late >= -0.001, "a durable timer fired early"  # Times have millisecond precision.
             lateness.append(late)
         load.check_ended_once()
         lateness.sort()
@@ -126,7 +128,8 @@ def test_many_executions_receive_their_signals_across_a_failover(
                 name = lose_leader(cluster)
             try:
                 client.signal(execution_id, "go", number)
-            except ApiError as error:  # it was taken, the answer was lost, and a repeat came after the end
+            except ApiError as error:
+                # The signal was accepted, its response was lost, and the retry came after the execution ended.
                 if error.code not in ("conflict", "outcome_unknown"):
                     raise
                 in_doubt += 1

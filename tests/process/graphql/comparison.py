@@ -1,7 +1,7 @@
-"""Asking a node one thing by its route and by its field of GraphQL, and telling where the answers differ.
+"""Sends the same request through a REST route and a GraphQL field, and reports how the responses differ.
 
-Arguments and properties have the names of the HTTP API here. Of node/features/graphql/resolver only the text of the
-schema is used: how names and values are translated is said once more, so that a mistake there is none here.
+Arguments and properties use their REST names. Only the schema text is taken from the GraphQL implementation. The
+translation of names and values is reimplemented here, so that a bug there is not repeated in the test.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ RELATIONS = {
     "WaitingApproval": {"execution"},
     "ScheduleLine": {"execution"},
 }
-"""Fields that are no properties."""
+"""Fields that lead to related objects and have no REST property."""
 
 _RENAMED = {
     ("Execution", "parent"): "parentId",
@@ -71,7 +71,7 @@ _DETAIL_ROUTES = {
     "Catalogue": "/v1/catalogues/{name}",
     "Template": "/v1/templates/{catalogue}/{name}",
 }
-"""Where the HTTP API has all of what its lists have a part of."""
+"""The routes that return the full object for the abbreviated items of a list."""
 _PAGING = ("cursor", "next_cursor", "next_after", "next_before")
 
 
@@ -92,7 +92,7 @@ def root_field(name: str) -> GraphQLField:
 
 @cache
 def route_of(name: str) -> tuple[str, str] | None:
-    """Method and path, as the field's description has them."""
+    """Return the method and path of a field's route, as given in its description."""
     found = re.search(r"As `(\w+) (\S+)`, with", root_field(name).description or "")
     return found and (found[1], found[2])
 
@@ -113,7 +113,7 @@ def constant(text: str) -> str:
 
 
 def full_selection(kind: Any, above: tuple[str, ...] = ()) -> str:
-    """The selection of every property; of a type that has itself in it, two levels."""
+    """Return a selection of all properties of a type. Recursive types are selected two levels deep."""
     kind = get_named_type(schema().type_map[kind] if isinstance(kind, str) else kind)
     if is_leaf_type(kind):
         return ""
@@ -126,7 +126,9 @@ def full_selection(kind: Any, above: tuple[str, ...] = ()) -> str:
 
 
 def _properties(kind: Any, above: tuple[str, ...], aliased: Collection[str] = ()) -> str:
-    """`aliased`: in a union one name cannot stand for two types."""
+    """Return the selected properties. Those in `aliased` get an alias, because a name in a union cannot
+    have two types.
+    """
     left_out = {"edges"} if is_connection(kind) else RELATIONS.get(kind.name, ())
     return " ".join(
         f"{kind.name}_{name}: " * (name in aliased)
@@ -137,7 +139,7 @@ def _properties(kind: Any, above: tuple[str, ...], aliased: Collection[str] = ()
 
 
 def as_variable(kind: Any, value: Any) -> Any:
-    """What the HTTP API is sent, as GraphQL takes it."""
+    """Convert a REST argument to a GraphQL variable."""
     kind = get_nullable_type(kind)
     if value is None:
         return None
@@ -154,7 +156,7 @@ def _as_list(value: Any) -> list[Any]:
 
 @cache
 def _document(name: str, selection: str | None) -> str:
-    """One text for all arguments and callers: the node validates it once."""
+    """Return one document for all arguments and callers, so that the node validates it only once."""
     field = root_field(name)
     declared = ", ".join(f"${argument}: {each.type}" for argument, each in field.args.items())
     given = ", ".join(f"{argument}: ${argument}" for argument in field.args)
@@ -168,7 +170,7 @@ def _document(name: str, selection: str | None) -> str:
 
 
 class ApiResult(NamedTuple):
-    """`codes`: of the route's problem, or of all errors of GraphQL. `text`: what they say."""
+    """The result of a call. `codes` holds the REST error code or all GraphQL error codes, and `text` the messages."""
 
     value: Any
     codes: frozenset[str] = frozenset()
@@ -188,7 +190,7 @@ class NodeConnection:
 
 
 class ApiCaller:
-    """Somebody with these headers."""
+    """Calls the node with a fixed set of headers."""
 
     def __init__(self, wire: NodeConnection, headers: dict[str, str]) -> None:
         self.wire, self.headers = wire, headers
@@ -219,7 +221,7 @@ class ApiCaller:
         return self.send("GET", target).sure()
 
     def route(self, name: str, /, **given: Any) -> ApiResult:
-        """That of this field."""
+        """Call the REST route of this GraphQL field."""
         method, path = route_of(name)
         entry = self.wire.paths[path][method.lower()]
         given = {argument.rstrip("_"): value for argument, value in given.items()}
@@ -238,7 +240,7 @@ class ApiCaller:
         return self.send(method, target, given if "requestBody" in entry else None)
 
     def graphql(self, text: str, variables: Json | None = None) -> ApiResult:
-        """The value of its one field."""
+        """Run a document with one root field, and return that field's result."""
         answer = self.send("POST", "/v1/graphql", {"query": text, "variables": variables or {}})
         if answer.codes:
             return answer
@@ -248,7 +250,7 @@ class ApiCaller:
         return ApiResult(value, codes, json.dumps(errors) if errors else "")
 
     def field(self, name: str, selection: str | None = None, /, **given: Any) -> ApiResult:
-        """Without a selection, with all properties."""
+        """Call a root field. By default, all its properties are selected."""
         arguments = root_field(name).args
         named = {camel(argument.rstrip("_")): value for argument, value in given.items()}
         variables = {each: as_variable(arguments[each].type, value) for each, value in named.items()}
@@ -262,15 +264,16 @@ def _in_query(value: Any) -> str:
 
 
 def items_of(page: Json) -> list[Json]:
-    """Of a page of the HTTP API: its first list."""
+    """Return the items of a REST page, which are in its first list."""
     return next(each for each in page.values() if isinstance(each, list))
 
 
 class Comparison:
-    """Of what GraphQL has given with what routes have told.
+    """Compares GraphQL results with REST responses.
 
-    With an `asker`, objects are made whole by their own routes, and `codes` has those of their refusals. Without one,
-    only what the route has told is compared. `moving`: as `Type.field`, what is not compared.
+    With an `asker`, abbreviated objects are completed from their own routes, and `codes` collects the errors of those
+    calls. Without one, only the properties in the REST response are compared. `moving` lists the fields to ignore, as
+    `Type.field`.
     """
 
     def __init__(self, asker: ApiCaller | None, moving: Collection[str] = ()) -> None:
@@ -279,7 +282,9 @@ class Comparison:
         self.codes: set[str] = set()
 
     def of_field(self, name: str, got: ApiResult, told: ApiResult) -> list[str]:
-        """The differences. A field has the list itself where its route answers with nothing else."""
+        """Return the differences for a root field. If the route only wraps a list, the field returns the
+        list itself.
+        """
         found, kind, value = [], root_field(name).type, told.value
         if not told.codes and got.value is not None:
             if is_list_type(kind):
@@ -352,7 +357,9 @@ class Comparison:
 
 
 def _as_connection(page: Json, got: Json) -> Json:
-    """What cursors are is the schema's own affair: tests go on behind them."""
+    """Convert a REST page to a connection. Cursors are opaque, so they are copied here and checked by the
+    paging tests.
+    """
     items = items_of(page)
     info = {"has_next_page": any(page.get(each) is not None for each in _PAGING), "has_previous_page": False}
     info |= {name: it for name, it in got.get("pageInfo", {}).items() if name.endswith("Cursor")}

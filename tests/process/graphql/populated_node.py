@@ -1,5 +1,7 @@
-"""A node with things of every kind in two tenants. One story makes them: in the first tenant by routes, in the second
-by mutations."""
+"""A node that has resources of every kind in two tenants.
+
+The same scenario creates them through REST routes in the first tenant, and through GraphQL mutations in the second.
+"""
 
 from __future__ import annotations
 
@@ -106,7 +108,7 @@ def day(offset: int) -> str:
 
 
 class _Service(BaseHTTPRequestHandler):
-    """Takes everything, but at /down."""
+    """An HTTP service that accepts every request, except that `/down` returns status 500."""
 
     def do_GET(self) -> None:
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
@@ -122,21 +124,23 @@ class _Service(BaseHTTPRequestHandler):
 
 
 class PopulatedNode:
-    """`owner` is the user that runs the node."""
+    """The node and the scenario of each tenant. `owner` is the user that runs the node."""
 
     def __init__(self, owner: ApiCaller, service: str, folder: Path) -> None:
         self.owner, self.service, self.folder = owner, service, folder
         self.stories: dict[str, TenantScenario] = {}
 
     def person(self, role: str, tenant: str, name: str = "") -> ApiCaller:
-        """With a new token; tenant `*`: for all."""
+        """Return a caller with a new token. The tenant `*` gives access to all tenants."""
         token = self.owner.route("createApiToken", name=name or role, role=role, tenant=tenant).sure()
         return ApiCaller(self.owner.wire, {"Authorization": f"Bearer {token['text']}"})
 
 
 class TenantScenario:
-    """Of one tenant. `calls`: each with its answer. `ids`: of what the node has named. `records`: the audit log at
-    its end."""
+    """Creates the resources of one tenant.
+
+    `calls` holds each call with its response, `ids` the IDs that the node generated, and `records` the final audit log.
+    """
 
     def __init__(self, world: PopulatedNode, tenant: str) -> None:
         self.world, self.tenant = world, tenant
@@ -196,7 +200,9 @@ class TenantScenario:
             chapter()
 
     def denials(self) -> None:
-        """First of all: of many refusals the audit log has only the number."""
+        """Make calls that are denied. This runs first, because after many denials the audit log records
+        only a count.
+        """
         self.do("deleteWorkflow", self.viewer, "forbidden", id="double")
         self.do("startExecution", self.viewer, "forbidden", workflow_id="double")
         self.do("draft", self.viewer, "forbidden", id="one")
@@ -205,7 +211,7 @@ class TenantScenario:
 
     def analytics(self) -> None:
         do, now = self.do, datetime.now(UTC)
-        self.until(  # on a busy machine the tables take longer than a goal waits for them
+        self.until(  # On a busy machine, ingestion takes longer than an SLO waits for it.
             "/v1/analytics/workflows", lambda found: datetime.fromisoformat(found["complete_until"]) >= now
         )
         for name in ("a", "b", "c", "gone"):
@@ -375,7 +381,7 @@ class TenantScenario:
         do("resumeSchedule", name="yearly")
         self.settled(do("runSchedule", name="yearly")["id"], "completed")
         do("startBackfill", name="yearly", from_=day(-1095), to=day(0), max=3)
-        # More due times than wait for their turn at once: it cannot be done.
+        # There are more scheduled times than can be queued at once, so the backfill cannot finish.
         fill = do("startBackfill", name="slow", from_=day(-20 * 365), to=day(0), max=1)["id"]
         for name in ("pauseBackfill", "resumeBackfill", "cancelBackfill"):
             do(name, name="slow", id=fill)
@@ -469,7 +475,7 @@ class TenantScenario:
         do("putRules", text="")
 
     def agreements(self) -> None:
-        """Rules that ask for agreement stay: to change them takes one, too."""
+        """Create change requests. Their policies stay in place, because changing them also requires approval."""
         do, ids, person = self.do, self.ids, self.world.person
         author, admin = person("author", self.tenant), person("admin", self.tenant)
         guest = self.guest.get("/v1/whoami")["subject"].split()[0].removeprefix("token:")
@@ -495,7 +501,7 @@ class TenantScenario:
 
         spot = {"labels": {"class": "spot"}, "per_hour": "0.1", "parts": {"cpu": "1"}, "valid_from": day(-9)}
         meters = [{"name": "llm_tokens", "price": "3", "per": 10**12}]
-        # This node is free: the last digit of a share of it would move as time goes by.
+        # This node is free. Otherwise, the last digit of its allocated cost would change over time.
         do("setPrices", currency="EUR", nodes=[{"per_hour": "0"}, spot], meters=meters)
         buy = step("buy", "t.buy", bought={"llm_tokens": 2**40, "sms": 2})
         do("registerWorkflow", id="buys", workflow=flow(buy))
@@ -547,10 +553,10 @@ class TenantScenario:
         for name in ("rewrapKeys", "newLinkKey", "rotateIdentityKeys", "scrubDisks", "sealAudit"):
             do(name)
         self.do("recoverAccess", self.owner)
-        self.do("scrub", self.viewer, "forbidden")  # refusals are recorded a moment later, in their order
+        self.do("scrub", self.viewer, "forbidden")  # Denials are recorded in order, after a short delay.
 
     def rest(self) -> None:
-        """Until nothing moves any more."""
+        """Wait until all background activity has finished."""
         self.until(f"/v1/data/erasures/{self.ids['erasure']}", lambda found: found.get("receipt"))
         self.until("/v1/schedules/yearly/backfills", lambda found: "running" not in str(found))
         self.until("/v1/executions?status=running", lambda found: not found["executions"])
@@ -581,7 +587,7 @@ def populated_node(folder: Path) -> Iterator[PopulatedNode]:
             world.owner.route("pauseQueue", queue="night", reason="repairs").sure()
             second.package("gone")
             second.do("removePackage", world.owner, name="desk-gone")
-            # From here on callers are let in by their roles alone in one tenant, and by rules in the other.
+            # From here on, one tenant authorizes callers by role alone, and the other by policies.
             first.owner.route("revokeGrant", id=first.ids["grant"]).sure()
             second.agreements()
             for story in world.stories.values():

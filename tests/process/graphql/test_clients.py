@@ -1,4 +1,4 @@
-"""GraphQL at a real node, as the clients and tools of others speak it. Their side is in `graphql_clients/`."""
+"""Tests a real node with third-party GraphQL clients and tools. The client programs are in `graphql_clients/`."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def started(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
 
 @pytest.fixture
 def running(started: NodeProcess) -> NodeProcess:
-    """Also after a test that has stopped it."""
+    """Return the node, restarting it if an earlier test stopped it."""
     assert started.process is not None
     return started if started.process.poll() is None else started.start()
 
@@ -58,7 +58,7 @@ def token(running: NodeProcess) -> dict[str, Any]:
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The programs, with types made from the schema file, checked and compiled."""
+    """Generate types from the schema, compile the client programs, and return their folder."""
     if NODE_JS is None:
         pytest.skip(f"no clients of GraphQL: npm ci of {SOURCES.name} in build/tools/{MODULES.parent.name}")
     made = tmp_path_factory.mktemp("clients")
@@ -75,7 +75,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 class Programs:
-    """Those of the folder, with the address of the node and a token."""
+    """Runs the client programs with the node's URL and a token."""
 
     def __init__(self, folder: Path, address: str, token: str) -> None:
         self._folder = folder
@@ -115,7 +115,7 @@ def execute(running: NodeProcess, workflow: str, *, wait_s: int = 30, **inputs: 
 
 
 def expected_from_rest(running: NodeProcess, id: str, word: str) -> dict[str, Any]:
-    """What a client has to find of an execution of `echo`."""
+    """Return the data that a client should get for an execution of `echo`, according to the REST API."""
     events = running.request("GET", f"/v1/executions/{id}/history")["events"]
     assert len(events) > 2
     return {
@@ -132,7 +132,7 @@ def expected_from_rest(running: NodeProcess, id: str, word: str) -> dict[str, An
 
 
 def without_type_names(value: Any) -> Any:
-    """Clients with a cache ask for them by themselves."""
+    """Remove the `__typename` fields, which caching clients request automatically."""
     if not isinstance(value, dict):
         return value
     return {name: without_type_names(each) for name, each in value.items() if name != "__typename"}
@@ -218,8 +218,8 @@ def test_the_example_resumes_from_its_cursor_after_a_node_restart(
         assert not re.fullmatch(r"\S+ [A-Z_]+", notice)
         told = execute(running, "echo", word="told")
         read_until_completed(told)
-        read_until_completed(execute(running, "echo", word="next"))  # a message may be ahead of its cursor
-        follower.send_signal(signal.SIGSTOP)  # so that it cannot be back before the next one has ended
+        read_until_completed(execute(running, "echo", word="next"))  # A message can be newer than its cursor.
+        follower.send_signal(signal.SIGSTOP)  # It must not reconnect before the next execution ends.
         running.kill()
         running.start()
         meanwhile = execute(running, "echo", word="meanwhile")

@@ -1,4 +1,4 @@
-"""GraphQL on a cluster: subscribers lose nothing when nodes die, and no query holds up a node."""
+"""Tests that GraphQL subscribers lose nothing when nodes die, and that no query blocks a node."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from thaiyyal.client import Client, Start
 KILLS = 20 if os.environ.get("THAIYYAL_SOAK") else 5
 FOLLOW = """subscription($after: String) { changes(after: $after, workflow: "picture") {
     missed executions { id status stepsDone finishedAt } } }"""
-# No document within the limits is known to compute without end; here one field does, and another fills the memory.
+# No known query within the limits runs forever, so one field is patched to do so, and another to exhaust memory.
 SITE = """
 import sys
 if "node.features.graphql.resolver.process" in sys.orig_argv:
@@ -67,12 +67,13 @@ async def test_each_query_depth_takes_one_leader_call_for_any_number_of_objects(
         steps { id } workflow { id } events(first: 1) { nodes { seq } } definition { inputs } } } }"""
     async with aiohttp.ClientSession() as http:
         me, calls = RawGraphQLClient(http, worker), {2: [], 100: []}
-        for count in (2, 100) * 3:  # the least of three: a worker asks for other things, too
+        # Take the minimum of three, because a worker also forwards other requests.
+        for count in (2, 100) * 3:
             before = forwarded(worker)
             assert len((await me.ask(text, n=count))["executions"]["nodes"]) == count
             calls[count].append(forwarded(worker) - before)
-    assert min(calls[2]) == 3  # the list; the executions; all that they lead to
-    assert min(calls[100]) == 4  # the list comes in pieces of 50
+    assert min(calls[2]) == 3  # The list, the executions, and their related objects.
+    assert min(calls[100]) == 4  # The list is fetched in pages of 50.
 
 
 async def test_an_endless_query_is_stopped_while_the_node_and_other_queries_continue(
@@ -109,7 +110,7 @@ async def test_a_cursor_from_before_the_leaders_start_is_served_by_the_others_an
         me = RawGraphQLClient(http, cluster.nodes["w0"])
         cursor, id = await me.cursor(), await me.start("quick", 5)
         name = next(name for name, node in cluster.nodes.items() if node is not cluster.leader())
-        cluster.nodes[name].stop()  # its stores have everything: it applies nothing again
+        cluster.nodes[name].stop()  # After a clean stop, the node reapplies no entries.
         cluster.nodes[name].start()
         cluster.wait_formed(voters=3, up=4)
         eventually(
@@ -124,7 +125,7 @@ async def test_a_cursor_from_before_the_leaders_start_is_served_by_the_others_an
 
 
 class Subscriber(threading.Thread):
-    """Keeps a picture of the executions, by the client, which goes on at another node by itself."""
+    """Tracks the state of executions through a subscription. The client fails over to another node automatically."""
 
     def __init__(self, cluster: Cluster) -> None:
         super().__init__(daemon=True)
@@ -159,7 +160,7 @@ class Subscriber(threading.Thread):
 
 
 def serving(cluster: Cluster):
-    """The node that the subscriber uses."""
+    """Return the node that serves the subscription."""
 
     async def look():
         async with aiohttp.ClientSession() as http:

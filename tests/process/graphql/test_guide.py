@@ -1,4 +1,4 @@
-"""docs/graphql.md, done as a reader does it: its files saved, its commands and its program run."""
+"""Runs the commands and the program of docs/graphql.md."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ BLOCKS: Final = re.findall(r'^```(\w+)(?: title="([^"]+)")?\n(.*?)^```', PAGE, r
 
 
 def is_like(found: Any, shown: Any) -> bool:
-    """`…` stands for any text."""
+    """Return whether the actual value matches the documented one, in which `…` matches any string."""
     if isinstance(shown, dict):
         return list(found) == list(shown) and all(is_like(found[name], shown[name]) for name in shown)
     if isinstance(shown, list):

@@ -1,5 +1,4 @@
-"""GraphQL has no rules of its own: for each role and tenant, every field gives what its route gives, or is refused as
-that is."""
+"""Tests that every GraphQL field returns the same result or error as its REST route, for each role and tenant."""
 
 from __future__ import annotations
 
@@ -47,9 +46,9 @@ from tests.waiting import eventually
 WITHOUT_ROUTE = {"changesCursor", "node", "_entities", "_service"}
 NOT_EXECUTED = {"leaveCluster", "removeMember", "transferLeadership", "replaceTrust"}
 NOT_EXECUTED |= {"drainRegion", "drillRegion", "endDrill"}
-"""They take a cluster of several nodes, or end this one."""
+"""Mutations that need a multi-node cluster, or would shut down this one."""
 TENANT_INDEPENDENT = {"openApi", "workflowSchema"}
-"""Large, and the same for all: each role asks in one tenant."""
+"""Queries with large results that are the same for all tenants. Each role sends them in only one tenant."""
 
 
 def qualified_fields(**fields: str) -> set[str]:
@@ -71,7 +70,7 @@ VOLATILE_FIELDS = qualified_fields(
     Cluster="time",
     CostReport="asOf",
     NodeSize="nodeHours busy",
-    Migration="startedAt",  # of a dry run
+    Migration="startedAt",  # In a dry run.
     Reach="since",
     Regions="time",
     ReachPlan="since",
@@ -83,7 +82,7 @@ VOLATILE_FIELDS = qualified_fields(
     Why="text",
     WhyReason="text",
 )
-"""What is another with each answer."""
+"""Fields that change with every response."""
 STABLE_PARTS: dict[str, Callable[[Any], Any]] = {
     "metrics": lambda text: [line for line in text.splitlines() if line.startswith("# ")],
     "sbom": lambda bill: bill | {"serialNumber": None, "metadata": None},
@@ -91,7 +90,7 @@ STABLE_PARTS: dict[str, Callable[[Any], Any]] = {
         re.sub(r'"\{\\n  \\"head(\\.|[^"])*"', '""', json.dumps(found))
     ),
 }
-"""The rest of answers in which that has no field of its own: figures, a serial number, a signature."""
+"""Extractors for responses whose volatile data (metrics, a serial number, a signature) has no field of its own."""
 
 
 @pytest.fixture(scope="module")
@@ -101,7 +100,7 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PopulatedNode]:
 
 
 def queries(story: TenantScenario) -> list[tuple[str, Json]]:
-    """Each field of Query that has a route, with arguments that find something."""
+    """Return each `Query` field that has a route, with arguments that match existing data."""
     ids = story.ids
     plain = """analyticsLogs analyticsStatus analyticsTables analyticsWorkflows dashboards goals savedQueries
         accessReview apiTokens auditStatus auditStreams blockers breakers ca calendars cluster clusterRules
@@ -214,7 +213,7 @@ def queries(story: TenantScenario) -> list[tuple[str, Json]]:
 
 
 def differences(who: ApiCaller, name: str, given: Json, refused: Json | None = None) -> list[str]:
-    """Where the route's own answer has changed meanwhile, both are asked again."""
+    """Return the differences between a field and its route. Retry if the route's own response changed meanwhile."""
 
     def lasting(answer: ApiResult) -> ApiResult:
         return (
@@ -271,7 +270,7 @@ def test_every_query_returns_the_same_result_or_error_as_its_route(
     story = world.stories[BY_FIELDS if tenant == "*" else tenant]
     who, refused = world.person(role, tenant).in_tenant(story.tenant), {}
     if role == "admin" and tenant != "*":
-        who = story.admin  # drafts are those of one person
+        who = story.admin  # Drafts are private to their author.
     asked = queries(story) if tenant == BY_ROUTES else tenant_queries(story)
     assert_no_differences([each for name, given in asked for each in differences(who, name, given, refused)])
     if (role, tenant) == ("admin", "*"):
@@ -299,7 +298,7 @@ def test_nothing_of_another_tenant_is_given(world: PopulatedNode) -> None:
 
 
 def dummy_value(kind: Any) -> Any:
-    """A value of this type that names nothing and is good for nothing."""
+    """Return a value of this type that refers to no existing resource."""
     if is_list_type(get_nullable_type(kind)):
         return []
     named = get_named_type(kind)
@@ -339,7 +338,7 @@ def in_any_tenant(value: Any) -> str:
 
 
 class CrossTenantComparison(Comparison):
-    """Ids and times are not the same in both."""
+    """A comparison that ignores IDs and times, which differ between the tenants."""
 
     def is_same(self, got: Any, told: Any) -> bool:
         return super().is_same(got, told) or in_any_tenant(got) == in_any_tenant(told)
@@ -366,7 +365,7 @@ TIMING_DEPENDENT_FIELDS = qualified_fields(
     Scrub="number begunAt nextAt waitsFor",
     SuggestionEvidence="sql",
 ) | all_but(Migration="id workflowId fromVersion toVersion by reason total")
-"""What the second story finds otherwise than the first one, and what the node is still working on."""
+"""Fields that differ between the first and second scenario, or that the node is still updating."""
 RUNNING_EXECUTION_FIELDS = all_but(
     Execution="id workflowId workflowVersion priority tags stepsTotal originId deduplicated signal"
 )
@@ -399,11 +398,11 @@ def test_the_audit_log_has_the_same_records_of_fields_as_of_routes(world: Popula
     assert by_fields.total() > 100
 
 
-# ---- links and pages ----------------------------------------------------------------------------------------------
+# ---- Relations and pagination ------------------------------------------------------------------------------
 
 
 class RelatedObjects:
-    """What the routes say that each link leads to."""
+    """Looks up the expected target of each relation through the REST API."""
 
     def __init__(self, who: ApiCaller) -> None:
         self.who = who
@@ -463,7 +462,8 @@ def test_every_relation_matches_the_rest_api(world: PopulatedNode, kind: str, na
     )
     where, lines = ("approvals", page["approvals"]) if name == "decisions" else ("nodes", items_of(page))
     wanted = [linked.of(kind, each) for each in lines]
-    for link in sorted(RELATIONS[kind] - {"moment"}):  # no query may have it for all: see below
+    # Too expensive to select for all executions; see the next test.
+    for link in sorted(RELATIONS[kind] - {"moment"}):
         leads_to = fields_of(kind)[link].type
         size = {} if name == "decisions" else {"first": len(lines)}
         got = who.field(
@@ -550,7 +550,7 @@ def test_a_lookup_by_id_matches_its_route(world: PopulatedNode, role: str) -> No
 
 
 def check_pages(kind: Any, page: Callable[[str, int, str | None], Json], items: list[Json]) -> None:
-    """`page`: by selection, `first` and `after`."""
+    """Assert that pagination yields exactly `items`. `page` takes a selection, `first` and `after`."""
     item = get_named_type(get_named_type(kind).fields["nodes"].type)
     own = " ".join(
         name
@@ -599,7 +599,7 @@ def test_a_list_resumes_after_each_cursor_with_exactly_the_remaining_items(
     story = world.stories[BY_FIELDS]
     given = next(given for each, given in queries(story) if each == name)
     who = story.admin
-    if name == "accessReview":  # it has each token that any test has made in its tenant
+    if name == "accessReview":  # It lists every token that any test has created in the tenant.
         *_, who = (world.person(role, "few") for role in ROLES)
     items = items_of(who.route(name, **given, limit=100).sure())
     assert len(items) >= 2
@@ -633,7 +633,7 @@ def test_a_related_list_resumes_after_each_cursor(world: PopulatedNode, kind: st
     check_pages(fields_of(kind)[link].type, page, items)
 
 
-# ---- rules and marks ----------------------------------------------------------------------------------------------
+# ---- Policies and data classification ----------------------------------------------------------------------
 
 
 def test_a_guest_with_a_policy_sees_one_workflow_through_every_field_and_relation(

@@ -1,4 +1,4 @@
-"""Subscribers and queries where something lasts: no leader, a reader that does not read, more than the feed has."""
+"""Long GraphQL tests: a missing leader, a slow subscriber, oversized values and an overflowing change feed."""
 
 from __future__ import annotations
 
@@ -113,7 +113,7 @@ async def test_oversized_results_are_rejected_in_a_query_and_split_in_a_subscrip
 
 @pytest.mark.timeout(900)
 async def test_a_cursor_older_than_the_ring_buffer_reports_missed_changes(tmp_path) -> None:
-    name = "w" * 200  # the ring has it with each change
+    name = "w" * 200  # The ring buffer stores the name with each change.
     with node(tmp_path / "data", "--slots", "1") as running:
         async with aiohttp.ClientSession() as http:
             me = RawGraphQLClient(http, running)

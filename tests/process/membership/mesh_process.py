@@ -1,6 +1,11 @@
-"""One mesh in a process of its own, for test_links.py. Lines of JSON both ways: commands in, events out.
+"""Runs one mesh in its own process, for `test_peer_connections.py`.
 
-{"peer": ID, "address": A}   dial it     {"send": ID, "count": N, "size": BYTES}    {"flood": ID}    {"status": 1}
+The process reads commands and writes events, both as JSON lines. The commands are:
+
+    {"peer": ID, "address": A}    (connects to the peer)
+    {"send": ID, "count": N, "size": BYTES}
+    {"flood": ID}
+    {"status": 1}
 """
 
 from __future__ import annotations

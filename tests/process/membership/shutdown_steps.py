@@ -1,4 +1,4 @@
-"""Step types that last as long as they are told, or until a file is there, and note where they began."""
+"""Step types that record which node started them, and then run for a given time or until a file exists."""
 
 from __future__ import annotations
 

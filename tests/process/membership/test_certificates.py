@@ -1,5 +1,7 @@
-"""Three nodes whose certificates live for seconds, under load: they renew, the CA is replaced, one node is revoked.
-Clients of the others notice nothing."""
+"""Tests certificate renewal, CA rotation and node revocation under load, with certificates that last seconds.
+
+Clients of the remaining nodes must see no errors.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +42,7 @@ def links_up(node: NodeProcess) -> int:
 
 
 def accepts_certificate(identity: NodeIdentity, node: NodeProcess) -> bool:
-    """Does a node's cluster port talk to who has this certificate and its key? We take any answer, of any CA."""
+    """Return whether the node's cluster port responds to this identity. The server's certificate is not verified."""
     host, _, port = node.wait_event("node.ready")["cluster"].rpartition(":")
     context = client_context(identity)
     context.verify_mode = ssl.CERT_NONE
@@ -50,7 +52,7 @@ def accepts_certificate(identity: NodeIdentity, node: NodeProcess) -> bool:
             context.wrap_socket(plain) as connection,
         ):
             connection.sendall(b"GET /cluster/ca HTTP/1.0\r\n\r\n")
-            return connection.recv(1) != b""  # with TLS 1.3 a refusal comes after the handshake
+            return connection.recv(1) != b""  # In TLS 1.3, the rejection follows the handshake.
     except (ssl.SSLError, ConnectionError):
         return False
 
@@ -86,7 +88,7 @@ def test_no_request_fails_during_certificate_renewal_ca_rotation_and_node_revoca
             assert accepts_certificate(stolen, leader)
             path = f"/v1/cluster/members/{cluster.ids[name]}?revoke=1"
 
-            def revoked() -> bool:  # refused while the leader does not see that the rest is a majority
+            def revoked() -> bool:  # Rejected until the leader sees that the other voters form a majority.
                 return follower.request("DELETE", path) is None
 
             eventually(revoked, what="the node is revoked")
@@ -129,7 +131,7 @@ async def test_nodes_with_certificates_from_an_external_pki_form_a_cluster(tmp_p
         through: dict[str, Any] = {"join": (first.cluster_address,), "token": token.text}
         with pytest.raises(PeerFailed, match="thaiyyal-node cert request"):
             await Peer(settings("b", own=False, **through)).start()
-        second = Peer(settings("b", **through))  # the same directory, and its use of the token
+        second = Peer(settings("b", **through))  # The same directory, which has already used the token.
         await second.start()
         assert second.not_ready_reason() == ""
     finally:

@@ -1,4 +1,6 @@
-"""`thaiyyal-node dev`: real node processes; one is killed, all are ended by Ctrl-C, and the next run goes on."""
+"""Tests `thaiyyal-node dev` with real processes: a killed node, shutdown with Ctrl-C, and a restart on the
+same data.
+"""
 
 from __future__ import annotations
 
@@ -24,11 +26,11 @@ from tests.waiting import eventually, wait_for_process
 from thaiyyal.client import SyncClient
 
 COMMAND = str(Path(sys.executable).with_name("thaiyyal-node"))
-BASE = str(15000 + os.getpid() % 8000)  # tests side by side do not ask for the same ports
+BASE = str(15000 + os.getpid() % 8000)  # Avoids port clashes between parallel tests.
 
 
 class Dev:
-    """One `dev` on a data directory; everything that it printed is in a file."""
+    """A `dev` process on a data directory, with its output captured in a file."""
 
     def __init__(self, directory: Path, *options: str) -> None:
         self.directory = directory
@@ -52,7 +54,7 @@ class Dev:
         return [f"127.0.0.1:{pair['api']}" for pair in ports.values()]
 
     def pids(self) -> list[int]:
-        """Of the nodes, as they tell it in their logs."""
+        """Return the process IDs that the nodes report in their status."""
         found = []
         for address in self.addresses():
             answer = run_cli("status", "--json", "--node", address)
@@ -149,7 +151,7 @@ def test_the_nodes_end_with_dev_when_it_is_killed(tmp_path: Path) -> None:
 
 
 def runs(pid: int) -> bool:
-    """A process that nobody has asked for its status is dead all the same."""
+    """Return whether the process is running. A zombie process counts as dead."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
     except FileNotFoundError:

@@ -1,6 +1,6 @@
-"""Real members on loopback: UDP sockets, TCP streams, the loop's clock. Also what only the shell does.
+"""Tests gossip members and their I/O layer with real UDP sockets, TCP streams and timers on loopback.
 
-THAIYYAL_SOAK=1: 100 members, two idle minutes, ten killed.
+With `THAIYYAL_SOAK=1`, 100 members idle for two minutes, and ten are killed.
 """
 
 from __future__ import annotations
@@ -141,7 +141,7 @@ async def test_an_excluded_member_stays_excluded_when_others_restart() -> None:
         again = make("n1", [seed])
         again.exclude("n2")
         await three.kill("n1")
-        async with again:  # its only seed is the one that it must not listen to
+        async with again:  # Its only seed is the excluded member.
             assert again.status().phase == "searching"
             assert [member.node_id for member in again.live_members()] == ["n1"]
 
@@ -229,7 +229,7 @@ async def test_one_reachable_address_of_a_seed_name_is_enough() -> None:
 
 async def test_a_name_that_resolves_to_all_members_finds_the_others() -> None:
     with socket.socket() as gone, socket.socket() as probe:
-        gone.bind(("127.0.0.1", 0))  # where a member was before
+        gone.bind(("127.0.0.1", 0))  # The address of a former member.
         probe.bind(("127.0.0.1", 0))
         own, before = (Address("127.0.0.1", each.getsockname()[1]) for each in (probe, gone))
         probe.close()
@@ -253,7 +253,7 @@ async def test_an_unresponsive_seed_does_not_delay_joining() -> None:
             called, _ = await loop.sock_accept(silent)
             with called:
                 assert await loop.sock_recv(called, 65_536)
-                with pytest.raises(BlockingIOError):  # it still waits there for an answer
+                with pytest.raises(BlockingIOError):  # The member is still waiting for a response.
                     called.recv(1)
 
 
@@ -269,7 +269,7 @@ async def test_a_name_that_does_not_resolve_is_an_error_in_the_status_only() -> 
 
     async with make("n1", ["nowhere.example:1"], resolve=resolve) as member:
         assert member.status().join_error == transcribed("nowhere.example", "no such name")
-        # Nothing was found, so nothing was found to be ourselves either.
+        # No address was resolved, so the member cannot conclude that it is its own seed.
         assert member.status().phase == "searching"
 
 
@@ -379,7 +379,7 @@ async def test_another_cluster_on_the_same_wire_is_kept_out() -> None:
 
 
 class UdpBlockedGossip(Gossip):
-    """A member whose datagrams a firewall eats."""
+    """A member whose incoming datagrams are dropped, as if by a firewall."""
 
     def on_datagram(self, packet: bytes, source: Address) -> None:
         self._dropped["firewall"] += 1
@@ -481,7 +481,7 @@ async def test_all_tasks_and_sockets_are_gone_after_the_block() -> None:
 
 
 def test_gossip_works_on_uvloop() -> None:
-    """The node runs on it; its timers and sockets differ from asyncio's."""
+    """Nodes run on uvloop, whose timers and sockets differ from asyncio's."""
 
     async def meet_and_part() -> None:
         async with members(3) as three:

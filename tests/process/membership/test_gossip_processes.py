@@ -1,6 +1,8 @@
-"""Members as processes of their own: kill -9, and SIGSTOP, which a process does not notice.
+"""Tests gossip members in separate processes under `kill -9` and SIGSTOP, which a process cannot detect.
 
-Each process prints a line of JSON per event; run by hand: python tests/process/test_gossip_processes.py ID [SEED]
+Each process prints one line of JSON per event. To run one manually:
+
+    python tests/process/membership/test_gossip_processes.py ID [SEED]
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ def emit_event(**what: object) -> None:
 
 
 async def run_member(name: str, seeds: list[str]) -> None:
-    """The child: a member until killed."""
+    """Run a member until the process is killed."""
 
     def on_event(event: MemberEvent) -> None:
         emit_event(
@@ -44,7 +46,7 @@ async def run_member(name: str, seeds: list[str]) -> None:
 
 
 class Child:
-    """A member process and what it has said so far."""
+    """A member process and the events that it has printed."""
 
     def __init__(self, process: asyncio.subprocess.Process) -> None:
         self.process = process
@@ -61,7 +63,7 @@ class Child:
     async def wait_said(
         self, change: str, member: str = "", *, after: int = 0, timeout_s: float = 15.0
     ) -> float:
-        """Seconds until it said so (from `after` lines on)."""
+        """Wait for a matching event, ignoring the first `after` lines. Return the seconds waited."""
         loop = asyncio.get_running_loop()
         started = loop.time()
 

@@ -1,4 +1,4 @@
-"""A node that leaves, with real runners and real nodes: nothing is in doubt, and no retry is used up."""
+"""Tests that a node shuts down without leaving writes in doubt or consuming retries, with real runners and nodes."""
 
 from __future__ import annotations
 
@@ -114,7 +114,7 @@ async def test_an_abandoned_step_ends_its_runner_only_after_a_concurrent_write_f
         pure = under_test.submit("pure_computes", effect="pure", data={"log": str(tmp_path / "p")})
         await until(lambda: (tmp_path / "w").exists() and (tmp_path / "p").exists())
         under_test.pool.give_up([pure])
-        under_test.pool.cancel(*pure)  # as a leader says that does not know of it
+        under_test.pool.cancel(*pure)  # As sent by a leader that does not know the task.
         await asyncio.sleep(3 * handover.CHECK_INTERVAL_S)
         assert not under_test.outcomes
         go.touch()

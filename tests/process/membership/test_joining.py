@@ -1,4 +1,4 @@
-"""New nodes join a cluster over real sockets: TLS as nodes use it, the real table of members and tokens behind it."""
+"""Tests joining a cluster over real sockets, with the real TLS setup and the real table of members and tokens."""
 
 from __future__ import annotations
 
@@ -52,19 +52,19 @@ from tests.transcripts import transcribed
 from tests.unit.identity.certificates import authority_of, member
 from tests.waiting import until
 
-ONE_ANSWER_S = 3.0  # a join that is given up has heard the founder by then, also on a busy machine
+ONE_ANSWER_S = 3.0  # Long enough for one response from the founder, even on a busy machine.
 SECRET = b"the secret of the only token...."
 
 
 @dataclass
 class Founder:
-    """The first node's end: its identity, the table that the log would replicate, and the join handlers."""
+    """The first node: its identity, its membership table (without replication) and its join handlers."""
 
     directory: Path
     identity: NodeIdentity
     state: MembershipTables = field(default_factory=MembershipTables)
     now: float = 1000.0
-    trouble: list[ThaiyyalError] = field(default_factory=list)  # what the next admissions end with instead
+    trouble: list[ThaiyyalError] = field(default_factory=list)  # Errors for the next admissions.
     sign_trouble: list[ThaiyyalError] = field(default_factory=list)
     admissions: list[JoinAdmission] = field(default_factory=list)
     address: str = ""
@@ -134,7 +134,7 @@ async def serving(
 
 
 async def all_sockets_closed() -> None:
-    """A failed handshake is noticed by both ends, each in its own time: nothing of it may outlive the test."""
+    """Wait until all sockets are closed. The two ends notice a failed handshake at different times."""
     transports = asyncio.get_running_loop()._transports  # type: ignore[attr-defined]
     await until(lambda: not any(transport._sock is not None for transport in list(transports.values())))
 
@@ -162,7 +162,7 @@ async def founder(founded: tuple[Path, NodeIdentity]) -> AsyncIterator[Founder]:
 
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Between tries a moment instead of a quarter of a second."""
+    """Shorten the delay between join attempts."""
     monkeypatch.setattr(joining_module, "retry_delay_s", lambda attempt, rng: 0.01)
 
 
@@ -220,7 +220,9 @@ async def test_a_node_with_a_token_joins_and_then_speaks_mutual_tls(founder: Fou
 async def handshake_identities(
     client: ssl.SSLContext, server: ssl.SSLContext
 ) -> tuple[str | None, str | None]:
-    """Over a socket: who the server takes its caller for, and the caller the server."""
+    """Connect over TLS, and return the client's ID as the server sees it, and the server's ID as the client
+    sees it.
+    """
     seen: asyncio.Future[str | None] = asyncio.get_running_loop().create_future()
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -272,7 +274,9 @@ async def test_the_cluster_refuses_and_the_text_says_what_to_do(
 
 
 async def test_a_join_whose_response_was_lost_can_be_repeated(founder: Founder, tmp_path: Path, monkeypatch):
-    """The token is used up, the node was killed before it stored anything: it starts again, same directory."""
+    """The node is killed after using up the token but before storing its identity, and restarts in the same
+    directory.
+    """
     founder.make_token(uses=1)
 
     def killed(data_dir: Path, identity: NodeIdentity) -> None:
@@ -292,7 +296,7 @@ async def test_a_join_whose_response_was_lost_can_be_repeated(founder: Founder, 
 
 
 async def raise_as_error(work: Awaitable[object]) -> None:
-    """A KeyboardInterrupt in a task would end the loop."""
+    """Await `work`, converting a `KeyboardInterrupt`, which would stop the event loop, into a `RuntimeError`."""
     try:
         await work
     except KeyboardInterrupt as error:
@@ -326,7 +330,7 @@ async def test_the_secret_is_not_sent_to_another_cluster(founder: Founder, tmp_p
 async def test_the_secret_is_not_sent_to_an_impostor_that_presents_the_right_ca(
     founder: Founder, tmp_path: Path
 ):
-    """The CA certificate is public: an impostor shows it, and then cannot prove to be of it."""
+    """The CA certificate is public. An impostor can present it, but has no certificate that this CA issued."""
     heard: list[bytes] = []
     other = bootstrap_cluster(tmp_path / "other", node_id="n1")
 
@@ -466,7 +470,7 @@ async def test_the_cluster_port_speaks_no_tls_1_2(founder: Founder):
 
 
 def test_a_node_joins_through_the_mesh_port_on_uvloop(founded: tuple[Path, NodeIdentity], tmp_path: Path):
-    """uvloop has a TLS layer of its own; the mesh has its own web application. Then a link comes up, both ways."""
+    """uvloop has its own TLS layer, and the mesh its own web application. After the join, peers connect both ways."""
 
     async def run() -> None:
         founder = Founder(*founded)
@@ -530,7 +534,7 @@ async def test_a_secure_join_never_falls_back_to_plain_http(
 async def test_a_port_that_is_not_a_cluster_port_is_reported_immediately(
     founder: Founder, tmp_path: Path, kind: str, insecure: bool
 ):
-    """The API's port in the place of the cluster's is the likely mistake: the answer names the right one."""
+    """Using the API port instead of the cluster port is a likely mistake, so the error names the correct port."""
 
     async def status(request: web.Request) -> web.Response:
         return web.json_response({"node_id": "n1", "cluster": "10.0.0.1:7411"})
@@ -607,7 +611,7 @@ async def test_a_plain_call_from_elsewhere_is_refused(founded: tuple[Path, NodeI
         assert (status, problem.code) == (403, "tls_required")
 
 
-# ---- the server's bounds ----------------------------------------------------------------------------------------
+# ---- Server limits -----------------------------------------------------------------------------------------
 
 
 async def post(founder: Founder, body: bytes, *, scheme: str = "https") -> tuple[int, JoinProblem]:
@@ -658,7 +662,7 @@ async def test_malformed_calls_are_rejected_before_they_reach_the_leader(
 
 
 async def test_permanent_rejections_are_reported(founded: tuple[Path, NodeIdentity]):
-    """So that the audit log has who tried; a leader who is away is nobody's attempt."""
+    """The audit log must record rejected attempts. A missing leader is not the caller's fault, and is not recorded."""
     told: list[tuple[str, str]] = []
     async with listening(Founder(*founded), on_refused=lambda *refusal: told.append(refusal)) as founder:
         founder.trouble.append(Unavailable("nobody leads"))
@@ -668,7 +672,7 @@ async def test_permanent_rejections_are_reported(founded: tuple[Path, NodeIdenti
 
 
 async def test_refused_attempts_of_one_address_are_limited(founder: Founder, monkeypatch):
-    take = JoinRateLimiter.take  # with a clock that stands still
+    take = JoinRateLimiter.take  # Freeze the clock.
     monkeypatch.setattr(JoinRateLimiter, "take", lambda self, address, now: take(self, address, 0.0))
     answers = [await post(founder, call()) for _ in range(8)]
     assert [status for status, _ in answers[:5]] == [403] * 5
@@ -742,7 +746,7 @@ def test_the_messages_of_a_join_hide_their_secrets_when_printed():
     assert "n2" in printed
 
 
-# ---- the counter, with time as an argument ----------------------------------------------------------------------
+# ---- The attempt limiter, with explicit times --------------------------------------------------------------
 
 
 def test_the_attempt_limit_refills_over_time_and_is_per_address():

@@ -1,5 +1,7 @@
-"""What operators do to a cluster under load: restart every node, drain, leave, remove, join with a bad token, lose a
-voter for good. Nothing that was accepted fails, and no client is told more than that a connection was lost."""
+"""Tests maintenance under load: rolling restarts, drains, removals, invalid join tokens and voter replacement.
+
+No accepted execution may fail, and clients may see nothing worse than a lost connection.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +32,7 @@ from thaiyyal.client import RetrySettings, Start
 
 SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 OPTIONS = ("--slots", "1", "--allow-http", "--allow-localhost", "--load", "tests.process.cluster_steps")
-CANNOT_START = 5  # exit statuses, docs/cli.md
+CANNOT_START = 5  # Exit statuses; see docs/cli.md.
 DATA_UNUSABLE = 6
 pytestmark = pytest.mark.timeout(400)
 
@@ -58,7 +60,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 
 class PlainClient:
-    """Somebody who knows one node and repeats nothing: one request after the other, each on a new connection."""
+    """A client that knows one node and never retries. It sends requests in sequence, each on a new connection."""
 
     def __init__(self, node: NodeProcess) -> None:
         self.name = node.data_dir.name
@@ -93,7 +95,7 @@ class PlainClient:
                     self.failures.append(repr(error))
                 continue
             if status == 503 and answer["code"] == "unavailable" and "starting" in answer["detail"]:
-                self.not_ready += 1  # nothing was accepted; /readyz says the same to balancers
+                self.not_ready += 1  # Nothing was accepted, and /readyz reports the same to load balancers.
             elif status >= 300:
                 self.failures.append(f"{status} {answer}")
             else:
@@ -102,7 +104,7 @@ class PlainClient:
                     self.failures.append(json.dumps(answer)[:500])
 
     def _post(self, body: bytes) -> tuple[int, Any]:
-        """The credential is read once the node has taken the connection: it writes a new one at each start."""
+        """Start an execution. The credential is read after connecting, because the node replaces it at each start."""
         with closing(http.client.HTTPConnection(urlsplit(self._address).netloc, timeout=40)) as connection:
             connection.connect()
             headers = {"Content-Type": "application/json", **login.headers(self._address)}
@@ -112,7 +114,7 @@ class PlainClient:
 
 
 def payments(cluster: Cluster, sink: Ledger, name: str, executions: int, *, pause_s: float) -> Load:
-    """Each a write that may run once only: one that was cut off would fail its execution."""
+    """Return a load of writes that are never retried, so an interrupted write fails its execution."""
     data = {"url": sink.url(name), "n": "{{ inputs.n }}", "seconds": 0.2}
     policy = {"retry": {"max_attempts": 1}}
     pay = {
@@ -130,7 +132,7 @@ def payments(cluster: Cluster, sink: Ledger, name: str, executions: int, *, paus
 
 
 def check_payments(load: Load, sink: Ledger, name: str) -> None:
-    """None failed, none was sent twice, and no call of a client that knows several nodes failed."""
+    """Assert that no payment failed or was sent twice, and that no call of the multi-node client failed."""
     views = load.finish(60)
     assert {view.status for view in views.values()} == {"completed"}, Counter(
         (view.status, view.error) for view in views.values()
@@ -245,7 +247,7 @@ def test_a_killed_node_is_removed_and_exits_when_restarted(cluster: Cluster) -> 
 
 
 def try_to_join(cluster: Cluster, directory: Path, token: str) -> tuple[int, str]:
-    """A node that tries to join with this token: its exit status and what it said."""
+    """Start a node that tries to join with this token, and return its exit status and log."""
     via = cluster.cluster_address(cluster.leader())
     options = ["--cluster", "127.0.0.1:0", "--join", via, "--token", token, "--slots", "1"]
     node = NodeProcess(directory / "stranger", *options)

@@ -1,5 +1,7 @@
-"""Many workers on one machine, started one after the other: all are known everywhere soon after the last has come, none
-is taken for dead while it lives, all get work, and standing by costs little. CI has 10; `THAIYYAL_ENDURANCE=1` 100."""
+"""Tests membership convergence, failure detection, task distribution and idle cost with many workers.
+
+The workers start in sequence on one machine. There are 10, or 100 with `THAIYYAL_ENDURANCE=1`.
+"""
 
 from __future__ import annotations
 
@@ -52,7 +54,7 @@ def test_membership_converges_soon_after_the_last_node_joins(cluster: Cluster) -
     last = max(at(node.wait_event("node.ready")) for node in cluster.nodes.values())
 
     def known() -> list[float]:
-        """When each node had heard of the last of the others; [] while one has not heard of all."""
+        """Return the time at which each node knew all the others, or `[]` if some node does not yet."""
         found = []
         for node in cluster.nodes.values():
             first: dict[str, float] = {}
@@ -95,7 +97,7 @@ def test_all_get_tasks(cluster: Cluster) -> None:
 def test_an_idle_cluster_declares_no_node_dead_and_uses_few_resources(cluster: Cluster) -> None:
     began, began_at = time.time(), time.monotonic()
     before = {name: process_use(node.pid).cpu_s for name, node in cluster.nodes.items()}
-    time.sleep(QUIET_S)  # the time that is measured
+    time.sleep(QUIET_S)  # The measurement period.
     seconds = time.monotonic() - began_at
     uses = {name: process_use(node.pid) for name, node in cluster.nodes.items()}
     cpu = sorted(

@@ -1,4 +1,4 @@
-"""Meshes in processes of their own, with TLS, under uvloop: kill -9, SIGSTOP, and a peer that does not read."""
+"""Tests peer connections between processes, with TLS and uvloop: `kill -9`, SIGSTOP, and a peer that does not read."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.waiting import until
 
 
 class Remote:
-    """A `links_node` process."""
+    """A process that runs `mesh_process.py`."""
 
     def __init__(self, node_id: str, process: Process) -> None:
         self.node_id = node_id
@@ -43,7 +43,7 @@ class Remote:
     async def event(
         self, matches: Callable[[dict[str, Any]], object], timeout_s: float = 10.0
     ) -> dict[str, Any]:
-        """The first event that matches, old ones included."""
+        """Wait for the first matching event, which may already have arrived."""
         await until(lambda: any(matches(each) for each in self.events), timeout_s=timeout_s)
         return next(each for each in self.events if matches(each))
 
@@ -76,7 +76,7 @@ async def remotes(*node_ids: str) -> AsyncIterator[list[Remote]]:
 
 
 def link(one: Remote, other: Remote) -> None:
-    """Both dial."""
+    """Make both processes connect to each other."""
     one.tell(peer=other.node_id, address=other.address)
     other.tell(peer=one.node_id, address=one.address)
 
@@ -146,7 +146,7 @@ async def test_a_peer_that_does_not_read_uses_bounded_memory_and_is_declared_dow
         b.process.send_signal(signal.SIGSTOP)
         a.tell(flood="b")
         flood = await a.event(lambda event: "taken" in event)
-        # 4 MiB of queue, and what the two sockets hold
+        # The 4 MiB queue plus the buffers of both sockets.
         assert flood["taken"] * 100_000 < 24 << 20
         down = await a.event(lambda event: event.get("down") == "b")
         assert re.sub(r"\b0\.\d+", "<seconds>", down["reason"]) == transcribed("<seconds>")

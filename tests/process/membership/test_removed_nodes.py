@@ -1,4 +1,4 @@
-"""Who was removed stays out, also in the moments in which the members are started again."""
+"""Tests that a removed node cannot reconnect, even while the members restart."""
 
 from __future__ import annotations
 
@@ -21,8 +21,9 @@ pytestmark = pytest.mark.timeout(300)
 
 @asynccontextmanager
 async def removed_node(directory: Path, cluster: Cluster) -> AsyncIterator[list[str]]:
-    """The removed node, that calls all others again and again with the certificate that it still has. Gives the names
-    of those that let it in."""
+    """Connect repeatedly to all members with the removed node's certificate. Yield the names of those that
+    accept it.
+    """
     identity = load_identity(directory)
     assert identity is not None
     mesh = Mesh(
@@ -49,7 +50,7 @@ async def removed_node(directory: Path, cluster: Cluster) -> AsyncIterator[list[
 
 
 async def test_a_removed_node_cannot_connect_while_the_others_restart(tmp_path: Path) -> None:
-    """One of them knew of the removal before, the other one was off."""
+    """One member already knew of the removal, and the other was offline."""
     with running_cluster(tmp_path, voters=1, workers=2, options=("--slots", "1")) as cluster:
         gone = cluster.nodes.pop("w1")
         gone.kill()

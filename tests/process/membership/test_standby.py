@@ -1,4 +1,4 @@
-"""A node that may vote and does not has a replica that is empty, or old: its API goes by the leader, as a worker's."""
+"""Tests that a standby node relies on the leader, as a worker does, because its own replica is empty or stale."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ FORBID = 'forbid (principal, action == Action::"executions:start", resource == W
 
 
 class TokenHolder(Person):
-    """Of an operator's API token."""
+    """A caller with an operator's API token."""
 
     def __init__(self, cluster: Cluster) -> None:
         made = cluster.leader().request("POST", "/v1/access/tokens", {"name": "ci", "role": "operator"})

@@ -1,6 +1,6 @@
-"""The single file as it is released, on a Debian that has no Python: an empty root of `debootstrap --variant=minbase`.
+"""Tests the released single-file executable on a Debian root without Python (`debootstrap --variant=minbase`).
 
-Only in the long versions. THAIYYAL_BARE_ROOT may name such a root, which is then copied instead of made.
+These tests run only in soak runs. Set `THAIYYAL_BARE_ROOT` to copy an existing root instead of building one.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ def file(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def root(file: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    """With the file, the steps, and packages to install, in the home of user 1000."""
+    """Create a root with the executable, the steps and installable packages in the home directory of user 1000."""
     made = os.environ.get("THAIYYAL_BARE_ROOT")
     if os.geteuid() != 0 or not (made or shutil.which("debootstrap")):
         pytest.skip("an empty root needs root, and debootstrap")
@@ -87,7 +87,7 @@ def root(file: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]
 
 
 class User:
-    """Runs programs in the root. Each has its mounts to itself, so none is left behind."""
+    """Runs programs in the chroot. Each program has its own mount namespace, so no mounts leak."""
 
     def __init__(self, root: Path, uid: int, *variables: str) -> None:
         self.root, self.variables = root, ["PATH=/usr/bin", *variables]
@@ -166,7 +166,7 @@ def test_the_executable_runs_examples_and_steps_with_packages_and_can_be_updated
 
 def example(user: User, name: str) -> object:
     inputs = json.loads((EXAMPLES / "inputs" / f"{name}.json").read_text())
-    if name != "incident":  # which would be over before its signal comes
+    if name != "incident":  # It would finish before its signal arrives.
         inputs |= SHORT.get(name, {})
     (user.root / "home/ann/inputs.json").write_text(json.dumps(inputs))
     words = (f"examples/{name}.json", "-i", "@inputs.json")

@@ -1,6 +1,6 @@
-"""What `make dist` builds is installed by the tools that people have, on every Python of this machine, and runs.
+"""Installs and runs the output of `make dist` with common tools, on each Python version of this machine.
 
-What is installed comes from the package registry, or from uv's cache of it.
+Dependencies come from the package registry or from uv's cache.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ def run(*command: str | Path, cwd: Path | None = None) -> str:
 
 
 def interpreter(version: str) -> Path:
-    """A Python of this version; skips the test where there is none."""
+    """Return a Python interpreter of this version, or skip the test if none is installed."""
     found = [Path(path) for path in [shutil.which(f"python{version}")] if path]
     for path in found + sorted(Path.home().glob(f".pyenv/versions/{version}.*/bin/python{version}")):
         if subprocess.run([path, "-c", ""], capture_output=True).returncode == 0:
@@ -69,8 +69,9 @@ def dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def assert_it_works(program: tuple[str | Path, ...], folder: Path, *options: str) -> None:
-    """A node of this installation runs a workflow in its runners, and has its console and its examples with it. Its
-    bill of materials is left in the folder."""
+    """Assert that this installation runs a workflow and includes the console and examples. Save its SBOM in
+    `folder`.
+    """
     process = NodeProcess(folder / "data", "--slots", "1", *options, env={"SHIV_ROOT": str(folder)})
     process.program, process.cwd = program, folder
     written = run(*program, "examples", "write", "order", cwd=folder)
@@ -125,7 +126,9 @@ def test_the_zip_application_needs_only_python_and_matches_its_sbom(dist: Path, 
 
 @pytest.fixture
 def place(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """For the single file: one that other users can enter, among the settings of another Python."""
+    """Yield a folder for the single-file executable that other users can enter, with another Python's
+    settings active.
+    """
     with tempfile.TemporaryDirectory(prefix="thaiyyal file ") as name:
         folder = Path(name).resolve()
         folder.chmod(0o755)
@@ -141,9 +144,10 @@ def place(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
         places = {"THAIYYAL_CACHE": "cache", "THAIYYAL_PACKAGES": "packages", "PYTHONPATH": "theirs"}
         for variable, below in {**places, "PYTHONHOME": "theirs", "PYTHONUSERBASE": ".local"}.items():
             monkeypatch.setenv(variable, str(folder / below))
-        (folder / "sync").symlink_to("/bin/true")  # it would wait for what all other tests write
+        # The real `sync` would wait for the writes of all other tests.
+        (folder / "sync").symlink_to("/bin/true")
         monkeypatch.setenv("PATH", str(folder), prepend=":")
-        monkeypatch.setenv("PYTHONDONTWRITEBYTECODE", "")  # a quick build has none
+        monkeypatch.setenv("PYTHONDONTWRITEBYTECODE", "")  # A quick build has no bytecode.
         for variable in [name for name in os.environ if name.startswith(("PIP_", "SSL_CERT_"))]:
             monkeypatch.delenv(variable)
         yield folder
@@ -152,7 +156,7 @@ def place(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 def test_the_single_file_runs_steps_with_packages_and_keeps_running_when_replaced(
     dist: Path, place: Path
 ) -> None:
-    """One story, since each unpacking takes seconds."""
+    """One test covers the whole scenario, because each unpacking takes seconds."""
     file = Path(shutil.copy(dist / single_file.NAME, place))
     pip = (file, "python", "-m", "pip", "install", "--no-index", "--find-links", place)
     run(*pip, single_file.wheel(place))
@@ -209,7 +213,7 @@ def test_the_single_file_runs_steps_with_packages_and_keeps_running_when_replace
 
 
 def packages_in(bill: Any) -> set[str]:
-    """Of one whose graph has no loose ends."""
+    """Return the package URLs in an SBOM, after asserting that its dependency graph matches its components."""
     refs = {each["bom-ref"] for each in [bill["metadata"]["component"], *bill["components"]]}
     assert {ref for each in bill["dependencies"] for ref in [each["ref"], *each.get("dependsOn", ())]} == refs
     return {each["purl"].replace("_", "-") for each in bill["components"] if "purl" in each}

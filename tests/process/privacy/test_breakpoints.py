@@ -1,4 +1,4 @@
-"""Breakpoints on a real node whose values are sealed, marked or secret: they work, and are no way to look at these."""
+"""Tests that breakpoints work on encrypted, classified and secret values without revealing them."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def node(tmp_path_factory, sink):
 
 
 def payment(node, sink, id):
-    """`order` is plain, `account` marked, and `send` sees that."""
+    """Register a workflow in which `order` is unclassified, and `account` passes a classified value to `send`."""
     register(
         node,
         id,

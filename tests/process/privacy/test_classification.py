@@ -1,4 +1,6 @@
-"""Marked data on three voters and a worker, which takes all requests: masks, records, and what is on the disks."""
+"""Tests masking, audit records and storage of classified data on three voters and a worker that receives
+all requests.
+"""
 
 from __future__ import annotations
 
@@ -57,7 +59,7 @@ def cluster(tmp_path_factory):
 
 @pytest.fixture(scope="module", params=["default", "sealed"])
 def admin(cluster, request):
-    """Of a tenant whose other values are plain, and of one that seals all."""
+    """Return an admin of each of two tenants: one that encrypts only classified values, and one that encrypts all."""
     found = Person(cluster.nodes["w0"], X_Thaiyyal_Tenant=request.param)
     found.register("refund", REFUND)
     return found
@@ -224,8 +226,11 @@ def test_concurrency_keys_can_use_classified_inputs(admin):
 
 
 def run_with_every_value_kind(admin, who):
-    """Executions that have the name in every kind of value. The leader reads a decision, and a node what is printed
-    past Python: these two have it in capitals."""
+    """Run executions that contain the name in every kind of value.
+
+    The name is in upper case in two places where a node sees plaintext: approval decisions, which the leader reads, and
+    output that bypasses Python.
+    """
     big = who + "." * 100_000
     admin.register("echo", flow(step("a", "expression", expression="[inputs.who, inputs.big]")))
     given = {"who": "{{ inputs.email }}", "big": "{{ inputs.big }}"}
@@ -272,13 +277,13 @@ def run_with_every_value_kind(admin, who):
 
 
 def erase(admin, who, **more):
-    """Once every voter has confirmed it."""
+    """Erase a data subject, and wait until every voter has confirmed it."""
     path = f"/v1/data/erasures/{admin.post('/v1/data/erasures', subject=who, why='asked', now=True, **more)['id']}"
     eventually(lambda: admin.get(path)["status"] == "done", what="the erasure")
 
 
 def secrets_of(node, executions):
-    """Seeds and subjects in their rows, as a disk has them; None until it has all."""
+    """Return the seeds and subjects in the executions' key rows on disk, or `None` until all rows are stored."""
     [file] = node.data_dir.rglob("live.db")
     with closing(sqlite3.connect(f"file:{file}?mode=ro", uri=True)) as store:
         rows = [(id, decode_row(row)) for id, row in store.execute("SELECT id, row FROM key_rows")]
@@ -287,7 +292,7 @@ def secrets_of(node, executions):
 
 
 def written(path):
-    """Without the zeros that a log is allocated with."""
+    """Return the file's content without the zeros that preallocate a log file."""
     zeros = bytes(1 << 20)
     with path.open("rb") as file:
         return b"".join([piece for piece in iter(lambda: file.read(len(zeros)), b"") if piece != zeros])
@@ -296,7 +301,7 @@ def written(path):
 def files_with(directory, parts):
     found = []
     for path in directory.rglob("*"):
-        with suppress(OSError):  # no file, or none any more
+        with suppress(OSError):  # A directory, or a deleted file.
             data = written(path)
             found += [path.name for part in parts if part in data]
     return found
@@ -329,7 +334,7 @@ def test_every_kind_of_value_is_masked_and_cannot_be_decrypted_after_erasure(clu
     assert files_with(cluster.directory, secrets_of(cluster.leader(), [other])), "the search works"
     assert not IS_SOAK or found_in_files(cluster.directory, who) == [], "nor in a disguise"
     assert not admin.run(looks, {"email": who})["final_output"]["found"]
-    if os.geteuid() == 0:  # a node with a master key shows its memory to nobody else
+    if os.geteuid() == 0:  # Only root can read the memory of a node that has a master key.
         assert [name for name, node in cluster.nodes.items() if found_in_memory(node.pid, who)] == ["w0"]
 
 

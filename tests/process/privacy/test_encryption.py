@@ -1,4 +1,4 @@
-"""--encrypt-payloads and secrets on three real nodes: what a client sends comes back, and is nowhere to be found."""
+"""Tests `--encrypt-payloads` and secrets on three nodes: values round-trip, and their plaintext is stored nowhere."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 
 def follower(cluster: Cluster) -> NodeProcess:
-    """A node that does not lead: the leader is to see nothing."""
+    """Return a follower to send requests to, because the leader must see no plaintext."""
     leader = cluster.leader()
     return next(node for node in cluster.alive() if node is not leader)
 
@@ -178,11 +178,11 @@ def test_plaintext_is_in_no_file_no_log_and_not_in_the_leader_memory(cluster: Cl
     if os.geteuid() == 0:
         assert found_in_memory(leader.pid, MARKER) == []
         assert found_in_memory(node.pid, MARKER), "the node that was asked did read it: the search works"
-    else:  # a node with a master key shows its memory to nobody else
+    else:  # Only root can read the memory of a node that has a master key.
         with pytest.raises(PermissionError):
             found_in_memory(leader.pid, MARKER)
     assert found_in_files(cluster.directory, MARKER) == []
-    for each in cluster.alive():  # what is written behind the log is written at a stop
+    for each in cluster.alive():  # Stopping flushes the state that lags the log.
         each.stop()
     assert found_in_files(cluster.directory, MARKER) == []
     for each in cluster.nodes.values():
@@ -262,7 +262,7 @@ def found_in_files(directory: Path, text: str) -> list[str]:
 
 
 def found_in_memory(pid: int, text: str) -> list[str]:
-    """The same for the memory of a process, as a core of it would show."""
+    """Return the places in a process's writable memory that contain the text, or one of its encoded forms."""
     forms = [form.encode() for form in iter_encoded_forms(text)]
     found = []
     with open(f"/proc/{pid}/mem", "rb", buffering=0) as memory:
@@ -281,7 +281,7 @@ def found_in_memory(pid: int, text: str) -> list[str]:
 
 
 def test_concurrency_keys_are_computed_before_encryption(cluster: Cluster) -> None:
-    """One at a time for each account, whether it is started by a client or by another workflow."""
+    """Each account is limited to one execution at a time, whether a client or another workflow starts it."""
     node = follower(cluster)
     held = {"concurrency": {"key": "inputs.account", "max": 1, "on_full": "reject"}}
     workflow = {
@@ -352,7 +352,7 @@ def test_schedule_inputs_are_encrypted_and_the_failure_handler_can_read_them(clu
 
 
 class Echo(BaseHTTPRequestHandler):
-    """Answers with what it was sent: headers and body."""
+    """Responds with the headers and body of the request."""
 
     seen: list[dict[str, str]] = []
 
@@ -368,7 +368,7 @@ class Echo(BaseHTTPRequestHandler):
         self.wfile.write(answer)
 
     def log_message(self, format: str, *args: Any) -> None:
-        """Quiet."""
+        """Suppress request logging."""
 
 
 def test_a_secret_reaches_the_service_and_nothing_else(cluster: Cluster) -> None:
@@ -394,7 +394,7 @@ def test_a_secret_reaches_the_service_and_nothing_else(cluster: Cluster) -> None
 
 
 class Mirror(BaseHTTPRequestHandler):
-    """Answers with the very bytes that it was sent."""
+    """Responds with the exact bytes of the request body."""
 
     def do_POST(self) -> None:
         body = self.rfile.read(int(self.headers["Content-Length"]))
@@ -406,7 +406,7 @@ class Mirror(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def log_message(self, format: str, *args: Any) -> None:
-        """Quiet."""
+        """Suppress request logging."""
 
 
 @pytest.fixture(scope="module")
@@ -418,7 +418,7 @@ def mirror() -> Iterator[str]:
 
 
 def round_trip(node: NodeProcess, mirror: str, value: Any, body: Any, answer: str) -> Any:
-    """What comes of an input: by itself, and after a service has answered with it."""
+    """Return an input as the workflow sees it, both directly and after a service has echoed it."""
     nodes = [
         step("ask", "http", method="POST", url=mirror, body=body),
         step("all", "set", values={"given": "{{ inputs.value }}", "answered": answer}),

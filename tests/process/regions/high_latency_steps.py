@@ -1,4 +1,4 @@
-"""The step of tests/process/test_far_network.py."""
+"""A slow write step for `test_high_latency.py`."""
 
 from __future__ import annotations
 

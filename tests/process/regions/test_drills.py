@@ -1,5 +1,7 @@
-"""Drills and drains on five nodes in three regions, each on a host of its own, under a load of writes that are never
-repeated. One cluster, whose tests follow each other."""
+"""Tests drills and drains on five nodes in three regions, under a load of writes that are never retried.
+
+Each node has its own host. The tests share one cluster and run in order.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +47,7 @@ def sink(rig: Rig) -> Iterator[Ledger]:
 
 
 def payment(url: str, *, seconds: float = 0.3, **policy: Any) -> dict[str, Any]:
-    """Its effect comes first: were it stopped, nobody would know."""
+    """Return a workflow whose step writes first and then waits, so an interruption leaves the write in doubt."""
     data = {"url": url, "n": "{{ inputs.n }}", "seconds": seconds}
     step = {
         "id": "pay",
@@ -60,7 +62,7 @@ def payment(url: str, *, seconds: float = 0.3, **policy: Any) -> dict[str, Any]:
 def paying(
     rig: Rig, sink: Ledger, at: Node, *, where: tuple[str, ...] = ("eu-west", "us-east")
 ) -> Iterator[None]:
-    """Payments are started all the time, for any region and for each. Afterwards each has been made, once."""
+    """Start payments continuously, with and without a required region. On exit, assert that each was made once."""
     name, ids, enough = next(NAMES), dict[int, str](), threading.Event()
     kinds = [payment(sink.url(name)), *(payment(sink.url(name), region=region) for region in where)]
 
@@ -95,7 +97,7 @@ def member_states(rig: Rig) -> dict[str, tuple[str, str]]:
 
 
 def wait_for_drill(rig: Rig, at: Node, is_so: Callable[[Drill], object]) -> Drill:
-    """The newest, once it is so."""
+    """Wait until the latest drill satisfies `is_so`, and return it."""
     found: list[Drill] = []
     with rig.client(at) as client:
 
@@ -117,7 +119,7 @@ def start_drill(rig: Rig, region: str, for_s: float) -> None:
 
 
 def lead_from(rig: Rig, node: Node) -> None:
-    """The cluster is whole, and that node leads."""
+    """Heal the cluster and make `node` the leader."""
     rig.heal()
 
     def leads() -> bool:
@@ -192,7 +194,7 @@ def test_a_drill_retries_reads_silences_restarted_and_new_nodes_and_can_be_ended
         restarted.kill()
         restarted.launch()
         with contextlib.suppress(Exception), pytest.MonkeyPatch.context() as patch:
-            patch.setattr(Node, "wait_ready", lambda node: None)  # it may be silent before it is ready
+            patch.setattr(Node, "wait_ready", lambda node: None)  # It may go silent before it is ready.
             joined = rig.join("us-east", "--role", "worker")
         for node in (restarted, joined):
             wanted = 1 if node is joined else silent.log_path.read_text().count('"drill.silent"') + 1

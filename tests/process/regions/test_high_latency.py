@@ -1,4 +1,4 @@
-"""Five real nodes at 80, 150 and 200 ms, with jitter and lost packets. Only under THAIYYAL_SOAK=1: it takes minutes."""
+"""Tests five nodes with latencies of 80, 150 and 200 ms, jitter and packet loss. Requires `THAIYYAL_SOAK=1`."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def lossy(rig: Rig) -> None:
 
 
 def begin_write(rig: Rig, seconds: float, folder: Path) -> str:
-    """It runs in us-east when this returns."""
+    """Start a write in us-east, and return the execution ID once the step is running."""
     node = rig.node("us-east")
     data = {"seconds": seconds, "started_file": str(folder / "started")}
     step = {"id": "w", "type": "writes_for", "data": data, "policy": {"region": "us-east"}}
@@ -71,7 +71,7 @@ def test_a_remote_write_survives_a_partition_of_the_leader_region_which_rejoins_
     execution = begin_write(rig, 10, tmp_path)
     rig.cut("eu-west")
     assert status_of(rig, execution) == "completed"
-    time.sleep(30)  # TCP would wait for as long again, and gossip has stopped telling the dead
+    time.sleep(30)  # By now, TCP's backoff is as long again, and gossip no longer contacts dead members.
     healed_at = time.monotonic()
     rig.heal()
     print(f"whole again after {time.monotonic() - healed_at:.1f} s")

@@ -1,5 +1,7 @@
-"""A witness without the master key beside two voters with it, each in a region of its own. One cluster, whose tests
-follow each other: the last ones break it."""
+"""Tests a witness without the master key alongside two voters that have it, each in its own region.
+
+The tests share one cluster and run in order. The last ones destroy it.
+"""
 
 from __future__ import annotations
 
@@ -142,7 +144,7 @@ def test_an_elected_witness_replicates_its_log_and_requests_wait_for_the_next_le
         what="it reaches the witness",
         every_s=0.02,
     )
-    Person(behind).post(f"/v1/executions/{waiting['id']}/signals/go")  # before anybody is elected
+    Person(behind).post(f"/v1/executions/{waiting['id']}/signals/go")  # Sent before a leader is elected.
     assert behind.wait_event("node.ready")["region"] in ("eu", "us"), "it keeps its region"
     assert Person(behind).ended(waiting)["status"] == "completed"
     assert cluster.leader() is behind

@@ -1,4 +1,4 @@
-"""docs/how-to/approval.md as it stands: its workflow and its commands, on a real node."""
+"""Runs the workflow and the commands of docs/how-to/approval.md on a real node."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def test_the_example_approval_is_requested_and_its_form_is_submitted(tmp_path: P
     blocks = re.findall(r"```(\w+)\n(.*?)```", guide, re.DOTALL)
     (tmp_path / "refund.json").write_text(blocks[0][1])
     [commands] = [text for kind, text in blocks if kind == "bash"]
-    # A reader takes longer to type the next line than the step does to ask.
+    # A reader types slowly enough for the approval to be pending, but a script has to wait.
     asks = "until thaiyyal-node decisions 2>&1 | grep -q boss; do :; done"
     with node(tmp_path / "data", "--slots", "1") as running:
         path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"

@@ -1,4 +1,4 @@
-"""The link of a question, through a real node: what it shows, and what it takes."""
+"""Tests the page and the form behind the signed link of an approval, on a real node."""
 
 from __future__ import annotations
 
@@ -46,7 +46,9 @@ MULTIPART = {"Content-Type": "multipart/form-data; boundary=between"}
 
 @pytest.fixture(scope="module")
 def process(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
-    """Its values are sealed, and are of another tenant than the usual one: a link says neither."""
+    """Yield a node with encrypted payloads. Links indicate neither the encryption nor the tests'
+    non-default tenant.
+    """
     folder = tmp_path_factory.mktemp("questions")
     options = ("--slots", "1", "--public-url", PUBLIC, "--encrypt-payloads")
     with node(folder / "data", *options, env={"THAIYYAL_MASTER_KEY": new_key_text(b"k" * 32)}) as running:
@@ -71,7 +73,7 @@ def start_approval(
     inputs: dict[str, Any] | None = None,
     **data: Any,
 ) -> Waiting:
-    """`before`: what stands between the step that makes the link and the approval."""
+    """Start an approval with a signed link. `before` holds the steps between creating the link and the approval."""
     steps = [made(call), *before, {"id": "boss", "type": "approval", "data": BOSS | data}]
     edges = [{"source": a["id"], "target": b["id"]} for a, b in pairwise(steps)]
     id = client.start({"language": 2, "nodes": steps, "edges": edges}, inputs=inputs).id
@@ -102,7 +104,7 @@ def fetched(process: NodeProcess, address: str, method: str = "GET") -> tuple[in
 
 
 def form_of(parts: dict[str, str | bytes]) -> bytes:
-    """Bytes are files."""
+    """Encode a multipart form, in which `bytes` values are files."""
     body = b""
     for name, value in parts.items():
         file = '; filename="scan.pdf"\r\nContent-Type: application/pdf' if isinstance(value, bytes) else ""

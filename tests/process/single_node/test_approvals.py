@@ -1,4 +1,4 @@
-"""Who decides an approval, on a cluster whose payloads are sealed, over every way to a node that does not lead."""
+"""Tests who may decide an approval. The API, client and CLI call a follower of a cluster with encrypted payloads."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ EXPENSE: dict[str, Any] = {
 
 
 class SignalResponse(NamedTuple):
-    """Of a signal: its status, and the code of the problem or what has become of it."""
+    """The HTTP status of a signal request, with the error code or the outcome of the signal."""
 
     status: int
     told: Any
@@ -99,7 +99,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 @pytest.fixture(scope="module")
 def tokens(cluster: Cluster) -> dict[str, ApiToken]:
-    """Two operators: one is the boss."""
+    """Return tokens for two operators, of whom only one is the approver."""
     with cluster.client() as client:
         return {name: client.access.create_token(name, role="operator") for name in ("ann", "mallory")}
 
@@ -110,19 +110,19 @@ def follower(cluster: Cluster) -> NodeProcess:
 
 
 def waiting(client: SyncClient, workflow: Any = EXPENSE, **inputs: Any) -> str:
-    """An execution that waits for its approval."""
+    """Start an execution, and return its ID once it is waiting for approval."""
     id = client.start(workflow, inputs={"boss": "ann", "deputy": DEPUTY, **inputs}).id
     eventually(lambda: reason(client, id), what="it waits")
     return id
 
 
 def reason(client: SyncClient, id: str) -> dict[str, Any] | None:
-    """Why it waits for a signal; None: it does not."""
+    """Return the details of the signal that the execution is waiting for, or `None`."""
     return next((each for each in client.why(id)["reasons"] if each["code"] == "signal"), None)
 
 
 def test_a_new_cluster_has_its_feature_level_before_anything_runs_on_it(cluster: Cluster) -> None:
-    """Computed approvers of a step that began to wait before that would be looked at by nobody."""
+    """If a step started waiting before the feature level was raised, its computed approvers would not be enforced."""
     events = [event.get("event") for event in cluster.nodes["v0"].events()]
     assert events.index("cluster.level_raised") < events.index("node.ready")
 
@@ -210,7 +210,7 @@ def test_partial_approvals_survive_a_failover(cluster: Cluster, tokens: dict[str
 def test_an_approval_sends_reminders_and_accepts_a_file_across_a_failover(
     cluster: Cluster, tokens: dict[str, ApiToken]
 ) -> None:
-    """Everything that it shows, and that is said about it, has DEPUTY in it: the next test looks for that."""
+    """All displayed values and comments contain `DEPUTY`, which the next test searches for on disk."""
     question = {
         "title": "Pay {{ inputs.deputy }}?",
         "show": {"Who": "{{ inputs.deputy }}", "Scan": "{{ inputs.scan }}"},
@@ -306,7 +306,7 @@ def test_an_approval_sends_reminders_and_accepts_a_file_across_a_failover(
 def test_computed_approvers_and_comments_are_not_stored_in_plaintext(cluster: Cluster) -> None:
     with cluster.client() as client:
         waiting(client)
-    for node in cluster.alive():  # what is written behind the log is written at a stop
+    for node in cluster.alive():  # Stopping flushes the state that lags the log.
         node.stop()
     holding = [
         path for path in cluster.directory.rglob("*") if path.is_file() and file_contains(path, DEPUTY)

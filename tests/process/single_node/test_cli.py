@@ -32,7 +32,7 @@ def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
 
 
 def on_terminal(*arguments: str, node: NodeProcess, columns: int = 120) -> tuple[int, str]:
-    """(exit status, everything on the screen) of the command on a pseudo-terminal."""
+    """Run the command on a pseudo-terminal, and return its exit status and screen output."""
     environment = {"THAIYYAL_NODE": node.address}
     return terminal.on_terminal([COMMAND, *arguments], cwd=ROOT, env=environment, columns=columns)
 
@@ -56,7 +56,7 @@ DEAD = {**FAILS, "nodes": [{**FAILS["nodes"][0], "policy": {"on_exhausted": "dea
 def test_suggested_commands_work_when_copied_from_an_80_column_terminal(
     running: NodeProcess, tmp_path: Path
 ) -> None:
-    """As a terminal gives it, which joins only the rows that it has wrapped by itself."""
+    """The text is copied as a terminal copies it: only rows that the terminal wrapped are joined."""
     with running.client() as client:
         paused = client.pause(client.start(DELAY).id).id
         failed, dead = client.start(FAILS, wait_s=30).id, client.start(DEAD).id
@@ -75,7 +75,7 @@ def test_suggested_commands_work_when_copied_from_an_80_column_terminal(
     ]
     path = f"{Path(COMMAND).parent}:{os.environ['PATH']}"
     for arguments, expected in shown:
-        # the address is typed here, and no variable: it has to be in what is printed
+        # The address is passed as an option, not in the environment, so the printed command must include it.
         _, screen = terminal.on_terminal([COMMAND, *arguments, "--node", running.address], cwd=ROOT)
         lines = "\n".join(terminal.copied(screen))
         commands = re.findall(r"(?:THAIYYAL_NODE=\S+ )?thaiyyal-node (?!start).*$", lines, re.MULTILINE)
@@ -275,7 +275,7 @@ def quickstart(data_dir: Path, *options: str) -> subprocess.CompletedProcess[str
 
 
 def test_the_quickstart_runs_the_example_and_ends(tmp_path: Path) -> None:
-    for _ in range(2):  # the second time on the same data
+    for _ in range(2):  # The second run reuses the data directory.
         ran = quickstart(tmp_path / "run" / "data", "--port", "0")
         assert ran.returncode == 0, ran.stderr
         assert "566.1" in ran.stdout

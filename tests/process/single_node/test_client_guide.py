@@ -1,4 +1,4 @@
-"""docs/client.md, done as a reader does it: each program saved and run, and what it prints compared."""
+"""Runs each program in docs/client.md and compares its output with the page."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def test_every_program_of_the_page_is_an_example() -> None:
 
 
 def test_the_programs_print_what_the_page_says(running: NodeProcess, tmp_path: Path) -> None:
-    """In their order: the second runs what the first has registered."""
+    """The programs run in order, because the second starts the workflow that the first registers."""
     for name, program, printed in EXAMPLES:
         (tmp_path / name).write_text(program.replace("127.0.0.1:7410", running.address))
         if ".analytics." in program:

@@ -1,6 +1,6 @@
-"""Recorded cases of the original engine through the HTTP API of real nodes, each with the settings that its cases need.
+"""Runs recorded cases of the original engine through the HTTP API of nodes that are configured for those cases.
 
-The whole table: python -m tests.conformance.run --nodes
+For the full table, run `python -m tests.conformance.run --nodes`.
 """
 
 from __future__ import annotations

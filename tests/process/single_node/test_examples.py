@@ -1,4 +1,4 @@
-"""The workflows in examples/ on a real node, with the services that a reader starts: each gives what it should."""
+"""Runs the workflows in examples/ on a real node with the example services, and checks their results."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from thaiyyal.client import Execution, SyncClient
 EXAMPLES = Path(__file__).parents[3] / "examples"
 NAMES = sorted(path.stem for path in EXAMPLES.glob("*.json") if path.stem != "clients")
 
-SHORT: Mapping[str, Mapping[str, Any]] = {  # what a person has time to watch, a test has not
+SHORT: Mapping[str, Mapping[str, Any]] = {  # Shorter waits than in the demos.
     "incident": {"answer_within": "100ms"},
     "onboarding": {"remind_after": "100ms", "escalate_after": "100ms"},
     "subscription": {"ask_again_after": "100ms"},
 }
-SIGNALS = {  # kept until a step waits for them
+SIGNALS = {  # Buffered until a step waits for them.
     "incident": ("taken", "ann@example.com"),
     "onboarding": ("approval:head", {"approved": True}),
     "quality_gate": ("approval:steward", {"approved": True}),
@@ -54,12 +54,12 @@ def client(services: Services, tmp_path_factory: pytest.TempPathFactory) -> Iter
 
 @pytest.fixture(scope="module")
 def started(client: SyncClient) -> dict[str, str]:
-    """All of them at once: they mostly wait."""
+    """Start all examples at once, because they spend most of their time waiting."""
     return {name: start(client, name, signals=(SIGNALS[name],) if name in SIGNALS else ()) for name in NAMES}
 
 
 def start(client: SyncClient, name: str, *, signals: Any = (), **inputs: Any) -> str:
-    """The id of an execution with the inputs of the example, but for these."""
+    """Start an example with `inputs` overriding its own, and return the execution ID."""
     given = json.loads((EXAMPLES / "inputs" / f"{name}.json").read_text()) | SHORT.get(name, {}) | inputs
     execution = client.start((EXAMPLES / f"{name}.json").read_text(), inputs=given)
     for signal, payload in signals:
@@ -72,7 +72,7 @@ def end(client: SyncClient, execution_id: str) -> Execution:
 
 
 def request_bodies(services: Services, path: str, word: str) -> list[Any]:
-    """The bodies of the requests to this path that have the word in key or body."""
+    """Return the bodies of the requests to `path` whose key or body contains `word`."""
     return [call.body for call in services.calls if call.path == path and word in f"{call.key} {call.body}"]
 
 
@@ -158,11 +158,12 @@ def test_a_transfer_is_made_at_most_once(
     end(client, started["payouts"])
     assert end(client, start(client, "payouts")).error is None  # the same batch, by mistake
     made = Counter(call.key for call in services.calls if call.path == "bank/transfers")
+    # One request per run. The bank deduplicates by key.
     assert made == {
         "2026-12/0": 2,
         "2026-12/1": 2,
         "2026-12/2": 2,
-    }  # one request each time: the bank knows the key
+    }
 
 
 def test_an_unacknowledged_alarm_notifies_everyone_on_call(client: SyncClient, services: Services) -> None:

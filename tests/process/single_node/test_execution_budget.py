@@ -1,4 +1,4 @@
-"""An execution takes no more than is recorded; see tests/cost.py."""
+"""Tests that an execution stays within its recorded budget; see tests/cost.py."""
 
 from __future__ import annotations
 

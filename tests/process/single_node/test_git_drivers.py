@@ -1,4 +1,4 @@
-"""Real Git with the drivers, set up by the lines of docs/features/git.md; and the two commands on files."""
+"""Tests the diff and merge commands, directly and as Git drivers configured as in docs/features/git.md."""
 
 from __future__ import annotations
 

@@ -11,7 +11,7 @@ from tests.support.servers.http_proxy import running_proxy
 
 
 async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """A service that knows one word."""
+    """Respond to any HTTP request with "hello"."""
     await reader.readuntil(b"\r\n\r\n")
     writer.write(
         b"HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: 5\r\nConnection: close\r\n\r\nhello"
@@ -23,7 +23,7 @@ async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> 
 async def test_the_proxy_in_the_environment_is_used_only_when_enabled(tmp_path: Path) -> None:
     service = await asyncio.start_server(answer, "127.0.0.1", 0)
     origin = service.sockets[0].getsockname()
-    # this machine by an address that is not one of loopback, which never goes through a proxy
+    # Reach this machine through a non-loopback address, because loopback always bypasses the proxy.
     step = {"id": "ask", "type": "http", "data": {"url": f"http://0.0.0.0:{origin[1]}/x?token=s3cret"}}
 
     async with service, running_proxy(origin) as proxy:

@@ -38,7 +38,9 @@ UTF8, WINDOWS = 76, 1
 
 @pytest.fixture(scope="module")
 def convert(tmp_path_factory: pytest.TempPathFactory) -> Convert:
-    """Opens a file in LibreOffice, with `how` to read it, and saves it as another kind."""
+    """Return a function that opens a file in LibreOffice with the import filter `how`, and saves it in
+    another format.
+    """
     place = tmp_path_factory.mktemp("office")
 
     def converted(data: bytes, kind: str, how: str, to: str) -> Any:
@@ -86,7 +88,7 @@ def test_csv_exported_by_libreoffice_has_the_same_cells(convert: Convert) -> Non
 def test_libreoffice_opens_csv_unchanged_and_evaluates_no_text_as_a_formula(convert: Convert) -> None:
     text = run_step("format", {"output_type": "CSV"}, ROWS)
     guarded = [{**row, "formula": f"'{row['formula']}"} for row in ROWS]
-    columns = "/".join(f"{number}/2" for number in range(1, len(TEXTS) + 1))  # 2: texts
+    columns = "/".join(f"{number}/2" for number in range(1, len(TEXTS) + 1))  # Column type 2 is text.
     opened = convert(text.encode(), "csv", f"CSV:44,34,{UTF8},1,{columns}", "xlsx")
     assert run_step("parse", {}, opened) == guarded
     guessed = run_step("parse", {}, convert(text.encode(), "csv", f"CSV:44,34,{UTF8},1", "xlsx"))

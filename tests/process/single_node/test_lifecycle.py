@@ -1,4 +1,4 @@
-"""A real node: started, stopped, killed, restarted, refused, and out of disk."""
+"""Tests the lifecycle of a real node: start, stop, kill, restart, startup errors and a full disk."""
 
 from __future__ import annotations
 
@@ -136,7 +136,7 @@ def test_a_port_in_use_gives_a_one_line_error(tmp_path: Path) -> None:
         second = NodeProcess(tmp_path / "two", "--slots", "1")
         second.launch(api=first.address.removeprefix("http://"))
         assert second.wait() == 5
-        [line] = second.log_text().splitlines()  # nothing was founded, or joined, before
+        [line] = second.log_text().splitlines()  # The node fails before it founds or joins a cluster.
         assert line.replace(first.address.rpartition(":")[2], "<port>") == transcribed("<port>", "--api")
 
 
@@ -213,7 +213,7 @@ def test_cancel_of_a_waiting_execution_is_durable(tmp_path: Path) -> None:
 
 @pytest.fixture
 def small_disk() -> Iterator[Path]:
-    """A file system of 192 MiB: room for two segments of the log."""
+    """Mount a 192 MiB file system, which fits two log segments."""
     with mounted("192m") as disk:
         yield disk
 

@@ -1,4 +1,4 @@
-"""What running nodes export is what the table of metrics, the alerts and the dashboards name."""
+"""Tests that running nodes export the metrics that the metrics table, the alerts and the dashboards refer to."""
 
 from __future__ import annotations
 
@@ -47,8 +47,7 @@ NOBODY_TAKES = {
 
 
 def exported(cluster: Cluster) -> dict[str, set[str]]:
-    """Sample -> its labels, of all nodes together."""
-    """Names of samples with their labels; both formats have the same."""
+    """Return the label names of each sample across all nodes. Both exposition formats must have the same samples."""
     found = _exported(cluster, text_string_to_metric_families, "text/plain")
     assert _exported(cluster, open_families, "application/openmetrics-text").keys() == found.keys()
     return found

@@ -1,4 +1,4 @@
-"""A workflow with steps of a package, as people meet it: checks, trials, folders, and a host that dies."""
+"""Tests workflows with package steps: validation, test runs, workflow folders, and a host process that dies."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""Big values on real nodes: up, through steps, down. The leader holds none of them; a voter may be lost meanwhile."""
+"""Tests uploading, processing and downloading large values, with bounded leader memory and with the loss of
+a voter.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +40,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 
 def text_of(size: int, seed: int) -> str:
-    """A text of exactly so many letters, of which no two chunks are alike."""
+    """Return a random string of exactly `size` characters, in which no two chunks are equal."""
     chance = random.Random(seed)
     return chance.randbytes(size // 2 + 1).hex()[:size]
 
@@ -62,7 +64,7 @@ def get(node: NodeProcess, name: str, query: str = "") -> bytes:
 def run(
     node: NodeProcess, steps: list[str], inputs: Any, wait_s: float = 60.0, **labels: str
 ) -> dict[str, Any]:
-    """A chain of steps, of which the first gets the input `value`."""
+    """Run a chain of steps, the first of which gets the input `value`."""
     nodes = [{"id": "in", "type": "expression", "data": {"expression": "inputs.value"}}]
     nodes += [
         {"id": f"s{number}", "type": kind, "data": {}, "policy": {"labels": labels}}
@@ -85,7 +87,7 @@ def rss_bytes(node: NodeProcess) -> int:
 
 
 class Peak:
-    """The highest RSS of a node while it is watched."""
+    """Tracks the peak RSS of a node inside a `with` block."""
 
     def __init__(self, node: NodeProcess) -> None:
         self.before = self.peak = rss_bytes(node)
@@ -295,7 +297,7 @@ def test_payload_metadata_is_available_without_a_download(cluster: Cluster) -> N
 def refusal(
     node: NodeProcess, method: str, path: str, body: bytes | None = None, **headers: str
 ) -> tuple[int, str]:
-    """Status and code of a request that must fail."""
+    """Send a request that must fail, and return its status and error code."""
     named = {name.replace("_", "-"): value for name, value in headers.items()}
     request = Request(f"{node.address}{path}", data=body, method=method, headers=named)
     with pytest.raises(HTTPError) as caught:
@@ -360,14 +362,14 @@ def test_clients_that_send_or_read_slowly_hold_up_no_other(cluster: Cluster) -> 
 
 
 class Tenant:
-    """Somebody with a token for one tenant."""
+    """A caller with a token for one tenant."""
 
     def __init__(self, node: NodeProcess, name: str) -> None:
         token = node.request("POST", "/v1/access/tokens", {"name": "t", "role": "author", "tenant": name})
         self._headers = {"Authorization": f"Bearer {token['text']}", "Content-Type": "application/json"}
 
     def ask(self, node: NodeProcess, method: str, path: str, body: Any = None) -> tuple[int, Any]:
-        """The status, and the answer or what its problem says."""
+        """Return the status and either the response body or the error code and detail."""
         data = None if body is None else json.dumps(body).encode()
         try:
             with urlopen(Request(node.address + path, data, self._headers, method=method)) as answer:
@@ -413,7 +415,7 @@ def test_50_mb_pass_from_upload_through_steps_to_download_without_leader_bufferi
 ) -> None:
     leader = cluster.leader()
     via = next(node for node in cluster.alive() if node is not leader)
-    run(leader, ["shift", "measure"], {"value": text_of(200_000, 2)})  # whatever is imported at first use
+    run(leader, ["shift", "measure"], {"value": text_of(200_000, 2)})  # Warm up lazy imports.
     text = text_of(50_000_000, 3)
     for node in (via, leader):  # uploaded through another node, and through the leader itself
         with Peak(leader) as peak:
@@ -459,7 +461,7 @@ def test_a_voter_that_is_killed_in_the_middle_loses_nothing_and_catches_up(clust
         lambda: status(victim)["missing"] == 0 and status(victim)["payloads"] == status(leader)["payloads"],
         what="the voter that was killed has everything",
     )
-    others[1 if others[0] is leader else 0].kill()  # now it is needed
+    others[1 if others[0] is leader else 0].kill()  # The quorum now needs the restarted voter.
     survivors = cluster.alive()
     for name, text in names:
         assert get(victim, name, "?format=text").decode() == text

@@ -1,4 +1,4 @@
-"""A peer in this process: what ends it, and that it lets go of everything."""
+"""Tests the startup, failure and cleanup of a `Peer` in the test process."""
 
 from __future__ import annotations
 
@@ -109,7 +109,7 @@ async def test_a_node_whose_neighbours_have_moved_says_where_it_looked_and_what_
 async def test_the_first_lines_say_which_directory_it_is_and_where_the_console_is(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A start in another directory than last time founds an empty cluster: whoever did not mean that can see it."""
+    """Starting in a different directory founds an empty cluster. The log must make that mistake visible."""
     caplog.set_level(logging.INFO)
     monkeypatch.chdir(tmp_path)
     for _ in ("a new directory", "the same directory again"):
@@ -144,7 +144,7 @@ async def test_the_founder_of_a_cluster_gives_out_one_admin_token(tmp_path: Path
 
 @pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="this machine has no IPv6")
 async def test_one_address_serves_ipv4_and_ipv6(tmp_path: Path) -> None:
-    """`::` for the API and for the cluster; a worker of either family joins, and finds the other one."""
+    """The API and the cluster listen on `::`. An IPv4 worker and an IPv6 worker join and find each other."""
     founder = Peer(
         NodeSettings.from_options(
             data_dir=tmp_path / "a", api_host="::", api_port=0, cluster_host="::", cluster_port=0,

@@ -1,4 +1,4 @@
-"""`http` steps use signed addresses of a real store: whoever changes one letter of them gets 403."""
+"""Tests `http` steps with presigned URLs of a real object store, which returns 403 if any character changes."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ NAME = "shop/it's a+b/100% ü~(1)&=.txt"
 
 
 def run_http_step(running: NodeProcess, level: int, *, inputs: Any = None, **data: Any) -> Any:
-    """The execution of one `http` step, at its end."""
+    """Run one `http` step and return the finished execution."""
     workflow = {"language": level, "nodes": [{"id": "ask", "type": "http", "data": data}], "edges": []}
     return running.request(
         "POST", "/v1/executions", {"workflow": workflow, "inputs": inputs or {}, "wait_s": 30}

@@ -1,4 +1,4 @@
-"""What programs could use at an earlier commit is still there: routes, the client's functions, commands, options."""
+"""Tests that the routes, client functions, commands and options of earlier releases still exist."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ RELEASES = ROOT / "tests" / "data" / "releases"
 
 
 def merge_trees(trees: list[dict]) -> dict:
-    """Every name that one of them has."""
+    """Return the recursive union of the trees."""
     names = sorted({name for tree in trees for name in tree})
     return {name: merge_trees([tree[name] for tree in trees if name in tree]) for name in names}
 

@@ -1,4 +1,6 @@
-"""A node that refuses much must not stand still for it: what a refusal leaves to the collector, it stops for later."""
+"""Tests that rejected requests create no reference cycles, which would cause garbage collection pauses
+under overload.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +38,7 @@ def refuse(*_):
 
 
 async def count_cyclic_garbage(work) -> int:
-    """Objects that only the collector can free."""
+    """Await `work`, and return the number of objects that only the garbage collector could free."""
     gc.collect()
     gc.disable()
     try:

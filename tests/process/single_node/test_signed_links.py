@@ -1,4 +1,4 @@
-"""Addresses that steps make by `link(…)`, through a real node: who can do what with one."""
+"""Tests what the holder of a signed link from `link(…)` can and cannot do, on a real node."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ class Answer(NamedTuple):
 
 
 def send(process: NodeProcess, address: str, body: bytes | None = b"{}", **headers: str) -> Answer:
-    """Without a login. `body` None: a GET."""
+    """Send an unauthenticated POST request, or a GET request if `body` is `None`."""
     connection = HTTPConnection(urlsplit(process.address).netloc, timeout=30)
     try:
         path = address.removeprefix(PUBLIC)
@@ -70,14 +70,14 @@ def send(process: NodeProcess, address: str, body: bytes | None = b"{}", **heade
 
 
 class Waiting(NamedTuple):
-    """An execution that has made an address, and waits."""
+    """A waiting execution and the signed link that it created."""
 
     id: str
     address: str
 
 
 def started(client: SyncClient, signal: str, *nodes: dict[str, Any]) -> Waiting:
-    """`nodes`: what waits, one after the other."""
+    """Start an execution that creates a signed link and then runs the waiting steps `nodes` in sequence."""
     made = {"id": "made", "type": "expression", "data": {"expression": f'link("{signal}")'}}
     steps = [made, *nodes]
     edges = [{"source": a["id"], "target": b["id"]} for a, b in pairwise(steps)]
@@ -144,7 +144,7 @@ def test_the_documented_payment_callback_can_arrive_before_the_service_responds(
             self.end_headers()
 
         def log_message(self, format: str, *args: object) -> None:
-            """Nothing."""
+            """Suppress request logging."""
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Service) as service:
         serving = threading.Thread(target=service.serve_forever)
@@ -178,7 +178,7 @@ def test_a_repeated_request_counts_once(process: NodeProcess, client: SyncClient
 
 
 def test_a_link_is_valid_only_for_its_execution_and_signal(process: NodeProcess, client: SyncClient) -> None:
-    """And nobody learns from the answer whether there is such an execution."""
+    """The response must also not reveal whether the execution exists."""
     waiting = started(client, "paid", wait_signal("paid"), wait_signal("refunded", "other"))
     other = started(client, "paid", wait_signal("paid"))
     token = waiting.address.rpartition("/")[2]
@@ -236,7 +236,7 @@ def test_an_approval_without_named_approvers_is_decided_on_its_page(
 
 
 def test_a_link_cannot_bypass_named_approvers(process: NodeProcess, client: SyncClient) -> None:
-    """Whatever they are called."""
+    """A link does not count as an approver, even if an approver is named "link"."""
     names = ["ann", "link", "approval:boss"]
     waiting = started(
         client, "approval:boss", {"id": "boss", "type": "approval", "data": {"approvers": names}}
@@ -309,7 +309,7 @@ def test_a_new_key_invalidates_all_earlier_links(process: NodeProcess, client: S
 
 
 def test_a_link_cannot_be_created_without_an_execution(client: SyncClient) -> None:
-    """A key of a policy is computed before."""
+    """Rate limit keys are computed before the execution exists."""
     keyed = {
         "id": "a",
         "type": "number",

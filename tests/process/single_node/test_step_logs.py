@@ -1,4 +1,4 @@
-"""What steps print and log is told by the API and by `thaiyyal-node logs`, after a restart too."""
+"""Tests that step output is available through the API and `thaiyyal-node logs`, also after a restart."""
 
 from __future__ import annotations
 

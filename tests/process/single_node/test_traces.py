@@ -22,7 +22,7 @@ STATE = "shop=t61rcWkgMzE,other=1"
 
 
 def payload(url: str) -> dict[str, Any]:
-    """A request, then two rounds of a loop, and a step that fails twice."""
+    """Return a workflow with an HTTP request, a loop of two iterations, and a step that fails twice."""
     retry = {"retry": {"max_attempts": 2, "initial_interval_s": 0.01}}
     return {
         "language": 2,
@@ -42,7 +42,7 @@ def payload(url: str) -> dict[str, Any]:
 
 
 def post(url: str, body: dict[str, Any], traceparent: str = CALLER) -> dict[str, Any]:
-    """By a caller that traces."""
+    """Send a POST request with trace headers."""
     headers = {"Content-Type": "application/json", "traceparent": traceparent, "tracestate": STATE}
     with urlopen(Request(url, data=json.dumps(body).encode(), headers=headers), timeout=60) as answer:
         found: dict[str, Any] = json.loads(answer.read())
@@ -50,7 +50,7 @@ def post(url: str, body: dict[str, Any], traceparent: str = CALLER) -> dict[str,
 
 
 def start(address: str, workflow: dict[str, Any]) -> dict[str, Any]:
-    """The execution at its end."""
+    """Run a workflow with trace headers, and return the finished execution."""
     return post(f"{address}/v1/executions", {"workflow": workflow, "wait_s": 30})
 
 
@@ -83,13 +83,13 @@ def test_one_trace_goes_from_the_caller_to_the_request_of_a_step(tmp_path: Path)
             eventually(lambda: len(collector.named("task lasts")) == 2, what="the attempts")
             eventually(lambda: len(collector.named("step who")) == 2, what="the rounds")
             eventually(lambda: collector.named("POST /v1/executions"), what="the request")
-            worker.request("GET", f"/v1/executions/{execution['id']}")  # not of a caller that traces
+            worker.request("GET", f"/v1/executions/{execution['id']}")  # A request without trace headers.
             told = list(collector.spans)
             fork = f"{worker.address}/v1/executions/{execution['id']}/fork"
             post(fork, {"from_step": "fail"}, CALLER.replace("4bf92f", "f04ced"))
             eventually(lambda: len(collector.named("task lasts")) == 4, what="the fork")
             assert {span.trace_id[:6] for span in collector.spans if span not in told} == {"f04ced"}
-        collector.spans = told  # once the nodes have sent their last
+        collector.spans = told  # Restored after the nodes have sent their last spans.
         [asked] = sink.of("ask")
     assert {span.trace_id for span in collector.spans} == {CALLER[3:35]}
     assert len({span.span_id for span in collector.spans}) == len(collector.spans)

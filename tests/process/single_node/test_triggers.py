@@ -1,4 +1,4 @@
-"""A trigger of a small package on real nodes: it reads the lines of files, and each file is a partition."""
+"""Tests a package trigger on real nodes. The trigger reads lines from files, and each file is a partition."""
 
 from __future__ import annotations
 
@@ -70,14 +70,14 @@ def client(cluster: Cluster) -> Iterator[Any]:
 
 
 def lines(folder: Path, *messages: Any, file: str = "0", **fields: Any) -> dict[str, Any]:
-    """The `when` that reads them, on the worker while that is there."""
+    """Write the messages to a file, and return a `when` that reads them, preferably on the worker."""
     folder.mkdir(exist_ok=True)
     (folder / file).write_text("".join(json.dumps(each) + "\n" for each in messages), "utf-8")
     return {"lines.added": {"folder": str(folder), **fields}, "node_labels": {"prefer:near": "broker"}}
 
 
 def ended(client: Any, name: str, count: int) -> list[Any]:
-    """The lines of its log, oldest first, once so many have ended."""
+    """Wait until `count` runs have finished, and return the trigger's log, oldest first."""
 
     def look() -> list[Any]:
         log = client.schedules.log(name, limit=500)[0]

@@ -1,7 +1,7 @@
-"""docs/tutorial.md, done as a reader does it: the files saved, each command typed, and what it shows compared.
+"""Follows docs/tutorial.md: saves its files, types each command, and compares the output.
 
-Its terminals have 80 columns, and what a command prints to be pasted is copied from there. Only the installation is
-left out: it wants the network, and the environment of the tests was made in the same way.
+The terminals are 80 columns wide, and suggested commands are copied from the screen. Only the installation is skipped,
+because it needs the network and the test environment was installed in the same way.
 """
 
 from __future__ import annotations
@@ -23,13 +23,15 @@ from tests.waiting import wait_for_process
 
 PAGE: Final = Path(__file__).parents[3] / "docs" / "tutorial.md"
 BLOCKS: Final = re.findall(r'^```(\w+)(?: title="([^"]+)")?\n(.*?)^```', PAGE.read_text(), re.M | re.S)
-BASE: Final = 23000 + os.getpid() % 8000  # not where test_dev.py looks
+BASE: Final = 23000 + os.getpid() % 8000  # A different range from that of test_dev.py.
 WAIT_S: Final = 90.0
 FIRST: Final = "first terminal"
 
 
 def find_output(shown: str, text: str) -> int:
-    """Where `text` has all lines of `shown` behind each other, or -1. Numbers and ids may be others, spaces more."""
+    """Return the position in `text` after all lines of `shown` in order, or -1. Numbers, IDs and spacing
+    may differ.
+    """
     place = 0
     for line in shown.splitlines():
         words = (r"\S+" if re.search(r"\d|…", word) else re.escape(word) for word in line.split())
@@ -41,7 +43,7 @@ def find_output(shown: str, text: str) -> int:
 
 
 class Terminal:
-    """A shell that is typed into, on a screen of 80 columns."""
+    """A shell on an 80-column terminal."""
 
     def __init__(self, folder: Path) -> None:
         self.screen = Screen(80)
@@ -64,13 +66,13 @@ class Terminal:
         self.typed += 1
 
     def wait_done(self) -> None:
-        """Until everything that was typed has ended."""
+        """Wait until all typed commands have finished."""
         while self.typed:
             self.wait_for("typed and done")
             self.typed -= 1
 
     def wait_for(self, shown: str) -> None:
-        """Until all of it is there, behind what was seen before."""
+        """Wait until `shown` appears after the output that was already matched."""
 
         def place() -> int:
             return find_output(shown, self.screen.text()[self.seen :])
@@ -86,7 +88,7 @@ class Terminal:
         self.seen += place()
 
     def end(self) -> None:
-        """Ctrl-C, and the end of the shell."""
+        """Send Ctrl-C and close the shell."""
         os.killpg(self.shell.pid, signal.SIGINT)
         assert self.shell.stdin is not None
         self.shell.stdin.close()
@@ -94,7 +96,7 @@ class Terminal:
         self.screen.close()
 
     def copy(self, beginning: str) -> str:
-        """The newest line that begins so, whole: the terminal has wrapped it by itself."""
+        """Return the latest line with this prefix, including any part that the terminal wrapped."""
         return next(
             line for line in reversed(self.screen.text().splitlines()) if line.lstrip().startswith(beginning)
         )
@@ -130,14 +132,14 @@ def test_the_tutorial_commands_print_the_documented_output(tmp_path: Path) -> No
 
 
 def has_valid_token(link: str) -> bool:
-    """Whether the token in the link to the console is one."""
+    """Return whether the token in a console link is valid."""
     node, _, token = link.partition("/#/login?token=")
     with urlopen(Request(f"{node}/v1/whoami", headers={"Authorization": f"Bearer {token}"})) as answer:
         return bool(json.load(answer)["permissions"])
 
 
 def with_actual_ports(commands: str, folder: Path) -> str:
-    """The page has the ports that a machine of one's own has free."""
+    """Replace the default ports in the tutorial's commands with those of the test cluster."""
     written = folder / "cluster" / "dev.json"
     if "127.0.0.1:74" not in commands:
         return commands

@@ -287,4 +287,5 @@ def test_a_workflow_that_waits_for_approval_blocks_only_its_callers(
     assert run("plan w") == transcribed("order")
     monkeypatch.setenv("THAIYYAL_API_TOKEN", token)
     checkout = json.loads(run("apply w --json", 7))["workflows"][0]
-    assert (checkout["id"], checkout["result"]) == ("checkout", "live")  # an unchanged one holds back nobody
+    # An unchanged workflow does not block its callers.
+    assert (checkout["id"], checkout["result"]) == ("checkout", "live")

@@ -1,4 +1,4 @@
-"""A backup of a node under load, kill -9, a restore into a new directory: every acknowledged execution is there."""
+"""Backs up a node under load, kills it, and checks that a restore contains every acknowledged execution."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ from tests.support.nodes.cluster_process import running_cluster
 from tests.support.nodes.node_process import ROOT, NodeProcess, node, run_cli
 from tests.waiting import eventually, until
 
-LOAD_S = 1.0  # before the backup, and again after it has begun
+LOAD_S = 1.0  # Before the backup, and again after it starts.
 BATCH = 20
 
-# Most end at once, some wait long enough to be live in the backup, whatever the machine does.
+# Most executions finish at once. Some wait long enough to be running during the backup on any machine.
 WORKFLOW: dict[str, Any] = {
     "nodes": [
         {"id": "a", "type": "number", "data": {"value": 3}},
@@ -39,7 +39,7 @@ SLOW = json.loads(json.dumps(WORKFLOW).replace("20ms", "4s"))
 
 
 class Load:
-    """Starts batches until it is told to stop; `acknowledged` has what the node answered for, by id."""
+    """Starts batches of executions until stopped. `acknowledged` maps each accepted ID to its input factor."""
 
     def __init__(self, address: str) -> None:
         self.address = address
@@ -153,7 +153,7 @@ async def test_a_node_does_not_start_from_an_interrupted_restore(
 
 
 def kill_restore_at(stage: str, file: Path, target: Path) -> bool:
-    """kill -9 as soon as this file is there; True if it was before the end."""
+    """Kill a restore as soon as the file `stage` exists. Return whether the restore was still incomplete."""
     command = [sys.executable, "-m", "cli.main", "restore", str(file), "--data-dir", str(target)]
     process = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.DEVNULL)
     while not (target / stage).exists():
@@ -194,7 +194,7 @@ def test_one_voter_of_three_recovers_alone_and_is_isolated_from_the_old_cluster(
                 assert alone.request("GET", f"/v1/executions/{execution_id}")["status"] == "completed"
 
             old = [cluster.nodes[name] for name in ("v0", "v2")]
-            for voter in old:  # a majority of the old cluster, which knows the address of the third
+            for voter in old:  # A majority of the old cluster, which knows the third voter's address.
                 voter.launch()
             for voter in old:
                 voter.address = voter.wait_event("node.ready")["api"]

@@ -1,4 +1,4 @@
-"""Who was erased does not come back: not by a restore with the newest keys, nor on the disk of a former voter."""
+"""Tests that erased data cannot be recovered from a restore with the newest keys, or from a former voter's disk."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def secrets_of(key_file: Path, *executions: dict) -> list[bytes]:
 
 
 def written(file: Path) -> bytes:
-    """Without most of the zeros at the end of a segment."""
+    """Return the file's content without most of the zero padding at the end of a segment."""
     content = file.read_bytes()
     return content[: end_of_content(content, 0) + 64]
 

@@ -33,21 +33,21 @@ from tests.waiting import eventually
 from thaiyyal.client import Start
 
 OPTIONS = ("--slots", "1")
-RATE_PAUSE_S = 0.05  # between two batches of one client: load, not a benchmark
+RATE_PAUSE_S = 0.05  # The pause between a client's batches, for a moderate load.
 LONG_RUN = pytest.mark.skipif(os.environ.get("THAIYYAL_SOAK") != "1", reason="make soak")
 pytestmark = pytest.mark.timeout(180)
 
 
 @dataclass(frozen=True)
 class Release:
-    """The code of a release, unpacked. `used` collects what Python compiles of the files that its nodes import."""
+    """The unpacked code of a release. `used` collects the bytecode of the files that its nodes import."""
 
     code: Path
     empty: Path
     used: Path
 
     def run(self, node: NodeProcess) -> NodeProcess:
-        """From its next start on the node runs this code, and finds the checkout nowhere."""
+        """Make the node run this release from its next start, with the checkout off its import path."""
         node.cwd = self.empty
         node.env = {
             **os.environ,
@@ -58,7 +58,7 @@ class Release:
         return node
 
     def check_used(self) -> None:
-        """Node and runners were of the release, file by file."""
+        """Assert that the nodes and runners imported files from the release, and none from the checkout."""
         of_release = {path.name for path in (self.used / self.code.relative_to("/")).iterdir()}
         assert of_release >= set(PACKAGES)
         for package in PACKAGES:
@@ -66,7 +66,7 @@ class Release:
 
 
 def upgrade(node: NodeProcess) -> NodeProcess:
-    """From its next start on the node runs the checkout."""
+    """Make the node run the checkout from its next start."""
     node.cwd = ROOT
     node.env = dict(os.environ)
     return node
@@ -93,7 +93,7 @@ def level(node: NodeProcess) -> Any:
 
 
 def hand_over(cluster: Cluster, name: str) -> None:
-    """Another node leads."""
+    """Transfer leadership to the named node."""
 
     def leads() -> bool:
         if cluster.name_of(cluster.view()["leader_id"]) == name:
@@ -105,7 +105,7 @@ def hand_over(cluster: Cluster, name: str) -> None:
 
 
 def editor_workflow(name: str) -> dict[str, Any]:
-    """With keys of an editor that look like marks."""
+    """Return a workflow with editor keys that look like data classification tags."""
     nodes = [
         {"id": each, "type": "expression", "class": each, "data": {"expression": "1"}}
         for each in ("wide", "Health", "narrow")
@@ -125,7 +125,7 @@ def test_a_cluster_of_two_versions_works_and_is_upgraded_node_by_node_under_load
     cluster = Cluster(tmp_path, options=OPTIONS)
     try:
         for name in ("v0", "v1", "v2"):
-            node = cluster.add(name, start=False)  # v2, of this code, joins nodes of the release
+            node = cluster.add(name, start=False)  # v2 runs the current code and joins the release.
             (upgrade if name == "v2" else release.run)(node).start()
             cluster.note(name)
         cluster.wait_formed(voters=3, up=3)
@@ -213,7 +213,7 @@ def check_packages_work(node: NodeProcess, folder: Path) -> None:
 
 
 def check_one_chain(cluster: Cluster, started: set[str]) -> None:
-    """Each voter packs from its own rows, which its version has made, the segments that the leader has cut."""
+    """Assert that all voters build identical audit segments from their own rows, whichever version wrote them."""
 
     def packed() -> list[list[bytes]] | None:
         found = [sorted((node.data_dir / "audit").glob("*.jsonl.gz")) for node in cluster.alive()]
@@ -268,7 +268,7 @@ def test_the_commands_of_the_release_work_and_an_upgrade_can_be_undone_at_the_sa
 
 @pytest.fixture
 def future(tmp_path: Path) -> Release:
-    """This code, but that it speaks one feature level more."""
+    """Return a copy of the current code with a feature level that is one higher."""
     future = Release(tmp_path / "future", tmp_path / "empty", tmp_path / "used")
     future.empty.mkdir()
     for package in PACKAGES:
@@ -302,7 +302,8 @@ def test_after_the_feature_level_rises_an_older_version_refuses_to_start_or_join
         cluster.note("w1")
 
         assert worker.stop() == 0
-        upgrade(worker).launch()  # back to the version before: it has no log, and hears it from the leader
+        # A downgrade. The worker has no log, so it learns the level from the leader.
+        upgrade(worker).launch()
         assert start_failure(worker) == (exits.DATA_UNUSABLE, transcribed(LEVEL, LEVEL + 1))
 
         assert first.stop() == 0

@@ -1,4 +1,4 @@
-"""Steps that connect with the libraries that people use, and know nothing of walls."""
+"""Steps that open connections with common libraries and are unaware of the sandbox."""
 
 import asyncio
 import socket
@@ -37,7 +37,7 @@ def query(host, port, user, password):
 def count(host, port):
     import redis
 
-    if host not in _kept:  # as people do: one client for the module
+    if host not in _kept:  # One client per module, as in typical user code.
         _kept[host] = redis.Redis(host, port, retry=None)
     return _kept[host].incr("calls")
 

@@ -1,4 +1,4 @@
-"""The source of the package that test_hosts.py runs. No test imports it."""
+"""The source of the package that `test_package_hosts.py` runs. No test imports it."""
 
 import asyncio
 import importlib.util

@@ -1,4 +1,4 @@
-"""A step that tries what no step should be able to do, and tells how far it got."""
+"""A step that attempts operations that should be forbidden, and reports the outcome of each."""
 
 from __future__ import annotations
 

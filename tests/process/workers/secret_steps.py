@@ -1,4 +1,4 @@
-"""Steps that ask the door of their node for secrets."""
+"""Steps that request secrets from the access broker of their node."""
 
 import asyncio
 import time

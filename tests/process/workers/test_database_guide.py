@@ -1,4 +1,4 @@
-"""docs/how-to/database.md as it stands: its files and its commands, on a real node with a real PostgreSQL."""
+"""Runs the files and commands of docs/how-to/database.md on a real node with PostgreSQL."""
 
 from __future__ import annotations
 

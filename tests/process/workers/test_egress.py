@@ -1,4 +1,4 @@
-"""A real node with walls, unchanged libraries, and servers on loopback: steps reach only what is permitted."""
+"""Tests that sandboxed steps reach only permitted hosts, using unmodified libraries and servers on loopback."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def web_server(tls: ssl.SSLContext | None = None) -> Iterator[Any]:
 
 
 class EgressRig:
-    """The node, the servers, and one text of rules for all tests: each change of it costs a runner's start."""
+    """The node, servers and policies that all tests share, because each policy change starts a new runner."""
 
     def __init__(self, stack: ExitStack, directory: Any) -> None:
         authority = CertificateAuthority.create("c")
@@ -189,7 +189,7 @@ def test_of_two_async_attempts_in_one_runner_each_has_its_own_connection(place):
         for _ in range(2):
             place.node.request("POST", "/v1/executions", {"workflow_id": "shop", "wait_s": 0})
             lines.append(stack.enter_context(place.plain.accept()[0]))
-        for line in reversed(lines):  # the later one was made while both ran
+        for line in reversed(lines):  # The second connection was opened while both attempts ran.
             line.settimeout(30)
             line.sendall(b"go\n")
             assert line.recv(1) == b""
@@ -227,7 +227,7 @@ def test_egress_policies_apply_to_http_steps_of_language_v1(place):
 def test_an_http_step_after_a_python_step_connects_from_inside_the_sandbox(place):
     def after_python(host: str) -> Any:
         workflow = one_step("it", "http", url=place.url(host, "/{{ length(input) }}"))
-        del workflow["nodes"][0]["policy"]  # with one it would have a task of its own
+        del workflow["nodes"][0]["policy"]  # With a policy, the step would get its own task.
         workflow["nodes"].insert(0, {"id": "first", "type": "choose_path", "data": {}})
         workflow["edges"] = [{"source": "first", "target": "it"}]
         return run(place.node, "shop", workflow)

@@ -1,4 +1,4 @@
-"""Shares of time and room for a big step, on a real node. With `THAIYYAL_SOAK=1` shares are watched for a minute."""
+"""Tests fair sharing of time and capacity reservation for a large step. `THAIYYAL_SOAK=1` measures for a minute."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A real pool whose runners hand the steps of a package to real hosts."""
+"""Tests a real pool whose runners delegate package steps to real host processes."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def unpacked(folder, source, **options):
 
 
 class Rig(PoolUnderTest):
-    """It is also the node around the pool, with one package, and one connection to a server that echoes."""
+    """A pool that also mocks its node, with one package and one connection to an echo server."""
 
     def __init__(self, folder, *, source=None, **settings):
         self.source = source or Path(__file__).with_name("host_package.py").read_text()
@@ -241,7 +241,7 @@ async def test_without_a_leader_writes_are_stopped_in_their_host_and_none_begins
         assert not is_alive(host)
         await rig.value("t.say", data={"text": "a", **ECHO})
         key = rig.submit("t.say", data={"text": "a", **ECHO})
-        rig.may_write_until = 0.0  # its runner has it already
+        rig.may_write_until = 0.0  # The runner already has the task.
         lost = (await rig.outcome(key)).lost
         assert (lost.code, lost.started, rig.heard) == ("no_leader", False, ["a"])
 

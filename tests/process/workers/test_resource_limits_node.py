@@ -1,4 +1,4 @@
-"""A real node and steps that ask for memory: here, and in a virtual machine whose kernel holds the limits."""
+"""Tests memory limits on a real node, on this machine and in a virtual machine whose kernel enforces them."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def small(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
 
 
 def limits_of(served: NodeProcess) -> str:
-    """The kernel's only where the tests were given a control group."""
+    """Return how limits are enforced. The kernel enforces them only if the tests were given a cgroup."""
     return "kernel" if "thaiyyal-nodes" in Path(f"/proc/{served.pid}/cgroup").read_text() else "watched"
 
 

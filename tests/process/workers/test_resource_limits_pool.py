@@ -1,4 +1,4 @@
-"""Tasks with a size in a real pool: their runners, their limits, and their ends."""
+"""Tests the runners, limits and termination of tasks that declare resources, in a real pool."""
 
 from __future__ import annotations
 
@@ -85,12 +85,13 @@ async def test_a_limited_runner_gets_its_cpus_and_full_address_space_and_usage_i
         used = usage_of(await rig.outcome(greedy))
         assert used.memory_peak_bytes >= 128 * MIB
         assert used.cpu_us > 0
+        # Sent while the runners were starting.
         assert {each.execution_id for each in rig.heartbeats} == {
             looks[0],
             greedy[0],
-        }  # while runners started
+        }
         assert (rig.pool.stats().held, rig.pool.stats().lost, rig.pool.busy()) == (0, 0, 0)
-        assert (await rig.run("look_around")).error is not None  # in a slot
+        assert (await rig.run("look_around")).error is not None  # Runs in an ordinary slot.
 
 
 async def test_tasks_beyond_capacity_wait_and_tasks_that_can_never_fit_are_returned(tmp_path):
@@ -176,7 +177,7 @@ async def test_modules_that_exceed_the_limit_or_no_longer_load_are_reported(tmp_
 
 
 async def test_small_steps_start_no_more_runners_at_once_than_there_are_processors(tmp_path, monkeypatch):
-    """Ten that share one would each take ten times as long, and all be given up as not ready."""
+    """Ten runners starting on one CPU would each take ten times as long, and all would time out."""
     module = tmp_path / "slow_steps.py"
     module.write_text("")
     monkeypatch.syspath_prepend(tmp_path)

@@ -1,4 +1,4 @@
-"""Runners that die, hang, lie or are told to stop: what becomes of their tasks, and what the pool looks like after."""
+"""Tests tasks and the pool when runners die, hang, send invalid messages or are cancelled."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.process.worker_pool import PoolUnderTest, is_alive, running_pool
 from tests.transcripts import Transcribed, transcribed
 from tests.waiting import until
 
-CANCEL_S_MAX = 0.2  # the promise; the machine may be busy, so tests allow this much more:
+CANCEL_S_MAX = 0.2  # The guaranteed limit. Tests add `SLACK_S` for a busy machine.
 SLACK_S = 0.3
 
 
@@ -29,7 +29,7 @@ async def still_works(under_test: PoolUnderTest) -> None:
 
 
 def freeze(pid: int) -> None:
-    """Returns when all its threads stand still: until one of them takes the signal, the others go on."""
+    """Stop a process and wait until all its threads have stopped. They keep running until one receives the signal."""
     os.kill(pid, signal.SIGSTOP)
     os.waitid(os.P_PID, pid, os.WSTOPPED | os.WNOWAIT)
 
@@ -174,7 +174,7 @@ asyncio.run(main())
     await until(lambda: not any(map(is_alive, pids)), timeout_s=20)
 
 
-# ---- too long
+# ---- Timeouts
 
 
 async def test_a_cpu_step_that_overruns_its_time_fails_with_timeout_and_innocent_tasks_go_on(tmp_path: Path):
@@ -271,11 +271,12 @@ async def test_a_runner_that_is_only_slow_is_not_killed_for_a_cancel(tmp_path: P
         beside = under_test.submit("sleep_awaiting", data={"seconds": 0.2})
         key = under_test.submit("touch_and_await", data={"file": str(running)})
         await until(running.exists)
-        await under_test.result(under_test.submit("sleep_awaiting", data={"seconds": 0}))  # by now it awaits
+        # The step is now awaiting.
+        await under_test.result(under_test.submit("sleep_awaiting", data={"seconds": 0}))
         (pid,) = under_test.pool.stats().runner_pids
-        freeze(pid)  # as where there is no CPU time for it
+        freeze(pid)  # Simulate CPU starvation.
         under_test.pool.cancel(*key)
-        await asyncio.sleep(0.1)  # ten times the grace
+        await asyncio.sleep(0.1)  # Ten times the grace period.
         os.kill(pid, signal.SIGCONT)
         error = (await under_test.result(key)).error
         assert error is not None
@@ -300,7 +301,8 @@ async def test_a_gently_cancelled_step_keeps_its_runner_until_it_is_cancelled_by
         key = under_test.submit("touch_and_spin", data={"file": str(running)})
         await until(running.exists)
         under_test.pool.cancel(*key, gently=True)
-        await under_test.value("sleep_awaiting", data={"seconds": 0.05})  # beside it, longer than the grace
+        # Runs concurrently, for longer than the grace period.
+        await under_test.value("sleep_awaiting", data={"seconds": 0.05})
         assert key not in under_test.outcomes
         assert under_test.pool.stats().runners_lost == 0
         under_test.pool.cancel(*key)
@@ -398,7 +400,7 @@ async def test_a_slow_runner_with_a_cancelled_write_is_killed_once_the_leader_is
         assert not is_alive(pid)
 
 
-# ---- lies
+# ---- Invalid messages
 
 
 @pytest.mark.parametrize("what", ["noise", "huge", "wrong_shape", "bomb"])

@@ -1,4 +1,4 @@
-"""What a step can reach of its node: with --runner-user nothing, without it what the node's own user can."""
+"""Tests a step's access to its node: none with `--runner-user`, and otherwise that of the node's own user."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ KEY = new_key_text(b"k" * 32)
 
 
 def run_isolation_step(directory: Path, *options: str) -> dict[str, Any]:
-    """What the step tells, on a node that has its master key from its environment."""
+    """Run the `pry` step on a node whose master key is in its environment, and return the step's report."""
     node = NodeProcess(
         directory / "data",
         "--slots",

@@ -1,4 +1,4 @@
-"""What a step finds behind the wall of a real node."""
+"""Tests the environment of a step inside the sandbox of a real node."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ pytestmark = needs_sandbox
 
 @pytest.fixture(scope="module")
 def place(tmp_path_factory):
-    """All of it may be read and is offered: the node's own files must stay hidden all the same."""
+    """Return a folder that the sandbox may read and write. The node's own files in it must still be hidden."""
     found = tmp_path_factory.mktemp("walls")
     (found / "rates.csv").write_text("1,2")
     (found / "out").mkdir()

@@ -1,4 +1,4 @@
-"""Rules about steps on a cluster: a voter that has no walls, and a worker without a replica that has some."""
+"""Tests step policies on a voter without a sandbox, and on a worker that has a sandbox but no replica."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ pytestmark = needs_sandbox
 
 CONNECT = 'permit (principal, action == Action::"connect", resource == Host::"bank.example:443");'
 READS = one_step("pay_out", "tell_secret", name="unset")
-"""It fails as `step_refused`, or else as `not_found`: that tells what the rules have said."""
+"""A workflow that fails with `step_refused` if the policies deny its secret, and with `not_found` otherwise."""
 READS["nodes"][0]["policy"]["queue"] = "far"
 
 
@@ -28,7 +28,7 @@ def secrets_for(workflow: str) -> str:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Its voter finds no `bwrap`, and takes nothing of the queue `far`."""
+    """Yield a cluster whose voter cannot find `bwrap` and does not serve the queue `far`."""
     directory = tmp_path_factory.mktemp("walls")
     options = ("--load", "tests.process.workers.secret_steps", "--slots", "1", "--queues", "default")
     with running_cluster(directory, voters=1, options=options, env={"PATH": str(directory)}) as cluster:
@@ -36,7 +36,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 
 def worker_of(cluster: Cluster) -> NodeProcess:
-    """It joins when it is first asked for."""
+    """Return the worker, adding it to the cluster on first use."""
     if "w0" not in cluster.nodes:
         cluster.env = None
         cluster.add("w0", options=("--queues", "default,far"))
@@ -94,7 +94,7 @@ def test_a_worker_without_a_replica_applies_each_policy_change_to_its_next_task(
     assert (tried(), tried(draft_of="refund")) == ("step_refused", "not_found")
 
     put_rules(voter, "")
-    voter.stop()  # it begins anew with a state that has no trace of rules
+    voter.stop()  # It restarts from a state that has no trace of any policy.
     voter.start()
     cluster.wait_formed(voters=1, up=2)
     assert run(voter, "payroll", READS)["error"]["code"] == "not_found"

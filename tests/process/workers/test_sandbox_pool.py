@@ -1,4 +1,4 @@
-"""Walled runners in a pool: who shares one, who waits for one, and what becomes of their tasks."""
+"""Tests how a pool shares and schedules sandboxed runners, and what happens to their tasks."""
 
 from __future__ import annotations
 
@@ -54,7 +54,8 @@ async def test_a_runner_is_stopped_before_its_slot_serves_other_permissions():
         assert await pool.value("whoami", workflow="invoice") == first, "their rights are the same"
         (runner,) = pool.pool.sandboxes.runners()
         pid = runner.process.pid
-        await until(lambda: pool.pool.stats().runners_started == 3)  # the shared one, that one, a blank one
+        # The shared runner, this one, and a spare.
+        await until(lambda: pool.pool.stats().runners_started == 3)
         assert await pool.value("whoami", workflow="payroll") != first
         assert not is_alive(pid)
         assert (pool.pool.stats().walled, pool.pool.stats().runners_lost) == (1, 0)
@@ -82,9 +83,8 @@ async def test_waiting_tasks_use_the_policies_in_effect_when_they_start():
             pool.rules = after
             assert await pool.is_walled(key_of(running)) == bool(before)
             assert await pool.is_walled(key_of(waiting)) == bool(after)
-        await until(
-            lambda: not pool.pool.stats().walled, timeout_s=20
-        )  # nothing will have those rights again
+        # No task will have those permissions again.
+        await until(lambda: not pool.pool.stats().walled, timeout_s=20)
 
 
 async def test_cancellation_timeout_and_death_are_reported_as_for_shared_runners():
@@ -242,7 +242,7 @@ with contextlib.suppress(BlockingIOError):
 [len(started), int(Path("/proc/self/oom_score_adj").read_text())]
 """
     async with sandboxed_pool(user=nobody() if os.geteuid() == 0 else None, wall_processes_max=20) as pool:
-        for tenant in ("shop", "bank"):  # each has its own
+        for tenant in ("shop", "bank"):  # Each tenant has its own limit.
             started, score = await pool.evaluate(code, tenant=tenant)
             assert 10 < started < 20
             assert score == 1000

@@ -1,4 +1,4 @@
-"""Many rights at few places, while rules change, tasks are cancelled and runners die."""
+"""Runs many permission sets on a few sandboxed runners, while policies change, tasks are cancelled and runners die."""
 
 from __future__ import annotations
 

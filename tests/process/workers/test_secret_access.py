@@ -1,4 +1,4 @@
-"""`ctx.secret` on a real node: the rules are asked with the step's name, and what it got is left nowhere."""
+"""Tests that `ctx.secret` is authorized with the step's identity, and that the secret does not leak."""
 
 from __future__ import annotations
 

@@ -49,7 +49,7 @@ async def test_outcomes_of_short_tasks_come_in_batches():
 
 async def test_a_result_does_not_wait_for_a_long_task_behind_it():
     async with running_pool(slots=1) as under_test:
-        for _ in range(3):  # the pool learns what they take
+        for _ in range(3):  # The pool learns the task durations.
             short = [under_test.frame("plus_one", data={"number": 1}) for _ in range(3)]
             long = under_test.frame("pid_of_runner", data={"seconds": 1.0})
             under_test.pool.submit([*short, long])

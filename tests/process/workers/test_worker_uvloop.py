@@ -1,4 +1,4 @@
-"""What happens to runners on uvloop, the loop that nodes run on; the other tests of the pool use asyncio's own."""
+"""Repeats some pool tests on uvloop, which nodes use. The other pool tests use asyncio's default loop."""
 
 from __future__ import annotations
 

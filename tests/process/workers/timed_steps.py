@@ -1,4 +1,4 @@
-"""Steps that take as long as they are told, and say when that was."""
+"""A step that runs for a given time and returns its start and end times."""
 
 from __future__ import annotations
 

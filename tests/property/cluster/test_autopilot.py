@@ -1,7 +1,7 @@
-"""The autopilot over real raft cores, in clusters that live and die at random.
+"""The autopilot on real Raft cores, in clusters with random membership events.
 
-One look per second of pretended time. Chance decides who dies, comes back, joins, drains, keeps up badly or lacks
-history; then nothing happens any more for a while, and the cluster must have come to rest where it should be.
+The autopilot runs once per simulated second. Nodes die, return, join, drain, lag or lack history at random. After a
+quiet period, the cluster must have converged to the expected configuration.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from tests.sim.raft.lab import Lab, LabNode
 NAMES = "abcdefg"
 LAG = 5
 SLOW_EVERY = 8
-"""A node that keeps up badly hears the leader only every so many looks."""
+"""A slow node receives the leader's messages only once in this many seconds."""
 
 
 def shortened(voters: int) -> AutopilotSettings:
@@ -68,13 +68,13 @@ class World:
         self.dead: set[str] = set()
         self.draining: set[str] = set()
         self.slow: set[str] = set()
-        self.gaps: set[str] = set()  # who lacks history
+        self.gaps: set[str] = set()  # nodes with incomplete history
         self.memory = AutopilotMemory()
-        self.remembers: str | None = None  # whose memory it is
+        self.remembers: str | None = None  # the leader and term that `memory` belongs to
         self.actions: list[object] = []
 
     def leader(self) -> LabNode | None:
-        """The leader of the newest term, if it lives."""
+        """Return the live leader with the highest term, if there is one."""
         leading = [node for name, node in self.lab.nodes.items() if node.is_leader and name not in self.dead]
         return max(leading, key=lambda node: node.core.term, default=None)
 
@@ -83,7 +83,7 @@ class World:
         return [name for name in NAMES if name not in self.dead and (due or name not in self.slow)]
 
     def look(self) -> None:
-        """One second: the leader writes and is heard, then the autopilot has its turn."""
+        """Simulate one second: the leader writes and replicates, and then the autopilot runs."""
         self.at += 1
         self.lab.now += 0.05
         leader = self.leader() or self._elect()
@@ -102,7 +102,7 @@ class World:
         self.lab.settle(*self.hearing())
 
     def _elect(self) -> LabNode | None:
-        """Somebody who lives and votes by its own log campaigns; the longest log first."""
+        """Elect a live node that is a voter according to its own log, trying the most recent log first."""
         live = self.hearing()
         able = [name for name in live if name in self.lab[name].core.log.config.voters]
         able.sort(key=lambda name: (-self.lab[name].core.log.last_term, -self.lab[name].core.log.last_index))
@@ -156,7 +156,7 @@ class World:
         if isinstance(action, Promote | Remove) and len(voters) != before:
             live = len(voters.keys() - self.dead)
             assert live >= majority(len(voters)), f"{action} leaves {live} of {len(voters)} alive"
-            draining = len(self.draining & voters.keys())  # each keeps its vote until its heir has one
+            draining = len(self.draining & voters.keys())  # each votes until its replacement does
             assert len(voters) <= max(self.settings.voters + max(draining, 1), before)
         if leader.is_leader:
             self._settle(leader)
@@ -184,7 +184,7 @@ class World:
         core.propose_config(Config(voters, learners))
         leader.pump()
 
-    # -- what may happen
+    # -- random events
 
     def happen(self, what: str, name: str) -> None:
         if what == "join":
@@ -206,7 +206,7 @@ class World:
                 changed[what.removeprefix("no ")].discard(name)
 
     def calm(self) -> None:
-        """The rest of the story may go well: a majority of the voters lives, and voters keep up."""
+        """Allow convergence: revive a majority of the voters, and stop voters from lagging."""
         for node in self.lab.nodes.values():
             for voter in sorted(node.core.log.config.voters):
                 self.slow.discard(voter)
@@ -227,7 +227,7 @@ story = st.lists(
 )
 
 
-pytestmark = pytest.mark.no_cover  # traced, the long version takes hours
+pytestmark = pytest.mark.no_cover  # with coverage tracing, the soak run takes hours
 EXAMPLES = 40 if os.environ.get("THAIYYAL_SOAK") else 15  # each takes a second or more
 
 

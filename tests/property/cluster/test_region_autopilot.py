@@ -1,4 +1,4 @@
-"""The autopilot in drawn clusters with regions, whose nodes join, die, return and drain at random."""
+"""The autopilot in generated multi-region clusters, whose nodes join, die, return and drain at random."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ property_settings = settings(
 
 
 def with_safety_checks(world: World) -> World:
-    """Every change is checked before it is made."""
+    """Make the world check every membership change before it is applied."""
 
     def check(action: Action) -> None:
         name, before = action.node_id, world.voters
@@ -113,7 +113,7 @@ def test_no_change_reduces_region_fault_tolerance_and_the_cluster_converges(
     else:
         raise AssertionError(f"never at rest: {world.actions[-12:]}")
     if not world.has_leader():
-        return  # more were removed than a cluster bears
+        return  # too many nodes were removed for a quorum
 
     diagnostics = (world.voters, world.decision)
     assert len(world.voters) % 2 == 1, diagnostics

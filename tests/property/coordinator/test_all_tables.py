@@ -1,4 +1,4 @@
-"""Commands of every kind in any order: what the store gives back is the state in memory, table by table."""
+"""After random commands of every kind, the state loaded from the store equals the state in memory in every table."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ PLANS: Final = (
 
 
 class CommandGenerator:
-    """Commands that may fit: names and times from small sets, so that they meet."""
+    """Applies random commands. Names and times come from small sets, so that commands often affect the same rows."""
 
     def __init__(self, rng: Random) -> None:
         self.rng = rng
@@ -192,7 +192,7 @@ class CommandGenerator:
 
 
 def tables(state: State) -> dict[str, Any]:
-    """The rows of every table as they are written, in order."""
+    """Return the encoded rows of every table, in order."""
     found: dict[str, Any] = {}
     for table in schema().tables:
         if isinstance(table, SingleRowTable):
@@ -203,7 +203,7 @@ def tables(state: State) -> dict[str, Any]:
 
 
 def contents(state: State) -> list[Any]:
-    """Everything, in an order that does not depend on its history."""
+    """Return the whole state in an order that does not depend on its history."""
     rows = {name: sorted(found) for name, found in tables(state).items()}
     return [rows, image(state), {id: encode_execution(x) for id, x in state.executions.items()}]
 

@@ -1,4 +1,4 @@
-"""Approvals that several people decide, under random histories: against the rule as it is told to people."""
+"""Approvals with several approvers follow the documented rule under random histories."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ SCRIPTS = st.lists(
 
 
 class Driver:
-    """One execution: two approvals with the same signal, one after the other, and a step that may fail meanwhile."""
+    """Drives one execution: two sequential approvals with the same signal, and a parallel step that may fail."""
 
     def __init__(self, deciders: ApproverRequirements, starter: str) -> None:
         self.deciders = deciders
@@ -69,7 +69,7 @@ class Driver:
         self.check(x)
 
     def go_on(self, x: Execution, act: str) -> None:
-        """The approval that is open, if there is one."""
+        """Advance the open approval, if there is one."""
         segment = next((each for each in x.attempts if each < 2), None)
         if segment is None:
             return
@@ -85,7 +85,7 @@ class Driver:
         self.check(x)
 
     def check(self, x: Execution) -> None:
-        """What an approval got whose wait is over."""
+        """Check the result of each approval whose wait has ended."""
         for attempt in x.attempts.values():
             if attempt.resume is not None:
                 got = codec.decode(attempt.resume) or {}

@@ -1,5 +1,7 @@
-"""Loops that fail in the middle and are retried until they are through: nothing that was done is done again, and what
-may have been done is tried under the same idempotency key."""
+"""Loops that fail partway and are retried until they complete.
+
+No completed write is repeated, and an in-doubt write is retried with the same idempotency key.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +32,7 @@ from tests.unit.coordinator.plans import (
     with_error_edges,
 )
 
-pytestmark = pytest.mark.no_cover  # traced, the long version takes hours
+pytestmark = pytest.mark.no_cover  # with coverage tracing, the soak run takes hours
 EXAMPLES = 4_000 if os.environ.get("THAIYYAL_SOAK") else 125
 ITEMS = 4
 WRITE = Seg(effect="write", scope=1)
@@ -88,7 +90,7 @@ SegmentPath = tuple[int, tuple[int, ...]]
 
 
 class Sink:
-    """The other side of all writes: knows each by its key."""
+    """Drives an execution, and acts as the service that receives its writes and tracks their idempotency keys."""
 
     def __init__(
         self,
@@ -101,22 +103,22 @@ class Sink:
     ) -> None:
         self.plan, self.script = plan, list(script)
         self.machine = Machine(plan)
-        self.room = room  # in the history, when a loop begins
-        self.acts_before = acts_before  # the level that the rules are of
+        self.room = room  # free history entries when a loop starts
+        self.acts_before = acts_before  # actions before the feature level is raised
         self.is_upgraded = acts_before > 0
         self.machine.do(c.RaiseLevel(2 if acts_before else LEVEL))
         self.limits = Limits(loop_results_bytes_max=kept_bytes)
         self.machine.do(c.Configure(self.limits))
-        self.done: dict[SegmentPath, str] = {}  # with the key under which it was done
+        self.done: dict[SegmentPath, str] = {}  # completed writes and their keys
         self.unsure: dict[SegmentPath, str] = {}
-        self.live: dict[SegmentPath, frozenset[int]] = {}  # what each step has chosen when it was done
+        self.live: dict[SegmentPath, frozenset[int]] = {}  # the live edges of each completed step
         self.tolerated = 0
 
     def byte(self, below: int) -> int:
         return self.script.pop(0) % below if self.script else below - 1
 
     def run(self) -> Execution:
-        """Until it is completed, with a retry after each failure."""
+        """Run the execution until it completes, with a retry or a fork after each failure."""
         machine = self.machine
         x = machine.start(self.plan)
         for number in range(400):
@@ -133,7 +135,7 @@ class Sink:
         raise AssertionError("it never gets through")
 
     def fork(self, x: Execution, id: str) -> Execution:
-        """Another execution: it sends everything of the loop under its own keys."""
+        """Fork the execution. The fork repeats all writes of the loop with its own keys."""
         program = self.machine.state.definitions[x.plan].program
         fork = build_fork(x, program, "s0", id=id, inputs=None, results={})
         assert isinstance(fork, Execution)
@@ -193,7 +195,7 @@ class Sink:
             )
         kind = self.byte(8)
         if kind == 2 and self.done.get(place) == idempotency_key:
-            kind = 7  # it says again what it has said
+            kind = 7  # the service repeats its earlier response
         self.live.pop(place, None)
         if kind == 0:
             self.unsure[place] = idempotency_key
@@ -213,7 +215,7 @@ class Sink:
             self.machine.do(c.Completed(*key, done(self.plan, attempt.segment, live=edges)))
 
     def check(self) -> None:
-        """Against the naive reading of the rule: what was to run has run, in each round, and nothing else."""
+        """Assert that each iteration ran exactly the steps that a naive model of the run rule predicts."""
         self.check_scope(0, ())
 
     def check_scope(self, body: int, path: tuple[int, ...]) -> None:
@@ -265,7 +267,7 @@ def test_completed_writes_are_not_resent_and_in_doubt_writes_keep_their_key(
 def test_nothing_is_left_out_when_the_cluster_is_upgraded_meanwhile(
     round_, plan, script, acts_before
 ) -> None:
-    """Items that were begun under the rules of before may run anew, as they did."""
+    """Items that started under the old rules may run again, as those rules allow."""
     sink = Sink(plan, script, acts_before=acts_before)
     sink.run()
     if not sink.tolerated:

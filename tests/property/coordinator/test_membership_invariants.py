@@ -1,4 +1,6 @@
-"""Random joins, losses and removals: whoever replays the log, or loads a store and the tail, knows the same members."""
+"""After random joins, failures and removals, replaying the log and loading a store plus the log's tail give the same
+members.
+"""
 
 from __future__ import annotations
 
@@ -67,7 +69,7 @@ HISTORIES = st.lists(st.tuples(st.lists(COMMANDS, max_size=4), st.floats(0, 20))
 
 
 def play(history: list[tuple[list[c.Command], float]]) -> Machine:
-    """Machine.do checks the invariants after each batch."""
+    """Apply the history to a new machine, which checks the invariants after each batch."""
     machine = Machine()
     machine.do(c.Configure(LIMITS))
     for commands, after in history:

@@ -17,12 +17,12 @@ FAST = settings(max_examples=examples(200), deadline=None)
 
 
 class OperatorDriver(Driver):
-    """A driver with an operator beside it."""
+    """A driver that also performs random operator actions."""
 
     def __init__(self, plan, script: bytes) -> None:
         super().__init__(plan, script)
         self.operations = 0
-        self.ended: dict[str, bytes] = {}  # records of what has ended, as history has them
+        self.ended: dict[str, bytes] = {}  # history records of ended executions
 
     def act(self) -> None:
         if self.byte(3):

@@ -1,5 +1,4 @@
-"""Random histories of payloads: what a live execution names, or what is still in its time, is never deleted; and what
-is deleted was needed by nobody."""
+"""Under random histories, a payload is deleted only if no live execution refers to it and its retention has ended."""
 
 from __future__ import annotations
 
@@ -67,7 +66,7 @@ def take(machine: Machine, kind: str, number: int, seconds: float, ids: list[str
 
 
 def named_by(x: Execution) -> set[bytes]:
-    """By its values, whatever else it knows."""
+    """Return the hashes of the payloads that the execution's inputs and outputs refer to."""
     return {
         reference.hash
         for value in (x.context or b"", *x.outputs.values())

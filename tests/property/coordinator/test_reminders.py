@@ -1,4 +1,6 @@
-"""Questions that remind, under random histories: in loops, with loops and questions in their reminders."""
+"""Approvals with reminders under random histories, including approvals in loops, and loops and approvals in
+reminders.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +21,7 @@ from tests.unit.coordinator.plans import Seg, done, image, make_plan, waits
 
 @st.composite
 def plans(draw):
-    """A question, perhaps in a loop, beside and before other steps."""
+    """Generate a plan with an approval, possibly in a loop, and with parallel and downstream steps."""
 
     def step(**more):
         effect = draw(st.sampled_from(["read", "write"]))
@@ -44,7 +46,7 @@ def plans(draw):
 
 
 class ApprovalDriver(Driver):
-    """Its approvals ask, and are reminded of and talked about more often than anything else happens."""
+    """A driver that favours reminders, delegations and other actions on open approvals."""
 
     def __init__(self, plan, script: bytes) -> None:
         super().__init__(plan, b"\x02\x01" + script)

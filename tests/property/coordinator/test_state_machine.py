@@ -1,4 +1,4 @@
-"""Random plans under random histories: the laws of the state machine."""
+"""Invariants of the state machine, checked with random plans and random histories."""
 
 from __future__ import annotations
 
@@ -95,17 +95,17 @@ def plans(draw, *, loops=True, max_segments=7):
 
 
 def decision(by: str, approved: bool) -> bytes:
-    """As the leader hands it over."""
+    """Encode a decision in the form that the leader proposes."""
     return codec.encode({"approved": approved, "by": by})
 
 
 class Driver:
-    """Plays a script of bytes against a machine, then plays fair until everything has ended."""
+    """Applies the actions that a byte script selects, and then completes all remaining work without faults."""
 
     def __init__(self, plan, script: bytes) -> None:
         self.script = list(script)
         level = [1, 2, LEVEL, LEVEL][self.byte(4)]
-        if level < LEVEL:  # such a workflow is refused
+        if level < LEVEL:  # older levels reject multiple approvers
             plan = replace(plan, deciders={})
         self.plan = plan
         self.machine = Machine(plan)
@@ -147,7 +147,7 @@ class Driver:
         assert len(self.machine.finished) == self.machine.state.accepted - self.revived >= self.started
 
     def end(self) -> None:
-        """Play fair."""
+        """Run all executions to their end without faults."""
         for _ in range(4000):
             self.continue_children()
             found = self.attempts()
@@ -173,7 +173,7 @@ class Driver:
                 machine.finished[ended.id] = ended
 
     def retry(self, number: int) -> None:
-        """An execution that has failed, if there is one."""
+        """Retry a failed execution, if there is one."""
         finished = self.machine.finished
         found = [x for x in finished.values() if x.status == "failed"]
         if found:
@@ -235,7 +235,7 @@ class Driver:
             self.report(x, scope, attempt, kind)
 
     def decide(self, number: int) -> None:
-        """What operators do about a dead letter; some of it is refused."""
+        """Apply a random operator action to a dead letter. Some actions are rejected."""
         kind = self.byte(4)
         if kind == 0:
             self.machine.do(c.PurgeDeadLettersCommand([number, 0]))
@@ -397,7 +397,7 @@ def test_the_store_plus_the_tail_of_the_log_give_an_equal_state(plan, script, fl
 @given(plans(loops=False, max_segments=9), st.randoms(use_true_random=False))
 @FAST
 def test_what_runs_does_not_depend_on_the_order_of_completion(plan, rng):
-    """Against the naive reading of the rule: walk the segments in order, decide each from its sources."""
+    """Compare with a naive model that walks the segments in order and decides each from its sources."""
     live = {edge.index for edge in plan.edges if rng.random() < 0.5}
     ran: set[int] = set()
     for segment in plan.segments:

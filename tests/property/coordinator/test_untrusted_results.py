@@ -1,8 +1,8 @@
-"""Runners run foreign code, and workers may be broken into: whatever a result says, no replica stops over it.
+"""No result can crash a replica, although runners run untrusted code and workers may be compromised.
 
-An exception in `apply` ends every voter, and again at each start; so does one where a leader sets the timers that it
-asks for. So any result that can be decoded is applied here, with steps and edges that do not exist, values that are
-none, and times that nobody can wait for.
+An exception in `apply` would crash every voter, again at each restart. So would an exception while the leader sets the
+resulting timers. This test therefore applies any decodable result, including unknown steps and edges, invalid values,
+and impossible wait times.
 """
 
 from __future__ import annotations

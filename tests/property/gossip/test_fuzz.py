@@ -1,7 +1,7 @@
-"""Random and mutated packets against a real member: nothing is raised, nothing changes, everything is counted.
+"""Sends random and mutated packets to a real member, which must never raise and must count the packets that it drops.
 
-The first half has no key: no input of it may change anything. The second half is sealed properly and nonsense
-inside: a faulty member, which must not bring others down.
+The first tests act as a sender without the key, who must not change any state. The others send correctly encrypted
+nonsense, as a faulty member would, which must not crash other members.
 """
 
 from __future__ import annotations

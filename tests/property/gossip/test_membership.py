@@ -1,5 +1,4 @@
-"""Membership under arbitrary schedules: what must hold whatever the network does, and what must come true once
-it delivers again."""
+"""Membership under arbitrary schedules: safety whatever the network does, and convergence once it delivers again."""
 
 from __future__ import annotations
 
@@ -208,7 +207,7 @@ class Cluster(RuleBasedStateMachine):
 
     @rule(who=index_of, accused=index_of, ahead=st.integers(0, 2), dead=st.booleans())
     def somebody_is_accused(self, who: int, accused: int, ahead: int, dead: bool) -> None:
-        """Wrongly or rightly, with an incarnation that it has or may have."""
+        """Declare a member suspect or dead, rightly or not, with its current or a slightly higher incarnation."""
         if NAMES[who] in self.gone or NAMES[accused] in self.gone or who == accused:
             return
         incarnation = self.cores[NAMES[accused]].me.incarnation + (ahead if dead else 0)
@@ -224,7 +223,7 @@ class Cluster(RuleBasedStateMachine):
             return
         if not crash:
             self.perform(name, self.cores[name].leave(self.now))
-            for _ in range(8):  # stays until it has told
+            for _ in range(8):  # keep running until the departure is announced
                 self.now += 0.1
                 self.perform(name, self.cores[name].on_tick(self.now))
         self.gone.add(name)
@@ -241,7 +240,7 @@ class Cluster(RuleBasedStateMachine):
         for other in seeds:
             self.join(name, other)
 
-    # Always.
+    # Invariants.
 
     @invariant()
     def facts_kept_twice_agree(self) -> None:
@@ -250,7 +249,10 @@ class Cluster(RuleBasedStateMachine):
 
     @invariant()
     def beliefs_only_rise(self) -> None:
-        """No incarnation falls; no state returns within an incarnation; left comes back only with a higher."""
+        """Assert that incarnations never fall, and that states never go back within an incarnation.
+
+        A member that left returns only with a higher incarnation.
+        """
         for observer, core in self.cores.items():
             for row in core.members(self.now):
                 before = self.seen.get((observer, row.node_id))
@@ -265,18 +267,20 @@ class Cluster(RuleBasedStateMachine):
 
     @invariant()
     def nobody_is_more_of_a_member_than_itself_knows(self) -> None:
-        """Only a member raises its incarnation; the accusations above are at most 2 ahead of it."""
+        """Assert that incarnations stay bounded: only a member raises its own, and accusations exceed it by
+        at most 2.
+        """
         for core in self.cores.values():
             for row in core.members(self.now):
                 assert row.incarnation <= 1_000
 
     def teardown(self) -> None:
-        """From now on everything arrives: all that run agree on who runs, and hold nobody else for live."""
+        """Deliver everything, and assert that each running member sees exactly the running members as alive."""
         running = [name for name in NAMES if name not in self.gone]
         if not self.cores:
             return
         self.settle(70.0)
-        for name in running:  # all calls of its join were lost: its shell would call again
+        for name in running:  # retry lost joins, as the I/O layer would
             if not self.cores[name].established:
                 for other in running:
                     if other != name:
@@ -297,7 +301,7 @@ Cluster.TestCase.settings = settings(
 TestCluster = Cluster.TestCase
 
 
-# Laws.
+# Properties.
 
 incarnations = st.integers(0, 3)
 claims: st.SearchStrategy[Update] = st.one_of(
@@ -343,7 +347,7 @@ updates_of_anyone = st.one_of(
     limit=st.integers(1, 5),
 )
 def test_the_broadcast_queue_matches_a_naive_model(acts: list[Update | int], limit: int) -> None:
-    """Against a list that is sorted anew for each packet."""
+    """The model is a list that is sorted again for each packet."""
     queue = BroadcastQueue(10)
     naive: list[tuple[int, int, Update]] = []
     for serial, act in enumerate(acts):
@@ -371,7 +375,7 @@ def test_the_broadcast_queue_matches_a_naive_model(acts: list[Update | int], lim
 
 @given(order=st.lists(st.integers(1, 40), min_size=1, max_size=120))
 def test_the_replay_window_is_a_set(order: list[int]) -> None:
-    """Within its width a counter is taken exactly once, in whatever order."""
+    """Each counter within the window is accepted exactly once, in any order."""
     sender = PacketCipher(Keyring([b"k" * 32]), "c", session=b"sessionA")
     receiver = PacketCipher(Keyring([b"k" * 32]), "c", session=b"sessionB")
     packets = [sender.encrypt(bytes([i])) for i in range(41)]

@@ -1,4 +1,6 @@
-"""Workflows through `apply` and a runner's code, one task at a time and on a clock that jumps: runs can be compared."""
+"""Runs workflows through `apply` and the runner code, one task at a time in simulated time, so that runs are
+comparable.
+"""
 
 from __future__ import annotations
 
@@ -36,9 +38,9 @@ from node.worker.runtime.segment_executor import LoadedPlan, SegmentExecutor
 
 TENANT, TENANT_KEY, ROW = "default", bytes(range(32)), bytes(range(13))
 CLINIC = "https://clinic.example/"
-"""Answers with what a run is told to bring in. Other addresses answer with the request; nothing is sent."""
+"""The URL that responds with the run's external value. Other URLs echo the request body. Nothing is really sent."""
 DIAGNOSIS = "diagnosis"
-"""The signal that brings it in. Others never come."""
+"""The signal that delivers the run's external value. No other signal is sent."""
 
 
 def _echo(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
@@ -49,7 +51,7 @@ CUSTOM_STEP_TYPES = {"echo": StepType("echo", (), "write", _echo, needs_data=Fal
 
 
 class CompletedTask(NamedTuple):
-    """One task: `place` is (workflow, segment, path in loops), `result` as it left the runner."""
+    """A completed task. `place` is (workflow, segment, loop path), and `result` is the runner's unmodified result."""
 
     place: tuple[str, int, tuple[int, ...]]
     plan: Plan
@@ -65,7 +67,9 @@ def _compiled(text: str) -> tuple[CompiledDefinition, LoadedPlan]:
 
 
 class Run:
-    """Of the workflow `main`, to its end. `kept`: marks beside it."""
+    """Runs the workflow `main` to its end. `kept` is a classification that is stored separately from the
+    definition.
+    """
 
     def __init__(
         self,
@@ -122,7 +126,10 @@ class Run:
         return effects
 
     def _go_on(self) -> None:
-        """The newest task first: one that is asked again for a sub-workflow's marks then overtakes no other."""
+        """Run the newest ready task, or fire the next timer.
+
+        Taking the newest first keeps the order unchanged when a task runs again with a sub-workflow's classification.
+        """
         if not self._ready:
             timer = min(self._timers, key=lambda each: each.due)
             self._timers.remove(timer)

@@ -1,4 +1,6 @@
-"""Random workflows of both levels that pass marked values on in as many ways as the language has."""
+"""Generates workflows in both language versions that pass classified values on in every way that the
+language allows.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +16,11 @@ INPUTS = ("email", "iban", "amount")
 
 
 class Case(NamedTuple):
-    """`workflows`: `main`, and those that it may start. `kept`: the marks of a `main` of level 1."""
+    """A generated test case.
+
+    `workflows` holds `main` and the workflows that it may start. `kept` is the separately stored classification of a
+    `main` in language version 1.
+    """
 
     workflows: dict[str, Json]
     kept: WorkflowClassification | None
@@ -31,7 +37,7 @@ class Case(NamedTuple):
 
 
 def case_of(rng: Random) -> Case:
-    """A sub-workflow has the same names of inputs as `main`, for other values."""
+    """Generate a case. Sub-workflows use the same input names as `main`, with different values."""
     if rng.random() < 0.2:
         main = _level1(rng, brings=True)
         steps = {node["id"]: "health" for node in main["nodes"] if node["type"] == "http"}
@@ -51,7 +57,8 @@ def case_of(rng: Random) -> Case:
 class _Level2:
     def __init__(self, rng: Random, starts: str) -> None:
         self.rng, self.starts = rng, starts
-        self.liked = rng.randrange(4, 8)  # a group of steps: what one keeps, another has to fetch
+        # Favour one group of steps, so that a value stored by one step is likely to be read by another.
+        self.liked = rng.randrange(4, 8)
         self.nodes: list[Json] = []
         self.edges: list[Json] = []
 
@@ -66,7 +73,7 @@ class _Level2:
         return id
 
     def row(self, entry: tuple[str, str] | None, outer: list[str], depth: int, count_max: int) -> None:
-        """Steps of one scope. Each comes behind the one before, which orders those on the shared state."""
+        """Add the steps of one scope as a chain, which orders their access to the shared state."""
         rng, own = self.rng, list[str]()
         sources: list[tuple[str, str | None]] = [entry] if entry else []
         for _ in range(rng.randint(1, count_max)):
@@ -90,7 +97,7 @@ class _Level2:
                 sources.append((id, "error"))
 
     def value(self, known: list[str]) -> str:
-        """An expression that does not fail."""
+        """Return a random expression that cannot fail."""
         rng, name = self.rng, self.rng.choice(INPUTS)
         forms = [
             ["1", "index", "inputs.amount"],
@@ -110,7 +117,10 @@ class _Level2:
         return f"({rng.choice(rng.choice(forms))} ?? 0)"
 
     def step(self, known: list[str], depth: int) -> tuple[str, Json, Json]:
-        """Its type, data and marks. What lets go gives the same whatever it reads, or fails."""
+        """Return the type, data and classification of a random step.
+
+        A step with the class `none` either fails or returns a result that does not depend on its input.
+        """
         rng, one, other = self.rng, self.value(known), self.value(known)
         a, b, health = f"{{{{ {one} }}}}", f"{{{{ {other} }}}}", {"class": "health"}
         key = rng.choice(["k", "k", "of {{ slice(string(inputs.iban ?? 0), 0, 40) }}"])

@@ -1,7 +1,8 @@
-"""A second implementation of the expression language, written plainly from its description.
+"""A simple reference implementation of the expression language, written from its description.
 
-It cuts strings and evaluates as it goes, with no thought of speed, and shares with the real one only the conversions
-of values (text form, number, letter case). Evaluators raise Fails for the original's errors and Dies for what kills it.
+It splits strings and evaluates them directly, without regard for speed. It shares only the value conversions (text
+form, number, letter case) with the real implementation. Evaluators raise `Fails` where the original engine reports an
+error, and `Dies` where it crashes.
 """
 
 from __future__ import annotations
@@ -16,16 +17,19 @@ from node.language.values import MapSlice, byte_len, parse_float, text_form, to_
 
 
 class Fails(Exception):
-    """The original reports an error."""
+    """The original engine reports an error."""
 
 
 class Dies(Exception):
-    """The original's process dies."""
+    """The original engine's process crashes."""
 
 
 @dataclass(frozen=True)
 class Names:
-    """What an expression sees. `depth` counts calls out of arithmetic: without end means death."""
+    """The names that an expression can read.
+
+    `depth` counts nested calls from arithmetic, because endless recursion crashes the original engine.
+    """
 
     value: Any
     variables: dict[str, Any]
@@ -43,7 +47,7 @@ def with_item(names: Names) -> Names:
     return replace(names, variables=variables)
 
 
-# --- cutting ----------------------------------------------------------------------------------------------------
+# --- splitting ----------------------------------------------------------------------------------------------
 
 
 def find(text: str, operator: str) -> int:
@@ -97,7 +101,7 @@ def arguments_of(text: str, *, parens: bool) -> list[str]:
     return found
 
 
-# --- EB ---------------------------------------------------------------------------------------------------------
+# --- conditions (EB) ----------------------------------------------------------------------------------------
 
 DATE_FUNCTIONS = [
     "now",
@@ -237,7 +241,7 @@ def simple(text: str, value: Any) -> bool:
 
 
 def number_prefix(text: str) -> float:
-    """The longest start of the text that looks like a number, read as one; 0 when it is none."""
+    """Parse the longest prefix of the text that looks like a number. Return 0 if there is none."""
     position = 0
     while position < len(text) and text[position].isspace():
         if text[position] == "\n":
@@ -280,7 +284,7 @@ def number_prefix(text: str) -> float:
     return parse_float(token) or 0.0
 
 
-# --- EV ---------------------------------------------------------------------------------------------------------
+# --- values (EV) --------------------------------------------------------------------------------------------
 
 FUNCTIONS = [
     "map",
@@ -532,7 +536,7 @@ FUNCTION_TABLE: dict[str, Any] = {
 }
 
 
-# --- EA ---------------------------------------------------------------------------------------------------------
+# --- arithmetic (EA) ----------------------------------------------------------------------------------------
 
 LETTERS = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 DIGITS = "0123456789"
@@ -551,7 +555,7 @@ def arithmetic(text: str, names: Names) -> float:
 
 
 class Reader:
-    """Recursive descent that computes as it reads."""
+    """A recursive-descent parser that evaluates as it reads."""
 
     def __init__(self, text: str, names: Names) -> None:
         self.text = text

@@ -20,11 +20,11 @@ ENDURANCE = bool(os.environ.get("THAIYYAL_ENDURANCE"))
 DAYS = (1, -1, 7, -30, 365) if ENDURANCE else (1, -1)
 HOURS = range(-26, 27) if ENDURANCE else (-48, -24, -23, -2, -1, 0, 1, 25)
 CHANGES_MIN = 1500
-"""There are so many, and the test would pass without any."""
+"""The minimum number of clock changes to find, so that the test cannot pass without checking any."""
 
 
 def names() -> Iterator[str]:
-    """All, or one of each content."""
+    """Yield one zone name for each distinct set of rules, or all names in an endurance run."""
     seen: set[bytes] = set()
     package = files("tzdata")
     for name in (package / "zones").read_text().split():

@@ -1,4 +1,4 @@
-"""What is encoded is decoded to the same value, and nothing else is ever decoded."""
+"""Encoded values decode to the same value, and damaged bytes raise nothing but `CodecError`."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ values = st.recursive(leaves, containers, max_leaves=20)
 
 
 def alike(left: Any, right: Any) -> bool:
-    """Equal, of the same type everywhere, NaN like NaN and -0 unlike 0."""
+    """Return whether the values and all their types are equal. NaN equals NaN, and -0 differs from 0."""
     if type(left) is not type(right):
         return False
     if isinstance(left, float):

@@ -1,4 +1,4 @@
-"""Nothing that leaves a runner tells of a marked value without having its class: random workflows, sealed bytes."""
+"""Runner output that depends on a classified value is encrypted under its data class, in random workflows."""
 
 from __future__ import annotations
 
@@ -23,14 +23,17 @@ from tests.property.language.classified_workflows import Case, case_of
 EXAMPLES = 5000 if os.environ.get("THAIYYAL_SOAK") else 25
 MARKERS = {"personal": "ann@example.org", "payment": "DE02-1203-0000", "health": "a broken leg"}
 CHILD_ID = re.compile(r"0000e8d[0-9a-f]*")
-"""Or its beginning. It follows from the attempt, and a step is asked again for the marks of what it starts."""
+"""Matches a child execution's id, or a prefix of it.
+
+The id depends on the attempt number, and a step runs again with the classification of the workflow that it starts.
+"""
 CHILDS_ITEM = re.compile(r"failed: s\d+\[[^:]*\] \(")
-"""The failure of a sub-workflow names the item of its loop, unless that is sealed."""
+"""Matches the loop item in a sub-workflow's error message, which omits the item if it is encrypted."""
 
 
 @settings(max_examples=EXAMPLES, deadline=None, suppress_health_check=list(HealthCheck))
 @given(st.randoms(use_true_random=True).map(case_of))
-@example(case_of(Random(8276109837513)))  # a loop fails, and the step behind it has an error port
+@example(case_of(Random(8276109837513)))  # a loop fails, and the step after it has an error port
 @example(case_of(Random(30125)))  # a retried step continues its ended child
 @example(case_of(Random(255499558)))  # a title is truncated after a masked value
 @example(case_of(Random(700061)))  # only the longer of two masked values makes a title too long
@@ -49,7 +52,7 @@ def run_of(case: Case, values: dict[str, str]) -> Run:
 
 
 def check_hidden(name: str, run: Run, other: Run) -> None:
-    """Who reads all other classes sees no difference, for as long as the two runs take the same branches."""
+    """Assert that a reader of all other data classes sees no difference while the two runs take the same branches."""
     keys, other_keys = keys_of(run, without=name), keys_of(other, without=name)
     for done in run.done:
         assert MARKERS[name].encode() not in msgspec.msgpack.encode(done.result)
@@ -63,13 +66,16 @@ def check_hidden(name: str, run: Run, other: Run) -> None:
 
 
 def has_truncated_title(done: CompletedTask, run: Run) -> bool:
-    """A masked reader can tell whether a title was truncated, but not where."""
+    """Return whether the approval's title was truncated. A masked reader can tell that it was, but not where."""
     wait = done.result.wait
     return bool(wait and wait.ask) and str(read(done, keys_of(run)).get("shown 0")).endswith("…")
 
 
 def check_same_as_unclassified(case: Case, run: Run) -> None:
-    """The cache may miss where it had a value: under a marked key, or of other people."""
+    """Assert that classification does not change the results.
+
+    Some cases that use the cache are skipped: it may miss under a classified key, or on another data subject's value.
+    """
     nodes = [node for workflow in case.workflows.values() for node in workflow["nodes"]]
     has_more_rows = len(case.workflows) > 1 or any("subject" in node for node in nodes)
     if has_more_rows and {"get", "set"} <= {node["data"].get("cache_op") for node in nodes}:
@@ -89,8 +95,11 @@ def check_same_as_unclassified(case: Case, run: Run) -> None:
 
 
 def check_predicted_classes(case: Case, run: Run) -> None:
-    """No result has a class that was not foreseen, unless another workflow or the cache brings it. Where every step
-    has run and none has failed, each has all that were."""
+    """Assert that results have only the data classes that the static analysis predicted.
+
+    Sub-workflows and the cache may add others. If every step ran and none failed, each result has all predicted
+    classes.
+    """
     plan = run.done[0].plan
     if any(step.type in ("sub_workflow", "cache") for step in plan.steps) and plan.level > 1:
         return
@@ -105,14 +114,14 @@ def check_predicted_classes(case: Case, run: Run) -> None:
         plan.definition.classification.item_subjects.keys()
         - (plan.classification.steps if plan.classification else {}).keys()
     ):
-        found = {id: classes - {"personal"} for id, classes in found.items()}  # of items that got no other
+        found = {id: classes - {"personal"} for id, classes in found.items()}  # the default class of items
     assert {id: classes for id, classes in found.items() if not classes <= foreseen[id]} == {}
     may_differ = plan.bodies or any(segment.error_edges for segment in plan.segments)
     assert may_differ or len(found) < len(foreseen) or found == foreseen
 
 
 def keys_of(run: Run, *, without: str = "") -> ClassKeys:
-    """By the rows of the state, as a reader gets them."""
+    """Build the keys for all data classes except `without` from the state's key rows, as a reader would get them."""
     rows = {lock.row for done in run.done for _, value in values_of(done) for lock in key_scopes_in(value)}
     known, names = run.state.key_rows, [name for name in BUILT_IN_CLASSES if name != without]
     return ClassKeys(TENANT_KEY, parts={row: {name: known.part(row, name) for name in names} for row in rows})
@@ -123,7 +132,7 @@ def is_start(done: CompletedTask) -> bool:
 
 
 def control_flow_of(done: CompletedTask) -> object:
-    """What stays readable by design."""
+    """Return the parts of a result that are unencrypted by design."""
     result = done.result
     return (
         done.place,

@@ -1,4 +1,4 @@
-"""The compiled evaluators agree with a plainly written second implementation, on sense and on nonsense."""
+"""The compiled evaluators agree with a simple reference implementation on valid and invalid expressions."""
 
 from __future__ import annotations
 
@@ -215,7 +215,7 @@ def theirs(evaluate: Any, text: str, value: Any, variables: dict[str, Any]) -> A
 
 
 def as_bytes(value: Any) -> bytes:
-    """So that NaN equals itself, 0 differs from -0, and an int from a float."""
+    """Encode a value for comparison, so that NaN equals itself, 0 differs from -0, and an int differs from a float."""
     return codec.encode(value)
 
 

@@ -1,4 +1,4 @@
-"""What a step gets behind branches that meet again, in random graphs: against a naive second computation."""
+"""Compares the inputs of steps after merging branches with a naive model, in random graphs."""
 
 from __future__ import annotations
 
@@ -28,7 +28,10 @@ class Edge:
 
 @dataclass(frozen=True)
 class Graph:
-    """Steps are numbers, and edges lead to higher ones. `takes` is the port that each takes, "error": it fails."""
+    """A graph of numbered steps, whose edges lead to higher numbers.
+
+    `takes` holds the port that each step takes. "error" means that the step fails.
+    """
 
     takes: tuple[str, ...]
     edges: tuple[Edge, ...]
@@ -44,13 +47,14 @@ def graphs(draw: st.DrawFn) -> Graph:
     edges = draw(
         st.lists(st.builds(lambda pair, port: Edge(*pair, port), pairs, ports), min_size=1, max_size=16)
     )
-    failing = {edge.source for edge in edges if edge.port == "error"}  # a failure that nobody takes ends all
+    # an unhandled failure ends the execution
+    failing = {edge.source for edge in edges if edge.port == "error"}
     takes = [draw(st.sampled_from((*PORTS, "error") if step in failing else PORTS)) for step in range(count)]
     return Graph(tuple(takes), tuple(edges))
 
 
 def naive(graph: Graph) -> dict[int, list[int]]:
-    """step -> whose results it gets, in the order of the edges; only those that run."""
+    """Map each step that runs to the steps whose results it receives, in edge order."""
     got: dict[int, list[int]] = {}
     for step, _ in enumerate(graph.takes):
         into = [edge for edge in graph.edges if edge.target == step]

@@ -1,4 +1,6 @@
-"""Level 1: whatever arrives is loaded or refused with a reason; a definition survives its canonical text."""
+"""Any payload in language version 1 is loaded or rejected with a reason, and a definition round-trips through its
+canonical text.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +48,7 @@ payloads = st.fixed_dictionaries(
 
 
 def loaded(payload: str | bytes) -> Definition | None:
-    """The definition; None when the payload is refused with a reason."""
+    """Return the definition, or None if the payload is rejected with a reason."""
     try:
         return load(payload)
     except LoadError as error:

@@ -1,4 +1,4 @@
-"""Tables that other programs write are read as they were, whatever is in them and wherever a block of the text ends."""
+"""CSV tables are read back unchanged, regardless of their contents and of block boundaries."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""Whatever text comes in, level 2 answers with a value or an ExpressionError: no other exception, no hang."""
+"""Any expression in language version 2 produces a value or an `ExpressionError`, and never another
+exception or a hang.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Random level-2 payloads, right and wrong: a plan that holds together, or a LoadError, and nothing else."""
+"""Random valid and invalid payloads in language version 2 produce either a consistent plan or a `LoadError`."""
 
 from __future__ import annotations
 
@@ -98,8 +98,8 @@ def payloads(draw: st.DrawFn, wrong: int) -> dict[str, Any]:
 
 
 def check_plan(plan: Plan) -> None:
-    """What a coordinator relies on."""
-    Program(plan.control())  # its own checks of a plan
+    """Assert the properties of a plan that the coordinator relies on."""
+    Program(plan.control())  # runs the coordinator's own validation
     place = {step: segment.index for segment in plan.segments for step in segment.steps}
     assert sorted(place) == [step.index for step in plan.steps]
     before = {segment.index: ancestors(plan, segment.index) for segment in plan.segments}

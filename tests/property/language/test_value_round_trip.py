@@ -1,4 +1,4 @@
-"""A value that nobody computes with leaves as it came: from JSON through a template and a step to JSON."""
+"""A value passes unchanged from JSON through a template and a step back to JSON."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def nested(depth: int) -> Any:
 
 
 def round_trip(value: Any) -> Any:
-    """As a client gets back what it has sent."""
+    """Send the value through the workflow, and return it as a client would receive it."""
     given = codec.decode(codec.encode(from_json(msgspec_json.decode(json.dumps(value).encode()))))
     result = run_local(PASSES, {"value": given})
     assert result.error is None

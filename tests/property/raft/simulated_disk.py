@@ -1,9 +1,10 @@
-"""A disk in memory that fills `raft.files.Files`, loses what was not synced, gets full, and fails on demand.
+"""An in-memory `raft.files.Files` that can lose unsynced data, fill up, and fail on demand.
 
-What may survive a power loss, per file: everything up to the last `sync_data`, and of the writes behind it
-either a prefix, cut at any byte, or any set of 512-byte sectors. Per directory: everything up to the last
-`sync_directory`, of the creations and renames behind it a prefix, and any of the removals. After a mere kill of
-the process everything survives.
+After a power loss, a file has everything up to its last `sync_data`. Of the later writes, it has either a prefix cut at
+any byte, or any set of 512-byte sectors.
+
+A directory has everything up to the last `sync_directory`, a prefix of the later creations and renames, and any subset
+of the later removals. If only the process is killed, everything survives.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ SECTOR = 512
 
 
 class SimulatedCrash(BaseException):
-    """The process is gone at this call. Not an Exception: nothing may handle it."""
+    """Simulates the death of the process at this call. It is not an `Exception`, so that no handler catches it."""
 
 
 @dataclass
@@ -42,13 +43,16 @@ def _apply(content: bytearray, change: tuple[str, int, bytes]) -> None:
 
 
 class SimulatedDisk:
-    """See the module. `crash_at` counts changing calls; `fault` may return an errno for (operation, path)."""
+    """A disk with fault injection.
+
+    `crash_at` is the number of the mutating call that crashes. `fault` may return an errno for (operation, path).
+    """
 
     def __init__(self, *, capacity: int = 1 << 40) -> None:
         self.capacity = capacity
         self.changes = 0
         self.crash_at: int | None = None
-        self.crash_bytes = 0  # of the write at which the crash happens, so many bytes get through
+        self.crash_bytes = 0  # bytes of the crashing write that reach the file
         self.fault: Callable[[str, str], int | None] = lambda _operation, _path: None
         self.log: list[tuple[str, str]] = []
         self._names: dict[str, _Inode] = {}
@@ -58,15 +62,15 @@ class SimulatedDisk:
         self._next_descriptor = 1000
         self._salt = random.Random(7)
 
-    # The outside world
+    # Controls for tests
 
     def kill(self) -> None:
-        """The process ends; the machine goes on."""
+        """Simulate killing the process while the machine keeps running."""
         self._descriptors.clear()
         self.crash_at = None
 
     def lose_power(self, rng: random.Random, *, sectors: bool = False) -> None:
-        """The machine stops: choose what of the unsynced changes survives."""
+        """Simulate a power loss, in which a random part of the unsynced changes survives."""
         self.kill()
         for inode in {
             id(inode): inode for inode in [*self._names.values(), *self._durable_names.values()]
@@ -90,7 +94,7 @@ class SimulatedDisk:
         self._name_changes.clear()
 
     def content(self, path: str) -> bytearray:
-        """The bytes of a file, to look at and to spoil."""
+        """Return a file's mutable bytes, for inspection or corruption."""
         return self._names[path].content
 
     def names(self) -> list[str]:
@@ -188,7 +192,7 @@ class SimulatedDisk:
     def salt(self) -> int:
         return self._salt.getrandbits(32)
 
-    # Inside
+    # Internals
 
     def _visit(self, operation: str, path: str, *, changes: bool = True) -> None:
         self.log.append((operation, path))

@@ -1,4 +1,4 @@
-"""Every byte and every bit of a journal's end: torn, lost or flipped, it is told, or exactly a prefix comes back."""
+"""Tears, drops or flips every byte and bit of a journal's tail. Recovery reports damage or returns an exact prefix."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ SEGMENT = "/j/00000001-00000000000000000001.seg"
 
 
 def entry(index: int, term: int, size: int) -> Entry:
-    """No byte of the payload is 0."""
+    """Return an entry whose payload has no zero bytes."""
     rng = random.Random(index * 1000 + term)
     return Entry(index, term, index % 3, bytes(rng.randrange(1, 256) for _ in range(size)))
 
@@ -29,7 +29,7 @@ def open_journal(disk: SimulatedDisk) -> FileJournal:
 
 
 def write_journal(batches: list[list[Entry]]) -> tuple[SimulatedDisk, list[int]]:
-    """A journal with these batches, one sync each; and where each entry's frame ends."""
+    """Write a journal with one sync per batch. Return the disk and the end offset of each entry's frame."""
     disk = SimulatedDisk()
     journal = open_journal(disk)
     journal.set_term_vote(2, "n2")
@@ -76,7 +76,7 @@ def test_a_cut_at_every_byte_of_the_last_frames_leaves_the_exact_prefix(short_fi
         journal = open_journal(torn)
         survivors = [held for held, end in zip(ALL, ends, strict=True) if end <= cut]
         assert read_entries(journal) == survivors, cut
-        # It goes on from there, and what was torn never comes back.
+        # Appending continues from there, and the torn entries never reappear.
         following = entry(len(survivors) + 1, 3, 5)
         journal.append([following])
         journal.sync()
@@ -162,11 +162,11 @@ def test_a_lost_sector_is_damage_if_a_later_frame_proves_that_it_was_synced() ->
 
 
 def test_a_payload_that_holds_journal_frames_is_not_mistaken_for_them() -> None:
-    """Else a user could make a torn write look like damage."""
+    """Otherwise a user could make a torn write look like damage."""
     disk, ends = write_journal(BATCHES)
     embedded = bytes(disk.content(SEGMENT))[HEAD_BYTES : ends[2]]
     outer = SimulatedDisk()
-    outer.salt()  # another salt than the embedded one's
+    outer.salt()  # use a different salt from the embedded journal
     journal = open_journal(outer)
     journal.append([entry(1, 1, 10)])
     journal.sync()

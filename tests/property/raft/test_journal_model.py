@@ -1,7 +1,7 @@
-"""The journal against a plain list, through crashes that lose any part of what was not synced.
+"""Compares the journal with a list model, through crashes that lose any part of the unsynced data.
 
-The model keeps the state after every frame since the last finished sync. Whatever crash happens, the journal that is
-opened afterwards must show one of these states: nothing that was synced is missing, and nothing is out of order.
+The model stores the state after every frame since the last completed sync. After any crash, the reopened journal must
+match one of these states: no synced data is missing, and nothing is out of order.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ SETTINGS = JournalSettings(segment_bytes=2048, reserve_bytes=256, cache_bytes_ma
 
 @dataclass(frozen=True)
 class State:
-    """What a journal must show. Entries that compaction may have dropped stay in the model."""
+    """The expected contents of a journal. Entries that compaction may have dropped stay in the model."""
 
     base: int = 0
     base_term: int = 0
@@ -47,7 +47,7 @@ class Model:
 
     def __init__(self) -> None:
         self.states = [State()]
-        self.compacted = 0  # highest index that a compaction was asked for
+        self.compacted = 0  # highest index passed to `compact`
 
     @property
     def now(self) -> State:
@@ -87,7 +87,7 @@ class Model:
         )
 
     def recognise(self, journal: FileJournal) -> None:
-        """After a crash: the journal must show one of the states; it is the only one from now on."""
+        """Assert that the recovered journal matches a possible state, and discard the other states."""
         for state in reversed(self.states):
             if self.matches(state, journal):
                 self.states = [state]
@@ -236,7 +236,7 @@ TestJournalModel = JournalMachine.TestCase
 
 
 def _script(journal: FileJournal, model: Model) -> None:
-    """Every kind of change, over several segments."""
+    """Make every kind of change, over several segments."""
 
     def append(first: int, term: int, sizes: list[int]) -> None:
         entries = make_entries(first, term, sizes, seed=first)
@@ -292,7 +292,7 @@ def test_a_crash_at_every_change_of_the_disk_leaves_a_state_between_two_syncs(ho
             with pytest.raises(SimulatedCrash):
                 run(crash_at, disk, model)
             _crash(disk, how, seed)
-            # Recovery itself is cut off as well, at its first, second, ... change.
+            # Crash the recovery too, at its first, second and third change.
             for again in range(1, 4):
                 disk.crash_at = disk.changes + again
                 try:
@@ -327,7 +327,7 @@ def _without_directory_sync(disk: SimulatedDisk) -> None:
 
 @pytest.mark.parametrize("spoil", [_without_sync, _without_directory_sync])
 def test_the_model_sees_a_journal_that_does_not_sync(spoil: Callable[[SimulatedDisk], None]) -> None:
-    """The tests above can fail."""
+    """This proves that the tests above can fail."""
     caught = 0
     for seed in range(20):
         disk, model = SimulatedDisk(), Model()

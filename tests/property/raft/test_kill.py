@@ -1,7 +1,7 @@
-"""Real processes on the real disk, killed with SIGKILL while they write: what they reported as synced is there.
+"""Kills real processes with SIGKILL while they write to the real disk. Everything reported as synced must survive.
 
-The writer prints a line after each finished sync or snapshot. The test kills it at a random moment, looks, and starts
-the next one on the same directory.
+The writer prints a line after each completed sync or snapshot. The test kills it at a random time, checks the files,
+and starts the next writer on the same directory.
 """
 
 from __future__ import annotations
@@ -59,10 +59,10 @@ while True:
 def test_a_process_killed_at_random_moments_loses_nothing_that_it_reported(tmp_path: Path) -> None:
     rng = random.Random(11)
     data = tmp_path / "data"
-    terms: dict[int, int] = {}  # index -> term of what was last reported there
+    terms: dict[int, int] = {}  # index -> last reported term
     for _ in range(ROUNDS):
         term, synced, snapshot = _run_and_kill(data, lines=rng.randrange(2, 120))
-        lock = DirectoryLock(data)  # died with its process
+        lock = DirectoryLock(data)  # the killed process released it
         journal = FileJournal.open(data / "journal", settings=SETTINGS)
         snapshots = FileSnapshotStore.open(data / "snapshots")
         assert journal.term >= term
@@ -91,7 +91,7 @@ def _entries(journal: FileJournal) -> list[Entry]:
 
 
 def _run_and_kill(data: Path, *, lines: int) -> tuple[int, int, int]:
-    """(term, index synced, snapshot index) as last reported before the process was killed."""
+    """Run the writer and kill it. Return the last reported (term, synced index, snapshot index)."""
     process = subprocess.Popen(
         [sys.executable, "-c", WRITER, str(data)], stdout=subprocess.PIPE, text=True, cwd=ROOT
     )
@@ -102,7 +102,7 @@ def _run_and_kill(data: Path, *, lines: int) -> tuple[int, int, int]:
             _note(seen, line)
             if number == lines:
                 process.kill()
-        # The loop went on to the end of the pipe: whatever was printed before the kill counts.
+        # The loop read the pipe to its end, so every line printed before the kill counts.
     assert process.wait() == -9
     return seen["term"], seen["synced"], seen["snapshot"]
 

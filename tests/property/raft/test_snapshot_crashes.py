@@ -1,4 +1,4 @@
-"""Snapshots through crashes at every change of the disk: the old or the new one, never something in between."""
+"""A crash at any disk operation leaves either the old snapshot or the new one, never a partial one."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def test_a_crash_at_every_change_leaves_whole_snapshots_and_the_newest_finished_
             assert len(store.retained()) <= 1
             for meta in store.retained():
                 assert list(store.chunks(meta)) == chunks_of(meta.index)
-            # Whatever was being received goes on to its end.
+            # An interrupted transfer can be completed.
             source, meta = source_with(newest_done + 10)
             receiver = store.receive(meta)
             while data := source.read(meta, receiver.offset, 1000):

@@ -1,4 +1,4 @@
-"""What holds of a scaled number whatever the load does."""
+"""Properties of `Scaler` that hold for any load."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from node.worker.autoscaling.scaler import (
     ScalingLimits,
 )
 
-FLUCTUATION_RATIO = 9 / 7 - 1e-6  # highest to lowest load of what must not move a number twice
+FLUCTUATION_RATIO = 9 / 7 - 1e-6  # a load that varies by at most this ratio must not cause two changes
 
 
 @st.composite

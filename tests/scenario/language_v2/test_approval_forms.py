@@ -1,4 +1,4 @@
-"""Approvals that show something, ask with a form or with choices, and can be read before and after they are decided."""
+"""Approvals with displayed details, forms and choices, which can be read before and after the decision."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Signals and approvals: who may decide, what decides, and what becomes of a signal that nobody waits for."""
+"""Signals and approvals: who may decide, which payloads are decisions, and signals that no step waits for."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ NOT_DECISIONS = [None, True, "yes", [YES], {}, {"approve": True}, {"approved": "
 
 
 def approval_workflow(*, first: bool = True, **approval: Any) -> dict[str, Any]:
-    """`boss` decides; with `first` a step that waits for the signal `go` comes before."""
+    """Return a workflow with the approval `boss`. With `first`, it waits for the signal `go` before that."""
     steps = [
         node("boss", "approval", **approval),
         node("yes", "expression", expression="'approved by ' + input.by"),
@@ -49,13 +49,13 @@ def approval_workflow(*, first: bool = True, **approval: Any) -> dict[str, Any]:
 
 
 def waits(it: LanguageV2Rig, id: str) -> list[str]:
-    """Signals that an execution waits for."""
+    """Return the names of the signals that the execution waits for."""
     x = it.engine.replica.state.executions.get(id)
     return sorted(a.name or "" for a in x.attempts.values() if a.stage == 3) if x is not None else []
 
 
 async def waiting(it: LanguageV2Rig, payload: dict[str, Any], name: str, **inputs: Any) -> str:
-    """An execution that waits for this signal."""
+    """Start an execution, and return its id once it waits for this signal."""
     view = await it.start(payload, inputs)
     await until(lambda: name in waits(it, view.id))
     return view.id
@@ -69,7 +69,7 @@ def send(
 
 
 def refused(code: str, message: Transcribed | None = None) -> Any:
-    """The signal is refused for this reason."""
+    """Return a context manager that expects a rejection with this code."""
     return pytest.raises(
         RequestInvalid, check=lambda error: error.detail_code == code and (message is None or message(error))
     )
@@ -80,7 +80,7 @@ def level(request: pytest.FixtureRequest) -> int:
     return int(request.param)
 
 
-# ---- what decides ----------------------------------------------------------------------------------------------
+# ---- valid decisions ---------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("is_early", [False, True], ids=["late", "early"])
@@ -145,7 +145,7 @@ async def test_an_invalid_decision_buffered_by_an_earlier_release_is_ignored() -
         assert output(await it.end(id)) == "approved by token:4f1c (ann)"
 
 
-# ---- who decides -----------------------------------------------------------------------------------------------
+# ---- approvers ---------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("is_early", [False, True], ids=["late", "early"])
@@ -251,7 +251,7 @@ async def test_each_approver_decides_their_own_loop_item_under_one_signal_name()
 
 
 async def test_a_computed_signal_name_cannot_bypass_the_approvers() -> None:
-    """An early signal for the step that waits first would be taken by the approval, if that comes to have its name."""
+    """An early signal for another step would reach the approval if its computed name turned out to be the same."""
     payload = approval_workflow(name="{{ inputs.topic }}", approvers=["ann"])
     payload["nodes"].append(node("other", "wait_signal", name="news"))
     payload["edges"] += edges("first>other")
@@ -289,7 +289,7 @@ async def test_an_early_signal_is_reported_as_buffered_and_delivered_later(level
 
 
 def reminded(name: str) -> dict[str, Any]:
-    """Whoever does not answer is asked again, under this name; in between a step waits for `mailed`."""
+    """Return a workflow that asks again under `name` after a timeout, and waits for `mailed` in between."""
     return {
         "nodes": [
             node("manager", "approval", timeout="{{ inputs.patience }}"),
@@ -376,7 +376,7 @@ async def test_a_decision_that_is_sent_twice_counts_once_whoever_sends_it_and_wh
             await send(it, id, "ok", YES, BOB, key="k3")
 
 
-# ---- other ways to a result ------------------------------------------------------------------------------------
+# ---- attempts to bypass an approval ------------------------------------------------------------------------
 
 
 async def test_only_an_approver_may_supply_an_approvals_result_and_their_login_is_recorded() -> None:

@@ -1,4 +1,4 @@
-"""Features of level 2 from payload to result, on the real coordinator and the real runner code, in one process."""
+"""Language version 2 from definition to result, on the real coordinator and runner code in one process."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def node(step_id: str, kind: str, **data: Any) -> dict[str, Any]:
 
 
 def edges(*pairs: str) -> list[dict[str, str]]:
-    """`"a>b"`, or `"a.port>b"`."""
+    """Build edges from strings of the form `"a>b"` or `"a.port>b"`."""
     found = []
     for pair in pairs:
         source, _, target = pair.partition(">")
@@ -38,7 +38,7 @@ def edges(*pairs: str) -> list[dict[str, str]]:
 
 
 class Server:
-    """An HTTP client whose answers stand in a list; it keeps what it was asked."""
+    """A fake HTTP client that returns the given responses in order and records its requests."""
 
     def __init__(self, *answers: HttpResponse | HttpFailed) -> None:
         self.answers = list(answers)
@@ -311,7 +311,7 @@ async def test_item_details_are_not_logged_in_a_cluster_with_older_versions():
 
 
 class Shop:
-    """Answers 503 to those orders that stand in `refused`."""
+    """A fake shop that responds with 503 to the orders in `refused`."""
 
     def __init__(self, *refused: str) -> None:
         self.refused = set(refused)
@@ -321,7 +321,7 @@ class Shop:
         order = request.url.rpartition("/")[2]
         self.asked.append(order)
         if order in self.refused:
-            await asyncio.sleep(0.02)  # the others are under way
+            await asyncio.sleep(0.02)  # let the other requests start
             return HttpResponse(503, {}, b"later")
         return HttpResponse(200, {"content-type": "application/json"}, order.encode())
 

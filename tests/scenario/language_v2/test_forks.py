@@ -1,4 +1,4 @@
-"""A fork at level 2, and the state that steps share."""
+"""Forks in language version 2, and the state that steps share."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.rigs.language_v2_rig import level2, output
 from tests.transcripts import transcribed
 
 FORK = "f" * 26
-UNRECORDED = 14  # the last feature level at which a fork has nothing but the record of its origin
+UNRECORDED = 14  # the last feature level at which forks have only the source's record
 ALONE = {"policy": {"priority": 5}}  # a task of its own
 
 
@@ -94,7 +94,7 @@ async def test_a_fork_that_sets_what_it_reads_needs_no_earlier_state(name: str) 
 
 
 async def test_new_inputs_are_not_shadowed_by_those_in_the_shared_state() -> None:
-    """The state has the inputs that it was begun with, as context constants."""
+    """The shared state contains the original inputs as context constants."""
     use = node("use", "expression", expression="variables.rate * context.by")
     async with level2(level=UNRECORDED) as it:
         failed = await it.end((await it.start(chain_of(TEN, sets("keep", "rate"), DIVIDE, use))).id)

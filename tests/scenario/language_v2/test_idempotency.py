@@ -44,8 +44,13 @@ DEAD_LETTER = {"on_exhausted": "dead_letter"}
 
 
 class Service:
-    """`?fail=402` refuses the first request, `?lose=504` applies it and responds with an error, and `?then=409` refuses
-    the second one. `?sleep` holds a request until `may_respond` is set."""
+    """A fake HTTP service that honours idempotency keys. The URL's query selects its faults.
+
+    - `?fail=402` rejects the first request.
+    - `?lose=504` applies the first request and responds with an error.
+    - `?then=409` rejects the second request.
+    - `?sleep` delays the response until `may_respond` is set.
+    """
 
     def __init__(self):
         self.requests = []  # (path, key without the execution ID)
@@ -108,7 +113,7 @@ def chain(*steps):
 
 
 def paged(query, policy=None):
-    """Three rounds, of which the last has this query."""
+    """Return a loop of three iterations, of which the last sends this query."""
     return {
         "nodes": [
             {"id": "loop", "type": "while_loop", "data": {"condition": "index < 3"}, "policy": policy or {}},
@@ -145,7 +150,7 @@ async def redrive(node, found, edited=None):
 
 
 def summary(writes):
-    """(step, in doubt, key that a retry sends) of each, without the execution ID."""
+    """Return (step, in doubt, retry key without the execution ID) for each write."""
     return [(each.step, each.in_doubt, each.retry_key.partition(":")[2]) for each in writes]
 
 

@@ -1,4 +1,4 @@
-"""Approvals that several people decide, or that nobody decides who has started the execution."""
+"""Approvals that need several approvers, or that exclude the execution's initiators."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ SUE = Caller("jwt:sue", "default", "admin", "jwt")
 
 
 def approval_workflow(*, first: bool = False, **approval: Any) -> dict[str, Any]:
-    """`boss` is decided; with `first` a step that waits for the signal `go` comes before."""
+    """Return a workflow with the approval `boss`. With `first`, it waits for the signal `go` before that."""
     steps = [node("boss", "approval", **approval), node("end", "expression", expression="node.boss")]
     if first:
         steps.insert(0, node("first", "wait_signal", name="go"))
@@ -43,7 +43,7 @@ def approval_workflow(*, first: bool = False, **approval: Any) -> dict[str, Any]
 async def waiting(
     it: LanguageV2Rig, payload: dict[str, Any], name: str = NAME, by: Caller | None = None
 ) -> str:
-    """An execution that this caller has started, and that waits for this signal."""
+    """Start an execution as the caller `by`, and return its id once it waits for this signal."""
     view = await it.start(payload, by=by)
     await until(lambda: name in waits(it, view.id))
     return view.id
@@ -53,7 +53,7 @@ def decisions_of(result: Any) -> list[tuple[str, bool, str | None]]:
     return [(each["by"], each["approved"], each["comment"]) for each in result["decisions"]]
 
 
-# ---- how many --------------------------------------------------------------------------------------------------
+# ---- quorum ------------------------------------------------------------------------------------------------
 
 
 async def test_the_required_number_must_approve_and_all_of_them_are_in_the_result() -> None:
@@ -218,7 +218,7 @@ async def test_items_of_a_loop_are_each_decided_by_several() -> None:
         assert output(await it.end(view.id)) == [[ANN.subject, BOB.subject]] * 2
 
 
-# ---- who started it --------------------------------------------------------------------------------------------
+# ---- excluding initiators ----------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("is_early", [False, True], ids=["late", "early"])
@@ -342,7 +342,7 @@ async def test_a_signed_link_cannot_decide_an_approval_that_needs_a_login() -> N
         assert output(await it.end(id))["by"] == "link"
 
 
-# ---- what is told ----------------------------------------------------------------------------------------------
+# ---- reporting ---------------------------------------------------------------------------------------------
 
 
 async def test_why_and_the_history_say_who_has_agreed_and_how_many_are_missing() -> None:

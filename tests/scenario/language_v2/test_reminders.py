@@ -1,4 +1,4 @@
-"""What happens while a question is open: reminders, deputies, handing on, asking back."""
+"""Reminders, escalation, delegation and clarification requests while an approval is open."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ HOUR = 3600.0
 
 
 class Mail:
-    """A step type that keeps what it is to send."""
+    """Provides a `mail` step type, and records the messages that it would send."""
 
     def __init__(self, *, fails: bool = False) -> None:
         self.sent: list[Any] = []
@@ -57,11 +57,11 @@ def reminder_workflow(step: dict[str, Any] | None = None, **approval: Any) -> di
 
 
 async def advance_time(it: LanguageV2Rig, id: str, seconds: float) -> None:
-    """So much time passes at once, and all runs that can."""
+    """Advance the cluster time by `seconds`, and wait until no step is runnable."""
     clock = it.engine.cluster_clock
     clock.not_before(clock.now() + seconds + 0.02)
     it.engine.leader.timers.recheck()
-    await it.engine.propose(c.DropDefinitions([]))  # behind the timers that have rung
+    await it.engine.propose(c.DropDefinitions([]))  # commits after the timers that fired
     x = it.engine.state.executions.get(id)
     await until(lambda: x is None or not x.active)
 
@@ -262,7 +262,7 @@ async def test_delegation_gives_nobody_a_second_vote() -> None:
 
 
 async def assert_cannot_vote(it: LanguageV2Rig, id: str, who: Caller, *values: str) -> None:
-    """Nor does that count which the leader has judged a moment before."""
+    """Assert that `who` cannot vote or delegate, even with a command that the leader has already validated."""
     assert (await get_approval(it, id, who))["why_not"] == transcribed(*values)
     x = it.engine.state.executions[id]
     place, by = waiting_attempt_key(x, x.attempts[0]), who.subject

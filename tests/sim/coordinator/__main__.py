@@ -1,12 +1,12 @@
-"""Runs the simulation of a cluster: one seed again, or many.
+"""Runs the cluster simulation, to reproduce one seed or to try many.
 
-python -m tests.sim.coordinator --seed 4711               # one run, as a failure printed it
-python -m tests.sim.coordinator --seeds 1000 [--first 0]  # a soak
-python -m tests.sim.coordinator --schedules --seeds 1000  # with schedules, and faults when they are due
-python -m tests.sim.coordinator --questions --seeds 1000  # with approvals that remind, and faults of the leader
-python -m tests.sim.coordinator --prices --seeds 1000     # with steps that reserve, and a price list
-python -m tests.sim.coordinator --crowds --seeds 1000     # with full slots, rates, breakers, letters, breakpoints
-python -m tests.sim.coordinator --regions --seeds 1000    # over three regions, which are lost, cut off and drained
+python -m tests.sim.coordinator --seed 4711               # reproduce the seed that a failure printed
+python -m tests.sim.coordinator --seeds 1000 [--first 0]  # a soak run
+python -m tests.sim.coordinator --schedules --seeds 1000  # schedules, with faults at their scheduled times
+python -m tests.sim.coordinator --questions --seeds 1000  # approval reminders, with leader faults
+python -m tests.sim.coordinator --prices --seeds 1000     # resource reservations and a price list
+python -m tests.sim.coordinator --crowds --seeds 1000     # limits, breakers, dead letters and breakpoints
+python -m tests.sim.coordinator --regions --seeds 1000    # three regions, which are lost, cut off and drained
 python -m tests.sim.coordinator --payments --seeds 10000  # one node with real workflows, retries and an operator
 """
 
@@ -58,7 +58,7 @@ def main() -> int:
 
 
 def play(options: argparse.Namespace, kind: type[ClusterWorld]) -> int:
-    """The seeds that were asked for; 1 when one of them found something."""
+    """Run the requested seeds. Return 1 if any of them fails, and 0 otherwise."""
     seeds = (
         [options.seed] if options.seed is not None else range(options.first, options.first + options.seeds)
     )

@@ -1,7 +1,7 @@
-"""A cluster whose approvals remind every second and let deputies in, while its leader fails again and again.
+"""Simulates approvals that send a reminder every second and escalate, while the leader fails repeatedly.
 
-The workflows are of the real language. Each thing that a question tells has to be in its talk once, and to be sent
-under one idempotency key of its own. `python -m tests.sim.coordinator --questions --seed 7` repeats a run.
+The workflows use the real language. Each notification must appear once in the approval's activity log, and must be sent
+under its own single idempotency key. `python -m tests.sim.coordinator --questions --seed 7` reproduces a run.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from tests.sim.coordinator.workflows import UNIT_USAGE, Workflows, true_time
 REMIND_S: Final = 1.0
 ESCALATE_S: Final = 3.5
 ATTEMPTS: Final = {"once": 1, "retried": 30}
-"""Of the step that sends. One that is not tried again is sent at most once, as any write."""
+"""The attempt limit of the notifying step, by workflow. Without retries it sends at most once, like any write."""
 FAULTS: Final = [
     *["kill leader", "kill leader at a step", "kill leader at a step", "power leader", "kill all voters"],
     *["stop leader", "isolate leader", "mute leader", "transfer", "transfer", "heal", "heal", "heal"],
@@ -55,7 +55,7 @@ def approval_workflow(attempts: int) -> bytes:
 
 
 class ApprovalWorkflows(Workflows):
-    """`sent`: execution -> (kind, count) -> the idempotency keys under which that was sent."""
+    """The approval workflows. `sent` holds the idempotency keys that were used, by execution and (kind, count)."""
 
     def __init__(self) -> None:
         self.sent: dict[str, dict[tuple[str, int], set[str]]] = {}
@@ -90,7 +90,9 @@ class ApprovalWorkflows(Workflows):
 
 
 class ApprovalWorld(ClusterWorld):
-    """See above. `told`: how much of each kind was judged; `terms`: of leaders, beyond the first."""
+    """A cluster that runs approvals. `told` counts checked notifications by kind, and `terms` the terms after the
+    first.
+    """
 
     option = " --questions"
     clients = (4,)
@@ -124,7 +126,7 @@ class ApprovalWorld(ClusterWorld):
         return x.attempts[0].asked if x is not None and 0 in x.attempts else None
 
     async def _signal_all(self, id: str, plan: str) -> None:
-        """Answers when the faults are over, reminders have gone on behind them, and none is under way."""
+        """Approve once the faults have ended, more reminders have followed, and no reminder is running."""
         await self._until(lambda: self.calm, CALM_S, "the faults end")
         await self._until(lambda: id in self.checks.finished or bool(self._asked(id)), CALM_S, f"{id} asks")
         before = len(asked.talk) if (asked := self._asked(id)) else 0

@@ -1,13 +1,20 @@
-"""The promises, and who notes what is needed to check them.
+"""Checks the guarantees of the simulated cluster, and records the events that the checks need.
 
-At each apply on each replica: the state's invariants (every execution has a next step, derived numbers agree), the
-same state as every other replica had at this index, no more writes granted than the window and the slots allow, no
-report of an attempt taken after a later one was begun.
-At each run of a step: a write's attempt runs once; its runs are no more than its policy allows; an attempt does not
-begin while an earlier one still runs on a node that never stood still; a timer is over no sooner than asked for, and no
-date comes early by one wrong clock.
-At the end: each acknowledged start is there, once, with the right result; cancels and signals were not lost; nothing
-had to be rescued; each state of each recorded execution is computed again, byte for byte, from each voter's history.
+Whenever a replica applies an entry:
+- The state's invariants hold: every execution has a next step, and derived counters agree.
+- The state equals that of every other replica at this index.
+- No more writes are granted than the window and the slots allow.
+- No report of an attempt is accepted after a later attempt has started.
+
+Whenever a step runs:
+- Each attempt of a write runs once, and there are no more attempts than its policy allows.
+- It does not start while an earlier attempt of the write still runs on a node that was never paused.
+- No timer fires early, and a single wrong clock does not end a wait for a date early.
+
+At the end:
+- Each acknowledged start exists exactly once, with the right result.
+- No cancellation or signal was lost, and no attempt had to be rescued.
+- Each voter's history reproduces every state of every recorded execution, byte for byte.
 """
 
 from __future__ import annotations
@@ -36,14 +43,14 @@ if TYPE_CHECKING:
     from tests.sim.coordinator.cluster_world import ClusterWorld, SimNode
 
 EARLY_S = 0.002
-"""A timer may be measured so much shorter here, by rounding."""
+"""The time by which a timer may appear to fire early because of rounding."""
 LAG_S = 0.6
-"""And so much when leadership changed: clocks of followers lag by what a message took to them."""
+"""The tolerance after a leader change, because the clock of a follower lags by the message delay."""
 Segment = tuple[str, int, tuple[int, ...]]
 
 
 class Checks:
-    """What has happened in a world."""
+    """Records the events of a simulation, and checks the guarantees against them."""
 
     def __init__(self, world: ClusterWorld) -> None:
         self._world = world
@@ -51,24 +58,24 @@ class Checks:
         self.hashes: dict[int, bytes] = {}
         self.applies = 0
         self.dropped = 0
-        self.runs: Counter[TaskKey] = Counter()  # of writes, by attempt
-        self.runs_by_key: Counter[str] = Counter()  # of writes, by idempotency key
+        self.runs: Counter[TaskKey] = Counter()  # Runs of writes, by attempt.
+        self.runs_by_key: Counter[str] = Counter()  # Runs of writes, by idempotency key.
         self.failed_runs: Counter[Segment] = Counter()
-        self.begun_number: dict[Segment, int] = {}  # the highest attempt that was begun anywhere
+        self.begun_number: dict[Segment, int] = {}  # The highest attempt that started on any node.
         self.now_running: dict[str, dict[tuple[TaskKey, str], Process]] = {}  # idempotency key -> writes
-        self.waits: dict[Segment, tuple[float, float]] = {}  # when a wait was reported, how long it is
-        self.dates: dict[Segment, float] = {}  # until when a wait is to last
+        self.waits: dict[Segment, tuple[float, float]] = {}  # (time of the report, duration)
+        self.dates: dict[Segment, float] = {}  # The wall time at which each wait ends.
         self.were_ahead: set[str] = set()  # voters whose wall clock has ever been ahead
-        self.wall_taken_at = float("-inf")  # when somebody last took cluster time from a wall clock
-        self.begun: dict[str, set[tuple[int, float]]] = {}  # execution -> batches that began it
+        self.wall_taken_at = float("-inf")  # When a node last set cluster time from its wall clock.
+        self.begun: dict[str, set[tuple[int, float]]] = {}  # execution -> batches that started it
         self.request_of: dict[str, tuple[StartRequest, str]] = {}
         self.acked: dict[str, StartRequest] = {}
         self.ended: dict[str, str] = {}
-        self.finished: dict[str, str] = {}  # by what the replicas applied
+        self.finished: dict[str, str] = {}  # Final statuses, as the replicas applied them.
         self.cancel_asked: set[str] = set()
         self.cancelled: set[str] = set()
         self.doubts = 0
-        self.at_once: dict[TaskKey, set[str]] = {}  # who runs an attempt that may be hedged
+        self.at_once: dict[TaskKey, set[str]] = {}  # The processes that run an attempt that may be hedged.
         self.hedged = 0
         self.failures: Counter[str] = Counter()
         self.recordings = Recordings()
@@ -78,7 +85,7 @@ class Checks:
     # ---- replicas
 
     def watch(self, node: SimNode, coordinator: Coordinator) -> None:
-        """Look at everything that this replica applies from now on."""
+        """Check everything that this replica applies from now on."""
         world, replica = self._world, coordinator.replica
         self._stores.append(coordinator.stores)
         apply_entry, on_applied = replica.apply, replica.on_applied
@@ -117,7 +124,7 @@ class Checks:
 
     def _batch(self, batch: c.Batch, fx: Effects) -> None:
         mark = (batch.token, batch.now)
-        if mark not in self._seen:  # by the first replica that applies it: the others are late
+        if mark not in self._seen:  # Check only the first replica that applies it, because the others lag.
             self._seen.add(mark)
             stale = 0
             for command in batch.commands:
@@ -134,7 +141,7 @@ class Checks:
             assert status == x.status, f"{x.id} ended as {status}, then as {x.status}"
 
     def process_ended(self, node: SimNode, coordinator: Coordinator) -> None:
-        """Before its memory is gone."""
+        """Check the counters of a dying process before they are lost, and close its stores."""
         stats = coordinator.stats()
         if stats["attempts_rescued_total"]:
             self._world.wrong(f"{node.name} had to rescue {stats['attempts_rescued_total']} attempts")
@@ -148,14 +155,14 @@ class Checks:
                 part.close()
 
     def close_all(self) -> None:
-        """Files of all lives."""
+        """Close the stores of all processes that have ever run."""
         for stores in self._stores:
             self._close(stores)
 
     # ---- runs
 
     def run_begins(self, node: str, process: Process, key: TaskKey, frame: TaskFrame) -> None:
-        """A runner begins with it."""
+        """Record and check the start of an attempt on a runner."""
         world, task = self._world, frame.task
         now = world.loop.time()
         world.note(node, f"runs {frame.effect} {key}")
@@ -192,7 +199,7 @@ class Checks:
         running[key, process.name] = process
 
     def run_ended(self, process: Process, key: TaskKey, frame: TaskFrame) -> None:
-        """However."""
+        """Record that a run has ended, whatever its outcome."""
         self.at_once.get(key, set()).discard(process.name)
         self.now_running.get(frame.task.idempotency_key, {}).pop((key, process.name), None)
 
@@ -223,13 +230,13 @@ class Checks:
             self._world.wrong(f"{view.id} ended as {earlier}, then as {view.status}")
 
     def cancel_acknowledged(self, view: ExecutionView) -> None:
-        """Its end is a cancellation, unless it had failed already and only waited for what ran."""
+        """Record that the execution must end as cancelled, unless it had already failed and was waiting for tasks."""
         self.cancelled.add(view.id)
 
-    # ---- the end
+    # ---- final checks
 
     async def at_the_end(self) -> None:
-        """Of everything."""
+        """Run the final checks, after every execution has ended."""
         world = self._world
         for id, batches in self.begun.items():
             assert len(batches) == 1, f"{id} was started {len(batches)} times"
@@ -268,8 +275,8 @@ class Checks:
                 assert stats["attempts_rescued_total"] == 0, f"{node.name} rescued attempts"
                 assert stats["executions_without_next_step"] == 0
                 self.dropped += stats["reports_dropped_total"]
-        await asyncio.sleep(2.5)  # two looks of the leader's sweep at what nobody should have
-        for _ in range(60):  # what runs twice since a worker was out of reach may take its time
+        await asyncio.sleep(2.5)  # Allow two of the leader's sweeps for stray tasks.
+        for _ in range(60):  # A duplicate run on a worker that was unreachable may take a while.
             held, there = self._held()
             if not held and not there:
                 break
@@ -278,7 +285,7 @@ class Checks:
         assert not there, f"workers still have {there}"
 
     def _held(self) -> tuple[list[Any], list[Any]]:
-        """(what the leader holds slots for, what is with a worker)."""
+        """Return the tasks for which the leader reserves slots, and the tasks that workers actually have."""
         leader = self._world.leader()
         assert leader is not None
         assert leader.coordinator is not None

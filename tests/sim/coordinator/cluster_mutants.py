@@ -1,6 +1,6 @@
-"""Wrong engines. Each breaks one rule that the real one keeps; the simulated cluster must convict every one of them.
+"""Engines that each break one rule on purpose. The cluster simulation must detect every one of them.
 
-They live here and not as flags in the product: a mutant replaces methods of the engine while a world plays.
+A mutant patches methods of the engine while a simulation runs, so the product needs no flags for it.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ Patches = list[tuple[Any, str, Any]]
 
 @dataclass(frozen=True)
 class Mutant:
-    """What is broken, and the seeds that are tried."""
+    """A deliberate bug, and the seeds with which to look for it."""
 
     name: str
     patches: Callable[[], Patches]
@@ -57,7 +57,7 @@ class Mutant:
 
     @contextlib.contextmanager
     def at_work(self) -> Iterator[None]:
-        """While this lasts the engine is wrong."""
+        """Apply the mutant's patches for the duration of the block."""
         with contextlib.ExitStack() as stack:
             for owner, name, wrong in self.patches():
                 stack.enter_context(mock.patch.object(owner, name, wrong))
@@ -70,9 +70,10 @@ MUTANTS: list[Mutant] = []
 def mutant(
     seeds: int = 40, first: int = 0, kind: type[cluster_world.ClusterWorld] = cluster_world.ClusterWorld
 ) -> Callable[[Callable[[], Patches]], Callable[[], Patches]]:
-    """The function gives what is replaced; its docstring is what is wrong.
+    """Register a mutant. The decorated function returns the patches, and its docstring describes the bug.
 
-    `first`: where to begin, for what one seed in a hundred shows (`python -m tests.sim.coordinator` looks for others).
+    `first` is the first seed to try, for bugs that only about one seed in a hundred exposes. Use
+    `python -m tests.sim.coordinator` to find other seeds.
     """
 
     def keep(patches: Callable[[], Patches]) -> Callable[[], Patches]:
@@ -82,18 +83,18 @@ def mutant(
     return keep
 
 
-# ---- taking over
+# ---- leader takeover
 
 
 @mutant()
 def a_new_leader_skips_worker_reports() -> Patches:
-    """What was running when it took office is handed out again at once."""
+    """A new leader immediately dispatches the running tasks again."""
     return [(RemoteWorkers, "_begin_takeover", lambda self: TakeOver((), provable=True))]
 
 
 @mutant()
 def a_new_leader_does_not_wait_for_all() -> Patches:
-    """The first report counts as everybody's."""
+    """The takeover ends after the first worker has reported."""
 
     def reported(self: TakeOver, worker_id: str, *, continuous: bool) -> None:
         self._awaited.clear()
@@ -103,7 +104,7 @@ def a_new_leader_does_not_wait_for_all() -> Patches:
 
 @mutant()
 def a_restarted_worker_is_trusted() -> Patches:
-    """Its report is taken as if it had been there all the time."""
+    """A restarted worker's report is trusted as if the worker had been running all along."""
     real = TakeOver.record_report
 
     def reported(self: TakeOver, worker_id: str, *, continuous: bool) -> None:
@@ -114,7 +115,7 @@ def a_restarted_worker_is_trusted() -> Patches:
 
 @mutant()
 def reports_omit_outcomes() -> Patches:
-    """A worker's report leaves out the outcomes that it owes."""
+    """A worker's report omits its unacknowledged outcomes."""
     real = RemoteWorkers.on_message
 
     def on_message(self: RemoteWorkers, peer: str, message: Any) -> None:
@@ -136,7 +137,7 @@ def reports_omit_outcomes() -> Patches:
 
 @mutant()
 def running_tasks_are_not_adopted() -> Patches:
-    """What a worker says to run is not taken from what waits."""
+    """Tasks that a worker reports as running are not removed from the queue."""
     return [(Leader, "_adopt", lambda self, worker_id, key, *, runs: True)]
 
 
@@ -145,7 +146,7 @@ def running_tasks_are_not_adopted() -> Patches:
 
 @mutant(first=15)
 def tasks_of_an_earlier_epoch_are_taken() -> Patches:
-    """A worker runs what was sent before its report said that it does not have it."""
+    """A worker runs a delayed task, although it has since reported that it does not have that task."""
     real = WorkerAgent._accept_tasks
 
     def take(self: WorkerAgent, message: Any) -> None:
@@ -156,7 +157,7 @@ def tasks_of_an_earlier_epoch_are_taken() -> Patches:
 
 @mutant(first=80)
 def tasks_of_a_deposed_leader_are_taken() -> Patches:
-    """A worker does what anybody says, whatever the term."""
+    """A worker accepts tasks from any term."""
     real = WorkerAgent.on_message
 
     def on_message(self: WorkerAgent, peer: str, message: Any) -> None:
@@ -170,13 +171,13 @@ def tasks_of_a_deposed_leader_are_taken() -> Patches:
 
 @mutant(seeds=120, first=54)
 def a_worker_without_a_leader_goes_on_writing() -> Patches:
-    """The worker's lease is not looked at."""
+    """A worker ignores the expiry of its lease."""
     return [(WorkerAgent, "_check_lease", lambda self: setattr(self, "_lease", None))]
 
 
 @mutant(seeds=120)
 def a_leader_is_impatient() -> Patches:
-    """A worker is given up before it has given up itself."""
+    """The leader declares a worker lost before the worker's own lease has expired."""
 
     def hasty() -> RemoteSettings:
         return RemoteSettings(lease_s=0.8, link_grace_s=0.1, write_stop_s=0.2)
@@ -186,7 +187,7 @@ def a_leader_is_impatient() -> Patches:
 
 @mutant(seeds=120)
 def a_member_gets_tasks_before_it_is_up() -> Patches:
-    """MemberUp is not committed: the next leader does not know whom to ask."""
+    """`MemberUp` is not committed, so the next leader does not know which workers must report."""
 
     async def propose(self: MemberRecorder, command: c.Command) -> Any:
         if isinstance(command, c.MemberUp):
@@ -204,7 +205,7 @@ def a_member_gets_tasks_before_it_is_up() -> Patches:
 
 @mutant()
 def outcomes_are_taken_before_they_are_committed() -> Patches:
-    """The worker forgets what a leader that is deposed never committed."""
+    """Outcomes are acknowledged early, so a worker discards those that a deposed leader never committed."""
     real = OutcomeReceiver.on_outcomes
 
     def take(self: OutcomeReceiver, peer: str, message: Outcomes) -> None:
@@ -231,7 +232,7 @@ def outcomes_are_sent_once() -> Patches:
 
 @mutant()
 def a_lost_write_is_sent_again() -> Patches:
-    """As if it were a read."""
+    """A lost write is dispatched again as if it were a read."""
     real = Transition.lose
 
     def lose(
@@ -248,7 +249,7 @@ def a_lost_write_is_sent_again() -> Patches:
 
 @mutant()
 def reports_are_not_fenced() -> Patches:
-    """The report of any attempt of a segment is taken for the current one."""
+    """A report from any attempt of a segment is accepted as that of the current attempt."""
     real = Transition.find
 
     def find(t: Any, id: str, segment: int, path: tuple[int, ...], number: int, by: Any) -> Any:
@@ -264,7 +265,7 @@ def reports_are_not_fenced() -> Patches:
 
 @mutant()
 def a_silent_step_is_taken_as_cancelled() -> Patches:
-    """The bug that this simulation found: who stopped a step for its silence is forgotten with the leader."""
+    """After a leader change, a step that was stopped for missing heartbeats is treated as cancelled."""
     return [(ReportHandler, "_is_result_needed", lambda self, key: False)]
 
 
@@ -273,7 +274,7 @@ def a_silent_step_is_taken_as_cancelled() -> Patches:
 
 @mutant()
 def writes_are_handed_out_before_their_grant() -> Patches:
-    """Those above the window go to workers when the grant is asked for, not when it is committed."""
+    """Writes beyond the window are dispatched when their grant is proposed, before it is committed."""
     real = Dispatcher._request_grants
 
     def ask_for(self: Dispatcher, grants: Any) -> None:
@@ -296,7 +297,7 @@ def writes_are_handed_out_before_their_grant() -> Patches:
 
 @mutant(first=15)
 def undelivered_tasks_are_forgotten() -> Patches:
-    """Tasks that were on a link when it broke are not handed out again."""
+    """Tasks that were in flight when a peer connection broke are not dispatched again."""
 
     def missing(self: Leader, worker_id: str, has: Any) -> None:
         for key in [key for key in self.scheduler.workers[worker_id].running if key not in has]:
@@ -307,7 +308,7 @@ def undelivered_tasks_are_forgotten() -> Patches:
 
 @mutant()
 def writes_are_hedged() -> Patches:
-    """What the policy asks for is done, whatever the step does."""
+    """The hedging policy is applied even to steps with side effects."""
     real = Program.__init__
 
     def init(self: Program, plan: Any) -> None:
@@ -319,7 +320,7 @@ def writes_are_hedged() -> Patches:
 
 @mutant()
 def a_lost_hedged_attempt_is_not_retried() -> Patches:
-    """When it is lost, nothing follows: the other one is waited for, which has failed before."""
+    """A lost hedged attempt is not retried, because the leader waits for its other copy, which has already failed."""
     real = ReportHandler.handle_loss
 
     def lost(self: ReportHandler, key: Any, ready: Any, *args: Any, **more: Any) -> None:
@@ -334,19 +335,19 @@ def a_lost_hedged_attempt_is_not_retried() -> Patches:
 
 @mutant()
 def idempotency_keys_are_not_looked_at() -> Patches:
-    """A start under a known key starts again."""
+    """A start with a known idempotency key creates another execution."""
     return [(executions, "repeated", lambda state, command: None)]
 
 
 @mutant(first=72)
 def a_start_in_doubt_is_not_looked_for() -> Patches:
-    """A repetition is proposed without a look for the first one."""
+    """A repeated start is proposed without checking whether the first one took effect."""
     return [(EngineServer, "_start_in_doubt", lambda self, request: self._start_all([request]))]
 
 
 @mutant()
 def starts_are_answered_before_they_are_committed() -> Patches:
-    """Whoever leads says yes."""
+    """The leader acknowledges a start without waiting for the commit."""
     real = Coordinator.start
 
     async def start(self: Coordinator, requests: Any, *, wait_s: float = 0.0) -> Any:
@@ -382,7 +383,7 @@ def _made_up(request: Any) -> Any:
 
 @mutant(first=428)
 def signals_are_not_deduplicated() -> Patches:
-    """A repeated signal is another one."""
+    """A repeated signal is treated as a new one."""
     real = c.Signal.apply
 
     def apply(self: c.Signal, t: Any) -> Any:
@@ -393,7 +394,7 @@ def signals_are_not_deduplicated() -> Patches:
 
 @mutant(seeds=120)
 def cancels_may_be_forgotten() -> Patches:
-    """A cancel is answered without a command."""
+    """A cancellation is acknowledged but has no effect."""
     real = c.Cancel.apply
 
     def apply(self: c.Cancel, t: Any) -> Any:
@@ -408,7 +409,7 @@ def cancels_may_be_forgotten() -> Patches:
 
 @mutant(seeds=120)
 def a_new_leader_takes_its_wall_clock_for_cluster_time() -> Patches:
-    """Right, until it is two hours off."""
+    """A new leader advances cluster time to its wall clock, which may be two hours off."""
     real = Leader.lead
 
     def lead(self: Leader, journal: Any) -> None:
@@ -421,7 +422,7 @@ def a_new_leader_takes_its_wall_clock_for_cluster_time() -> Patches:
 
 @mutant()
 def dates_go_by_the_leaders_own_clock() -> Patches:
-    """Whatever the other voters' clocks show."""
+    """The leader ignores the clocks of the other voters."""
     return [(QuorumClock, "now", lambda self: self._clock.wall())]
 
 
@@ -430,7 +431,7 @@ def dates_go_by_the_leaders_own_clock() -> Patches:
 
 @mutant(first=11, kind=ScheduledWorld)
 def starts_ignore_the_schedule_position() -> Patches:
-    """A due time that somebody else has decided starts again."""
+    """A scheduled time that was already decided starts another execution."""
     real = ScheduleRows.claim
 
     def claim(self: ScheduleRows, t: Any, start: Any, starter: Any, full: str) -> Any:
@@ -445,7 +446,7 @@ def starts_ignore_the_schedule_position() -> Patches:
 
 @mutant(first=16, kind=ScheduledWorld)
 def decisions_ignore_the_schedule_position() -> Patches:
-    """What has started, or was skipped, may be skipped or missed again."""
+    """A scheduled time that was already started or skipped can also be recorded as skipped or missed."""
     real = AdvanceSchedule.apply
 
     def apply(self: AdvanceSchedule, t: Any) -> None:
@@ -457,13 +458,13 @@ def decisions_ignore_the_schedule_position() -> Patches:
 
 @mutant(kind=ScheduledWorld)
 def a_new_leader_does_not_know_what_is_due() -> Patches:
-    """It sets no alarm for what was to come when it took office."""
+    """A new leader sets no timers for the upcoming scheduled times."""
     return [(ScheduleProgressRows, "timers", lambda self, now: ())]
 
 
 @mutant(first=19, kind=ScheduledWorld)
 def a_start_that_is_refused_is_given_up() -> Patches:
-    """Nobody tries again."""
+    """A rejected scheduled start is never retried."""
     return [(ScheduleService, "_retry_later", lambda self, coordinator, key, error: None)]
 
 
@@ -472,14 +473,14 @@ def a_start_that_is_refused_is_given_up() -> Patches:
 
 @mutant()
 def replicas_draw_their_own_jitter() -> Patches:
-    """Backoff with jitter that is not in the command."""
+    """Each replica draws its own backoff jitter, instead of taking it from the command."""
     rng = random.Random(1)
     return [(Transition, "draw", lambda self: rng.random())]
 
 
 @mutant()
 def a_segment_is_forgotten() -> Patches:
-    """Now and then a retry is recorded and never takes place: the execution has no next step."""
+    """A retry is sometimes recorded but never run, so the execution has no next step."""
     real = Transition.park
 
     def park(self: Transition, x: Any, scope: Any, attempt: Any, stage: Any) -> None:

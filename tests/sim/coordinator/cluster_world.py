@@ -1,14 +1,15 @@
-"""A whole cluster in one process and in virtual time, the invariant's proof.
+"""Simulates a whole cluster in one process and in virtual time, to test its guarantees under faults.
 
-Three voters with the real raft driver on simulated disks, real coordinators on real stores, the real leader's side of
-the task links, real agents, real forwarding; two or three nodes that only work. Simulated are the network (see
-`sim_mesh`), the disks, the clocks, the processes (see `processes`), and what steps do.
+There are three voters and two or three workers. The Raft driver, coordinators, stores, task protocol, worker agents and
+request forwarding are real. The network (`sim_mesh`), disks, clocks, processes (`processes`) and step code are
+simulated.
 
-While faults last, nodes are killed at any step, lose power, stand still, are cut off in one direction or both, drain,
-hand leadership over, and see their wall clocks jump. Clients start workflows of all kinds through random nodes, cancel
-and signal them. Then everything is healed, and has to end. What is checked, and when, is in `checks.py`.
+During the fault phase, nodes are killed at any point, lose power, pause, are partitioned in one or both directions,
+drain, transfer leadership, and see their wall clocks jump. Clients start, cancel and signal all kinds of workflows
+through random nodes. Then all faults are healed, and every execution must end. `checks.py` lists what is checked and
+when.
 
-A seed decides everything. `python -m tests.sim.coordinator --seed 7` repeats one with its trace.
+The seed determines the whole run. `python -m tests.sim.coordinator --seed 7` reproduces one with its trace.
 """
 
 from __future__ import annotations
@@ -64,7 +65,7 @@ from tests.sim.coordinator.workflows import Workflows, true_time
 from tests.sim.raft.drivers import VirtualWorker
 
 TRACE = 200
-_BEATS = (7, 22)  # tags of Heartbeat and HeartbeatTaken, behind the array's header
+_BEATS = (7, 22)  # The tags of `Heartbeat` and `HeartbeatTaken`, which follow the array header.
 CALM_S = 240.0
 """Virtual time in which everything has to end after the last fault."""
 JOURNAL = JournalSettings(segment_bytes=512 * 1024, reserve_bytes=4096, cache_bytes_max=20_000)
@@ -102,11 +103,11 @@ LONG_FAULTS = [
     *["isolate worker", "isolate worker", "isolate", "isolate leader", "mute", "mute leader", "deafen"],
     *["split leader", "split leader", "reset all of one", "heal", "heal", "kill leader"],
 ]
-"""For steps that outlive a lease, while links come and go."""
+"""The faults for runs in which steps outlive a lease while peer connections break and recover."""
 
 
 class NodeClock:
-    """Virtual time; this node's wall clock may be wrong, and may jump."""
+    """A node's clocks in virtual time. The wall clock may be wrong, and may jump."""
 
     def __init__(self) -> None:
         self.ahead_s = 0.0
@@ -119,7 +120,7 @@ class NodeClock:
 
 
 class SimNode:
-    """What of a node outlives its processes, and the process that runs now."""
+    """A simulated node: the state that survives restarts, and its current process."""
 
     def __init__(self, world: ClusterWorld, name: str, role: str) -> None:
         self.world = world
@@ -147,16 +148,16 @@ class SimNode:
         return self.is_up and self.coordinator is not None and self.coordinator.is_leading
 
     def job_time(self) -> float:
-        """Of a job for a disk, see VirtualWorker."""
+        """Return a random duration for a disk job. See `VirtualWorker`."""
         rng = self.world.rng
         if self.world.calm:
             return 0.0005
         return rng.uniform(0.0001, 0.003) if rng.random() < 0.97 else rng.uniform(0.01, 0.3)
 
-    # ---- life
+    # ---- lifecycle
 
     def boot(self) -> None:
-        """A new process of this node."""
+        """Start a new process for this node."""
         assert self.process is None or not self.process.alive
         self.life += 1
         self.world.note(self.name, "boots")
@@ -165,7 +166,7 @@ class SimNode:
         self.world.loop.call_soon(self._compose, context=process.context)
 
     def _compose(self) -> None:
-        """Everything but the log, in the order of node/process/peer.py."""
+        """Assemble every component except the Raft log, in the same order as node/process/peer.py."""
         world, process = self.world, self.process
         assert process is not None
         rng = random.Random(f"{world.seed}/{self.name}/{self.life}")
@@ -268,7 +269,7 @@ class SimNode:
 
         try:
             self.raft = raft = await Raft.open(
-                data_dir=self.directory / f"log{self.life}",  # only the lock and the name are there
+                data_dir=self.directory / f"log{self.life}",  # Holds only the lock and the node name.
                 node_id=self.name,
                 initial_voters=dict.fromkeys(world.voters, ""),
                 state_machine=coordinator.replica,
@@ -291,7 +292,7 @@ class SimNode:
             raise
 
     async def _raise_level(self, coordinator: Coordinator) -> None:
-        """As the leader's steering does: some time after all members have come."""
+        """Raise the feature level some time after all members have joined, as a real leader does."""
         rng = random.Random(f"{self.world.seed}/{self.name}/{self.life}/level")
         while True:
             await asyncio.sleep(rng.uniform(0.5, 4.0))
@@ -305,7 +306,7 @@ class SimNode:
         return work()
 
     def kill(self, *, power: bool = False) -> None:
-        """kill -9 now, or the machine's power goes; it comes back by itself after a while."""
+        """Simulate `kill -9` or a power loss. The node restarts automatically after a random delay."""
         process, world = self.process, self.world
         if process is None or not process.alive:
             return
@@ -332,7 +333,7 @@ class SimNode:
 
 
 class ClusterWorld:
-    """Owner of all of it."""
+    """Owns the nodes, network, clients, faults and checks of one simulation run."""
 
     def __init__(self, seed: int, directory: Path) -> None:
         self.seed = seed
@@ -342,9 +343,9 @@ class ClusterWorld:
         self.trace: deque[tuple[float, str, Any]] = deque(maxlen=TRACE)
         self.failure: BaseException | None = None
         self.failed = self.loop.create_future()
-        self.calm = True  # until everybody has come up
+        self.calm = True  # No faults until every node is up.
         self.crashes = 0
-        self.led_since = 0.0  # the last change of leadership that anybody knew of
+        self.led_since = 0.0  # The time of the last role change on any node.
         self.faults: Counter[str] = Counter()
         self.slots = self.rng.choice([2, 3, 6])
         self.voters = ["v1", "v2", "v3"]
@@ -380,10 +381,10 @@ class ClusterWorld:
         self.checks.were_ahead.update(name for name in self.voters if self.nodes[name].clock.ahead_s > 0.0)
         self._context_tasks: set[asyncio.Task[Any]] = set()
 
-    # ---- noting
+    # ---- tracing
 
     def note(self, who: str, what: Any) -> None:
-        """For the trace of a failure."""
+        """Add an event to the trace that is shown after a failure."""
         self.trace.append((self.loop.time(), who, what))
 
     def _listen(self, sender: str, to: str, cls: TrafficClass, frame: bytes) -> None:
@@ -391,7 +392,7 @@ class ClusterWorld:
             self.note(f"{sender}>{to}", frame)
 
     def story(self) -> str:
-        """The last events."""
+        """Format the most recent trace events."""
         lines = []
         for at, who, what in self.trace:
             if isinstance(what, bytes):
@@ -401,20 +402,20 @@ class ClusterWorld:
         return "\n".join(lines)
 
     def fault(self, process: Process, error: BaseException) -> None:
-        """Something in a node failed that must not."""
+        """Fail the run because of an unexpected error in a live process."""
         if self.failure is None and process.alive:
             self.failure = error
             self.failed.set_result(None)
 
     def wrong(self, text: str) -> None:
-        """A promise is broken."""
+        """Fail the run because a guarantee was violated."""
         if self.failure is None:
             self.note("!", text)
             self.failure = AssertionError(text)
             self.failed.set_result(None)
 
     def later(self, delay_s: float, act: Callable[[], Any]) -> None:
-        """In nobody's context."""
+        """Schedule a callback that belongs to no simulated process."""
         self.loop.call_at(self.loop.time() + delay_s, act, context=self.net._nobody)
 
     def spawn(self, work: Any) -> asyncio.Task[Any]:
@@ -429,7 +430,7 @@ class ClusterWorld:
             self.failure = task.exception()
             self.failed.set_result(None)
 
-    # ---- the play
+    # ---- the run
 
     async def play(self, faults_s: float) -> None:
         self.net.calm = True
@@ -447,7 +448,8 @@ class ClusterWorld:
         self._heal()
         await self._until(lambda: all(client.done() for client in clients), CALM_S, "every client is served")
         await self.settle()
-        for id in sorted(self.checks.begun.keys() - self.checks.acked.keys()):  # nobody knows that they run
+        # No client knows about these executions.
+        for id in sorted(self.checks.begun.keys() - self.checks.acked.keys()):
             self.spawn(self._signal_all(id, self.checks.request_of[id][1]))
         await self._until(self._at_rest, CALM_S, "everything has ended and all replicas agree")
         await self.checks.at_the_end()
@@ -464,31 +466,31 @@ class ClusterWorld:
             await self._until(lambda stores=stores: stores.is_complete, 60.0, f"{name} has the whole history")
             await self.checks.recordings.check(name, stores)
 
-    # ---- what worlds of another kind have besides
+    # ---- hooks for subclasses
 
     option = ""
-    """Of the command that repeats a run."""
+    """The command line option that selects this kind of world."""
     clients: Sequence[int] = (6, 12, 25)
-    """How many there are."""
+    """The possible numbers of clients."""
 
     def add_parts(self, node: SimNode, process: Process, coordinator: Coordinator) -> None:
-        """What else runs on a voter."""
+        """Start additional services on a voter."""
 
     def described(self, name: str, info: WorkerInfo) -> WorkerInfo:
-        """What a node says of itself."""
+        """Return the description that a node advertises."""
         return info
 
     def given_to(self, node: SimNode, frames: Sequence[TaskFrame]) -> None:
-        """A node was given tasks. These are all that it has, and was not told to stop."""
+        """Observe that a node received tasks. `frames` holds all its tasks that it was not told to stop."""
 
     async def prepare(self) -> None:
-        """Before the faults."""
+        """Set up the cluster before the faults start."""
 
     async def settle(self) -> None:
-        """Once the faults are over and all clients are served: from here on nothing new begins."""
+        """Stop creating new work. This is called after the faults have ended and all clients have finished."""
 
     async def judge(self) -> None:
-        """The last checks."""
+        """Run additional final checks."""
 
     async def _until(self, condition: Callable[[], bool], within_s: float, what: str) -> None:
         end = self.loop.time() + within_s
@@ -531,7 +533,7 @@ class ClusterWorld:
         return "\n".join(lines)
 
     def leader(self) -> SimNode | None:
-        """Whoever leads the newest term, by its own idea."""
+        """Return the node with the highest term among those that consider themselves the leader."""
         leading = [node for node in self.nodes.values() if node.leads and node.raft is not None]
         return max(leading, key=lambda node: node._log().status().term) if leading else None
 
@@ -576,7 +578,7 @@ class ClusterWorld:
         )
 
     def _at_rest(self) -> bool:
-        """Everything has ended everywhere, and all replicas have applied the same."""
+        """Return whether all executions have ended and all replicas have applied the same entries."""
         indexes = set()
         for name in self.voters:
             node = self.nodes[name]
@@ -592,11 +594,11 @@ class ClusterWorld:
 
     async def _faults(self, faults_s: float) -> None:
         rng = self.rng
-        if self.long_steps:  # that outlive a lease, while links come and go
+        if self.long_steps:  # These steps outlive a lease while connections break and recover.
             chosen = LONG_FAULTS
             pace, faults_s = 1.2, faults_s + 8.0
         else:
-            chosen = rng.sample(FAULTS, rng.randint(4, len(FAULTS)))  # a seed has its own mixture
+            chosen = rng.sample(FAULTS, rng.randint(4, len(FAULTS)))  # Each seed has its own mix of faults.
             pace = rng.choice([0.15, 0.5, 1.2])
         end = self.loop.time() + faults_s
         while self.loop.time() < end:
@@ -661,7 +663,7 @@ class ClusterWorld:
                     if node.name in link.open and link.whole:
                         net.reset(link)
             case "break":
-                # in the midst of a Welcome, Tasks, OutcomesTaken, Report or Outcomes
+                # Break the connection during a `Welcome`, `Tasks`, `OutcomesTaken`, `Report` or `Outcomes` message.
                 net.catch = (rng.choice([2, 4, 4, 4, 6, 20, 21]), lambda link, sender: net.reset(link))
             case "stuck" if kind == "stuck tasks":
                 net.catch = (4, self._stuck_tasks)
@@ -690,13 +692,13 @@ class ClusterWorld:
                 net.slowness = rng.choice([1.0, 3.0, 10.0])
 
     def _hold_up(self, link: Link, sender: str) -> None:
-        """What this one says there comes later."""
+        """Delay the sender's messages on this connection."""
         to = link.peer_of[sender]
         self.net.cut(sender, to)
         self.later(self.rng.uniform(0.1, 1.5), lambda: self.net.heal_one(sender, to))
 
     def _stuck_tasks(self, link: Link, sender: str) -> None:
-        """Tasks are on their way for long, while somebody else takes over."""
+        """Delay tasks in flight while another node becomes the leader."""
         self._hold_up(link, sender)
         self.spawn(self._transfer())
 
@@ -712,7 +714,7 @@ class ClusterWorld:
         self.net.slowness = 1.0
         self.net.heal()
         for node in self.nodes.values():
-            node.clock.ahead_s = 0.0  # else a date is hours away
+            node.clock.ahead_s = 0.0  # Otherwise, a wait for a date could last hours.
             if node.process is not None:
                 node.process.die_at = None
                 self._go_on(node.process)
@@ -749,7 +751,7 @@ class ClusterWorld:
     async def ask(
         self, node: SimNode, call: Callable[[ClusterEngine], Awaitable[Any]], patience_s: float
     ) -> Any:
-        """One request to a node. Its answer, an error of it, or None when no answer came."""
+        """Send one request to a node. Return its response, its error, or None if it did not respond."""
         process, engine = node.process, node.engine
         if process is None or engine is None or not process.alive:
             await asyncio.sleep(0.05)
@@ -779,7 +781,7 @@ class ClusterWorld:
         return self.rng.choice(up or list(self.nodes.values()))
 
     async def client(self, number: int) -> None:
-        """Starts a workflow until it is acknowledged, does what it needs, sees it to its end."""
+        """Act as one client: start a workflow, send the signals that it needs, and wait for its end."""
         rng = random.Random(f"{self.seed}/client{number}")
         checks = self.checks
         await asyncio.sleep(rng.random() * rng.choice([0.1, 3.0, 8.0]))
@@ -864,23 +866,23 @@ class ClusterWorld:
 
 
 def clean_up(world: ClusterWorld) -> None:
-    """What dead processes have open."""
+    """Close the files that the simulated processes left open."""
     world.checks.close_all()
 
 
 def simulate(
     seed: int, directory: Path, *, faults_s: float | None = None, kind: type[ClusterWorld] = ClusterWorld
 ) -> ClusterWorld:
-    """One run; raises what went wrong, with the end of its trace as a note."""
+    """Run one simulation. A failure is raised with the end of the trace attached as a note."""
     logging.disable(logging.CRITICAL)
     made: list[ClusterWorld] = []
     collects = gc.isenabled()
-    gc.disable()  # what a dead process leaves must not be cleared away in the midst of a run
+    gc.disable()  # The objects of a dead process must not be finalized during a run.
 
     async def main() -> None:
         world = kind(seed, directory)
         made.append(world)
-        world.loop.set_exception_handler(lambda loop, context: None)  # steps report their own
+        world.loop.set_exception_handler(lambda loop, context: None)  # Callbacks report their own errors.
         seconds = faults_s if faults_s is not None else random.Random(seed).choice([4.0, 8.0, 12.0])
         try:
             async with asyncio.timeout(1000):

@@ -1,7 +1,9 @@
-"""A cluster whose executions get in each other's way, under every fault: full slots, rates, a breaker that opens and
-closes, dead letters, pauses, breakpoints. All of it is what a recording has to know (`recording_checks.py`).
+"""Simulates executions that contend with each other, under all kinds of faults.
 
-`python -m tests.sim.coordinator --crowds --seed 7` repeats a run.
+They meet concurrency limits, rate limits, a circuit breaker that opens and closes, dead letters, pauses and
+breakpoints. A recording has to capture all of these (`recording_checks.py`).
+
+`python -m tests.sim.coordinator --crowds --seed 7` reproduces a run.
 """
 
 from __future__ import annotations
@@ -54,7 +56,7 @@ class ContentionWorld(ClusterWorld):
         self.spawn(self._operate())
 
     async def _operate(self) -> None:
-        """During the faults anything; then only what lets executions go on."""
+        """Send random operator commands during the faults, and afterwards only those that unblock executions."""
         rng = self._own
         while True:
             await asyncio.sleep(rng.uniform(0.1, 0.8))
@@ -77,7 +79,10 @@ class ContentionWorld(ClusterWorld):
                 await self.ask(leader, lambda _, to=leader.coordinator, each=command: to.propose(each), 2.0)
 
     def _at_breakpoints(self, state: State) -> list[c.Command]:
-        """What nobody lets go has to go on by itself. An input is edited to what it was."""
+        """Return random breakpoint commands.
+
+        Some paused steps are left alone, and must resume automatically. An input edit sets the same value again.
+        """
         rng, commands = self._stops, []
         live = [x.workflow_id for x in state.executions.values()]
         for name in (rng.choice(sorted(self.workflows.plans)), *rng.sample(live, min(len(live), 2))):

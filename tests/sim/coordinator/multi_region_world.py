@@ -1,9 +1,10 @@
-"""A cluster over three regions, 80, 150 and 200 ms apart, whose steps require and prefer regions, under every fault.
+"""Simulates a cluster in three regions, 80, 150 and 200 ms apart, whose steps require or prefer regions.
 
-Besides those of `cluster_world.py`, whole regions are lost, cut off and drained. At each hand-out: a step that requires
-a region is given to a node there. At the end: no execution says to have waited longer than it took. That no attempt of
-a write begins before the last was stopped is checked in every world (`checks.py`).
-`python -m tests.sim.coordinator --regions --seed 7` repeats a run.
+In addition to the faults of `cluster_world.py`, whole regions are lost, partitioned and drained. A step that requires a
+region must be dispatched to a node there, and no execution may report more waiting time than its duration. As in every
+world, `checks.py` verifies that no attempt of a write starts before the previous one has stopped.
+
+`python -m tests.sim.coordinator --regions --seed 7` reproduces a run.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ PLACEMENTS: Final = [{}, {}, *({"region": name} for name in REGIONS), {"prefer":
 
 
 def region_of(name: str) -> str:
-    """v1 and w1 stand in the first."""
+    """Return a node's region from its number. For example, v1 and w1 are in the first region."""
     return REGIONS[int(name[1]) - 1]
 
 
@@ -100,7 +101,7 @@ class MultiRegionWorld(ClusterWorld):
         await self._until(has_level, 20.0, "the level is raised")
 
     def _fault(self, kind: str) -> None:
-        if self.faults and self.rng.random() > 0.3:  # the first is always a region's
+        if self.faults and self.rng.random() > 0.3:  # The first fault always affects a whole region.
             super()._fault(kind)
             return
         region, kind = (

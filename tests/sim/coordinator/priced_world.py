@@ -1,8 +1,11 @@
-"""A cluster of unlike nodes with a price list, whose steps reserve processors, memory and a gpu, under every fault.
+"""Simulates differently priced nodes whose steps reserve CPU, memory and a GPU, under all kinds of faults.
 
-After each fault, on each replica: occupied + idle is what the nodes cost, by a sum that is made here, and no line is
-negative. At each hand-out: no node is given more than it has. At the end the sums are what the executions say of
-themselves. `python -m tests.sim.coordinator --prices --seed 7` repeats a run.
+- After each fault, occupied plus idle cost on each replica equals the independently computed cost of the nodes, and no
+  line of the bill is negative.
+- No dispatch exceeds the capacity of a node.
+- At the end, the usage totals match the usage that the executions report.
+
+`python -m tests.sim.coordinator --prices --seed 7` reproduces a run.
 """
 
 from __future__ import annotations
@@ -116,7 +119,8 @@ class PricedWorld(ClusterWorld):
             for kind, quantities in row.occupied.items():
                 add_quantities(sums.setdefault(kind, {}), quantities)
         for kind, quantities in told.items():
-            for name, amount in quantities.items():  # the slower of two runs is in the sums alone
+            # Only the totals include the slower of two duplicate runs.
+            for name, amount in quantities.items():
                 assert -1e-6 <= sums[kind][name] - amount <= 1e-6 + self._dropped(state, kind, name)
         assert not any(worker.holding for worker in leader.coordinator.leader.scheduler.workers.values())
 

@@ -1,4 +1,4 @@
-"""Each state that an execution has had, held against what is computed of it from each voter's history.db."""
+"""Compares every state that an execution had with the state reconstructed from each voter's history.db."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from tests.support.rigs.replay_checks import check_states, differing_fields
 
 class Recordings:
     def __init__(self):
-        self.states = {}  # recording -> (its moves so far, reports since) -> the execution, encoded
-        self.moves = {}  # (recording, number) -> the move, encoded
+        self.states = {}  # recording -> (recorded events, reports since the last one) -> encoded execution
+        self.moves = {}  # (recording, number) -> encoded event
         self.ends = {}  # recording -> (record, definition)
-        self.seen = Counter()  # kinds of moves and of answers from outside, and "states"
+        self.seen = Counter()  # Counts by kind of event and of external fact, plus "states".
 
     @contextmanager
     def watching(self):
-        """A batch may have several moves of one execution: each one's state is noted before the next changes it."""
+        """Capture the state before each recorded event, because one batch may change an execution several times."""
         touch, report = Transition.touch, Completed.apply
 
         def noting(t, x, by=None):
@@ -45,7 +45,7 @@ class Recordings:
             yield
 
     def applied(self, fx):
-        """By any replica, also once more after a restart."""
+        """Record the effects of a batch. Any replica may call this, and may repeat a batch after a restart."""
         for recording, number, move in fx.moves:
             encoded = encode_move(move)
             if (recording, number) not in self.moves:
@@ -65,7 +65,7 @@ class Recordings:
         assert known == encoded, f"{x.id} has changed without a move: {differing_fields(encoded, known)}"
 
     async def check(self, name, stores):
-        """When all has ended, and this voter's history is whole."""
+        """Check one voter's recordings. All executions must have ended, and its history must be complete."""
         for recording, (record, definition) in self.ends.items():
             parts = await stores.recording(recording)
             timeline = Timeline(RecordingSource(record, encode(definition.plan), definition.payload, parts))

@@ -1,7 +1,7 @@
-"""What has to come of due times: each has one decision, each `started` one execution, and nothing comes early. A
-backfill decides each of its own once more.
+"""Checks that each scheduled time is decided exactly once, and never early.
 
-The due times are worked out anew here, from the moment in which the schedule was made.
+Each `started` decision must have exactly one execution. A backfill decides each of its times once more. The expected
+times are recomputed here, starting from the creation of the schedule.
 """
 
 from __future__ import annotations
@@ -26,41 +26,40 @@ if TYPE_CHECKING:
     from tests.sim.coordinator.scheduled_world import ScheduledWorld
 
 EARLY_S = 0.002
-"""By rounding."""
+"""The tolerance for rounding errors."""
 PAGE = 7
 LOOK_BACK_S = 1800.0
-"""Longer than anything here is not due."""
+"""A period that is longer than any gap between two scheduled times in this simulation."""
 
 
 class ScheduleChecks:
-    """What has become of the schedules of a world."""
+    """Records and checks the decisions about the schedules of one simulation."""
 
     def __init__(self, world: ScheduledWorld) -> None:
         self._world = world
-        self.made: dict[str, Watermark] = {}  # where each schedule began
-        self.runs: dict[
-            str, tuple[str, float]
-        ] = {}  # execution -> its schedule and due time, once it was asked for
-        self.backfills: dict[tuple[str, str], list[float]] = {}  # due times of each
+        self.made: dict[str, Watermark] = {}  # The initial position of each schedule.
+        # requested execution -> (schedule, scheduled time)
+        self.runs: dict[str, tuple[str, float]] = {}
+        self.backfills: dict[tuple[str, str], list[float]] = {}  # The scheduled times of each backfill.
         self._rules: dict[str, RecurrenceRule] = {}
         self._calendar = parse_calendar(world.calendar)
         self.settled_at = 0.0
         self.decided = 0
         self.started = 0
-        self._ahead: dict[str, float] = {}  # how far the clock of each voter has ever been ahead
+        self._ahead: dict[str, float] = {}  # The largest forward skew that each voter's clock has had.
         for name in world.voters:
             self.clock_was_set(world.nodes[name])
 
     def clock_was_set(self, node: SimNode) -> None:
-        """Others may go by what it showed for as long as they hear nothing else of it."""
+        """Record a node's largest skew, because its peers may rely on an old reading until they get a new one."""
         self._ahead[node.name] = max(self._ahead.get(node.name, 0.0), node.clock.ahead_s)
 
     def _shown(self) -> float:
-        """The latest moment that two of three clocks can have shown."""
+        """Return the latest time that two of the three clocks can have shown."""
         return true_time() + sorted(self._ahead.values())[1]
 
     def watch(self, coordinator: Coordinator) -> None:
-        """Look at what this replica applies from now on."""
+        """Check everything that this replica applies from now on."""
         replica = coordinator.replica
         on_applied = replica.on_applied
 
@@ -76,7 +75,7 @@ class ScheduleChecks:
         replica.on_applied = applied
 
     def asked(self, request: StartRequest) -> None:
-        """A timekeeper wants to start this run."""
+        """Record and check a request to start a scheduled run."""
         starter = request.starter
         assert starter is not None
         self.runs[request.execution_id] = starter.name, starter.time
@@ -107,10 +106,10 @@ class ScheduleChecks:
             self._rules[name], calendar, definition.get("on_closed", "skip"), mark, spread_s
         )
 
-    # ---- the end
+    # ---- final checks
 
     async def at_the_end(self) -> None:
-        """Of everything."""
+        """Check the logs of all schedules and backfills against the executions that were started."""
         started: set[str] = set()
         for name in self._world.definitions:
             lines = await self._lines(name)
@@ -123,7 +122,7 @@ class ScheduleChecks:
         assert begun == started, f"executions without a decision, or the other way round: {begun ^ started}"
 
     def _follow(self, name: str, lines: list[ScheduleLogEntry]) -> None:
-        """From one due time to the next, through all of the log."""
+        """Check that a schedule's log covers every scheduled time in order."""
         since = None
         due = self._after(name, self.made[name])
         for line in lines:
@@ -147,7 +146,7 @@ class ScheduleChecks:
         assert due is None or due.start > self.settled_at, f"{name}: {due} has come, and nothing is decided"
 
     async def _lines(self, name: str) -> list[ScheduleLogEntry]:
-        """Oldest first."""
+        """Return the whole log of a schedule, oldest line first."""
         lines: list[ScheduleLogEntry] = []
         below = None
         while True:

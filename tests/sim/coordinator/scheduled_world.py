@@ -1,12 +1,11 @@
-"""A cluster with schedules, whose leader suffers in the very seconds in which something is due.
+"""Simulates a cluster with schedules, whose leader fails right at the scheduled times.
 
-The wall clocks of all nodes jump over the time in which nothing is due, so that a run has dozens of due times. When one
-comes, the leader is killed, loses power, stands still, is cut off, hands over or has its clock stepped, or what it
-starts is refused for a moment, or done and not answered; somebody pauses schedules, lets them go on, and asks for a
-backfill. Between due times there are the faults of every other world. What has to come of it is in
-`schedule_checks.py`.
+All wall clocks jump over idle periods, so a run covers dozens of scheduled times. At each one, the leader may be
+killed, lose power, pause, be partitioned, transfer leadership or have its clock stepped. Its starts may also be
+rejected briefly, or succeed without a response. An operator pauses and resumes schedules, and requests backfills. The
+usual faults occur between the scheduled times. `schedule_checks.py` has the checks.
 
-`python -m tests.sim.coordinator --schedules --seed 7` repeats a run.
+`python -m tests.sim.coordinator --schedules --seed 7` reproduces a run.
 """
 
 from __future__ import annotations
@@ -34,11 +33,11 @@ from tests.sim.coordinator.schedule_checks import ScheduleChecks
 from tests.sim.coordinator.workflows import true_time
 
 WORKFLOWS: Final = ("write", "writes", "loop", "timer", "p0")
-"""Those that schedules start; what waits for a signal is left to clients."""
+"""The workflows that schedules start. Only clients start workflows that wait for a signal."""
 TYPED_S: Final = 4 * 3600.0
-"""So far ahead reach times that are listed."""
+"""The period that an explicit list of times covers."""
 DECIDED_S: Final = 30.0
-"""After the last fault: by then nothing that is due is undecided."""
+"""The time after the last fault within which every overdue scheduled time must be decided."""
 LEVEL: Final = 4
 AT_DUE: Final = [
     *["kill leader", "kill leader at a step", "kill leader at a step", "kill leader at a step"],
@@ -61,7 +60,7 @@ BETWEEN: Final = [kind for kind in FAULTS if kind != "wall"]
 
 
 class ScheduledWorld(ClusterWorld):
-    """See above."""
+    """A cluster with random schedules, and with faults that coincide with them."""
 
     option = " --schedules"
     clients = (2, 6)
@@ -70,18 +69,16 @@ class ScheduledWorld(ClusterWorld):
         super().__init__(seed, directory)
         self.chance = random.Random(f"{seed}/schedules")
         self.long_steps = False
-        self.checks.wall_is_wrong = (
-            True  # a new leader may take what the clocks have jumped for time that has passed
-        )
+        self.checks.wall_is_wrong = True  # A new leader may treat a clock jump as elapsed time.
         self.liars = self.chance.choice([self.voters[:1], self.voters[1:2], self.voters])
-        """Whose clocks are ahead now and then; the others' are behind at most."""
+        """The voters whose clocks are sometimes fast. The other clocks are correct or slow."""
         for name in self.voters:
             clock = self.nodes[name].clock
             clock.ahead_s = clock.ahead_s if name in self.liars else min(clock.ahead_s, 0.0)
         self.calendar = {"closed": [self._closed(7 * number) for number in range(90)]}
         self.schedules = ScheduleChecks(self)
         self.definitions = {f"s{number}": self._definition() for number in range(self.chance.randint(2, 7))}
-        self.refusing = ""  # how starts fail now
+        self.refusing = ""  # How starts currently fail: "refuse", "doubt", or "" if they succeed.
         self._starts = 0
         self._paused: set[str] = set()
         self._askers: list[asyncio.Task[Any]] = []
@@ -111,12 +108,12 @@ class ScheduledWorld(ClusterWorld):
         return definition
 
     def _closed(self, minute: int) -> dict[str, str]:
-        """A few minutes on the clocks of any zone."""
+        """Return a three-minute closed period for the calendar, in the local time of any zone."""
         first = datetime(2023, 11, 14, 20, tzinfo=UTC) + timedelta(minutes=minute)
         return {"from": f"{first:%FT%R}", "to": f"{first + timedelta(minutes=3):%FT%R}", "why": "lunch"}
 
     def _times(self) -> list[str]:
-        """One in most minutes, to the second."""
+        """Return an explicit list of times, with one at a random second of most minutes."""
         first = int(true_time()) // 60 * 60
         chosen = [
             first + minute * 60 + self.chance.randrange(60)
@@ -126,7 +123,7 @@ class ScheduledWorld(ClusterWorld):
         return [datetime.fromtimestamp(moment, UTC).isoformat() for moment in chosen]
 
     def add_parts(self, node: SimNode, process: Process, coordinator: Coordinator) -> None:
-        """The timekeeper, which starts through its own node, as in assembly.py."""
+        """Run the `Timekeeper`. As on a real node, it starts executions through the node's own engine."""
         self.schedules.watch(coordinator)
         engine = node.engine
         assert engine is not None
@@ -153,17 +150,17 @@ class ScheduledWorld(ClusterWorld):
             raise
 
     def _named(self, request: StartRequest) -> StartRequest:
-        """Under an id that only the seed decides."""
+        """Give the request a deterministic execution id, and record it for the checks."""
         self._starts += 1
         request = replace(request, execution_id=f"5c{self._starts:024x}")
         self.checks.asked(request, request.workflow_id or "")
         self.schedules.asked(request)
         return request
 
-    # ---- the play
+    # ---- the run
 
     async def prepare(self) -> None:
-        """Most schedules are there before the first fault, others come in the midst of them."""
+        """Create most schedules before the first fault, and the others during the faults."""
         leader = self.leader()
         assert leader is not None
         assert leader.process is not None
@@ -199,7 +196,7 @@ class ScheduledWorld(ClusterWorld):
             await asyncio.sleep(0.1)
 
     async def _backfill(self, name: str) -> None:
-        """Of the last minutes; what is due in them may be due now, too."""
+        """Backfill the last few minutes, which may overlap with a time that is due now."""
         last = true_time()
         question = PlanBackfill("default", name, last - 400.0, last, self.chance.choice([1, 3]), True)
         while not isinstance(plan := await self._ask(question), BackfillView):
@@ -223,7 +220,7 @@ class ScheduledWorld(ClusterWorld):
             await asyncio.sleep(rng.choice([0.0, 0.5, 1.5]))
 
     async def _next_due(self) -> None:
-        """Shortly before or after the moment in which something is due; all clocks jump to it."""
+        """Advance all clocks to shortly before or after the next scheduled time."""
         rng, leader = self.chance, self.leader()
         voters = [self.nodes[name].coordinator for name in self.voters]
         known = leader.coordinator if leader is not None else next(filter(None, voters), None)
@@ -236,7 +233,7 @@ class ScheduledWorld(ClusterWorld):
         ]
         left, lead = min(starts, default=now) - now, rng.choice([0.2, 1.1, 1.1, 2.2])
         if rng.random() < 0.1:
-            left += rng.choice([60.0, 1200.0])  # as after a standstill
+            left += rng.choice([60.0, 1200.0])  # As after an outage.
         if left > lead:
             self.loop.jumped_s += left - lead
             left = lead
@@ -262,7 +259,8 @@ class ScheduledWorld(ClusterWorld):
                 self.note("*", f"starts: {kind}")
                 self.later(rng.choice([0.5, 3.0, 6.0]), self._take_starts)
             case "pause":
-                for name in self.definitions:  # also those that are: what is due then is decided first
+                # Include paused schedules. A time that is due is decided before the change.
+                for name in self.definitions:
                     self._paused ^= {name} if rng.random() < 0.5 else set()
                     asking = self._pause(
                         name, pause=name in self._paused, after_s=rng.choice([0.0, 0.003, 0.02])
@@ -279,7 +277,7 @@ class ScheduledWorld(ClusterWorld):
         self.refusing = ""
 
     async def settle(self) -> None:
-        """All that was due is decided soon; then schedules are paused, or there would be no end."""
+        """Wait until all overdue times are decided, and then pause the schedules so that the run can end."""
         self.refusing = ""
         await self._until(
             lambda: all(asker.done() for asker in self._askers), CALM_S, "everybody is answered"
@@ -300,5 +298,4 @@ class ScheduledWorld(ClusterWorld):
         )
 
     async def judge(self) -> None:
-        """See ClusterWorld."""
         await self.schedules.at_the_end()

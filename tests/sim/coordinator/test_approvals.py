@@ -1,6 +1,6 @@
-"""Reminders and deputies of approvals, whatever befalls the leader; see `asking_world.py`.
+"""Tests approval reminders and escalation under leader faults. See `approval_world.py`.
 
-A soak: `python -m tests.sim.coordinator --questions --seeds 1000`.
+For a soak run, use `python -m tests.sim.coordinator --questions --seeds 1000`.
 """
 
 from __future__ import annotations

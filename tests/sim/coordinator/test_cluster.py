@@ -1,7 +1,7 @@
-"""A whole cluster under faults of every kind keeps every promise; see `cluster_world.py` and `checks.py`.
+"""Tests that every guarantee of a cluster holds under all kinds of faults. See `cluster_world.py` and `checks.py`.
 
-`CLUSTER_SIM_FRESH=1000` runs more seeds that nobody has run before. A failure prints the end of its trace and the
-command that repeats it. A soak: `python -m tests.sim.coordinator --seeds 1000`.
+`CLUSTER_SIM_FRESH=1000` runs more random seeds. A failure prints the end of its trace and the command that reproduces
+it. For a soak run, use `python -m tests.sim.coordinator --seeds 1000`.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from tests.sim.coordinator.cluster_world import ClusterWorld, simulate
 
 BLOCK = 8
 REGRESSION_SEEDS = [22, 59, 68, 111, 257, 288]
-"""Seeds that found something once; as the world grows they play something else."""
+"""Seeds that once found a bug. Their runs change whenever the simulation is extended."""
 FRESH = int(os.environ.get("CLUSTER_SIM_FRESH", "16"))
 
 

@@ -1,4 +1,4 @@
-"""The simulated cluster can see: every wrong engine is convicted."""
+"""Tests that the cluster simulation detects every deliberately broken engine."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def test_some_seed_detects_the_mutant(mutant: Mutant) -> None:
                     simulate(seed, Path(directory), kind=mutant.kind)
                 except (AssertionError, ExceptionGroup) as error:
                     if isinstance(error, ExceptionGroup) and error.split(AssertionError)[1] is not None:
-                        raise  # not a verdict: the engine is broken in another way than it was meant to
+                        raise  # This is not a failed check: the mutant broke the engine in an unintended way.
                     print(f"seed {seed}: {error}")
                     return
     pytest.fail(f"{len(mutant.seeds)} seeds acquit an engine that is wrong: {mutant.name}")

@@ -1,6 +1,7 @@
-"""Crashes between any two outside effects of the coordinator: every accepted execution ends exactly once, rightly.
+"""Crashes the coordinator between any two side effects. Each accepted execution must end correctly, exactly once.
 
-`COORDINATOR_SIM_SEEDS=1000` runs more seeds; `COORDINATOR_SIM_FROM=4711` starts there. A failure names its seed.
+`COORDINATOR_SIM_SEEDS=1000` runs more seeds, and `COORDINATOR_SIM_FROM=4711` sets the first one. A failure names its
+seed.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""With stand-ins for all its values an execution goes as it did, whatever has failed on its way."""
+"""Tests that an execution that ran under faults replays the same way with placeholders for all its values."""
 
 import os
 import random

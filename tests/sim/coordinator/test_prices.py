@@ -1,6 +1,6 @@
-"""Reservations and the bill, whatever fails; see `priced_world.py`.
+"""Tests resource reservations and billing under faults. See `priced_world.py`.
 
-A soak: `python -m tests.sim.coordinator --prices --seeds 1000`.
+For a soak run, use `python -m tests.sim.coordinator --prices --seeds 1000`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""What is computed of a recording is what was, whatever fails; every world checks that (`recording_checks.py`).
+"""Tests that recordings reproduce the live states under faults. Every world checks this (`recording_checks.py`).
 
-A soak: `python -m tests.sim.coordinator --crowds --seeds 1000`.
+For a soak run, use `python -m tests.sim.coordinator --crowds --seeds 1000`.
 """
 
 from collections import Counter

@@ -1,6 +1,6 @@
-"""Steps run where they must, whichever region is lost; see `spread_world.py`.
+"""Tests that steps run in their required region, whichever region is lost. See `multi_region_world.py`.
 
-A soak: `python -m tests.sim.coordinator --regions --seeds 1000`.
+For a soak run, use `python -m tests.sim.coordinator --regions --seeds 1000`.
 """
 
 from __future__ import annotations

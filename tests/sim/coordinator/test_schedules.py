@@ -1,8 +1,9 @@
-"""Each due time has one decision, and each `started` one execution, whatever befalls the leader in that second; see
-`scheduled_world.py` and `schedule_checks.py`.
+"""Tests that each scheduled time is decided once, even if the leader fails at that moment.
 
-`SCHEDULES_SIM_FRESH=1000` runs more seeds that nobody has run before; `THAIYYAL_SOAK=1` 300. A soak:
-`python -m tests.sim.coordinator --schedules --seeds 1000`.
+Each `started` decision must have one execution. See `scheduled_world.py` and `schedule_checks.py`.
+
+`SCHEDULES_SIM_FRESH=1000` runs more random seeds, and `THAIYYAL_SOAK=1` runs 300. For a soak run, use `python -m
+tests.sim.coordinator --schedules --seeds 1000`.
 """
 
 from __future__ import annotations
@@ -41,11 +42,11 @@ def test_each_scheduled_time_is_decided_once_while_the_leader_fails_at_that_time
 @pytest.mark.parametrize(
     "seed",
     [
-        531729832,  # a leader that was cut off while it decided let five times as long pass before it went on
-        747025577,  # two clocks are ahead, one of them by a step of the leader's
-        454827722,  # a leader that was elected again took its time from its wall clock, which was behind
-        368618057,  # a restarted leader's time was behind, and its successor went on with that of the one before
-        618678931,  # writes of a higher priority were granted for the slots of those that were granted before
+        531729832,  # A leader that was partitioned while deciding waited five times that long to continue.
+        747025577,  # Two clocks are fast, one because the leader's clock was stepped.
+        454827722,  # A re-elected leader took cluster time from its slow wall clock.
+        368618057,  # A restarted leader's time lagged, and its successor used the time of an earlier leader.
+        618678931,  # Higher-priority writes were granted the slots of writes that were already granted.
     ],
 )
 def test_seeds_that_have_failed(seed: int) -> None:

@@ -1,6 +1,6 @@
-"""Random workflows of all kinds of steps, what their steps give, and what an execution without trouble gives.
+"""Random workflows with all kinds of steps, and the results that they produce when nothing fails.
 
-A step's result is a pure function of its task, so that a naive walk over the plan can predict it.
+A step's result is a pure function of its task, so a simple walk over the plan can predict it.
 """
 
 from __future__ import annotations
@@ -32,22 +32,22 @@ from tests.unit.coordinator.plans import Seg, make_plan, spawns, waits
 from tests.unit.coordinator.rig import encode
 
 EPOCH = 1_700_000_000.0
-"""What right clocks show when a world begins."""
+"""The correct wall time at the start of a simulation."""
 
 
 def true_time() -> float:
-    """What right clocks show now."""
+    """Return the time that a correct wall clock shows now."""
     loop: Any = asyncio.get_running_loop()
     return EPOCH + loop.time() + loop.jumped_s
 
 
 ITEMS = 4
 UNIT_USAGE = Usage(wall_us=1)
-"""Each report that counts is seen in the sums."""
+"""The usage of every report, so that each accepted report is visible in the totals."""
 
 
 def policy(attempts: int, heartbeat_s: float | None = None, *, hedge: bool = False) -> StepPolicy:
-    """Quick retries. `hedge` on a write too: that it has one worker is the engine's to see to."""
+    """Return a policy with quick retries. Writes may get `hedge` too, because the engine must never hedge them."""
     retry = RetryPolicy(max_attempts=attempts, initial_interval_s=0.2, max_interval_s=1.0)
     return StepPolicy(retry=retry, heartbeat_s=heartbeat_s, hedge=hedge)
 
@@ -58,9 +58,8 @@ class Workflows:
     def __init__(self, rng: random.Random) -> None:
         self.plans: dict[str, ControlPlan] = {}
         self.signals: dict[str, list[tuple[str, int]]] = {}
-        self.kinds: dict[
-            str, dict[int, tuple[str, Any]]
-        ] = {}  # of wait segments: (timer, s), (date, s from when it is asked) or (signal, name)
+        # For wait segments: ("timer", seconds), ("date", seconds from the start of the wait) or ("signal", name).
+        self.kinds: dict[str, dict[int, tuple[str, Any]]] = {}
         for number in range(4):
             self._random(f"p{number}", rng)
         write = Seg(effect="write", policy=policy(1))
@@ -80,7 +79,7 @@ class Workflows:
         ]
         self._add("loop", loop, {}, [])
         hedged = policy(2, hedge=True)
-        reads = [  # the same steps again and again: what they take is soon known
+        reads = [  # Repeated steps, so that their durations are soon known.
             Seg(body=1),
             Seg(effect="read", scope=1, policy=hedged),
             Seg(effect="read", after=[1], needs=[1], scope=1, policy=hedged),
@@ -125,9 +124,8 @@ class Workflows:
             after = [(s, rng.choice(["flow", "flow", "order"])) for s in range(index) if rng.random() < 0.5]
             effect = rng.choice(["pure", "read", "write", "write", "wait"])
             beats = rng.choice([None, None, 0.8])
-            steps = policy(
-                rng.randint(1, 3), beats if effect != "wait" else None, hedge=rng.random() < 0.6
-            )  # a wait that fails waits anew
+            # A failed wait starts again.
+            steps = policy(rng.randint(1, 3), beats if effect != "wait" else None, hedge=rng.random() < 0.6)
             segments.append(
                 Seg(
                     steps=rng.randint(1, 3),
@@ -153,7 +151,7 @@ class Workflows:
         self._add(name, segments, kinds, signals)
 
     def compile(self, raw: bytes, packages: object = None) -> CompiledDefinition:
-        """As `Plans`, with a definition that says what steps wait for: the leader asks it of each signal."""
+        """Compile like `Plans`, but put the signal names in the definition, where the leader looks up each signal."""
         name = raw.decode() if raw[:1] != b"{" else json.loads(raw)["name"]
         plan = self.plans[name]
         nodes: list[dict[str, Any]] = [{"id": id, "data": {}} for id in plan.step_ids]
@@ -163,26 +161,29 @@ class Workflows:
         payload = json.dumps({"name": name, "nodes": nodes}).encode()
         return CompiledDefinition(plan.hash, payload, plan, encode(plan), name)
 
-    # ---- what steps do
+    # ---- step behaviour
 
     def attempts_max(self, task: Task) -> int:
-        """By the policy of its segment."""
+        """Return the attempt limit from the policy of the task's segment."""
         segment = self.plans[self.by_hash[task.plan_hash]].segments[task.segment]
         return segment.policy.retry.max_attempts if segment.policy is not None and segment.policy.retry else 1
 
     def heartbeat_s(self, task: Task) -> float | None:
-        """By the policy of its segment."""
+        """Return the heartbeat timeout from the policy of the task's segment."""
         segment = self.plans[self.by_hash[task.plan_hash]].segments[task.segment]
         return segment.policy.heartbeat_s if segment.policy is not None else None
 
     def behave(self, task: Task) -> SegmentResult:
-        """Its result when nothing goes wrong."""
+        """Return the result of a task when nothing fails."""
         stops = task.stops.before if task.stops is not None else ()
         problems = tuple([(stop.id, "it has no answer") for stop in stops if stop.when == "?"])
         return replace(self._result(task), usage=UNIT_USAGE, problems=problems)
 
     def at_breakpoint(self, task: Task) -> SegmentResult | None:
-        """Its report where it stops before a step: a condition holds from the second try on; "?" has no answer."""
+        """Return the task's report if it pauses at a breakpoint, or else None.
+
+        A condition is true from the second attempt on. The condition "?" cannot be evaluated.
+        """
         stops = [stop for stop in task.stops.before if stop.when != "?"] if task.stops is not None else []
         stops = [stop for stop in stops if not stop.when or try_number_of(task.attempt) > 1]
         if not stops:
@@ -218,7 +219,7 @@ class Workflows:
         return SegmentResult(outputs, live, None, dict.fromkeys(segment.steps, (0, 1000)))
 
     def expected(self, name: str) -> dict[str, bytes]:
-        """What an execution without trouble gives."""
+        """Return the step results of an execution in which nothing fails."""
         plan = self.plans[name]
         payloads = dict(self.signals[name]) | {"go": 0}
         given = [payload for signal, payload in self.signals[name] if signal == "go"]

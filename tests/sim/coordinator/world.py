@@ -1,7 +1,8 @@
-"""A whole node in virtual time: coordinator, log, stores, workers, clients, and crashes between two outside effects.
+"""Simulates one node in virtual time, and crashes it between any two side effects.
 
-What survives a crash is what would: committed log entries, written stores, what happened at the sinks of write steps.
-Whatever an incarnation does after its crash reaches nobody. A seed decides everything.
+The simulation includes the coordinator, log, stores, workers and clients. As in reality, committed log entries, written
+stores and the effects of write steps survive a crash. Nothing that an incarnation does after its crash is visible. The
+seed determines the whole run.
 """
 
 from __future__ import annotations
@@ -39,11 +40,11 @@ EPOCH = 1_700_000_000.0
 
 
 class SimCrash(Exception):
-    """Ends what the crashed incarnation was just doing at a store."""
+    """Raised to abort a store operation of a crashed incarnation."""
 
 
 class SimClock:
-    """Virtual time; the wall clock may be set back at a restart."""
+    """A clock in virtual time. The wall clock may be set back at a restart."""
 
     def __init__(self) -> None:
         self.wall_offset = EPOCH
@@ -56,7 +57,7 @@ class SimClock:
 
 
 def random_plans(rng: random.Random) -> dict[str, ControlPlan]:
-    """A few workflows of all kinds."""
+    """Return a few random plans with all kinds of steps."""
     plans = {}
     for number in range(3):
         segments: list[Seg] = []
@@ -85,7 +86,7 @@ def random_plans(rng: random.Random) -> dict[str, ControlPlan]:
 
 
 class World:
-    """Everything outside of the coordinator, and the history of what happened."""
+    """The environment of the coordinator, and the history of the run."""
 
     def __init__(self, seed: int, directory: Path) -> None:
         self.seed = seed
@@ -95,7 +96,7 @@ class World:
         self.by_hash = {plan.hash: plan for plan in self.plans.values()}
         self.clock = SimClock()
         self.entries: list[tuple[int, list[bytes]]] = []
-        self.compacted = 0  # the log was compacted up to here: what the stores said to be durable
+        self.compacted = 0  # The log is compacted up to this index, which the stores reported as durable.
         self.epoch = 0
         self.points = 0
         self.crash_at = 0
@@ -103,7 +104,7 @@ class World:
         self.rescued = 0
         self.crash_wanted = asyncio.Event()
         self.ledger: Counter[tuple[str, int]] = Counter()  # runs of a write, by (key, attempts allowed)
-        self.attempts: Counter[tuple[Any, ...]] = Counter()  # runs of one attempt of it
+        self.attempts: Counter[tuple[Any, ...]] = Counter()  # runs of each attempt of a write
         self.acked: dict[str, str] = {}  # idempotency key -> execution id
         self.cancels: set[str] = set()
         self.plan_of: dict[str, str] = {}
@@ -120,7 +121,9 @@ class World:
     # ---- crashes
 
     def point(self, epoch: int) -> bool:
-        """An effect on the outside is about to happen. False: this incarnation is dead, it must not."""
+        """Pass a crash point before a side effect. Return False if the incarnation is dead and must skip
+        the effect.
+        """
         if epoch != self.epoch:
             return False
         self.points += 1
@@ -137,7 +140,7 @@ class World:
     # ---- a node
 
     async def live(self, *, crashes_max: int) -> None:
-        """Run incarnation after incarnation until the clients are served."""
+        """Restart the node after each crash, until all clients have finished."""
         clients = asyncio.create_task(self.clients())
         while not clients.done():
             self.crash_wanted.clear()
@@ -182,7 +185,7 @@ class World:
             self.engine = None
             self.rescued += engine.stats()["attempts_rescued_total"]
             if self.epoch == epoch:
-                self.epoch += 1  # the end: nothing of it acts any more
+                self.epoch += 1  # The run is over, so disable this incarnation.
             for task in (serving, crashed):
                 task.cancel()
                 with contextlib.suppress(asyncio.CancelledError, SimCrash, BaseExceptionGroup):
@@ -224,11 +227,12 @@ class World:
                 group.create_task(self.client(f"k{number}", self.rng.choice(names), self.rng.random() * 2))
 
     async def client(self, key: str, plan: str, delay: float) -> None:
-        """Start under one key until it is acknowledged, then see it to its end."""
+        """Retry a start with one idempotency key until it is acknowledged, and then follow the execution to
+        its end.
+        """
         await asyncio.sleep(delay)
-        inputs = (
-            codec.encode("x" * 4000) if self.rng.random() < 0.3 else None
-        )  # above a small entry: goes in parts
+        # Larger than a small log entry, so it is split.
+        inputs = codec.encode("x" * 4000) if self.rng.random() < 0.3 else None
         tries = 0
         while key not in self.acked:
             tries += 1
@@ -241,7 +245,7 @@ class World:
             )
             view = await self.ask(lambda engine, request=request: engine.start([request]))
             if view is None or isinstance(view[0], ThaiyyalError):
-                await asyncio.sleep(0.05)  # refused, or no answer: the same key again
+                await asyncio.sleep(0.05)  # Rejected or no response, so retry with the same key.
             else:
                 self.acked[key] = view[0].id
                 self.plan_of[view[0].id] = plan
@@ -261,7 +265,7 @@ class World:
                 )
 
     async def ask(self, call: Any) -> Any:
-        """One request to whoever is there; None when no answer came."""
+        """Send one request to the current incarnation. Return None if it fails or gets no response."""
         while self.engine is None:
             await asyncio.sleep(0.05)
         engine, epoch = self.engine, self.epoch
@@ -277,7 +281,7 @@ class World:
             return None
         return answer if self.epoch == epoch else None
 
-    # ---- what steps do: a pure function of the task, so that a naive run can predict it
+    # ---- step behaviour: a pure function of the task, so that it can be predicted
 
     def behave(self, task: Task) -> SegmentResult:
         plan = self.by_hash[task.plan_hash]
@@ -304,7 +308,7 @@ class World:
         )  # a loop's [carry, results, failed, last error]
 
     def expected(self, plan_name: str) -> dict[str, bytes]:
-        """What an execution without trouble gives, by walking the plan."""
+        """Walk the plan, and return the step results of an execution in which nothing fails."""
         plan = self.plans[plan_name]
         outputs: dict[int, bytes] = {}
 
@@ -339,7 +343,7 @@ class World:
 
 
 class SimLog:
-    """A log of one voter whose commits take time; what is in `world.entries` is on disk."""
+    """A single-voter log whose commits take time. The entries in `world.entries` count as durable."""
 
     def __init__(self, world: World, epoch: int, engine: Coordinator) -> None:
         self.world = world
@@ -380,7 +384,7 @@ class SimLog:
         commands = [command for command, _ in queue]
         self.world.entries.append((self.epoch + 1, commands))
         if not self.world.point(self.epoch):
-            return  # on disk, but nobody was told
+            return  # Durable, but never acknowledged.
         self.world.compacted = max(self.world.compacted, self.engine.replica.durable_index())
         results = self.engine.replica.apply(len(self.world.entries), self.epoch + 1, commands)
         check_invariants(self.engine.replica.state)
@@ -401,7 +405,7 @@ class SimLog:
 
 
 class SimWorker:
-    """Runs tasks in random time; sometimes a runner dies, sometimes the whole worker goes and another one comes."""
+    """Runs tasks with random delays. Sometimes a runner dies, or the whole worker is replaced."""
 
     def __init__(self, world: World, epoch: int, engine: Coordinator, id: str) -> None:
         self.world = world
@@ -426,7 +430,7 @@ class SimWorker:
         self.cancelled.add((execution_id, segment, path, attempt))
 
     def _run(self, frame: TaskFrame) -> None:
-        """The task takes effect, and its report (if there is one) is on its way."""
+        """Apply the effect of a task, and schedule its report unless that is lost."""
         world = self.world
         task = frame.task
         key = (task.execution_id, task.segment, task.path, task.attempt)
@@ -499,7 +503,7 @@ async def restarted(world: World) -> AsyncIterator[Coordinator]:
 
 
 async def check(world: World) -> None:
-    """After everything: each acknowledged execution ended exactly once, with the right results."""
+    """Assert that each acknowledged execution ended exactly once, with the right results."""
     async with restarted(world) as engine:
         assert engine.count_without_next_step() == 0
         assert world.rescued == 0, "an attempt was adrift"
@@ -537,7 +541,7 @@ async def check(world: World) -> None:
 
 
 async def simulate(seed: int, directory: Path, *, crashes_max: int) -> World:
-    """One run, checked. The seed replays it."""
+    """Run and check one simulation. The same seed reproduces it."""
     world = World(seed, directory)
     await play(world, crashes_max=crashes_max)
     await check(world)
@@ -557,7 +561,7 @@ async def play(world: World, *, crashes_max: int, limit_s: float = 300) -> None:
 
     asyncio.get_running_loop().set_exception_handler(fail)
     try:
-        async with asyncio.timeout(limit_s):  # virtual
+        async with asyncio.timeout(limit_s):  # virtual time
             await world.live(crashes_max=crashes_max)
     except asyncio.CancelledError:
         if not broken:

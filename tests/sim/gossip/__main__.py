@@ -1,7 +1,7 @@
-"""The simulation as a command, e.g.:
+"""Runs the gossip simulation from the command line.
 
 python -m tests.sim.gossip --members 10 100 1000 --seconds 60
-python -m tests.sim.gossip --members 10000 --seconds 60            # the soak: about half a minute
+python -m tests.sim.gossip --members 10000 --seconds 60            # a soak run of about half a minute
 python -m tests.sim.gossip --members 100 --loss 0.1
 python -m tests.sim.gossip --members 100 --slow 0.05 [--no-local-health]
 python -m tests.sim.gossip --members 100 --cut 600
@@ -27,7 +27,7 @@ Row = dict[str, object]
 
 def main(arguments: Sequence[str]) -> int:
     options = _parse(arguments)
-    gc.disable()  # nothing here makes cycles; collections of millions of live objects would be all it does
+    gc.disable()  # Nothing creates cycles, so the collector would only rescan millions of live objects.
     rows = [row for members in options.members for row in _rows(members, options)]
     if options.json:
         print(json.dumps(rows, indent=1))

@@ -1,4 +1,4 @@
-"""The simulation with members in regions that are 80, 150 and 200 ms apart, with a node's settings."""
+"""Simulates gossip with the settings of a real node, across regions that are 80, 150 and 200 ms apart."""
 
 from __future__ import annotations
 
@@ -19,7 +19,11 @@ NODE_SETTINGS = GossipSettings(rest_periods=2, rest_exchanges=4)
 
 
 class Regions(Simulation):
-    """`places`: a letter for each member. `far_loss`: of datagrams between regions. `told`: members know the places."""
+    """A multi-region gossip simulation.
+
+    `places` has one region letter per member. `far_loss` is the datagram loss rate between regions. With `told`,
+    members know each other's regions.
+    """
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""What the simulation is asked: each function is one run (or a few) and returns the figures of one row."""
+"""Scenarios for the gossip simulation. Each runs one or more simulations, and returns one row of measurements."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ WINDOW_S = 5.0
 
 @dataclass(frozen=True)
 class Run:
-    """One cluster: steady traffic, then one update, then one crash, and what was wrongly believed."""
+    """The measurements of one cluster: steady traffic, one update, one crash, and false positives."""
 
     members: int
     seconds: float
     loss: float
     slow: int
-    datagrams_per_s: float  # per member, while nothing happens
+    datagrams_per_s: float  # per member, while idle
     bytes_per_s: float
     stream_bytes_per_s: float
-    update_half_rounds: float  # gossip periods until half of all know
-    update_rounds: float  # until all know
+    update_half_rounds: float  # gossip periods until half of the members have the update
+    update_rounds: float  # until all members have it
     update_reached: int
     suspected_s: float  # first suspicion after the crash
     dead_first_s: float
@@ -47,7 +47,10 @@ def whole_run(
     slow_share: float = 0.0,
     settings: GossipSettings | None = None,
 ) -> Run:
-    """Steady from 5 to 10 s, an update at 10 s, a crash at a quarter of the whole time, at 15 s at least."""
+    """Measure idle traffic from 5 to 10 s, send an update at 10 s, and then crash a member.
+
+    The crash happens after a quarter of the run, but not before 15 s.
+    """
     started = time.process_time()
     settings = settings or GossipSettings()
     slow = range(2, 2 + round(members * slow_share))
@@ -101,7 +104,7 @@ def _rate(before: Traffic, after: Traffic, members: int) -> tuple[float, float, 
 
 @dataclass(frozen=True)
 class Detection:
-    """Crashes of one member in many seeded clusters; seconds after the crash, sorted."""
+    """Sorted detection times in seconds, from crashing one member in each of many seeded clusters."""
 
     suspected: tuple[float, ...]
     dead_first: tuple[float, ...]
@@ -111,7 +114,7 @@ class Detection:
 def detection(
     members: int, *, runs: int, loss: float = 0.0, settings: GossipSettings | None = None, doubters: int = 0
 ) -> Detection:
-    """`doubters`: so many have a link to it, and learn at once that it is gone."""
+    """Measure crash detection. `doubters` members have a connection to the victim, and notice its loss at once."""
     suspected, first, last = [], [], []
     for seed in range(runs):
         sim = Simulation(members, seed=seed, settings=settings, network=Network(loss=loss))
@@ -133,7 +136,7 @@ def detection(
 
 @dataclass(frozen=True)
 class FalsePositives:
-    """What healthy clusters wrongly believed."""
+    """Counts of false suspicions and false deaths in healthy clusters."""
 
     suspicions: int
     deaths: int
@@ -159,7 +162,7 @@ def count_false_positives(
 
 @dataclass(frozen=True)
 class SlowMemberResult:
-    """Accusations of healthy members, by the slow ones and by the others; deaths believed of any."""
+    """Accusations of healthy members by slow and by healthy ones, and all false suspicions and deaths."""
 
     by_slow: int
     by_healthy: int
@@ -184,7 +187,7 @@ def slow_members(
 
 
 def missed_by_gossip_alone(members: int, *, loss: float, clusters: int, settings: GossipSettings) -> float:
-    """Share of updates that did not reach all within 6 s with exchanges switched off."""
+    """Return the share of updates that miss a member after 6 s, with state exchanges disabled."""
     alone = replace(settings, exchange_period_s=1e6, rejoin_period_s=1e6)
     missed = updates = 0
     for seed in range(clusters):
@@ -205,19 +208,22 @@ def without_local_health(settings: GossipSettings) -> GossipSettings:
 
 
 def plain_swim(settings: GossipSettings) -> GossipSettings:
-    """Neither local health nor shrinking suspicions."""
+    """Return settings without local health and without shrinking suspicion timeouts."""
     return replace(settings, awareness_max=1, suspicion_max_mult=1)
 
 
 @dataclass(frozen=True)
 class PartitionResult:
-    """A cut in two and its end."""
+    """The measurements of a two-way partition and its healing."""
 
     apart_s: float
-    """Until the larger side held the whole smaller one dead. The smaller one takes longer: a member that
-    loses nearly everybody distrusts itself (awareness) and probes every 4 s only."""
-    healed_s: float  # after the end of the cut, until all hold all alive, equally
-    false_deaths: int  # believed after the end of the cut
+    """The time until the larger side considered all of the smaller side dead.
+
+    The smaller side takes longer, because a member that loses nearly all peers distrusts itself (awareness) and probes
+    only every 4 s.
+    """
+    healed_s: float  # from the end of the partition until all members agree
+    false_deaths: int  # after the end of the partition
 
 
 def cut_and_heal(
@@ -242,12 +248,12 @@ def cut_and_heal(
 
 @dataclass(frozen=True)
 class JoinResult:
-    first_s: float  # last start until it is established
-    all_s: float  # last start until all hold all alive, equally
+    first_s: float  # from the last start until that member is established
+    all_s: float  # from the last start until all members agree
 
 
 def join_storm(members: int, *, stagger_s: float, seed: int = 1) -> JoinResult:
-    """Everybody starts one after the other and calls the first three."""
+    """Start the members one after another, with the first three as seeds."""
     sim = Simulation(members, seed=seed, known=False)
     for index in range(members):
         sim.start(index, seeds=range(SEEDS) if index else ())
@@ -258,7 +264,7 @@ def join_storm(members: int, *, stagger_s: float, seed: int = 1) -> JoinResult:
 
 
 def _until(sim: Simulation, holds, deadline: float) -> float:  # type: ignore[no-untyped-def]
-    """Run to the tenth of a second in which `holds` is true; raises when it never is."""
+    """Run in steps of 0.1 s until `holds` is true, and return the time. Raise AssertionError after the deadline."""
     while not holds():
         if sim.now > deadline:
             raise AssertionError(f"not reached at {sim.now:.1f} s of virtual time")

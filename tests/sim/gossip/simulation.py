@@ -1,10 +1,10 @@
-"""The real core, n times in one process, under virtual time and a network of our own.
+"""Runs many real gossip cores in one process, with virtual time and a simulated network.
 
-Nothing of the protocol is modelled: every member is a `gossip.core.Membership`, every datagram is what it
-asked to send (objects, encoded only to count their bytes; the codec has tests of its own). The network delays,
-drops, and cuts; streams are reliable but cannot cross a cut. One seed gives one run.
+The protocol is not modelled: each member is a real `gossip.core.Membership`. Its messages are passed as objects, and
+are encoded only to count their bytes, because the codec has its own tests. The network delays, drops and partitions.
+Streams are reliable, but cannot cross a partition. The seed determines the whole run.
 
-Members may start with one shared immutable base, so that 10,000 views of 10,000 members fit into memory.
+Members can share one immutable base table, so that 10,000 views of 10,000 members fit into memory.
 """
 
 from __future__ import annotations
@@ -41,13 +41,15 @@ SEEDS = 3
 
 @dataclass
 class Network:
-    """What happens to packets. Times in seconds; `loss` is per datagram and one way."""
+    """The behaviour of the network. Times are in seconds, and `loss` is the one-way loss rate of datagrams."""
 
     loss: float = 0.0
     latency_s: tuple[float, float] = (0.0005, 0.003)
     slow_s: tuple[float, float] = (0.5, 1.5)
-    """How much later a slow member gets to anything that was sent to it: always too late for a healthy
-    period of 0.5 s, hardly ever too late for one stretched by local health."""
+    """The extra delay with which a slow member handles each message.
+
+    It always exceeds a healthy probe period of 0.5 s, but rarely a period that local health has extended.
+    """
 
 
 @dataclass
@@ -63,7 +65,7 @@ class Traffic:
 
 @dataclass
 class Observations:
-    """Who heard of a change and when: for the member watched, per observer the first time."""
+    """The time at which each observer first saw a change of the watched member."""
 
     times: dict[int, float] = field(default_factory=dict)
 
@@ -77,7 +79,7 @@ def node_address(index: int) -> Address:
 
 
 def base_of(members: int) -> SharedMemberRows:
-    """The rows of a cluster in which all know all."""
+    """Return the member table of a cluster in which all members know each other."""
     return SharedMemberRows(
         {
             node_name(i): Member(node_name(i), State.ALIVE, 0, node_address(i), b"", i + 1, 0)
@@ -87,7 +89,7 @@ def base_of(members: int) -> SharedMemberRows:
 
 
 class Simulation:
-    """A cluster. `now` is virtual; everything random comes from `seed`."""
+    """A simulated cluster. `now` is virtual time, and `seed` determines everything random."""
 
     def __init__(
         self,
@@ -99,8 +101,9 @@ class Simulation:
         known: bool = True,
         slow: Iterable[int] = (),
     ) -> None:
-        """`known`: all start established and know all; else member 0 is first and the others are started
-        by `start`."""
+        """Create the members. With `known`, they are established and know each other; otherwise `start`
+        starts them.
+        """
         self.now = 0.0
         self.settings = settings or GossipSettings()
         self.network = network or Network()
@@ -110,9 +113,10 @@ class Simulation:
         self.up = [True] * members
         self.side = [0] * members
         self.wakes_at = [0.0] * members
-        self.false_suspicions = 0  # events about members that run and are not cut off
+        self.false_suspicions = 0  # events about members that are running and reachable
         self.false_deaths = 0
-        self.accusations_by: dict[bool, int] = {False: 0, True: 0}  # of healthy members, by slow ones or not
+        # Accusations of healthy members, by whether the accuser is slow.
+        self.accusations_by: dict[bool, int] = {False: 0, True: 0}
         self.watched: dict[tuple[NodeId, MemberChange], Observations] = {}
         self.conflicts: list[IdConflictDetected] = []
         self.events = 0
@@ -139,10 +143,10 @@ class Simulation:
             base=self._base,
         )
 
-    # What a scenario does.
+    # Methods for scenarios.
 
     def run(self, until: float, *, stop: Callable[[], bool] | None = None) -> bool:
-        """Let time pass to `until`, or until `stop` holds (asked after each event); whether it did."""
+        """Advance time to `until`, checking `stop` after each event. Return whether `stop` became true."""
         heap = self._heap
         while heap and heap[0][0] <= until:
             when, _, index, what, whom = heapq.heappop(heap)
@@ -166,11 +170,11 @@ class Simulation:
         self.up[index] = False
 
     def pause(self, index: int, seconds: float) -> None:
-        """Stop the process: what is due or arrives waits until it goes on (SIGSTOP)."""
+        """Pause a member as SIGSTOP would. Its timers and incoming messages wait until it resumes."""
         self.wakes_at[index] = self.now + seconds
 
     def restart(self, index: int, seeds: Iterable[int]) -> None:
-        """A new process with the old id, which remembers nothing."""
+        """Restart a member with the same id and an empty state."""
         self._base = EMPTY
         self.up[index] = True
         core = self._core(index)
@@ -180,28 +184,28 @@ class Simulation:
         self.start(index, seeds)
 
     def act(self, index: int, effects: list[Effect]) -> None:
-        """Perform what a scenario made a core want, e.g. `announce`."""
+        """Perform the effects of a direct call to a core, such as `announce`."""
         self._perform(index, effects)
 
     def cut(self, sides: Callable[[int], int]) -> None:
-        """Only members of one side reach each other; `lambda _: 0` heals."""
+        """Partition the network by the side of each member. `lambda _: 0` heals it."""
         self.side = [sides(i) for i in range(len(self.cores))]
 
     def watch(self, member: int, change: MemberChange) -> Observations:
-        """Record when each observer is told this of the member."""
+        """Record when each observer first sees this change of the member."""
         return self.watched.setdefault((node_name(member), change), Observations())
 
     def running(self) -> list[Membership]:
         return [core for core, up in zip(self.cores, self.up, strict=True) if up]
 
     def agree(self) -> bool:
-        """Everybody that runs holds exactly those that run for live, by the same rows."""
+        """Return whether all running members have the same table, in which exactly the running members are live."""
         running = self.running()
         return all(core.live_count == len(running) for core in running) and (
             len({core.digest for core in running}) == 1
         )
 
-    # Inside.
+    # Internals.
 
     def _push(self, when: float, index: int, what: object, whom: object) -> None:
         self._serial += 1

@@ -1,4 +1,4 @@
-"""Gossip over regions at 80, 150 and 200 ms, with jitter and loss. THAIYYAL_SOAK=1 takes more seeds."""
+"""Tests gossip across regions 80, 150 and 200 ms apart, with jitter and loss. `THAIYYAL_SOAK=1` adds seeds."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ DATAGRAMS_ONLY = replace(NODE_SETTINGS, stream_probe=False)
 
 
 def suspected_after_s(sim: Regions, victim: int, by: range, *, linked: bool = False) -> float:
-    """From its crash until one of `by` suspects it."""
+    """Crash the victim, and return the time until one of the members in `by` suspects it."""
     heard = sim.watch(victim, MemberChange.SUSPECTED)
     crashed_at = sim.now
     sim.crash(victim)
@@ -47,7 +47,7 @@ def test_not_even_the_first_probe_of_a_remote_member_needs_indirect_probes():
         sim = Regions(NINE, seed=1, told=told)
         sim.run(0.001)
         for core in sim.cores:
-            core._queue.drop(core.node_id)  # their announcements
+            core._queue.drop(core.node_id)  # Drop the initial announcement.
         sim.run(30)
         return sim.traffic.datagrams / sum(core.totals.probes for core in sim.cores)
 
@@ -125,7 +125,7 @@ def test_a_silent_crash_is_detected_as_quickly_as_in_a_single_region():
     ("place", "is_greeted", "within_s"), [("a", True, 4), ("c", True, 4), ("b", False, 20)]
 )
 def test_a_region_that_was_cut_off_for_minutes_is_found_again_soon(place, is_greeted, within_s):
-    """Greeted: a link between two voters is up again."""
+    """`is_greeted` means that a peer connection between two voters has come back up."""
     for seed in range(MORE):
         sim = Regions(NINE, seed=seed, far_loss=0.02)
         sim.run(5)

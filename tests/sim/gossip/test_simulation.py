@@ -1,7 +1,7 @@
-"""The real core in clusters of 3 to 100 under virtual time. Bigger ones: `python -m tests.sim.gossip`.
+"""Tests the real gossip core in clusters of 3 to 100 members, in virtual time.
 
-Bounds come from SWIM's and Lifeguard's formulas with our defaults; every run is one seed, so a failure repeats.
-THAIYYAL_SOAK=1 adds the long versions.
+The limits come from the formulas of SWIM and Lifeguard with our defaults. Every run is seeded, so failures are
+reproducible. `THAIYYAL_SOAK=1` adds the long versions. For larger clusters, use `python -m tests.sim.gossip`.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ T = GossipSettings().probe_period_s
 
 
 def test_a_member_sends_two_datagrams_a_period_however_many_members_there_are() -> None:
-    """SWIM, section 3.2: its own ping and the ack of one ping."""
+    """A member sends its own ping and acknowledges one ping (SWIM, section 3.2)."""
     small, large = whole_run(10, seconds=20.0), whole_run(100, seconds=20.0)
     for run in (small, large):
         assert run.datagrams_per_s * T == pytest.approx(2.0, abs=0.05)
@@ -60,7 +60,7 @@ def test_an_update_reaches_all_in_logarithmic_rounds(members: int, loss: float, 
 
 @pytest.mark.parametrize("members", [3, 5, 10])
 def test_in_a_small_cluster_a_killed_member_is_dead_for_all_within_3_to_5_seconds(members: int) -> None:
-    """The rest is round robin's tail: in 1,000 runs 99 % took under 4.95 s, the longest 5.8 s."""
+    """Round-robin probing has a longer tail. In 1,000 runs, 99% took under 4.95 s, and the longest took 5.8 s."""
     runs = 100
     found = detection(members, runs=runs)
     assert found.dead_first[0] >= 3.0
@@ -98,12 +98,15 @@ def test_loss_delays_detection_only_a_little() -> None:
     assert detection(5, runs=20, loss=0.1).dead_last[-1] <= 6.0
 
 
-# False beliefs.
+# False positives.
 
 
 @pytest.mark.parametrize("loss", [0.05, 0.1, 0.2])
 def test_false_suspicions_follow_the_formula(loss: float) -> None:
-    """(1-(1-q)²)·(1-(1-q)⁴)³ per probe, without the stream probe and local health (SWIM, section 3.1)."""
+    """A probe fails with probability (1-(1-q)²)·(1-(1-q)⁴)³ (SWIM, section 3.1).
+
+    The formula applies without the stream probe and local health.
+    """
     settings = without_local_health(GossipSettings(stream_probe=False))
     seen = count_false_positives(100, loss=loss, seconds=40.0, settings=settings)
     expected = (1 - (1 - loss) ** 2) * (1 - (1 - loss) ** 4) ** 3
@@ -121,7 +124,7 @@ def test_loss_alone_never_makes_a_suspect_with_the_stream_probe(loss: float) -> 
 @pytest.mark.parametrize("stream_probe", [True, False])
 @pytest.mark.parametrize("members", [3, 5, 7, 9])
 def test_small_clusters_do_not_declare_live_members_dead(members: int, stream_probe: bool) -> None:
-    """With 4 sends per update, memberlist's for up to 9 members, three of them do; the floor is 12."""
+    """Three members fail this with 4 sends per update, which memberlist uses for up to 9. Our minimum is 12."""
     runs = 20 if SOAK else 2
     settings = GossipSettings(stream_probe=stream_probe)
     assert count_false_positives(members, loss=0.1, seconds=600.0, runs=runs, settings=settings).deaths == 0
@@ -132,7 +135,7 @@ def test_small_clusters_do_not_declare_live_members_dead(members: int, stream_pr
 
 @pytest.mark.parametrize("members", [5, 7, 9])
 def test_the_retransmit_minimum_lets_gossip_alone_reach_every_member_of_a_small_cluster(members: int) -> None:
-    """memberlist's limit is 4 up to 9 members; it misses some without any loss."""
+    """memberlist sends 4 times in clusters of up to 9 members, which misses some members even without loss."""
     floors = {
         floor: missed_by_gossip_alone(
             members, loss=0.3, clusters=10, settings=GossipSettings(retransmit_min=floor)
@@ -145,7 +148,7 @@ def test_the_retransmit_minimum_lets_gossip_alone_reach_every_member_of_a_small_
 
 @pytest.mark.parametrize("slow", [1, 5])
 def test_local_health_saves_healthy_members_from_slow_ones(slow: int) -> None:
-    """Lifeguard's point: at least five times fewer accusations."""
+    """Lifeguard must reduce the accusations by at least a factor of five."""
     seeds = range(5) if SOAK else range(1)
     on = slow_members(100, slow, seconds=60.0, seeds=seeds, settings=GossipSettings())
     off = slow_members(100, slow, seconds=60.0, seeds=seeds, settings=without_local_health(GossipSettings()))
@@ -166,7 +169,7 @@ def test_lifeguard_against_plain_swim() -> None:
 
 @pytest.mark.parametrize("seed", range(5))
 def test_a_member_paused_for_two_seconds_is_suspected_never_dead_and_refutes(seed: int) -> None:
-    """SIGSTOP for less than the shortest suspicion."""
+    """The pause is shorter than the minimum suspicion timeout."""
     sim = Simulation(20, seed=seed)
     sim.run(5.0)
     sim.pause(7, 2.0)
@@ -191,7 +194,7 @@ def test_a_member_paused_for_a_minute_rejoins_without_declaring_others_dead() ->
     assert sim.agree()
 
 
-# Partitions, comings and goings.
+# Partitions, joins and departures.
 
 
 @pytest.mark.parametrize(

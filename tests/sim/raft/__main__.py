@@ -1,7 +1,7 @@
-"""Runs the simulation: one seed again, or many.
+"""Runs the Raft simulation, to reproduce one seed or to try many.
 
-python -m tests.sim.raft --seed 4711 --voters 5 --net late --storm      # one run, as a failure printed it
-python -m tests.sim.raft --seeds 1000 [--first 0]                       # a soak over mixed plans
+python -m tests.sim.raft --seed 4711 --voters 5 --net late --storm      # reproduce the run that a failure printed
+python -m tests.sim.raft --seeds 1000 [--first 0]                       # a soak run over mixed plans
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def main() -> int:
         if getattr(options, name) is not None
     }
     if options.seed is not None and fixed:
-        # A printed command names all that is on; what it does not name is off.
+        # The command that a failure prints lists every deviation from these defaults.
         fixed = {"snapshots": True, "members": False, "store": False, "storm": False, **fixed}
     seeds = (
         [options.seed] if options.seed is not None else range(options.first, options.first + options.seeds)

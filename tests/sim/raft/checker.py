@@ -1,11 +1,12 @@
-"""What must hold after every event, whatever happens to network and disks.
+"""Checks the Raft invariants, which must hold after every event under any network or disk fault.
 
-The checker sees everything at once, as no node can. It keeps the one history that may exist: which entry is committed
-at each index, what state follows from it, who led each term, who voted for whom. Any contradiction raises `Violation`.
+Unlike a node, the checker has a global view. It records the only valid history: the committed entry and resulting state
+at each index, the leader of each term, and every vote. Any contradiction raises `Violation`.
 
-Why these few comparisons suffice: if an index and a term always name the same entry with the same predecessor, logs
-that agree in one entry agree in all before it (LogMatching, by induction); so comparing one entry compares prefixes.
-Reads and writes are linearizable because the state is a prefix of one log: real-time order must be index order.
+A few comparisons are enough. If an index and a term always identify the same entry with the same predecessor, then logs
+that agree on one entry agree on all earlier ones (LogMatching, by induction). Comparing one entry therefore compares
+whole prefixes. The state is a prefix of one log, so reads and writes are linearizable if their real-time order matches
+their index order.
 """
 
 from __future__ import annotations
@@ -22,31 +23,31 @@ _HEAD = struct.Struct("<IQQB")
 
 
 class Violation(AssertionError):
-    """A promise of the log was broken; the text names it first."""
+    """Raised when a guarantee of the log is violated. The message starts with the name of the guarantee."""
 
 
 def next_digest(digest: int, entry: Entry) -> int:
-    """State after `entry`, given the state before it."""
+    """Return the digest of the state after `entry`, given the digest before it."""
     return zlib.crc32(entry.payload, zlib.crc32(_HEAD.pack(digest, entry.index, entry.term, entry.kind)))
 
 
 class Checker:
-    """The history of one run, as far as it is fixed."""
+    """Records the settled history of one run, and checks new events against it."""
 
     def __init__(self) -> None:
         self.leaders: dict[int, str] = {}
         self.votes: dict[tuple[str, int], str] = {}
         self.entries: dict[tuple[int, int], tuple[int, int, bytes]] = {}
-        """(index, term) -> (term of the entry before, kind, payload)."""
+        """Maps (index, term) to (term of the previous entry, kind, payload)."""
         self.committed: dict[int, int] = {}
-        """index -> term."""
+        """The term of the committed entry at each index."""
         self.committed_in: dict[int, int] = {}
-        """term in which a commit was seen -> highest index."""
+        """The highest commit index that was seen in each term."""
         self.digests: dict[int, int] = {0: 0}
         self.command_index: dict[bytes, int] = {}
         self.acknowledged: dict[bytes, int] = {}
         self.completed_max = 0
-        """Highest index that a finished write or read has shown to anybody."""
+        """The highest index that a completed write or read has made visible."""
         self.shown_terms: dict[str, int] = {}
         self.acks = 0
         self.reads = 0
@@ -57,7 +58,7 @@ class Checker:
         other = self.leaders.setdefault(term, node)
         if other != node:
             raise Violation(f"ElectionSafety: {other} and {node} both lead term {term}")
-        # Entries committed in earlier terms; a commit of a later term may be unknown to a late winner.
+        # Only commits of earlier terms count, because a delayed winner may not know those of a later term.
         floor = max((index for seen_in, index in self.committed_in.items() if seen_in < term), default=0)
         if floor and not (log.last_index >= floor and _holds(log, floor, self.committed[floor])):
             raise Violation(
@@ -66,13 +67,13 @@ class Checker:
             )
 
     def saw_vote(self, voter: str, term: int, candidate: str) -> None:
-        """`voter` has told somebody that it votes for `candidate`."""
+        """Record that `voter` has announced a vote for `candidate`."""
         other = self.votes.setdefault((voter, term), candidate)
         if other != candidate:
             raise Violation(f"Vote: {voter} voted for {other} and for {candidate} in term {term}")
 
     def saw_term(self, node: str, term: int) -> None:
-        """`node` has shown `term` to somebody."""
+        """Record that `node` has revealed `term` to another node."""
         if term < self.shown_terms.get(node, 0):
             raise Violation(f"Term: {node} showed term {self.shown_terms[node]} and then {term}")
         self.shown_terms[node] = term
@@ -80,7 +81,7 @@ class Checker:
     # -- logs --------------------------------------------------------------------------------------------------
 
     def saw_entries(self, node: str, log: Log, entries: Iterable[Entry]) -> None:
-        """`entries` are in `log` now."""
+        """Record that `entries` were added to `log`."""
         for entry in entries:
             previous = log.term_at(entry.index - 1)
             known = self.entries.setdefault((entry.index, entry.term), (previous, entry.kind, entry.payload))
@@ -90,7 +91,7 @@ class Checker:
                 )
 
     def saw_commit(self, node: str, term: int, before: int, commit: int, log: Log) -> None:
-        """The commit index of `node`, in `term`, went up."""
+        """Record that the commit index of `node` advanced in `term`."""
         for index in range(max(before, log.base_index) + 1, commit + 1):
             entry_term = log.term_at(index)
             if self.committed.setdefault(index, entry_term) != entry_term:
@@ -101,7 +102,7 @@ class Checker:
         self.committed_in[term] = max(self.committed_in.get(term, 0), commit)
 
     def saw_acknowledgement(self, node: str, match: int, on_disk: int | None, leader_log: Log | None) -> None:
-        """`node` tells the leader that it has everything up to `match`; `on_disk` is the term it durably has there."""
+        """Check that `node` really has the log up to `match`. `on_disk` is the term of its durable entry there."""
         if match == 0:
             return
         if on_disk is None:
@@ -117,7 +118,7 @@ class Checker:
     # -- states ------------------------------------------------------------------------------------------------
 
     def applied(self, node: str, entry: Entry, digest: int, commands: list[bytes]) -> None:
-        """`node` applied `entry` and is in state `digest`."""
+        """Record that `node` applied `entry`, and that its state now has `digest`."""
         if self.committed.get(entry.index) != entry.term:
             raise Violation(
                 f"StateMachineSafety: {node} applies entry {entry.index} of term {entry.term}; committed is one of "
@@ -131,7 +132,7 @@ class Checker:
                 )
 
     def state(self, node: str, index: int, digest: int) -> None:
-        """`node` stands at `index` (by applying or by a snapshot)."""
+        """Record that `node` reached `index`, by applying entries or by installing a snapshot."""
         if self.digests.setdefault(index, digest) != digest:
             raise Violation(
                 f"StateMachineSafety: the state of {node} at index {index} differs from another node's"
@@ -140,8 +141,11 @@ class Checker:
     # -- clients -----------------------------------------------------------------------------------------------
 
     def write_done(self, command: bytes, index: int, floor: int, holders: int, configs: list[Config]) -> None:
-        """A client was told that `command` is done, at `index`; `floor` is `completed_max` when it asked. `holders`
-        voters have the entry on disk, of the groups in `configs` (one per membership in force lately)."""
+        """Check a write that was acknowledged to a client at `index`.
+
+        `floor` is the value of `completed_max` when the request was sent. `holders` is the number of voters with the
+        entry on disk. It must be a majority of one of `configs`, the recent membership configurations.
+        """
         if index <= floor:
             raise Violation(f"Linearizability: a write asked for after {floor} was visible went to {index}")
         if not any(holders >= majority(len(config.voters)) for config in configs):
@@ -151,14 +155,14 @@ class Checker:
         self.acks += 1
 
     def read_done(self, node: str, index: int, floor: int) -> None:
-        """A client read the state of `node` at `index`."""
+        """Check a client's read of the state of `node` at `index`."""
         if index < floor:
             raise Violation(f"Linearizability: a read on {node} shows {index} after {floor} had been visible")
         self.completed_max = max(self.completed_max, index)
         self.reads += 1
 
     def finally_complete(self, states: dict[str, tuple[int, int]]) -> None:
-        """At the end, `states` are (applied index, digest) of all members."""
+        """Check that no acknowledged write was lost. `states` holds each member's final (applied index, digest)."""
         for node, (index, digest) in sorted(states.items()):
             self.state(node, index, digest)
             for command, at in self.acknowledged.items():
@@ -167,5 +171,5 @@ class Checker:
 
 
 def _holds(log: Log, index: int, term: int) -> bool:
-    """Whether the log has that entry, or has it compacted away (then it was committed)."""
+    """Return whether the log has the entry, or has compacted it, which implies that it was committed."""
     return index < log.base_index or log.term_at(index) == term

@@ -1,7 +1,8 @@
-"""A disk that forgets what was not synced, at any byte.
+"""A simulated disk that can lose unsynced data from any byte onwards.
 
-Fills the shapes of `raft.storage_api` as far as the simulated shell uses them, by value: what survives a crash is a
-prefix of the bytes written since the last finished sync, a torn last record being dropped as the journal drops it.
+It implements the parts of `raft.storage_api` that the simulated driver uses, and stores values instead of bytes. A
+crash preserves a prefix of the data written since the last completed sync. As in the real journal, a torn last record
+is dropped.
 """
 
 from __future__ import annotations
@@ -83,7 +84,7 @@ Record = Entry | tuple
 
 
 class Disk:
-    """One node's disk. `view` is what the node sees, `durable` what survives now; between them `pending` records."""
+    """One node's disk. `view` is the log that the node sees: the `durable` log plus the `pending` records."""
 
     def __init__(self) -> None:
         self.durable = LogState()
@@ -91,7 +92,7 @@ class Disk:
         self.pending: deque[Record] = deque()
         self.written = 0
         self.synced = 0
-        """Records ever written, and how many of them are durable."""
+        """The total numbers of written records and of durable records."""
         self.snapshots: list[tuple[SnapshotMeta, bytes]] = []
         self.partial: tuple[SnapshotMeta, bytes] | None = None
         self.machine: tuple[int, int] = (0, 0)
@@ -114,13 +115,13 @@ class Disk:
         return found
 
     def sync(self, upto: int) -> None:
-        """The first `upto` records ever written are durable now."""
+        """Make the first `upto` of all written records durable."""
         while self.synced < upto:
             self.durable.do(self.pending.popleft())
             self.synced += 1
 
     def crash(self, rng: random.Random) -> None:
-        """Power is gone: a prefix of the unsynced bytes survives."""
+        """Simulate a power loss, which a random prefix of the unsynced bytes survives."""
         sizes = [36 + len(r.payload) if isinstance(r, Entry) else 60 for r in self.pending]
         left = rng.randint(0, sum(sizes))
         survivors = 0
@@ -138,7 +139,7 @@ class Disk:
             self.partial = (meta, data[: rng.randint(0, len(data))])
 
     def compact(self, index: int) -> None:
-        """As the journal does: everything is synced first, whole segments go."""
+        """Compact the log up to `index`. Like the real journal, sync everything first."""
         self.sync(self.written)
         self.view.compact(index)
         self.durable.compact(index)
@@ -158,13 +159,13 @@ class Disk:
         return None
 
     def has(self, index: int, term: int) -> bool:
-        """Whether the entry would survive now, in the log or inside a snapshot."""
+        """Return whether the entry would survive a crash now, in the log or in a snapshot."""
         if self.snapshots and self.snapshots[-1][0].index >= index:
             return True
         return index < self.durable.base_index or self.durable.term_at(index) == term
 
     def recover(self) -> None:
-        """What the driver does when it opens: finish an interrupted install."""
+        """Finish an interrupted snapshot installation, as the real driver does when it opens."""
         latest = self.latest()
         if (
             latest is not None

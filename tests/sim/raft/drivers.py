@@ -1,11 +1,13 @@
-"""Whole members in one process: the real driver, journal and snapshots, on simulated disks and a virtual clock.
+"""Simulates Raft members with the real driver, journal and snapshots, on simulated disks and in virtual time.
 
-`world.py` tries the protocol with a shell of its own and is fast; this tries what is around the core: recovery, the
-order of writes and messages, snapshots made, sent and installed, scrubs, the bytes on disk. A power loss keeps any
-prefix of the unsynced bytes, also in the middle of a write. `run_drivers(seed)` raises on any fault; so does
+`world.py` tests the protocol quickly, with a simulated driver. This module tests the code around the core: recovery,
+the order of writes and messages, creating, sending and installing snapshots, scrubbing, and the bytes on disk. A power
+loss preserves an arbitrary prefix of the unsynced bytes, even in the middle of a write.
 
-    python -m tests.sim.raft.drivers --seed 7 [--voters 5]      # one again
-    python -m tests.sim.raft.drivers --seeds 200                # a soak
+`run_drivers` raises an error on any violation. It can also be run from the command line:
+
+    python -m tests.sim.raft.drivers --seed 7 [--voters 5]      # reproduce one seed
+    python -m tests.sim.raft.drivers --seeds 200                # a soak run
 """
 
 from __future__ import annotations
@@ -39,7 +41,7 @@ JOURNAL = JournalSettings(segment_bytes=8192, reserve_bytes=1024, cache_bytes_ma
 
 
 class VirtualLoop(asyncio.SelectorEventLoop):
-    """Waits by moving its clock."""
+    """An event loop that advances its clock instead of waiting."""
 
     def __init__(self) -> None:
         self._virtual_now = 0.0
@@ -64,7 +66,7 @@ class _VirtualSelector(selectors.SelectSelector):
 
 
 class VirtualWorker(WorkerThread):
-    """Does each job at once, a little later, one after the other; a crash in it is the crash of its member."""
+    """Runs jobs one at a time, each instantly after a short delay. A crash during a job crashes the member."""
 
     def __init__(self, name: str, loop: asyncio.AbstractEventLoop, member: Member) -> None:
         self._virtual = loop
@@ -103,7 +105,7 @@ class VirtualWorker(WorkerThread):
 
 
 class MemberDisk(SimulatedDisk):
-    """A crash in the midst of a call ends the member at once, whoever made the call."""
+    """A simulated disk on which a crash during any call immediately kills the member."""
 
     def __init__(self, member: Member) -> None:
         super().__init__()
@@ -122,7 +124,7 @@ class MemberDisk(SimulatedDisk):
 
 
 class FaultyNetwork(MemoryNetwork):
-    """Delays each frame by itself, so they change order; loses and repeats some."""
+    """A network that reorders frames by delaying each one independently, and drops or duplicates some."""
 
     def __init__(self, rng: random.Random) -> None:
         super().__init__()
@@ -208,7 +210,8 @@ class Member:
             )
             snapshots = FileSnapshotStore.open("/s", files=self.disk)
             raft = await Raft.open(
-                data_dir=self.world.directory / f"{self.name}.{life}",  # only the lock and the name are there
+                # Holds only the lock and the node name.
+                data_dir=self.world.directory / f"{self.name}.{life}",
                 node_id=self.name,
                 initial_voters=dict.fromkeys(self.world.names, ""),
                 state_machine=self.ledger,
@@ -223,17 +226,17 @@ class Member:
             return
         except KeyError:
             assert life != self.life, "a descriptor that was never opened"
-            return  # a former life, cleared away at the end, closes files that its crash had closed
+            return  # During final cleanup, a dead incarnation closes files that its crash already closed.
         self.opening = False
         self.raft = raft
 
     def die(self, life: int) -> None:
-        """From now on nobody hears this life; its remains are cleared away when the call that crashed is over."""
+        """Disconnect this incarnation at once, and clean it up after the crashing call has returned."""
         self.world.network.detach(self.name)
         self.world.loop.call_soon(lambda: self.crash() if life == self.life else None)
 
     def crash(self) -> None:
-        """Power loss."""
+        """Simulate a power loss, and schedule a restart."""
         self.life += 1
         self.opening = False
         self.disk.lose_power(self.world.rng)
@@ -300,7 +303,7 @@ class DriverWorld:
             self._errors.append(task.exception())  # type: ignore[arg-type]
 
     async def client(self) -> None:
-        """One command after the other to whoever leads; reads on anybody."""
+        """Send commands and reads one at a time, to a leader if there is one and otherwise to any member."""
         rng = self.rng
         while not self.calm:
             up = [m for m in self.members.values() if m.raft is not None]
@@ -329,7 +332,10 @@ class DriverWorld:
             await asyncio.sleep(rng.uniform(0.0, 0.03))
 
     async def scrubber(self) -> None:
-        """Anybody is told to drop what it has applied, and some are interrupted. Snapshots have only names."""
+        """Scrub random members, and check that the applied commands are gone from their disks.
+
+        Some scrubs are interrupted. Snapshots contain only the names of commands, not their content.
+        """
         rng = self.rng
         while not self.calm:
             await asyncio.sleep(rng.uniform(0.0, 1.0))
@@ -433,7 +439,7 @@ class DriverWorld:
 def run_drivers(
     seed: int, directory: Path, voters: int | None = None, *, faults_s: float = 8.0, lying_disks: bool = False
 ) -> DriverWorld:
-    """One run; raises what went wrong. With `lying_disks` a sync does nothing, and something should go wrong."""
+    """Run one simulation, and raise any failure. With `lying_disks`, syncs do nothing, so a failure is expected."""
     voters = (3, 3, 5, 1)[seed % 4] if voters is None else voters
     loop = VirtualLoop()
     asyncio.set_event_loop(loop)

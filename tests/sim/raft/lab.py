@@ -1,7 +1,7 @@
-"""A handful of cores under the hand of a test: nothing moves unless the test moves it.
+"""A few Raft cores that a test drives step by step, for scripted scenarios.
 
-For named schedules: who campaigns, which message arrives when and how often, which disk has synced. Time stands still
-except for `later`.
+The test decides which node campaigns, when and how often each message arrives, and which disk has synced. Time passes
+only when the test advances it.
 """
 
 from __future__ import annotations
@@ -29,7 +29,9 @@ Envelope = tuple[str, str, Message]
 
 
 def entries_of(terms: Iterable[int], config: Config, tag: str = "") -> list[Entry]:
-    """A log whose first entry founds the group, then one command per further term."""
+    """Return a log with one entry per term given. The first is the initial configuration, and the rest are
+    commands.
+    """
     made = []
     for index, term in enumerate(terms, 1):
         if index == 1:
@@ -40,7 +42,7 @@ def entries_of(terms: Iterable[int], config: Config, tag: str = "") -> list[Entr
 
 
 class LabNode:
-    """One core, its disk, and what came out of it."""
+    """One core, its disk, and the effects that it has produced."""
 
     def __init__(self, lab: Lab, name: str) -> None:
         self.lab = lab
@@ -82,7 +84,7 @@ class LabNode:
         self.pump()
 
     def crash(self) -> None:
-        """Power loss: everything unsynced is gone; then a restart."""
+        """Simulate a power loss that discards all unsynced data, and restart."""
         self.disk.written = self.disk.synced
         self.disk.pending.clear()
         self.disk.view = self.disk.durable.copy()
@@ -90,7 +92,7 @@ class LabNode:
         self.start()
 
     def pump(self) -> None:
-        """Take the output until there is no more; sync when the test lets it."""
+        """Process the core's output until there is none left. Sync the disk if `auto_sync` is set."""
         while True:
             output = self.core.output(self.lab.now)
             for write in output.writes:
@@ -156,7 +158,7 @@ class LabNode:
         return last
 
     def reads(self) -> list[int]:
-        """Indexes of the reads that became ready."""
+        """Return the indexes of the reads that became ready."""
         return [effect.index for effect in self.effects if isinstance(effect, ReadReady)]
 
     def refused_reads(self) -> int:
@@ -172,7 +174,7 @@ class LabNode:
 
 
 class Lab:
-    """Cores `names`, a mailbag, and a clock that stands still."""
+    """A group of cores, a queue of undelivered messages, and a manual clock."""
 
     def __init__(
         self,
@@ -185,7 +187,11 @@ class Lab:
         voters: Sequence[str] | None = None,
         settings: Settings | None = None,
     ) -> None:
-        """`logs`: terms of the entries on each node (the first is the founding one); `terms`: current terms."""
+        """Create the cores.
+
+        `logs` gives the terms of each node's entries, starting with the initial configuration. `terms` gives each
+        node's current term.
+        """
         self.core_type = core_type
         self.settings = settings or Settings()
         self.now = 100.0
@@ -206,7 +212,7 @@ class Lab:
         return self.nodes[name]
 
     def later(self, seconds: float = 10.0) -> None:
-        """Time passes; nobody's timers are looked at until the test does."""
+        """Advance the clock. No timer fires until the test calls `tick`."""
         self.now += seconds
 
     def tick(self, name: str) -> None:
@@ -214,14 +220,15 @@ class Lab:
         self[name].pump()
 
     def campaign(self, name: str) -> None:
-        """`name` has heard nobody for long and asks for pre-votes."""
+        """Expire the election timeout of a node, so that it requests pre-votes."""
         self.now += 1.0
-        self.tick(name)  # so late that it thinks it stood still, and waits a moment for its mail
+        # This tick is so late that the core assumes it was paused, and briefly waits for messages.
+        self.tick(name)
         self.now = max(self.now, self[name].core.next_deadline())
         self.tick(name)
 
     def deliver(self, matching: Callable[[Envelope], bool] = lambda letter: True) -> int:
-        """Deliver what is in the mailbag now and matches, once, in order; the rest stays. Returns how many."""
+        """Deliver the currently queued messages that match, once and in order. Return how many were delivered."""
         chosen = [letter for letter in self.mail if matching(letter)]
         self.mail = [letter for letter in self.mail if not matching(letter)]
         for sender, to, message in chosen:
@@ -229,7 +236,7 @@ class Lab:
         return len(chosen)
 
     def settle(self, *among: str) -> None:
-        """Deliver among the named nodes (all, if none is named) until nothing moves; other mail is lost."""
+        """Deliver messages among the named nodes (default: all) until none is left. Drop all other messages."""
         group = set(among or self.nodes)
         for _ in range(1000):
             if not self.deliver(lambda letter: letter[0] in group and letter[1] in group):
@@ -239,8 +246,8 @@ class Lab:
         self.mail = []
 
     def elect(self, name: str, *among: str) -> LabNode:
-        """Make `name` leader with the votes of `among` (all)."""
-        for _ in range(3):  # the first may only teach it a newer term
+        """Make `name` the leader with the votes of `among`, which defaults to all nodes."""
+        for _ in range(3):  # The first campaign may only reveal a newer term.
             self.campaign(name)
             self.settle(*among)
             if self[name].is_leader:
@@ -249,14 +256,14 @@ class Lab:
         return self[name]
 
     def drop(self, matching: Callable[[Envelope], bool] = lambda letter: True) -> list[Envelope]:
-        """Take letters out of the mailbag."""
+        """Remove the matching messages from the queue, and return them."""
         taken = [letter for letter in self.mail if matching(letter)]
         self.mail = [letter for letter in self.mail if not matching(letter)]
         return taken
 
 
 def between(*names: str) -> Callable[[Envelope], bool]:
-    """Letters among these nodes."""
+    """Return a filter for the messages among the given nodes."""
     group = set(names)
     return lambda letter: letter[0] in group and letter[1] in group
 

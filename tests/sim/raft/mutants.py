@@ -1,7 +1,7 @@
-"""Wrong cores. Each breaks one rule that the real one keeps; the simulation must convict every one of them.
+"""Raft cores that each break one rule on purpose. The simulation must detect every one of them.
 
-They live here and not as flags in the product. Some are met by random seeds, some only by a named schedule; then a
-clean run of seeds says little about that rule, and the schedule is what keeps it.
+They are subclasses, so the product needs no flags for them. Random seeds expose some of them, and others need a
+scripted scenario. For the latter, passing seeds say little about the rule, and only the scenario protects it.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class AcknowledgesBeforeSync(Core):
 
 
 class LeaderCountsItselfBeforeSync(Core):
-    """The leader takes part in the majority with entries that are not on its disk."""
+    """The leader counts itself towards the majority for entries that are not on its disk."""
 
     def _advance_commit(self, now: float) -> None:
         real, self.synced_index = self.synced_index, self.log.last_index
@@ -47,14 +47,14 @@ class LeaderCountsItselfBeforeSync(Core):
 
 
 class VotesBeforeSync(Core):
-    """Messages leave although the term and vote they show are not on disk."""
+    """Messages are sent before the term and vote that they reveal are on disk."""
 
     def _send(self, to: str, message: Message) -> None:
         self._messages.append((to, message))
 
 
 class VotesIgnoreTheLog(Core):
-    """A vote is granted to whoever asks first, however old its log."""
+    """The first candidate gets the vote, however outdated its log is."""
 
     def _on_vote_request(self, now: float, sender: str, message: VoteRequest) -> None:
         self.log.is_up_to_date = lambda last_index, last_term: True  # type: ignore[method-assign]
@@ -66,7 +66,7 @@ class VotesIgnoreTheLog(Core):
 
 
 class CountsVotesNotVoters(Core):
-    """The same vote delivered twice counts twice."""
+    """A vote that is delivered twice counts twice."""
 
     _counted = 0
 
@@ -81,7 +81,7 @@ class CountsVotesNotVoters(Core):
 
 
 class TruncatesBlindly(Core):
-    """Everything behind the previous entry is replaced, conflict or not (PySyncObj; CONSENSUS section A, 3a)."""
+    """All entries after the previous one are replaced even without a conflict (PySyncObj; CONSENSUS section A, 3a)."""
 
     def _skip_known(self, entries: list[Entry]) -> list[Entry]:
         if entries and entries[0].index <= self.log.last_index:
@@ -103,7 +103,7 @@ class CommitsOlderTerms(Core):
 
 
 class TakesAcksOfAnyTerm(Core):
-    """An acknowledgement given to the leader of an older term moves this leader's match."""
+    """An acknowledgement from an older term advances this leader's match index."""
 
     def handle(self, now: float, sender: str, message: Message) -> None:
         if isinstance(message, AppendReply) and message.term < self.term:
@@ -112,7 +112,7 @@ class TakesAcksOfAnyTerm(Core):
 
 
 class SnapshotClearsAgreeingLog(Core):
-    """Installing a snapshot drops entries behind it that had been acknowledged."""
+    """Installing a snapshot drops acknowledged entries that follow it."""
 
     def snapshot_received(self, meta: SnapshotMeta, offset: int) -> None:
         real = self.log.matches
@@ -136,7 +136,7 @@ class AcknowledgesMoreThanTheSnapshot(Core):
 
 
 class CommitIsNotCapped(Core):
-    """The leader's commit index is believed for entries that were never compared with its log."""
+    """A follower applies the leader's commit index to entries that were never compared with the leader's log."""
 
     def _follow_commit(self, commit: int) -> None:
         commit = min(commit, self.log.last_index)
@@ -156,7 +156,7 @@ class CommitIsNotCapped(Core):
 
 
 class ChangesMembersAnyTime(Core):
-    """A second change begins before the first is committed, and several voters at once."""
+    """A membership change may start before the previous one is committed, and may change several voters."""
 
     def propose_config(self, config: Config) -> int:
         if self.role is not Role.LEADER or not config.voters:
@@ -166,7 +166,7 @@ class ChangesMembersAnyTime(Core):
 
 
 class ChangesMembersBeforeItsNoOp(Core):
-    """A new leader changes members before an entry of its own term is committed (the bug of 2015 in one-at-a-time)."""
+    """A new leader changes members before committing an entry of its term (the 2015 single-server change bug)."""
 
     def propose_config(self, config: Config) -> int:
         real, self.term_start = self.term_start, 0
@@ -181,7 +181,7 @@ class ChangesMembersBeforeItsNoOp(Core):
 
 
 class ReadsWithoutARound(Core):
-    """A leader answers reads at once, believing that it still leads."""
+    """A leader serves reads at once, without confirming that it still leads."""
 
     def _round_confirmed(self) -> bool:
         return True
@@ -197,7 +197,7 @@ class ReadsBeforeItsNoOp(Core):
 
 
 class ForgetsItsVote(Core):
-    """A second candidate of a term may have the vote as well."""
+    """A node votes for a second candidate in the same term."""
 
     def _on_vote_request(self, now: float, sender: str, message: VoteRequest) -> None:
         self.voted_for = ""
@@ -205,7 +205,7 @@ class ForgetsItsVote(Core):
 
 
 class DeferredMessagesOutliveTheirTerm(Core):
-    """What waited for a sync is sent even after the term moved on, as an answer of the new term."""
+    """A vote that waited for a sync is sent even after the term has changed, as a vote of the new term."""
 
     def synced(self, now: float, write_seq: int) -> None:
         for position, (seq, _, to, message) in enumerate(self._deferred):
@@ -227,7 +227,7 @@ class SkipsThePreviousEntry(Core):
 
 
 class AppliesTwiceAfterRestart(Node):
-    """A shell that, after a restart, hands out entries again that its state machine's store already has."""
+    """A driver that, after a restart, reapplies entries that its state machine has already stored."""
 
     def start(self) -> None:
         super().start()
@@ -236,19 +236,19 @@ class AppliesTwiceAfterRestart(Node):
 
 
 def node_of(core_type: type[Core]) -> type[Node]:
-    """The simulated shell around another core."""
+    """Return a simulated node class that uses the given core."""
     return type(f"NodeOf{core_type.__name__}", (Node,), {"core_type": core_type})
 
 
 class NeverVerifiesByHeartbeat(Core):
-    """A follower that was restarted within a term waits for an Append before it believes any commit index."""
+    """A follower that restarted within a term ignores the commit index until it receives an `Append`."""
 
     def _on_heartbeat(self, now: float, sender: str, message: Heartbeat) -> None:
         super()._on_heartbeat(now, sender, replace(message, commit_term=-1))
 
 
 class StaysWithAnOldSnapshot(Core):
-    """A snapshot that was overtaken by the next compaction is offered for ever."""
+    """The leader keeps offering a snapshot that a later compaction has superseded."""
 
     def _on_append_reply(self, now: float, sender: str, message: AppendReply) -> None:
         progress = self.progress.get(sender)
@@ -259,14 +259,14 @@ class StaysWithAnOldSnapshot(Core):
 
 
 class RemovedVoterNeverCampaigns(Core):
-    """A node whose removal is in its log, uncommitted, waits for somebody who can be elected without it."""
+    """A node whose removal is in its log but uncommitted never campaigns, even if no other node can win."""
 
     def _may_campaign(self) -> bool:
         return self.node_id in self.log.config.voters
 
 
 class ReusesRequestIds(Core):
-    """Request ids begin at 0 in every life of a node, so an answer to a former life is taken for one to this."""
+    """Request ids start at 0 after each restart, so an old response is mistaken for that of a new request."""
 
     def __init__(self, **arguments: Any) -> None:
         super().__init__(**arguments)
@@ -275,7 +275,11 @@ class ReusesRequestIds(Core):
 
 @dataclass(frozen=True)
 class Mutant:
-    """`wrong` breaks the rule that `name` says. `schedule` convicts it, or one of `seeds` under the plan `where`."""
+    """A deliberate bug, and the way to detect it.
+
+    The class `wrong` has the bug that `name` describes. Either the scenario `schedule` exposes it, or one of the first
+    `seeds` seeds does with the plan options in `where`.
+    """
 
     name: str
     wrong: type[Core] | type[Node]
@@ -377,7 +381,7 @@ MUTANTS = [
     Mutant(
         "an entry applied twice", AppliesTwiceAfterRestart, {"store": True, "crash": "kill", "voters": 3}, 10
     ),
-    # Faults that this project's own core had, found by the simulation:
+    # Bugs that the simulation found in this project's own core:
     Mutant(
         "a follower restarted within a term stays behind",
         NeverVerifiesByHeartbeat,

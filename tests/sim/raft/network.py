@@ -1,8 +1,8 @@
-"""A network that delays, loses, repeats and reorders, with cuts in one direction and connections that break.
+"""A simulated network with delays, loss, duplicates, reordering, one-way partitions and broken connections.
 
-`tcp`: in order per connection; a broken one loses what was under way. `late`: as tcp, but bytes of the old
-connection may still arrive after the new one carries traffic. `wild`: no order at all, loss and repetition, some
-messages very late.
+- `tcp` delivers in order on each connection. A broken connection loses its messages in flight.
+- `late` is like `tcp`, but data of an old connection may still arrive after the new one is in use.
+- `wild` has no ordering. It loses and duplicates messages, and delivers some very late.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ KINDS = ("tcp", "late", "wild")
 
 
 def over_the_wire(message: Any) -> Any:
-    """Encoded and decoded, as a real message is."""
+    """Encode and decode a message, as the real transport does."""
     return decode_known_messages(encode_frame([message]))[0][0]
 
 
 class Network:
-    """Carries messages between nodes by `schedule(time, function, *arguments)`."""
+    """Delivers messages between nodes by calling `schedule(time, function, *arguments)`."""
 
     def __init__(
         self,
@@ -54,7 +54,7 @@ class Network:
         self._free_at.clear()
 
     def reset(self, a: str, b: str) -> None:
-        """The connections between two nodes break; new ones are made at once."""
+        """Break the connections between two nodes, and reconnect them at once."""
         for pair in ((a, b), (b, a)):
             self._epochs[pair] = self._epochs.get(pair, 0) + 1
 

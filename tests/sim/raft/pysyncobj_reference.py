@@ -1,15 +1,14 @@
-"""Stock PySyncObj 0.3.17 in the same network and under the same faults: the simulation must convict it.
+"""Runs stock PySyncObj 0.3.17 under the simulated network and faults, as a known-unsafe reference.
 
-That is how we know that the simulation can see. The project's ADR 0002 tells what is wrong with it; this module
-runs it as it is installed, with its own journal files and dumps, its clock, randomness and transport replaced by
-the simulation's.
+Finding its bugs, which ADR 0002 describes, shows that the simulation can detect violations. PySyncObj runs as
+installed, with its own journal files and dumps. Only its clock, randomness and transport are replaced.
 
-    python -m tests.sim.raft.pysyncobj_reference --seeds 40 --crash power        # convicted: nothing is synced
+    python -m tests.sim.raft.pysyncobj_reference --seeds 40 --crash power        # unsafe: nothing is synced
     python -m tests.sim.raft.pysyncobj_reference --seeds 40 --net late --crash none --snapshots
-    python -m tests.sim.raft.pysyncobj_reference --seeds 40 --faults none        # acquitted
+    python -m tests.sim.raft.pysyncobj_reference --seeds 40 --faults none        # passes
 
-A crash by `kill` leaves the page cache; `power` goes back to the kernel's last writeback, 0 to 2 s ago. Prints one
-line of JSON.
+A `kill` crash preserves the page cache. A `power` crash reverts to the kernel's last writeback, 0 to 2 s earlier. The
+command prints one line of JSON.
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ _WORLD: list[World] = []
 
 
 class _Poller:
-    """Nothing to poll: messages come from the simulation."""
+    """A poller that does nothing, because the simulation delivers the messages."""
 
     def subscribe(self, *_: Any) -> None: ...
     def unsubscribe(self, *_: Any) -> None: ...
@@ -54,7 +53,7 @@ class _Random:
 
 
 def _clock() -> float:
-    """Virtual time; a call costs 20 µs, or a loop that waits for time to pass would never end."""
+    """Return the virtual time. Each call adds 20 µs, so that busy-wait loops end."""
     world = _WORLD[-1]
     world.clock_calls += 1
     return 1000.0 + world.now + world.clock_calls * 2e-5
@@ -90,7 +89,7 @@ class _SimTransport(Transport):
 
 
 class Machine(SyncObj):
-    """A list of commands."""
+    """A replicated list of commands."""
 
     def __init__(
         self, name: str, others: list[Node], conf: SyncObjConf, transport: Transport, me: Node
@@ -135,7 +134,8 @@ class Member:
         self.broken = False
         try:
             self.machine = Machine(self.name, others, conf, self.transport, world.node_objects[self.name])
-        except Exception:  # as shipped, a damaged journal keeps it from starting: dead, not unsafe
+        except Exception:
+            # A damaged journal stops PySyncObj from starting. The node is then dead, but not unsafe.
             self.machine = None
             return
         for other in world.members.values():
@@ -145,7 +145,7 @@ class Member:
         self.tick()
 
     def write_back(self) -> None:
-        """The kernel writes dirty pages by and by; nothing else ever reaches the disk."""
+        """Simulate the kernel's periodic writeback, which is the only way that data reaches the disk."""
         shutil.rmtree(self.saved)
         shutil.copytree(self.live, self.saved)
 
@@ -164,7 +164,7 @@ class Member:
                     other.transport.disconnected(self.name)
 
     def tick(self) -> None:
-        """An exception in a tick is logged and the tick repeated, as its thread does; the node stays as it is."""
+        """Run one tick. As in PySyncObj's own thread, an exception does not stop the node or later ticks."""
         if self.machine is not None:
             try:
                 self.machine.doTick(0.0)
@@ -221,7 +221,7 @@ class World:
         self.now = end
 
     def applied(self, machine: Machine, command: str) -> int:
-        """StateMachineSafety: one entry per index, on all nodes, for ever."""
+        """Check StateMachineSafety: all nodes always apply the same command at an index."""
         index = machine._SyncObj__raftLastApplied + 1  # type: ignore[attr-defined]
         other = self.at_index.setdefault(index, command)
         if other != command:
@@ -298,7 +298,7 @@ class World:
         self.at(self.now + rng.uniform(0.1, 1.5), self.fault)
 
     def play(self) -> bool:
-        """Raises Violation. True if all came together in the end."""
+        """Run the simulation, and return whether all nodes converged. Raises `Violation` if the run was unsafe."""
         for member in self.members.values():
             member.start()
             self.at(self.rng.uniform(0, 0.02), self.ticker, member)

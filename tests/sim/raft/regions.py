@@ -1,7 +1,8 @@
-"""Five real cores, 2-2-1 at 80, 150 and 200 ms, over connections as TCP gives them, in virtual time.
+"""Simulates five real Raft cores in three regions (2-2-1) that are 80, 150 and 200 ms apart.
 
-A lost packet comes again after a timeout that doubles, and holds up all behind it. What a cut drops is gone, as when
-the link is dialled anew afterwards. Disks take no time. A name's first letter is its region; `cw` is the witness.
+Connections behave like TCP in virtual time. A lost packet is retransmitted after a doubling timeout, and blocks all
+later ones. Messages that a partition drops are lost, as if the nodes reconnected afterwards. Disk writes take no time.
+The first letter of a name is its region, and `cw` is the witness.
 """
 
 from __future__ import annotations
@@ -25,7 +26,10 @@ def round_trip_s(one: str, other: str) -> float:
 
 
 class Regions(Lab):
-    """`a1` leads. `told`: the cores know how far the others are; `reluctant`: the witness is."""
+    """A multi-region group that `a1` leads at first.
+
+    With `told`, the cores know the round-trip times. With `reluctant`, the witness campaigns last.
+    """
 
     def __init__(
         self,
@@ -55,7 +59,7 @@ class Regions(Lab):
 
     @property
     def leader(self) -> LabNode | None:
-        """That of the newest term, while it leads."""
+        """The leader of the newest term, or None if it no longer leads."""
         node = self[self.leaders[max(self.leaders)]]
         return node if node.is_leader and node.name not in self.down else None
 
@@ -66,13 +70,13 @@ class Regions(Lab):
         self.is_cut = lambda sender, to: False
 
     def kill(self, name: str) -> None:
-        """Its process ends: each other hears of it when the end of the connection has come."""
+        """Kill a node. Each peer notices when the close of their connection reaches it."""
         self._post()
         self.down.add(name)
         self.mail += [(name, other, None) for other in NAMES if other != name]  # type: ignore[misc]
 
     def run(self, seconds: float, until: Callable[[], object] = lambda: False) -> bool:
-        """Whether `until` has come true in that time."""
+        """Run for up to `seconds`, and return whether `until` became true."""
         end = self.now + seconds
         while not until():
             self._post()
@@ -95,7 +99,7 @@ class Regions(Lab):
         return True
 
     def work(self, seconds: float, every_s: float = 0.05) -> None:
-        """Whoever leads gets a command now and then."""
+        """Run for `seconds`, proposing commands to the current leader at random intervals."""
         end = self.now + seconds
         while self.now < end:
             if self.leader is not None and self.leader.core.transfer_target is None:
@@ -103,7 +107,7 @@ class Regions(Lab):
             self.run(self.rng.expovariate(1 / every_s))
 
     def pause_s(self) -> float:
-        """From now until a leader of a newer term has committed."""
+        """Run until a leader of a newer term has committed an entry, and return the elapsed time."""
         began, term = self.now, max(self.leaders)
 
         def decides() -> bool:

@@ -1,7 +1,7 @@
-"""Named schedules: the shortest stories in which one broken rule loses something.
+"""Scripted Raft scenarios. Each is a minimal sequence of events in which one broken rule causes damage.
 
-Each takes the core to be tried and asserts what the paper promises. The real core passes all of them
-(tests/scenario/test_raft_paper.py); a mutant that the random seeds meet rarely must fail its own (test_mutants.py).
+A scenario takes the core class under test, and asserts a guarantee of the Raft paper. The real core passes all of them
+(tests/scenario/test_raft_paper.py). A mutant that random seeds rarely expose must fail its scenario (test_mutants.py).
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from tests.sim.raft.lab import Lab, between, entries_of, meta_of
 
 
 def a_vote_delivered_twice_counts_once(core_type: type[Core] = Core) -> None:
-    """CONSENSUS 4b: with 5 voters, the candidate's own vote and one other are no majority, however often it comes."""
+    """Two votes out of five are no majority, however often one of them is delivered (CONSENSUS 4b)."""
     lab = Lab("abcde", core_type=core_type)
     lab.campaign("a")
     lab.deliver(between("a", "b", "c"))  # pre-vote requests
-    lab.deliver(between("a", "b", "c"))  # and the answers: the campaign begins
+    lab.deliver(between("a", "b", "c"))  # their responses, which start the election
     lab.deliver(between("a", "b"))  # the vote request to b
     (vote,) = lab.drop(lambda letter: letter[1] == "a" and isinstance(letter[2], VoteReply))
     lab["a"].receive("b", vote[2], vote[2], vote[2])
@@ -28,7 +28,7 @@ def a_vote_delivered_twice_counts_once(core_type: type[Core] = Core) -> None:
 
 
 def a_node_votes_once_per_term(core_type: type[Core] = Core) -> None:
-    """Paper, figure 2: first come, first served; also after a power loss."""
+    """The first candidate gets the vote, and a power loss does not change that (paper, figure 2)."""
     lab = Lab("abc", core_type=core_type)
     c = lab["c"]
     request = VoteRequest(2, 1, 1, False)
@@ -44,13 +44,12 @@ def a_node_votes_once_per_term(core_type: type[Core] = Core) -> None:
 
 
 def entries_of_an_older_term_are_not_committed_by_counting(core_type: type[Core] = Core) -> None:
-    """Paper, figure 8: an entry of term 2 on a majority can still be overwritten while the leader's own term has
-    none."""
+    """An old term's entry on a majority can be overwritten until the leader commits its own (paper, figure 8)."""
     logs = {"a": [1, 2], "b": [1, 2], "c": [1], "d": [1], "e": [1, 3]}
     lab = Lab("abcde", core_type=core_type, logs=logs, terms=dict.fromkeys("abcde", 3))
     a = lab["a"]
     lab.campaign("a")
-    # Elected in term 4 by b, c and d. Its no-op (entry 3) reaches nobody; entry 2 of term 2 reaches c: on a majority.
+    # b, c and d elect a in term 4. Its no-op (entry 3) is lost. Entry 2 of term 2 reaches c, and so is on a majority.
     for _ in range(4):
         lab.deliver(lambda letter: between("a", "b", "c", "d")(letter) and not isinstance(letter[2], Append))
     assert a.is_leader
@@ -70,8 +69,7 @@ def entries_of_an_older_term_are_not_committed_by_counting(core_type: type[Core]
 
 
 def an_ack_of_an_older_term_counts_nothing(core_type: type[Core] = Core) -> None:
-    """CONSENSUS 4: an acknowledgement that a deposed and again elected leader gets late says nothing about its log
-    now."""
+    """A delayed acknowledgement from a re-elected leader's old term says nothing about its log now (CONSENSUS 4)."""
     lab = Lab("abcde", core_type=core_type)
     a = lab.elect("a")
     for name in "bcde":
@@ -81,7 +79,7 @@ def an_ack_of_an_older_term_counts_nothing(core_type: type[Core] = Core) -> None
     (late,) = lab.drop(lambda letter: letter[0] == "b" and isinstance(letter[2], AppendReply))
     lab.mail = []
     assert late[2].match == last
-    # c, d, e go on without a and b, and what b acknowledged is overwritten; then a leads again, in a later term.
+    # c, d and e continue alone and overwrite the entries that b acknowledged. Then a leads again in a later term.
     c = lab.elect("c", "c", "d", "e")
     c.propose("new1", "new2", "new3", "new4")
     lab.later(0.11)
@@ -107,7 +105,7 @@ def a_late_append_removes_nothing(core_type: type[Core] = Core) -> None:
 
 
 def entries_are_compared_before_they_are_appended(core_type: type[Core] = Core) -> None:
-    """Paper, 5.3: a follower whose previous entry is of another term refuses."""
+    """A follower rejects entries if its previous entry has a different term (paper, section 5.3)."""
     lab = Lab("abc", core_type=core_type, logs={"a": [1, 3, 3], "b": [1, 2], "c": [1, 3]}, terms={"b": 3})
     b = lab["b"]
     b.receive("a", Append(3, 2, 3, 0, 0, entries_of([1, 3, 3], lab.config)[2:]))
@@ -116,8 +114,10 @@ def entries_are_compared_before_they_are_appended(core_type: type[Core] = Core) 
 
 
 def a_snapshot_keeps_the_agreeing_rest_of_the_log(core_type: type[Core] = Core) -> None:
-    """Paper, section 7: entries behind the snapshot stay when the log has the snapshot's last entry; they may have
-    been acknowledged, so dropping them could lose a commit."""
+    """Entries after a snapshot are retained if the log has the snapshot's last entry (paper, section 7).
+
+    They may have been acknowledged, so dropping them could lose a commit.
+    """
     lab = Lab("abc", core_type=core_type, logs={"b": [1, 2, 2, 2, 2]})
     b = lab["b"]
     b.receive("a", Append(2, 5, 2, 0, 0, []))
@@ -130,7 +130,7 @@ def a_snapshot_keeps_the_agreeing_rest_of_the_log(core_type: type[Core] = Core) 
 
 
 def after_a_snapshot_only_the_snapshot_is_acknowledged(core_type: type[Core] = Core) -> None:
-    """CONSENSUS 5a: what is left of the log behind an installed snapshot was never compared with this leader's."""
+    """The entries after an installed snapshot were never compared with this leader's log (CONSENSUS 5a)."""
     lab = Lab("abc", core_type=core_type, logs={"b": [1, 2, 2, 2, 2]}, terms={"b": 3})
     b = lab["b"]
     data = b"state at 3"
@@ -140,8 +140,7 @@ def after_a_snapshot_only_the_snapshot_is_acknowledged(core_type: type[Core] = C
 
 
 def the_commit_index_stops_where_the_logs_were_compared(core_type: type[Core] = Core) -> None:
-    """CONSENSUS 3c: a deposed leader with entries of its own hears a high commit index; its entries are not
-    committed."""
+    """A deposed leader must not commit its own entries when it receives a high commit index (CONSENSUS 3c)."""
     lab = Lab("abc", core_type=core_type, logs={"b": [1, 2, 2, 2]}, terms={"b": 3})
     b = lab["b"]
     b.receive("a", Append(3, 1, 1, 4, 0, []))
@@ -171,8 +170,10 @@ def one_change_of_members_at_a_time(core_type: type[Core] = Core) -> None:
 
 
 def no_change_of_members_before_the_own_no_op(core_type: type[Core] = Core) -> None:
-    """The bug of 2015 in one-at-a-time changes: a new leader must commit an entry of its term first, or its change
-    and an earlier leader's uncommitted one may have disjoint majorities."""
+    """A new leader must commit an entry of its term before it changes members (the 2015 single-server change bug).
+
+    Otherwise, its change and an earlier leader's uncommitted change may have disjoint majorities.
+    """
     lab = Lab("abcd", core_type=core_type)
     lab.campaign("a")
     for _ in range(4):
@@ -188,7 +189,7 @@ def no_change_of_members_before_the_own_no_op(core_type: type[Core] = Core) -> N
 
 
 def a_vote_is_sent_only_after_it_is_on_disk(core_type: type[Core] = Core) -> None:
-    """A candidate's vote is on disk before anybody is told (paper, figure 2: persistent state)."""
+    """A vote must be on disk before it is sent (paper, figure 2, persistent state)."""
     lab = Lab("abc", core_type=core_type)
     c = lab["c"]
     c.auto_sync = False
@@ -223,7 +224,7 @@ def the_leader_counts_itself_when_its_own_disk_has_the_entry(core_type: type[Cor
 
 
 def a_read_waits_for_a_majority(core_type: type[Core] = Core) -> None:
-    """Dissertation, 6.4: a leader that was deposed without knowing answers no read."""
+    """A leader that was deposed without noticing must serve no read (dissertation, section 6.4)."""
     lab = Lab("abc", core_type=core_type)
     a = lab.elect("a")
     a.core.read(1)
@@ -242,7 +243,7 @@ def a_read_waits_for_a_majority(core_type: type[Core] = Core) -> None:
 
 
 def a_new_leader_answers_no_read_before_its_no_op(core_type: type[Core] = Core) -> None:
-    """Dissertation, 6.4: until then it may not know the newest commit."""
+    """A new leader may not know the latest commit until its no-op is committed (dissertation, section 6.4)."""
     lab = Lab("abc", core_type=core_type, logs={name: [1, 1, 1] for name in "abc"})
     lab.campaign("b")
     for _ in range(4):
@@ -264,7 +265,7 @@ def a_new_leader_answers_no_read_before_its_no_op(core_type: type[Core] = Core) 
 
 
 def a_follower_restarted_within_a_term_learns_what_is_committed(core_type: type[Core] = Core) -> None:
-    """Its acknowledgements were counted, so no Append comes any more; the heartbeat must prove what is committed."""
+    """The follower has acknowledged everything and gets no more `Append`, so heartbeats must prove the commit."""
     lab = Lab("abc", core_type=core_type)
     a = lab.elect("a")
     last = a.propose("x", "y")
@@ -280,7 +281,7 @@ def a_follower_restarted_within_a_term_learns_what_is_committed(core_type: type[
 
 
 def a_read_reply_from_before_a_restart_is_ignored(core_type: type[Core] = Core) -> None:
-    """A read index may arrive after its asker was restarted; the new life's question is another one."""
+    """A read index that was requested before a restart must not satisfy a read that is requested after it."""
     lab = Lab("abc", core_type=core_type)
     a = lab.elect("a")
     lab.later(0.11)

@@ -30,7 +30,7 @@ def test_fresh_seeds_lose_nothing(tmp_path: Path) -> None:
 
 
 def test_disks_that_ignore_syncs_are_detected(tmp_path: Path) -> None:
-    """The test can see: where a sync does nothing, a power loss takes what was acknowledged."""
+    """This validates the simulation: if syncs do nothing, a power loss must lose acknowledged data."""
     convicted = 0
     for seed in range(12):
         try:

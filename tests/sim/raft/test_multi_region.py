@@ -1,4 +1,4 @@
-"""The log at 80, 150 and 200 ms (`regions.py`). THAIYYAL_SOAK=1 takes more seeds, and longer."""
+"""Tests Raft across regions 80, 150 and 200 ms apart (`regions.py`). `THAIYYAL_SOAK=1` adds seeds and time."""
 
 from __future__ import annotations
 
@@ -173,7 +173,7 @@ def test_packet_loss_rarely_deposes_a_leader_with_a_bare_majority():
         world.loss = 0.1
         world.work(20, every_s=0.2)
         elections += len(world.leaders) - 1
-    assert elections <= 3  # with the patience of one site there are about twenty
+    assert elections <= 3  # Single-region timeouts would cause about twenty.
 
 
 def test_a_leader_stays_while_its_heartbeats_wait_behind_a_long_frame():
@@ -189,7 +189,7 @@ def test_a_leader_stays_while_its_heartbeats_wait_behind_a_long_frame():
 
 
 class FarNode(Node):
-    """Each life believes in another distance, and some are reluctant."""
+    """A node that assumes a random round-trip time after each restart, and is sometimes reluctant to campaign."""
 
     def core_type(self, *, settings, **given) -> Core:  # type: ignore[override]
         core = Core(settings=replace(settings, is_reluctant=self.rng.random() < 0.25), **given)
@@ -200,4 +200,4 @@ class FarNode(Node):
 def test_every_guarantee_holds_under_all_faults_whatever_latency_the_cores_assume():
     first = fresh_seed()
     for seed in range(first, first + 15 * MORE):
-        run(plan_for(seed, calm_s=120.0), FarNode)  # each chunk that is overtaken costs a snapshot seconds
+        run(plan_for(seed, calm_s=120.0), FarNode)  # Each reordered chunk delays a snapshot by seconds.

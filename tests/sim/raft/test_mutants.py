@@ -1,4 +1,4 @@
-"""The simulation can see: every wrong core is convicted, by a seed or by a named schedule."""
+"""Tests that a random seed or a scripted scenario detects every deliberately broken core."""
 
 from __future__ import annotations
 
@@ -22,6 +22,6 @@ def test_some_seed_detects_the_mutant(mutant: Mutant) -> None:
     for seed in range(mutant.seeds):
         try:
             run(plan_for(seed, **mutant.where), mutant.node_type)
-        except (AssertionError, LogWentBack):  # a core that lost acknowledged entries may see it itself
+        except (AssertionError, LogWentBack):  # A core may itself detect that acknowledged entries were lost.
             return
     pytest.fail(f"{mutant.seeds} seeds acquit a core that is wrong: {mutant.name}")

@@ -1,6 +1,6 @@
-"""The known-bad reference: stock PySyncObj 0.3.17 is convicted under faults and acquitted without.
+"""Tests that the simulation finds stock PySyncObj 0.3.17 unsafe under faults, and safe without them.
 
-In a process of its own: its module globals are replaced, and its files are closed when it pleases.
+It runs in a separate process, because its module globals are patched and it closes its files at unpredictable times.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Whole voters under a virtual clock, with faults; see `world.py`. A failure prints the command that repeats it.
+"""Tests Raft voters under faults in virtual time. See `world.py`.
 
-A soak: `python -m tests.sim.raft --seeds 1000`.
+A failure prints the command that reproduces it. For a soak run, use `python -m tests.sim.raft --seeds 1000`.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from tests.seeds import fresh_seed
 from tests.sim.raft.world import Plan, plan_for, run
 
 RECORDED = 300
-"""Seeds 0.. that every run repeats, over all mixtures of plans."""
+"""The number of fixed seeds, counted from 0. They cover all kinds of plans."""
 FRESH = 300
-"""Seeds that nobody has run before. RAFT_SIM_FRESH changes the number."""
+"""The number of new random seeds per run. `RAFT_SIM_FRESH` overrides it."""
 
 
 @pytest.mark.parametrize("block", range(10))

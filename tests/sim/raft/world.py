@@ -1,7 +1,7 @@
-"""Whole voters in one process: the real core, a simulated shell, disk, network, clients and faults. One seed, one run.
+"""Simulates Raft voters with the real core and a simulated driver, disk, network, clients and faults.
 
-`run(Plan(seed=...))` raises `Violation` (safety) or `Stuck` (liveness after the faults ended), or returns
-`Outcome`. Nothing here depends on wall time or on the order of sets.
+`run(Plan(seed=...))` returns an `Outcome`, or raises `Violation` (safety) or `Stuck` (liveness after the faults have
+ended). The seed determines the whole run: nothing depends on wall time or on the order of sets.
 """
 
 from __future__ import annotations
@@ -48,30 +48,30 @@ from tests.sim.raft.network import Network
 
 
 class Stuck(AssertionError):
-    """Faults ended, and yet the group did not come together in time."""
+    """Raised when the group does not converge in time after the faults have ended."""
 
 
 @dataclass(frozen=True)
 class Plan:
-    """What a run is made of. Equal plans run equally."""
+    """The parameters of a run. Equal plans produce identical runs."""
 
     seed: int = 0
     voters: int = 3
     net: str = "wild"
     crash: str = "power"
-    """none, kill (the page cache survives), power (unsynced bytes are lost at any byte)"""
+    """The kind of crash: `none`, `kill` (the page cache survives) or `power` (unsynced data is cut at any byte)."""
     snapshots: bool = True
     members: bool = False
-    """Learners are added, promoted, removed meanwhile."""
+    """If true, members are added, promoted and removed during the run."""
     store: bool = False
-    """The state machine has a durable store of its own, which lags."""
+    """If true, the state machine has its own durable store, which lags behind the log."""
     storm: bool = False
-    """Crash-heavy: slow disks, coarse clocks, crashes just after commits."""
+    """If true, the run has slow disks, coarse clocks and frequent crashes, including just after commits."""
     faults_s: float = 8.0
     calm_s: float = 15.0
 
     def command(self) -> str:
-        """The command line that repeats this run."""
+        """Return the command line that reproduces this run."""
         parts = [f"--seed {self.seed} --voters {self.voters} --net {self.net} --crash {self.crash}"]
         parts += [f"--{name}" for name in ("members", "store", "storm") if getattr(self, name)]
         if not self.snapshots:
@@ -93,7 +93,7 @@ class Outcome:
     config_changes: int = 0
     events: int = 0
     trace: int = 0
-    """A checksum over everything that happened: equal for equal plans."""
+    """A checksum of the run, which is the same for equal plans."""
 
 
 @dataclass
@@ -108,7 +108,7 @@ class _Read:
 
 
 class Node:
-    """The shell around one core: what the driver does, with simulated time and disk."""
+    """A simulated driver around one core, with virtual time and a simulated disk."""
 
     core_type: type[Core] = Core
 
@@ -122,7 +122,7 @@ class Node:
         self.sync_fails = False
         self.rng = random.Random(f"{world.plan.seed}/{name}")
 
-    # -- life --------------------------------------------------------------------------------------------------
+    # -- lifecycle -------------------------------------------------------------------------------------------
 
     def found(self, config: Config) -> None:
         self.disk.write(("vote", 1, ""))
@@ -187,7 +187,7 @@ class Node:
         if kind == "power" or self.world.rng.random() < 0.5:
             self.disk.crash(self.world.rng)
         else:
-            # The process is gone, the page cache stays; what was still in its own buffers is lost.
+            # The page cache survives the process, but the data in the process's own buffers is lost.
             self.disk.sync(self.disk.synced + self.world.rng.randint(0, len(self.disk.pending)))
             self.disk.written = self.disk.synced
             self.disk.pending.clear()
@@ -200,7 +200,7 @@ class Node:
         self.reads.clear()
         self.ready.clear()
 
-    # -- events in ---------------------------------------------------------------------------------------------
+    # -- incoming events -------------------------------------------------------------------------------------
 
     def receive(self, sender: str, message: Message) -> None:
         self.core.handle(self.world.now, sender, message)
@@ -220,7 +220,7 @@ class Node:
         self.pump()
 
     def pump_soon(self) -> None:
-        """A batch of events shares one pump, as on an event loop."""
+        """Process the core's output now or shortly, so that events are sometimes batched as on an event loop."""
         if self.dirty:
             return
         if self.rng.random() < 0.6:
@@ -254,7 +254,7 @@ class Node:
         self.core.read(self.context)
         self.pump_soon()
 
-    # -- the pump ----------------------------------------------------------------------------------------------
+    # -- processing output -----------------------------------------------------------------------------------
 
     def pump(self) -> None:
         world, core = self.world, self.core
@@ -305,9 +305,8 @@ class Node:
 
     def _send(self, to: str, message: Message) -> None:
         checker = self.world.checker
-        if not isinstance(
-            message, (PreVoteRequest, PreVoteReply)
-        ):  # those name a term that is only asked for
+        # Pre-votes carry a term that is only proposed.
+        if not isinstance(message, (PreVoteRequest, PreVoteReply)):
             checker.saw_term(self.name, message.term)
         if isinstance(message, VoteReply) and message.granted:
             checker.saw_vote(self.name, message.term, to)
@@ -326,7 +325,8 @@ class Node:
             latest = self.disk.latest()
             covered = latest.index if latest is not None else self.disk.durable.base_index
             on_disk = self.disk.durable.term_at(message.match)
-            if message.match <= covered:  # part of a snapshot: then committed, whatever an obsolete log says
+            # An entry in a snapshot is committed, even if an obsolete log differs.
+            if message.match <= covered:
                 on_disk = checker.committed.get(message.match)
             checker.saw_acknowledgement(self.name, message.match, on_disk, leader.core.log if leads else None)
         self.world.network.send(self.world.now, self.name, to, message)
@@ -344,7 +344,7 @@ class Node:
         core, checker = self.core, self.world.checker
         target = self.apply_to
         if self.rng.random() < 0.1:
-            target = min(target, self.applied + 1)  # the loop's slice of time was used up
+            target = min(target, self.applied + 1)  # Simulate an exhausted time slice.
         progressed = self.applied < target
         while self.applied < target:
             for entry in core.log.slice(self.applied + 1, target, 1000, 7):
@@ -441,7 +441,7 @@ class Node:
         self.pump_soon()
 
     def _finish_snapshot(self, life: int, effect: InstallSnapshot) -> None:
-        """File durable; (a crash may come here); then restored, log reset."""
+        """Make the snapshot file durable, and schedule its installation. A crash can happen between the two."""
         if not self.up or life != self.life:
             return
         disk = self.disk
@@ -471,7 +471,7 @@ class Node:
         self.world.checker.state(self.name, self.applied, self.digest)
 
     def snapshot(self) -> None:
-        """Make one of the applied state and compact, as the driver does."""
+        """Take a snapshot of the applied state, and then compact the log, as the real driver does."""
         core, disk = self.core, self.disk
         latest = disk.latest()
         if self.installing or (latest is not None and self.applied <= latest.index) or self.applied == 0:
@@ -502,11 +502,11 @@ class Node:
             disk.compact(index)
 
     def flush_store(self) -> None:
-        """The state machine's own store catches up."""
+        """Write the applied state to the state machine's own store."""
         if not self.installing:
             self.disk.machine = (self.applied, self.digest)
 
-    # -- what the checker sees -----------------------------------------------------------------------------------
+    # -- reporting to the checker ----------------------------------------------------------------------------
 
     def observe(self) -> None:
         world, core = self.world, self.core
@@ -530,7 +530,7 @@ class Node:
 
 
 class World:
-    """Everything there is in one run."""
+    """The nodes, network, clients and faults of one run."""
 
     def __init__(self, plan: Plan, node_type: type[Node] = Node, settings: Settings | None = None) -> None:
         self.plan = plan
@@ -547,7 +547,7 @@ class World:
             snapshot_chunk_bytes=self.rng.choice((64, 1000)),
             snapshot_window_chunks=self.rng.choice((1, 4)),
             snapshot_retry_s=0.5,
-            # With little spread votes split, and several candidates share a term.
+            # A narrow timeout range causes split votes, so several candidates share a term.
             election_timeout_max_s=0.9 if plan.storm else self.rng.choice((0.54, 0.9, 0.9)),
             learner_lag_entries_max=5,
         )
@@ -590,7 +590,7 @@ class World:
         self.now = end
         return done() if done is not None else True
 
-    # -- the world's services --------------------------------------------------------------------------------------
+    # -- services for nodes ----------------------------------------------------------------------------------
 
     def sync_time(self, node: Node) -> float:
         rng = node.rng
@@ -625,7 +625,7 @@ class World:
             self.nodes[node].pump_soon()
 
     def recent_configs(self, log: Log) -> list[Config]:
-        """The memberships that may have counted for the entries just committed."""
+        """Return the membership configurations under which the latest entries may have been committed."""
         return [config for _, config in log._configs[-2:]]
 
     def leader(self) -> Node | None:
@@ -635,7 +635,7 @@ class World:
     # -- load --------------------------------------------------------------------------------------------------
 
     def clients(self) -> None:
-        """Somebody asks for something; and again a little later."""
+        """Send one random write or read, and schedule the next."""
         rng = self.rng
         up = [n for n in self.nodes.values() if n.up and n.paused_until <= self.now]
         if up:
@@ -667,9 +667,9 @@ class World:
         self.at(self.now + rng.uniform(0.02, 0.4), self.housekeeping)
 
     def membership(self) -> None:
-        """Whoever leads changes something about the members."""
+        """Make each leader propose random membership changes, and schedule the next round."""
         rng = self.rng
-        for leader in self.nodes.values():  # stale ones too
+        for leader in self.nodes.values():  # including stale leaders
             if not leader.up or leader.core.role is not Role.LEADER or leader.paused_until > self.now:
                 continue
             for _ in range(rng.choice((1, 1, 2))):
@@ -801,7 +801,7 @@ class World:
         self.at(self.now + pause, self.fault)
 
     def _strand(self, leader: Node) -> None:
-        """A leader is cut off, from all or all but one, and goes on taking commands; then it comes back."""
+        """Partition a leader from all peers, or all but one, while it still accepts commands. Heal it later."""
         rng = self.rng
         others = [name for name in self.nodes if name != leader.name]
         rng.shuffle(others)
@@ -827,7 +827,7 @@ class World:
     # -- one run -------------------------------------------------------------------------------------------------
 
     def play(self) -> Outcome:
-        """Faults for a while, then calm: safety throughout, and in the end everybody agrees."""
+        """Inject faults, and then heal them. Check safety throughout, and convergence at the end."""
         for name in self.nodes:
             self.at(self.rng.uniform(0, 0.3), self._restart, self.nodes[name])
         self.at(0.5, self.clients)
@@ -869,7 +869,7 @@ class World:
         return [self.nodes[name] for name in [*config.voters, *config.learners]]
 
     def _has_leader_of_all(self) -> bool:
-        """One leader, its log committed, applied by every member."""
+        """Return whether there is a leader whose whole log is committed and applied by every member."""
         leader = self.leader()
         if leader is None or leader.core.commit_index < leader.core.log.last_index:
             return False
@@ -877,11 +877,11 @@ class World:
         return all(n.up and n.applied == last and n.core.term == leader.core.term for n in self._members())
 
     def _last_words(self) -> None:
-        """One more command; again if a change of leader has thrown it away."""
+        """Propose a final command, and propose it again if a leader change has discarded it."""
         if b"last" in self.checker.command_index:
             return
         leader = self.leader()
-        if leader is not None and self._has_leader_of_all():  # else it may still be under way
+        if leader is not None and self._has_leader_of_all():  # Otherwise, it may still be in flight.
             leader.propose([b"last"])
         self.at(self.now + 0.1, self._last_words)
 
@@ -905,7 +905,7 @@ class World:
 
 
 def run(plan: Plan, node_type: type[Node] = Node) -> Outcome:
-    """Run one plan. Violation, Stuck and errors inside the core carry the command that repeats it."""
+    """Run one plan. Any exception gets a note with the command that reproduces it."""
     world = World(plan, node_type)
     try:
         return world.play()
@@ -915,7 +915,7 @@ def run(plan: Plan, node_type: type[Node] = Node) -> Outcome:
 
 
 def plan_for(seed: int, **fixed: Any) -> Plan:
-    """The plan of a seed when nothing else is said: every combination comes up."""
+    """Derive a random plan from a seed, so that every combination occurs. `fixed` overrides its fields."""
     rng = random.Random(f"{seed}/plan")
     drawn = Plan(
         seed=seed,

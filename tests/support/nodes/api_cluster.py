@@ -1,4 +1,4 @@
-"""Serves the cluster routes of the API from a real in-memory cluster of `tests/cluster_rig.py`.
+"""Serves the cluster routes of the API from a real in-memory cluster of `tests/support/rigs/cluster_rig.py`.
 
 The cluster has the voters n1, n2 and n3, of which n1 leads, and the worker w4aa. Its timeouts are long, so that roles
 change only when a test requests it.

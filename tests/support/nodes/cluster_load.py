@@ -1,4 +1,4 @@
-"""Clients that start executions on a cluster while it is broken, and say what became of each.
+"""Starts executions on a cluster while a test injects faults, and reports the outcome of each.
 
 with Load(cluster, make=payment) as load:
     load.wait_started(200)
@@ -34,13 +34,13 @@ FINALS = frozenset({"execution_completed", "execution_failed", "execution_cancel
 class Call:
     """One call of the API, as its client saw it."""
 
-    at: float  # when it ended, time.monotonic()
+    at: float  # The end time, from `time.monotonic()`.
     took_s: float
-    error: str  # "" when it was answered
+    error: str  # Empty if the call succeeded.
 
 
 class Load:
-    """Starts executions in batches from a thread of its own until it is stopped. Numbers count from `first`."""
+    """Starts batches of executions from a background thread until it is stopped. They are numbered from `first`."""
 
     def __init__(
         self,
@@ -136,23 +136,23 @@ class Load:
         now = time.monotonic()
         self.calls.append(Call(now, now - began, error))
 
-    # ---- what a test asks -------------------------------------------------------------------------------------
+    # ---- Methods for tests ---------------------------------------------------------------------------------
 
     def wait_started(self, count: int, timeout_s: float = 60.0) -> None:
-        """Until so many are acknowledged."""
+        """Wait until `count` starts are acknowledged."""
         eventually(lambda: len(self.acknowledged) >= count, timeout_s=timeout_s, what=f"{count} started")
 
     def stop(self) -> None:
-        """Start no more; what is under way is still acknowledged or repeated."""
+        """Stop sending batches. Responses to requests in flight are still recorded."""
         self._stopped = True
 
     def wait_all_started(self, timeout_s: float = 120.0) -> None:
-        """Until every number is acknowledged."""
+        """Wait until every start is acknowledged."""
         for task in self._tasks:
             task.result(timeout_s)
 
     def finish(self, timeout_s: float = 120.0) -> dict[int, Execution]:
-        """The ended executions by number, once all have ended. Each number has one execution, whatever was repeated."""
+        """Wait for all executions to end, and return them by number. Assert that retries created no duplicates."""
         self.wait_all_started(timeout_s)
         views = self._run(self._ends(timeout_s), timeout_s + 30)
         assert not self.refused, self.refused[:5]
@@ -173,7 +173,7 @@ class Load:
         return dict(zip(ids, await asyncio.gather(*map(end, ids)), strict=True))
 
     def histories(self, ids: list[str]) -> dict[str, list[Any]]:
-        """All events of these executions."""
+        """Return all events of the given executions."""
 
         async def read() -> dict[str, list[Any]]:
             gate = asyncio.Semaphore(32)
@@ -187,7 +187,7 @@ class Load:
         return self._run(read())
 
     def check_ended_once(self) -> None:
-        """The history of each has one end, and no gap."""
+        """Assert that each history has exactly one final event and no gaps."""
         for execution_id, events in self.histories(list(self.acknowledged)).items():
             assert [event.seq for event in events] == list(range(1, len(events) + 1)), execution_id
             finals = [event.type for event in events if event.type in FINALS]
@@ -195,7 +195,7 @@ class Load:
             assert events[-1].type in FINALS, (execution_id, events[-1])
 
     def gap_s(self, moment: float) -> float:
-        """From this moment to the next answer of the API. Where all had been started before, it asks now."""
+        """Return the time from `moment` to the next API response. If there has been none, send a request now."""
         ends = [call.at for call in self.calls if not call.error and call.at > moment]
         if not ends:
             self._run(self._client.list(limit=1))
@@ -204,7 +204,7 @@ class Load:
 
 
 def check_engines(cluster: Cluster) -> None:
-    """On every node that has an engine: nothing is or was stuck, and nothing had to be rescued."""
+    """Assert that no running node reports a stuck execution or a rescued attempt."""
     for node in cluster.alive():
         engine = node.request("GET", "/v1/status")["engine"]
         name = node.data_dir.name
@@ -213,7 +213,7 @@ def check_engines(cluster: Cluster) -> None:
 
 
 def check_audit(cluster: Cluster, started: Collection[str]) -> None:
-    """All voters have one chain; an export of it verifies, and says once of each execution who has started it."""
+    """Assert that all voters have the same audit chain, and that its export verifies and records each start once."""
 
     def heads() -> bool:
         found = [node.request("GET", "/v1/status")["engine"].get("audit") for node in cluster.alive()]
@@ -233,7 +233,7 @@ def check_audit(cluster: Cluster, started: Collection[str]) -> None:
 
 
 def check_logs(cluster: Cluster) -> None:
-    """No node has printed a fault of ours in any of its lives."""
+    """Assert that no node has logged a traceback, before or after a restart."""
     for node in cluster.nodes.values():
         if node.log_path.exists():
             text = node.log_path.read_text(errors="replace")
@@ -242,7 +242,7 @@ def check_logs(cluster: Cluster) -> None:
 
 
 def restart(cluster: Cluster, *names: str, timeout_s: float = 60.0) -> None:
-    """Start these nodes again, at the same moment, and wait until all are ready."""
+    """Restart the named nodes at the same time, and wait until all are ready."""
     for name in names:
         cluster.nodes[name].launch()
     for name in names:
@@ -250,7 +250,7 @@ def restart(cluster: Cluster, *names: str, timeout_s: float = 60.0) -> None:
 
 
 def kill(cluster: Cluster, *names: str) -> None:
-    """kill -9 of all of these at the same moment."""
+    """Send SIGKILL to the named nodes at the same time."""
     for name in names:
         process = cluster.nodes[name].process
         assert process is not None

@@ -21,7 +21,7 @@ FORM_TIMEOUT_S = 90.0
 
 
 class Cluster:
-    """Nodes by name: v0, v1, … may vote, w0, w1, … are workers."""
+    """The nodes of a cluster, by name. v0, v1, … may vote, and w0, w1, … are workers."""
 
     node_type: Any = NodeProcess
 
@@ -34,10 +34,10 @@ class Cluster:
         self.nodes: dict[str, NodeProcess] = {}
         self.ids: dict[str, str] = {}
 
-    # ---- making -----------------------------------------------------------------------------------------------
+    # ---- Adding nodes --------------------------------------------------------------------------------------
 
     def add(self, name: str, *, options: Sequence[str] = (), start: bool = True) -> NodeProcess:
-        """A new node: the first one founds the cluster, the others join by a token."""
+        """Add a node. The first one bootstraps the cluster, and the others join with a token."""
         command = ["--cluster", "127.0.0.1:0", *self.options, *options]
         if self.nodes:
             via = self.alive()[0]
@@ -52,7 +52,7 @@ class Cluster:
         return node
 
     def note(self, name: str) -> None:
-        """Remember the id and keep the address over restarts: others know the node by it."""
+        """Record the node's id, and pin its cluster address so that its peers find it after a restart."""
         node = self.nodes[name]
         ready = node.wait_event("node.ready")
         self.ids[name] = ready["node_id"]
@@ -61,39 +61,39 @@ class Cluster:
         node.options = tuple(options)
 
     def cluster_address(self, node: NodeProcess) -> str:
-        """Where others reach this node."""
+        """Return the host:port at which peers reach the node."""
         return str(node.wait_event("node.ready")["cluster"])
 
-    # ---- looking ----------------------------------------------------------------------------------------------
+    # ---- Inspection ----------------------------------------------------------------------------------------
 
     def alive(self) -> list[NodeProcess]:
-        """Nodes whose process runs."""
+        """Return the nodes whose process is running."""
         return [
             node for node in self.nodes.values() if node.process is not None and node.process.poll() is None
         ]
 
     def name_of(self, node_id: str) -> str:
-        """The name of the node with this id."""
+        """Return the name of the node with the given id."""
         [name] = [name for name, known in self.ids.items() if known == node_id]
         return name
 
     def view(self, via: NodeProcess | None = None) -> dict[str, Any]:
-        """GET /v1/cluster."""
+        """Return the response to `GET /v1/cluster`."""
         found: dict[str, Any] = (via or self.alive()[0]).request("GET", "/v1/cluster", timeout_s=5)
         return found
 
     def members(self, via: NodeProcess | None = None) -> dict[str, dict[str, Any]]:
-        """GET /v1/cluster/members, by name of the node."""
+        """Return the members from `GET /v1/cluster/members`, by node name."""
         answer = (via or self.alive()[0]).request("GET", "/v1/cluster/members", timeout_s=5)
         names = {node_id: name for name, node_id in self.ids.items()}
         return {names.get(member["id"], member["id"]): member for member in answer["members"]}
 
     def client(self, **retry: Any) -> SyncClient:
-        """A client of all nodes, which fails over."""
+        """Return a client that fails over between all nodes."""
         return SyncClient([node.address for node in self.nodes.values()], retry=RetrySettings(**retry))
 
     def leader(self, *, timeout_s: float = 20.0) -> NodeProcess:
-        """The node that leads now."""
+        """Wait until there is a running leader, and return it."""
 
         def look() -> NodeProcess | None:
             leader_id = self.view()["leader_id"]
@@ -105,7 +105,7 @@ class Cluster:
         return found
 
     def wait_formed(self, *, voters: int, up: int, timeout_s: float = FORM_TIMEOUT_S) -> None:
-        """Until so many vote and so many members are up."""
+        """Wait until the cluster has `voters` live voters, and at least `up` members are up."""
 
         def formed() -> bool:
             view = self.view()
@@ -123,18 +123,18 @@ class Cluster:
             }
             raise AssertionError(f"{error}; ended: {ended}; {self.view()}; {self.members()}") from error
 
-    # ---- breaking ---------------------------------------------------------------------------------------------
+    # ---- Fault injection -----------------------------------------------------------------------------------
 
     def pause(self, node: NodeProcess) -> None:
-        """SIGSTOP: alive for the system, dead for everybody else."""
+        """Send SIGSTOP, so that the process still exists but no longer responds."""
         os.kill(node.pid, signal.SIGSTOP)
 
     def resume(self, node: NodeProcess) -> None:
-        """SIGCONT."""
+        """Send SIGCONT."""
         os.kill(node.pid, signal.SIGCONT)
 
     def close(self) -> None:
-        """End every process."""
+        """Kill every node."""
         for node in self.nodes.values():
             with contextlib.suppress(ProcessLookupError):
                 if node.process is not None and node.process.poll() is None:
@@ -151,7 +151,7 @@ def running_cluster(
     options: Sequence[str] = (),
     env: dict[str, str] | None = None,
 ) -> Iterator[Cluster]:
-    """A formed cluster: all voters vote, all members are up. Everything ends with the block."""
+    """Start a cluster, and wait until all voters vote and all members are up. Kill the nodes on exit."""
     directory.mkdir(parents=True, exist_ok=True)
     cluster = Cluster(directory, options=options, env=env)
     try:

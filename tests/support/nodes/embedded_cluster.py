@@ -1,6 +1,6 @@
 """Runs one voter and its workers inside the test process, for tests of requests that a worker forwards.
 
-Tests of elections, leases and kill -9 need `tests/cluster_process.py`.
+Tests of elections, leases and kill -9 need `tests/support/nodes/cluster_process.py`.
 """
 
 from __future__ import annotations

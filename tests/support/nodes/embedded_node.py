@@ -14,7 +14,7 @@ A test that needs other options of `start`, restarts the node or changes the who
 
 The node has its own thread and event loop, so blocking and asynchronous tests can both use it. Steps run in real runner
 processes. Leases never expire, because a busy test can hold the GIL. Tests of leases, signals and kill -9 need
-`tests/node_process.py`.
+`tests/support/nodes/node_process.py`.
 """
 
 from __future__ import annotations
@@ -58,9 +58,9 @@ from node.process.peer import Peer
 from node.process.settings import NodeSettings
 from node.telemetry.logs import JsonFormatter
 from node.worker import agent
-from tests.support.nodes import (
-    login as login,  # Importing this module makes urlopen send the node's local credential.
-)
+
+# Importing this module makes urlopen send the node's local credential.
+from tests.support.nodes import login as login
 from tests.transcripts import note_command
 from tests.waiting import ANALYTICS_WAIT_S, DEADLINE_S, eventually, until
 from thaiyyal.client import Client, RetrySettings, SyncClient

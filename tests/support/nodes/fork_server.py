@@ -1,8 +1,10 @@
-"""`thaiyyal-node` as a copy of a process that has imported its modules, which is nine tenths of the cost of a start.
+"""Starts `thaiyyal-node` by forking a server process that has already imported its modules.
 
-The copy is a child of the test like any other, runs `cli.main.main()`, and ends as Python does. Whatever differs from
-the usual start in its program, folder or environment is started anew, since modules may read those when they are
-imported, and /proc shows the environment of the original.
+Imports are 90% of the cost of a start. The forked process is an ordinary child of the test, runs `cli.main.main()`, and
+exits normally.
+
+A command with a different program, working directory or environment is started from scratch, because modules may read
+those at import time, and /proc shows the environment of the fork server.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ ROOT: Final = Path(__file__).resolve().parents[3]
 AS_MODULE: Final = (sys.executable, "-m", "cli.main")
 AS_SCRIPT: Final = (str(Path(sys.executable).with_name("thaiyyal-node")),)
 SERVER_COUNT: Final = 2
-"""Nodes take turns, so that those of a cluster do not all hash alike: an order that depends on it must show."""
+"""The number of fork servers. Nodes alternate between them, so that bugs that depend on the hash seed show up."""
 _READ_LATE: Final = frozenset(
     {"COLUMNS", "LINES", "PYTEST_CURRENT_TEST", "TERM", "THAIYYAL_CONFIG", "THAIYYAL_NODE"}
 )
@@ -56,7 +58,10 @@ _one_at_a_time = threading.Lock()
 def start(
     command: Sequence[str | Path], *, cwd: Path | None, env: Mapping[str, str], streams: Sequence[int]
 ) -> subprocess.Popen[bytes]:
-    """As `subprocess.Popen`; a copy where that is the same. `streams`: its descriptors 0, 1 and 2."""
+    """Start a command like `subprocess.Popen`, forking it if that is equivalent.
+
+    `streams` holds the descriptors for its standard input, output and error.
+    """
     words = [str(word) for word in command]
     early = {name: value for name, value in env.items() if name not in _READ_LATE}
     if sys.platform == "linux" and cwd == ROOT and early == _ENVIRONMENT:
@@ -74,7 +79,7 @@ def start(
 
 
 def prepare() -> None:
-    """Start the originals, before this thread goes to another network: copies are made in theirs."""
+    """Start the fork servers. Call this before entering another network namespace, because forks inherit theirs."""
     for number in range(SERVER_COUNT):
         _server_socket(number)
 
@@ -82,7 +87,7 @@ def prepare() -> None:
 def start_script(
     script: Path, arguments: Sequence[str], *, env: Mapping[str, str], streams: Sequence[int]
 ) -> subprocess.Popen[bytes]:
-    """A copy that runs a script which starts a node. What it adds to the environment no module reads at its import."""
+    """Fork a process that runs a script that starts a node. `env` must add no variable that is read at import time."""
     words = [str(script), *arguments]
     wish = json.dumps([words, str(script.parent), dict(env), str(script)]).encode()
     return _ForkedProcess(words, _fork(wish, streams, is_node=True))
@@ -91,7 +96,7 @@ def start_script(
 def run(
     command: Sequence[str], *, env: Mapping[str, str] = os.environ, timeout_s: float = 60.0
 ) -> subprocess.CompletedProcess[str]:
-    """As `subprocess.run` in the checkout, with both outputs as text."""
+    """Run a command in the checkout like `subprocess.run`, and capture both outputs as text."""
     with tempfile.TemporaryFile("w+") as stdout, tempfile.TemporaryFile("w+") as stderr:
         process = start(command, cwd=ROOT, env=env, streams=(0, stdout.fileno(), stderr.fileno()))
         try:
@@ -105,7 +110,7 @@ def run(
 
 
 class _ForkedProcess(subprocess.Popen[bytes]):
-    """A child that is there already."""
+    """A `Popen` for a child process that is already running."""
 
     def __init__(self, command: Sequence[str], pid: int) -> None:
         self._adopted = pid
@@ -116,7 +121,7 @@ class _ForkedProcess(subprocess.Popen[bytes]):
 
 
 def _fork(wish: bytes, streams: Sequence[int], *, is_node: bool) -> int:
-    """The copy loses its parent at once, and for that moment this process is the one that takes orphans."""
+    """Request a fork, and return its pid. Its parent exits at once, and this process adopts it as a subreaper."""
     with _one_at_a_time:
         line = _server_socket(next(_turns) if is_node else 0)
         _set_subreaper(True)
@@ -135,7 +140,7 @@ def _set_subreaper(wanted: bool) -> None:
 
 @cache
 def _server_socket(number: int) -> socket.socket:
-    """The line to it; it ends when that is closed."""
+    """Start a fork server, and return the socket to it. The server exits when the socket is closed."""
     line, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
     with theirs:
         process = subprocess.Popen(
@@ -192,7 +197,10 @@ def _import_all() -> None:
 
 
 def _serve(line: socket.socket) -> str:
-    """Returns in each copy, which then has its arguments, environment and streams: its script, if it has one."""
+    """Serve fork requests, and return only in a forked process.
+
+    By then, that process has its arguments, environment and streams. The result is the script to run, or "".
+    """
     line.send(b"ready")
     while True:
         wish, streams, _, _ = socket.recv_fds(line, _MESSAGE_BYTES_MAX, 3)
@@ -218,7 +226,7 @@ def _serve(line: socket.socket) -> str:
     sys.argv[:], sys.path[0], environment, script = json.loads(wish)
     os.environ.update(environment)
     if sys.stdout.isatty() and isinstance(sys.stdout, io.TextIOWrapper):
-        sys.stdout.reconfigure(line_buffering=True)  # as Python begins on a terminal
+        sys.stdout.reconfigure(line_buffering=True)  # Python's default on a terminal.
     return str(script)
 
 

@@ -1,6 +1,7 @@
-"""How tests get into real nodes: by the credential that each node writes for its own user, as its commands do.
+"""Authenticates tests to real nodes with the local credential that each node writes, as the CLI does.
 
-`session()` is aiohttp's, and `urlopen` works too once this module is imported (tests/node_process.py does).
+Use `session()` for aiohttp. Importing this module, as tests/support/nodes/node_process.py does, also authenticates
+`urlopen`.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from thaiyyal._transport.credentials import find_local_access
 
 
 def headers(address: str) -> dict[str, str]:
-    """What a node of this machine wants to see; nothing for an address where no node has written any."""
+    """Return the authorization header for a local node, or {} if no node has written a credential for this URL."""
     access = find_local_access(address)
     return {} if access is None else {"Authorization": f"Bearer {access.token}"}
 
@@ -28,7 +29,7 @@ async def _log_in(
 
 
 def session(**options: Any) -> aiohttp.ClientSession:
-    """A session whose requests are logged in, also after the node was started again."""
+    """Return a session whose requests are authenticated, even after the node has restarted."""
     return aiohttp.ClientSession(middlewares=(_log_in,), **options)
 
 

@@ -17,7 +17,9 @@ from urllib.request import Request, urlopen
 from benchmarks.harness.node_source import program_and_folder
 from tests.runner import cpu_time
 from tests.support.nodes import fork_server
-from tests.support.nodes import login as login  # urlopen is logged in from here on
+
+# Importing this module makes urlopen send the node's local credential.
+from tests.support.nodes import login as login
 from tests.waiting import wait_for_process
 from thaiyyal.client import RetrySettings, SyncClient
 
@@ -27,7 +29,7 @@ PORT_LOST = "a port that was free a moment ago"
 
 
 class NodeProcess:
-    """One `thaiyyal-node start` on a free port; `start` again after `kill` works on the same data."""
+    """A `thaiyyal-node start` process on a free port. Calling `start` after `kill` reuses the data directory."""
 
     def __init__(self, data_dir: Path, *options: str, env: dict[str, str] | None = None) -> None:
         self.data_dir = data_dir
@@ -41,7 +43,7 @@ class NodeProcess:
         self.address = ""
 
     def launch(self, *, api: str | None = None) -> None:
-        """Start the process without waiting for anything; on the address that it had before, if it had one."""
+        """Start the process without waiting for it. A restart reuses the previous API address."""
         api = api or self.address.removeprefix("http://") or "127.0.0.1:0"
         command = [*self.program, "start", "--data-dir", str(self.data_dir), "--api", api]
         if "--cluster" not in self.options:
@@ -69,7 +71,7 @@ class NodeProcess:
         return self
 
     def wait_event(self, name: str) -> dict[str, Any]:
-        """The first log line of this run with this event."""
+        """Wait for the first log record with this event name since the last start, and return it."""
 
         def find() -> dict[str, Any] | None:
             return next((line for line in self.events() if line.get("event") == name), None)
@@ -77,13 +79,13 @@ class NodeProcess:
         return wait_for_process(self.process, find, log=self.log_text, what=name, every_s=0.01)
 
     def log_text(self) -> str:
-        """Everything that this run of the process printed."""
+        """Return the output of the process since its last start."""
         with self.log_path.open("rb") as log:
             log.seek(self._log_from)
             return log.read().decode(errors="replace")
 
     def events(self) -> list[dict[str, Any]]:
-        """The log lines of this run that are JSON."""
+        """Return the JSON log records since the last start."""
         lines = [line for line in self.log_text().splitlines() if line.startswith("{") and line.endswith("}")]
         return [json.loads(line) for line in lines]
 
@@ -98,7 +100,7 @@ class NodeProcess:
         return {"THAIYYAL_NODE": self.address}
 
     def request(self, method: str, path: str, body: Any = None, *, timeout_s: float = 30.0) -> Any:
-        """One plain request to the API; the JSON of its answer. Raises HTTPError for a problem."""
+        """Send one API request and return the JSON of the response. Raises HTTPError for an error status."""
         data = None if body is None else json.dumps(body).encode()
         request = Request(self.address + path, data=data, method=method)
         request.add_header("Content-Type", "application/json")
@@ -106,17 +108,16 @@ class NodeProcess:
             with urlopen(request, timeout=timeout_s) as answer:
                 content = answer.read()
         except HTTPError as error:
-            with error:  # whoever passes over the problem leaves no socket behind
+            with error:  # Close the socket even if the caller never reads the body.
                 body = BytesIO(error.read())
             raise HTTPError(error.url, error.code, str(error.reason), error.headers, body) from None
         return json.loads(content) if content else None
 
     def client(self, **retry: Any) -> SyncClient:
-        """A client of this node."""
         return SyncClient(self.address, retry=RetrySettings(**retry))
 
     def kill(self) -> None:
-        """kill -9, and wait until the process is gone."""
+        """Send SIGKILL, and wait for the process to exit."""
         assert self.process is not None
         if self.process.returncode is None:
             cpu_time.count_orphans_of(self.pid)
@@ -124,14 +125,14 @@ class NodeProcess:
         self.process.wait()
 
     def stop(self, number: int = signal.SIGTERM) -> int:
-        """Ask it to stop; its exit status."""
+        """Signal the process to stop, and return its exit status."""
         assert self.process is not None
         if self.process.poll() is None:
             self.process.send_signal(number)
         return self.process.wait(STOP_TIMEOUT_S)
 
     def wait(self) -> int:
-        """Its exit status, once it has ended by itself."""
+        """Wait for the process to exit, and return its exit status."""
         assert self.process is not None
         return self.process.wait(STOP_TIMEOUT_S)
 
@@ -154,7 +155,7 @@ class PatchedNode(NodeProcess):
 
 @contextmanager
 def node(data_dir: Path, *options: str, env: dict[str, str] | None = None) -> Iterator[NodeProcess]:
-    """A ready node; killed at the end if it is still there."""
+    """Yield a ready node, and kill it on exit if it is still running."""
     process = NodeProcess(data_dir, *options, env=env)
     try:
         yield process.start()
@@ -164,7 +165,7 @@ def node(data_dir: Path, *options: str, env: dict[str, str] | None = None) -> It
 
 
 def run_cli(*arguments: str, node: NodeProcess | None = None, timeout_s: float = 60.0) -> Any:
-    """The installed command as a process: returncode, stdout, stderr as text."""
+    """Run the installed CLI as a process, and return its exit status and its output as text."""
     env = {**os.environ, "COLUMNS": "160"}
     if node is not None:
         env["THAIYYAL_NODE"] = node.address

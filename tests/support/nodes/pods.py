@@ -1,7 +1,7 @@
-"""Containers without a container engine: what an image and a manifest say, as processes on hosts of their own.
+"""Emulates containers without a container engine, by running the image's command on separate virtual hosts.
 
-Each pod has a network namespace (jepsen-style/lab), and sees its own disk and its own /etc/hosts at the places
-where it would in a container. Needs root.
+Each pod has a network namespace (jepsen-style/lab), and sees its own disk and /etc/hosts at the same paths as in a
+container. This needs root.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ exec "$@"
 
 
 def image() -> dict[str, Any]:
-    """What deploy/Dockerfile says of the image: `ENV`, `ENTRYPOINT`, `CMD`, `HEALTHCHECK`, `USER`."""
+    """Return the image's `ENV`, `ENTRYPOINT`, `CMD`, `HEALTHCHECK` and `USER` from deploy/Dockerfile."""
     text = re.sub(r"\\\n", " ", (ROOT / "deploy" / "Dockerfile").read_text())
     last = text[text.rindex("\nFROM ") :]
     found: dict[str, Any] = {"ENV": {}}
@@ -46,7 +46,7 @@ def image() -> dict[str, Any]:
 
 
 class Pod:
-    """One container with its disk. `start` again after `kill`, with another address, works on the same disk."""
+    """One container and its disk. A restart reuses the disk, even on another host."""
 
     def __init__(self, name: str, directory: Path, *, args: Sequence[str], env: Mapping[str, str]) -> None:
         self.name = name
@@ -60,7 +60,7 @@ class Pod:
         self.hosts.touch()
 
     def _command(self, entering: Sequence[str], command: Sequence[str]) -> list[str]:
-        """In the place of the image's `thaiyyal-node` stands that of this environment."""
+        """Wrap a command to run inside the pod. This environment's `thaiyyal-node` replaces the one in the image."""
         assert command[0] in ("thaiyyal-node", "sh")
         inside = ["unshare", "--mount", "--uts", "sh", "-ec", _MOUNTS, str(self.directory)]
         return [*entering, *inside, *command]
@@ -71,13 +71,13 @@ class Pod:
         return values | {"PATH": path, "POD": self.name}
 
     def start(self, entering: Sequence[str]) -> None:
-        """As a container engine does; `entering` leads to its host."""
+        """Start the container. `entering` is the command prefix that enters the network namespace of its host."""
         command = self._command(entering, [*self.image["ENTRYPOINT"], *self.args])
         with (self.directory / "log").open("ab") as log:
             self.process = subprocess.Popen(command, stdout=log, stderr=log, env=self._environment())
 
     def run(self, entering: Sequence[str], *command: str) -> subprocess.CompletedProcess[str]:
-        """As `kubectl exec` and `docker exec` do."""
+        """Run a command in the container, like `kubectl exec` or `docker exec`."""
         return subprocess.run(
             self._command(entering, command),
             env=self._environment(),
@@ -88,7 +88,7 @@ class Pod:
 
     @contextmanager
     def hook(self, entering: Sequence[str], *command: str) -> Iterator[subprocess.Popen[bytes]]:
-        """A command beside the container, which ends with it at the latest."""
+        """Run a lifecycle hook alongside the container, and kill it when the block ends."""
         whole = self._command(entering, command)
         with subprocess.Popen(whole, env=self._environment(), start_new_session=True) as running:
             try:
@@ -102,13 +102,13 @@ class Pod:
         return self.process is not None and self.process.poll() is None
 
     def stop(self, number: int = signal.SIGTERM) -> int:
-        """Its exit status."""
+        """Signal the container to stop, and return its exit status."""
         assert self.process is not None
         self.process.send_signal(number)
         return self.wait()
 
     def wait(self) -> int:
-        """Its exit status, once it has ended by itself."""
+        """Wait for the container to exit, and return its exit status."""
         assert self.process is not None
         return self.process.wait(60)
 

@@ -1,4 +1,4 @@
-"""For tests of the single file: a newer one, and a package to install that needs no registry."""
+"""Helpers for tests of the single-file executable: a newer build, and a package that installs offline."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def look():
 
 
 def replace_by_newer(file: Path) -> None:
-    """By one with another hash, as a download that is moved into its place."""
+    """Replace the executable with one that has a different hash, as moving a new download into place would."""
     whole = file.read_bytes()
     payload = whole[int(re.findall(rb"script_bytes=(\d+)", whole[:1000])[0]) :] + gzip.compress(b"")
     executable.assemble(file.with_name("newer"), payload, machine=os.uname().machine, unpacked_mb=1)
@@ -43,7 +43,7 @@ def replace_by_newer(file: Path) -> None:
 
 
 def wheel(folder: Path, name: str = "greeting", *, needs: str = "click") -> Path:
-    """With the module `greeting`, and the script `greet`, which prints where its Python is."""
+    """Build a wheel with the module `greeting` and the script `greet`, which prints the location of its Python."""
     file, about = folder / f"{name}-1.0-py3-none-any.whl", f"{name}-1.0.dist-info"
     with ZipFile(file, "w") as archive:
         archive.writestr("greeting.py", "import sys\nTEXT = 'vanakkam'\ndef main(): print(sys.base_prefix)\n")

@@ -1,1 +1,4 @@
-"""What the tests of steps with `resources` do, both here and in a virtual machine whose kernel holds the limits."""
+"""Test scenarios for steps that declare `resources`. Read `supervisor_scenarios.py` first.
+
+They run both on this machine and in a virtual machine whose kernel enforces the limits.
+"""

@@ -1,4 +1,7 @@
-"""What a real node does with steps that ask for memory. `python -m tests.held.on_a_node small|full`: with a kernel."""
+"""Scenarios for steps that request memory on a real node.
+
+To test limits that the kernel enforces, run this module with `python -m` and the argument `small` or `full`.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +16,11 @@ from tests.waiting import eventually
 from thaiyyal.api.cluster import _parse_member
 
 MIB = 1024 * 1024
-WAIT_S = 600.0  # an emulated machine takes its time
+WAIT_S = 600.0  # An emulated machine is slow.
 
 
 class Scale(NamedTuple):
-    """In MiB: what the node offers (0: what it finds), what each of the four asks for, and what it takes."""
+    """Memory sizes in MiB: the node's capacity (0 to detect it), and the request and actual use of each step."""
 
     offered: int
     asked: int
@@ -29,7 +32,7 @@ FULL = Scale(offered=8192, asked=3328, taken=3072)
 
 
 def options(scale: Scale) -> tuple[str, ...]:
-    """Of `start`. There are processors for all four: it is memory that they wait for."""
+    """Return the options of `start`. There are enough CPUs for all four steps, so they wait only for memory."""
     memory = f",memory={scale.offered}MiB" if scale.offered else ""
     return (
         "--slots",
@@ -44,7 +47,7 @@ def options(scale: Scale) -> tuple[str, ...]:
 def four_steps_run_two_at_a_time_and_only_a_step_over_its_limit_is_killed(
     node: NodeProcess, folder: Path, scale: Scale, limits: str
 ) -> None:
-    """The one that takes too much runs beside the last two, and beside a step in a slot."""
+    """The step that exceeds its limit runs alongside the last two steps and a step in an ordinary slot."""
 
     def occupying(name: str, asked: int | None) -> str:
         taken = scale.taken if asked else 1

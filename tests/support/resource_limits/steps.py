@@ -1,4 +1,4 @@
-"""Steps that take memory, and start processes."""
+"""Steps that allocate memory and start processes."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MIB = 1024 * 1024
 
 
 def filled(mib):
-    """Memory that is really there."""
+    """Allocate `mib` MiB of resident memory."""
     return mmap.mmap(-1, int(mib) * MIB, flags=mmap.MAP_PRIVATE | mmap.MAP_POPULATE)
 
 
@@ -49,7 +49,8 @@ def flare(*, mib):
 
 @step_type("look_around", effect="read")
 def look_around():
-    with mmap.mmap(-1, 8192 * MIB, flags=mmap.MAP_PRIVATE, prot=0):  # as CUDA takes, and never uses
+    # Unused address space, as CUDA reserves it.
+    with mmap.mmap(-1, 8192 * MIB, flags=mmap.MAP_PRIVATE, prot=0):
         return {
             "address_space": resource.getrlimit(resource.RLIMIT_AS)[0],
             "processors": len(os.sched_getaffinity(0)),

@@ -1,6 +1,7 @@
-"""What the limits of one runner do, with small programs in its place: they start fast in an emulated machine too.
+"""Scenarios for the resource limits of one runner.
 
-`python -m tests.held.below_a_keeper` runs ANYWHERE and WITH_A_KERNEL, and must only run in the virtual machine.
+Small programs replace the runner, because they start quickly even in an emulated machine. Running this module with
+`python -m` runs `ANYWHERE` and `WITH_CGROUPS`. Do that only in the virtual machine.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ def fill(mib): return mmap.mmap(-1, mib << 20, flags=mmap.MAP_PRIVATE | mmap.MAP
 
 
 class Program:
-    """Python's `code` with `fill(mib)`, or a line for the shell, held to so many MiB."""
+    """A process limited to `mib` MiB. It runs a shell command, or Python `code` that can call `fill(mib)`."""
 
     def __init__(
         self, holding: ResourceLimiter, mib: int, code: str = "", *, shell: str = "", millicpu: int = 1000
@@ -52,7 +53,7 @@ class Program:
         return self.keeper.stdout.readline().strip()
 
     def end(self) -> MeasuredRunnerUsage:
-        """Its input ends; when all its processes have too."""
+        """Close the program's input, wait for all its processes to exit, and return their measured usage."""
         with self.keeper:
             pass
         measured = eventually(lambda: self.hold.end(self.keeper.pid))
@@ -117,11 +118,8 @@ def cpu_and_processes_are_limited_and_slots_have_the_lowest_weight(holding: Reso
     assert not _groups_of_steps()
 
     assert holding.groups is not None
-    like_a_sandbox = [
-        "sh",
-        "-c",
-        "sh -c 'echo $$; read line'; :",
-    ]  # the runner is a child of what was started
+    # The runner is a child of the started process.
+    like_a_sandbox = ["sh", "-c", "sh -c 'echo $$; read line'; :"]
     with subprocess.Popen(like_a_sandbox, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as slot:
         assert slot.stdout is not None
         runner = int(slot.stdout.readline())

@@ -1,7 +1,7 @@
-"""A module of this checkout in an emulated machine with Debian's kernel, control groups 2, and no network but loopback.
+"""Runs a module of this checkout in an emulated machine with Debian's kernel, cgroup v2 and only loopback.
 
-All its files are in its memory, at the paths that they have here. The module runs as an ordinary user, in a control
-group that is given to that user as systemd's Delegate=yes does it.
+The machine holds all files in memory, at the same paths as on the host. The module runs as an ordinary user, in a
+cgroup that is delegated to that user as with systemd's `Delegate=yes`.
 """
 
 from __future__ import annotations
@@ -24,10 +24,11 @@ from packaging.requirements import Requirement
 ROOT = Path(__file__).resolve().parents[3]
 DELEGATED_CGROUP = Path("/sys/fs/cgroup/given")
 _PACKAGES = ("cli", "gossip", "node", "raft", "thaiyyal", "tests/support/resource_limits")
-_OWN_CLOCK = ("-icount", "shift=0,sleep=off")  # it counts instructions: no timeout depends on our load
+# The clock counts instructions, so timeouts do not depend on the host's load.
+_OWN_CLOCK = ("-icount", "shift=0,sleep=off")
 _KERNEL_OPTIONS = (
     "console=ttyS0 loglevel=1 panic=-1 "
-    # What it can do without, and takes its time for:
+    # Disable unneeded features that slow down the boot.
     "mitigations=off nokaslr init_on_alloc=0 cryptomgr.notests audit=0 lsm=capability "
     "initcall_blacklist=tracer_init_tracefs,trace_eval_init,init_kprobe_trace,slab_sysfs_init,load_system_certificate_list"
 )
@@ -59,7 +60,7 @@ def kernel() -> Path | None:
 
 
 def unavailable_reason() -> str:
-    """ "": there can be one."""
+    """Return the reason why the virtual machine cannot run here, or "" if it can."""
     if os.uname().machine != "x86_64":
         return "its Python would be this machine's, which is no x86_64"
     if not (shutil.which("qemu-system-x86_64") and shutil.which("busybox") and kernel()):
@@ -68,7 +69,7 @@ def unavailable_reason() -> str:
 
 
 def run(command: str, folder: Path, *, memory_mib: int, timeout_s: float, files: list[Path]) -> str:
-    """What `python -m COMMAND` has printed; it must end well."""
+    """Run `python -m COMMAND` in the machine, assert that it succeeds, and return its output."""
     archive = folder / "files.cpio"
     with archive.open("wb") as file:
         _pack(_Archive(file), command, files)
@@ -91,8 +92,8 @@ def run(command: str, folder: Path, *, memory_mib: int, timeout_s: float, files:
 
 
 def files_for_node() -> list[Path]:
-    """Files for `run`: the standard library, this checkout and its dependencies, and what starts a node in a test."""
-    for package in _PACKAGES:  # compiling would take minutes there
+    """Return the files that `run` needs for a node: the standard library, checkout, dependencies and test helpers."""
+    for package in _PACKAGES:  # Compiling in the machine would take minutes.
         compileall.compile_dir(ROOT / package, quiet=2)
     files = [
         Path(sys.executable).with_name("thaiyyal-node"),
@@ -106,7 +107,7 @@ def files_for_node() -> list[Path]:
 
 
 def imported_by(*modules: str) -> list[Path]:
-    """Files for `run`: no more than these need, as unpacking is most of a start there."""
+    """Return only the files that these modules import, for `run`. Unpacking files is most of the boot time."""
     code = f"import sys, runpy, {', '.join(modules)}\nfor each in list(sys.modules.values()):\n"
     code += "    for name in ('__file__', '__cached__'): print(getattr(each, name, None) or '')"
     said = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True)
@@ -151,14 +152,14 @@ def _with_requirements(names: Iterable[str]) -> list[metadata.Distribution]:
 
 
 class _Archive:
-    """In the form that the kernel unpacks at its start (cpio, `newc`); everybody may read all of it."""
+    """Writes an initramfs (cpio in `newc` format) in which every file is world-readable."""
 
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
         self._has = {Path("/")}
 
     def add(self, path: Path) -> None:
-        """A file or folder of this machine, with the links that lead to it."""
+        """Add a file or folder of the host, with the symbolic links that lead to it."""
         if path in self._has:
             return
         self.add(path.parent)

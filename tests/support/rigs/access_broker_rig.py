@@ -1,4 +1,4 @@
-"""A real node whose steps want something from outside, and the few calls that tests of its door make."""
+"""A real node whose steps access external resources, and API helpers for tests of its access broker."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.nodes.node_process import NodeProcess, node
 
 @contextmanager
 def access_broker_node(directory: Path, steps: str, *options: str) -> Iterator[NodeProcess]:
-    """With a master key, and the step types of this module."""
+    """Run a node that has a master key and loads the step types of the module `steps`."""
     key = directory / "master.key"
     if not key.exists():
         key.write_text(new_key_text(os.urandom(32)))
@@ -28,13 +28,13 @@ def put_rules(served: NodeProcess, text: str) -> None:
 
 
 def one_step(step: str, step_type: str, /, **data: Any) -> dict[str, Any]:
-    """A workflow of one step, which is tried once."""
+    """Return a workflow with one step and no retries."""
     drawn = {"id": step, "type": step_type, "data": data, "policy": {"retry": {"max_attempts": 1}}}
     return {"language": 2, "nodes": [drawn], "edges": []}
 
 
 def run(served: NodeProcess, workflow_id: str, workflow: dict[str, Any] | None = None) -> Any:
-    """The execution at its end; a workflow that is given is registered first."""
+    """Run a workflow, and return the finished execution. If `workflow` is given, register it first."""
     if workflow is not None:
         served.request("POST", "/v1/workflows", {"id": workflow_id, "workflow": workflow})
     return served.request("POST", "/v1/executions", {"workflow_id": workflow_id, "wait_s": 25})

@@ -1,8 +1,9 @@
-"""A node in this process that knows rules: the real coordinator, runner code and API, and people who log in as they are
-called. For calls that others have to agree to, and for approvals.
+"""An in-process node with access policies, for tests of change requests and approvals.
 
-async with deciding(tmp_path) as node, node.client("art", "authors") as art:
-    await art.list()
+The coordinator, runner code and API are real. Users log in with just a name and groups.
+
+    async with approvals_node(tmp_path) as node, node.client("art", "authors") as art:
+        await art.list()
 """
 
 from __future__ import annotations
@@ -34,19 +35,25 @@ from tests.support.rigs.language_v2_rig import LanguageV2Rig, level2
 from thaiyyal.client import Client, RetrySettings
 
 ROLES: Final = {"admins": "admin", "authors": "author", "operators": "operator", "finance": "viewer"}
-"""By group; who is in none of them is a guest. Those in `everywhere` have theirs in all tenants; those
-`inside` log in by a token of the cluster with their name."""
+"""The role of each group. A user who is in none of these groups is a guest.
+
+Members of `everywhere` have their role in all tenants. Members of `inside` log in with a cluster token that has their
+name.
+"""
 ONCE: Final = RetrySettings(attempts_max=1)
 
 
 def token(name: str, *groups: str) -> str:
-    """With which this person logs in."""
+    """Return the login token of a user."""
     return f"{name}.{'-'.join(groups)}.x"
 
 
 class ApprovalsNode:
-    """One node, and its address. `decisions`: what carries out calls; nobody has it look for those that wait. `told`:
-    to the audit log, of calls that left no command."""
+    """A running node and its URL.
+
+    `decisions` executes approved change requests, but its background scan for pending ones is not started. `told`
+    collects the audit reports of API calls that produced no command.
+    """
 
     def __init__(
         self,
@@ -63,7 +70,7 @@ class ApprovalsNode:
         self.told = told
 
     def client(self, name: str, *groups: str) -> Client:
-        """Of this person."""
+        """Return a client that is logged in as the given user."""
         return Client(self.address, token=token(name, *groups), retry=ONCE)
 
 
@@ -93,7 +100,7 @@ async def _grants(shown: str) -> AuthenticatedIdentity:
 
 @contextlib.asynccontextmanager
 async def approvals_node(data_dir: Path, *, level: int = LEVEL, **parts: Any) -> AsyncIterator[ApprovalsNode]:
-    """Start, hand out, stop. `parts`: of further features, by their names."""
+    """Run a node for the duration of the block. `parts` adds the components of other features, by name."""
     async with level2(level=level) as it:
         engine = engine_of(it.engine)
         missing: Any = Missing()
@@ -134,7 +141,7 @@ async def approvals_node(data_dir: Path, *, level: int = LEVEL, **parts: Any) ->
 async def request_as(
     node: ApprovalsNode, who: str | Sequence[str], method: str, path: str, body: Any = None, **headers: str
 ) -> tuple[int, Any]:
-    """(status, answer). `who`: a name and groups."""
+    """Send a request, and return its status and response body. `who` is a user name followed by groups."""
 
     def work() -> tuple[int, Any]:
         data = None if body is None else json.dumps(body).encode()

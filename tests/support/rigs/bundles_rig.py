@@ -1,7 +1,9 @@
-"""Bundles of executions that are run in this process, on virtual time: no node, no socket, some milliseconds each.
+"""Creates debug bundles by running executions in this process, in virtual time.
 
-bundle = bundle_of(ORDER, {"total": 12}, http=lambda request: {"score": 1})
-bundle = bundle_of(ORDER, children={"ship": SHIP}, script=[(60, lambda run: run.signal("paid", 12))])
+An execution takes a few milliseconds, and needs neither a node nor a socket.
+
+    bundle = bundle_of(ORDER, {"total": 12}, http=lambda request: {"score": 1})
+    bundle = bundle_of(ORDER, children={"ship": SHIP}, script=[(60, lambda run: run.signal("paid", 12))])
 """
 
 from __future__ import annotations
@@ -44,7 +46,7 @@ SETTINGS = Settings(allow_http=True, allow_localhost=True)
 
 
 def step_types_of(**functions: tuple[str, Callable[..., Any]]) -> dict[str, StepType]:
-    """`name=(effect, function)`, as `--load` would give them."""
+    """Build step types from `name=(effect, function)` arguments, as `--load` would."""
     return {
         name: user_steps.adapt(describe(function, name=name, effect=effect))
         for name, (effect, function) in functions.items()
@@ -52,7 +54,7 @@ def step_types_of(**functions: tuple[str, Callable[..., Any]]) -> dict[str, Step
 
 
 def payload_of(workflow: Mapping[str, Any] | bytes) -> bytes:
-    """Of language level 2, unless it says otherwise, or is bytes."""
+    """Encode a workflow, with language version 2 as the default. Bytes are returned unchanged."""
     return workflow if isinstance(workflow, bytes) else json.dumps({"language": 2, **workflow}).encode()
 
 
@@ -63,12 +65,12 @@ def encoded(value: Any) -> bytes:
 def bundle_of(
     workflow: Mapping[str, Any] | bytes, inputs: Mapping[str, Any] | None = None, **more: Any
 ) -> DebugBundle:
-    """Of an execution that is run until nothing more can happen to it. `more`: see `Run`."""
+    """Run an execution until it can make no more progress, and return its bundle. `more` is passed to `Run`."""
     return Run(workflow, inputs, **more).bundle()
 
 
 class Run:
-    """One execution and its children, with the world around them."""
+    """Runs one execution and its children in a simulated environment."""
 
     def __init__(
         self,
@@ -87,8 +89,13 @@ class Run:
         settings: Settings = SETTINGS,
         **services: Any,
     ) -> None:
-        """`http` gives JSON, an `HttpResponse` or an awaitable of these, or raises. `script`: what is done so many
-        seconds after the start. `takes_s`: of a task, by its last step. `reports`: the command that tells of a task."""
+        """Start the execution.
+
+        - `http` returns JSON, an `HttpResponse` or an awaitable of either, or raises an error.
+        - `script` lists actions, each with its delay in seconds from the start.
+        - `takes_s` returns the duration of a task, given its last step.
+        - `reports` returns the command that reports the result of a task.
+        """
         self.id, self.now = id, BEGIN
         self.requests: list[HttpRequest] = []
         self._http, self._takes_s, self._reports, self._until = http, takes_s, reports, BEGIN + until_s
@@ -122,7 +129,7 @@ class Run:
         await self.engine.follow()
 
     def taken(self, id: str | None = None) -> DebugBundle:
-        """As things stand."""
+        """Return a debug bundle of the current state."""
         sources = {
             x.id: RecordingSource(
                 encode_execution(x), encode(known.plan), known.payload, parts_of(self._moved[x.recording])
@@ -136,7 +143,7 @@ class Run:
             id=id or self.id, sources=sources, language=language, version="0.19.0", made_at=self.now
         )
 
-    # --- for scripts
+    # --- Actions for scripts
 
     @property
     def x(self):
@@ -161,7 +168,7 @@ class Run:
         self.do(c.SkipStep(self.id, number, path, encoded(value), "ada", "", f"skip {next(self._order)}"))
 
     def operate(self, kind) -> None:
-        """`kind`: Pause, Resume or Terminate."""
+        """Apply an operator command. `kind` is `Pause`, `Resume` or `Terminate`."""
         self.do(kind(self.id, "ada", "", f"key {next(self._order)}"))
 
     def retry(self) -> None:
@@ -175,7 +182,7 @@ class Run:
     def at(self, moment: float, action: Callable[[], Any]) -> None:
         heapq.heappush(self._coming, (moment, next(self._order), action))
 
-    # --- clock and world
+    # --- Simulated clock and environment
 
     def wall(self) -> float:
         return self.now

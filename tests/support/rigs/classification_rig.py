@@ -1,4 +1,4 @@
-"""Workflows and callers for the tests of marks."""
+"""Workflows and callers for the tests of data classification."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.nodes.node_process import NodeProcess
 
 
 def options(folder: Path) -> tuple[str, ...]:
-    """Of a node that can seal."""
+    """Create a master key in `folder`, and return the options of a node that can encrypt data."""
     (folder / "key").write_text(new_key_text(os.urandom(32)))
     return (
         "--slots",
@@ -31,7 +31,7 @@ def step(id: str, kind: str, mark: str = "", **data: Any) -> dict[str, Any]:
 
 
 def register(node: NodeProcess, id: str, *steps: dict[str, Any], edges: str = "", **more: Any) -> None:
-    """`edges`: `a>b each>body>item`."""
+    """Register a workflow. `edges` has the form `a>b each>body>item`, where the third part is the source port."""
     names = ("source", "target", "sourceHandle")
     drawn = [dict(zip(names, each.split(">"), strict=False)) for each in edges.split()]
     node.request(
@@ -46,7 +46,7 @@ def run(node: NodeProcess, id: str, wait_s: float = 20, **inputs: Any) -> Any:
 
 
 def person(node: NodeProcess, role: str, tenant: str = "default") -> Callable[..., Any]:
-    """As `node.request`, with a token of this role."""
+    """Return a function like `node.request` that uses a token with the given role."""
     token = node.request("POST", "/v1/access/tokens", {"name": role, "role": role, "tenant": tenant})["text"]
     headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
 

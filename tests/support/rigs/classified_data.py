@@ -1,4 +1,4 @@
-"""For tests of marked data on real nodes: workflows in few words, and callers with their logins."""
+"""Compact workflow builders and authenticated callers for tests of classified data on real nodes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.waiting import eventually
 
 
 def node_options(directory: Path) -> tuple[str, ...]:
-    """With a master key, which is made in this directory."""
+    """Create a master key in `directory`, and return node options that use it."""
     key = directory / "master.key"
     key.write_text(new_key_text(os.urandom(32)))
     steps = ("--load", "tests.process.language_v2_steps", "--allow-http", "--allow-localhost")
@@ -25,7 +25,7 @@ def step(id, kind, beside=None, **data):
 
 
 def flow(*steps, edges="", **more):
-    """`edges`: `a>b b.error>c`."""
+    """Build a workflow. `edges` has the form `a>b b.error>c`."""
     pairs = [each.split(">") for each in edges.split()]
     ends = [(*source.partition(".")[::2], target) for source, target in pairs]
     links = [{"source": a, "target": b} | ({"sourceHandle": port} if port else {}) for a, port, b in ends]
@@ -38,7 +38,7 @@ class Refused(Exception):
 
 
 class Person:
-    """Somebody who asks one node."""
+    """A user who sends requests to one node."""
 
     def __init__(self, node, **headers):
         self.node, self.headers = node, {name.replace("_", "-"): text for name, text in headers.items()}

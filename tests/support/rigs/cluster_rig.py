@@ -1,6 +1,7 @@
-"""Nodes of one process: real logs over a network in memory, real coordinators; links and gossip are a few sets.
+"""An in-process cluster for tests of voter management and operator requests.
 
-For tests of who votes and of what operators ask. Times are a hundredth of the real ones.
+The Raft logs and coordinators are real, and use an in-memory network. Peer connections and gossip are faked. Timeouts
+are a hundredth of the real ones.
 """
 
 from __future__ import annotations
@@ -50,20 +51,20 @@ AUTOPILOT = AutopilotSettings(
 
 
 class Links:
-    """Who lives and who reaches whom: the stand-in for mesh, gossip and calls of all nodes."""
+    """Tracks which nodes are alive and reachable. It replaces the mesh, gossip and peer calls of all nodes."""
 
     def __init__(self) -> None:
         self.network = MemoryNetwork()
         self.calls: dict[str, MemoryCalls] = {}
         self.dead: set[str] = set()
-        self.refused: set[tuple[str, str]] = set()  # (who refuses, whom)
+        self.refused: set[tuple[str, str]] = set()  # (refusing node, refused node)
 
     def reaches(self, sender: str, to: str) -> bool:
         return to in self.calls and not {sender, to} & self.dead
 
 
 class MemoryCalls:
-    """`node.peers.rpc.PeerRpc` within one process."""
+    """An in-process replacement for `node.links.calls.Calls`."""
 
     def __init__(self, links: Links, node_id: str) -> None:
         self._links = links
@@ -119,7 +120,7 @@ class View:
 
 
 class Tasks:
-    """What runs where, as a test says."""
+    """A fake task dispatcher whose task counts and worker statuses are set by the test."""
 
     def __init__(self, links: Links) -> None:
         self._links = links
@@ -149,7 +150,7 @@ class Tasks:
 
 
 class RigClock:
-    """The machine's clocks; its wall clock may be wrong."""
+    """The system clocks, with an adjustable skew of the wall clock."""
 
     monotonic = staticmethod(SystemClock.monotonic)
 
@@ -161,7 +162,7 @@ class RigClock:
 
 
 class RigCoordinator(Coordinator):
-    """Whether it has all of history is what a test says."""
+    """A coordinator on which a test can simulate an incomplete history or a full disk."""
 
     history_is_complete = True
     has_no_room: str | None = None
@@ -176,7 +177,7 @@ class RigCoordinator(Coordinator):
 
 
 class Node:
-    """One node with a log, running."""
+    """A running node that has a Raft log."""
 
     def __init__(self, rig: Rig, name: str) -> None:
         self.rig = rig
@@ -252,7 +253,7 @@ class Node:
         self.left = True
 
     async def stop(self) -> None:
-        """As by kill -9, seen from the others."""
+        """Stop the node. To its peers, this looks like `kill -9`."""
         self.rig.links.dead.add(self.name)
         for task in self._background:
             task.cancel()
@@ -267,7 +268,7 @@ class Node:
 
 
 class Rig:
-    """A cluster that grows from its founder."""
+    """A cluster that starts with one node, which others then join."""
 
     def __init__(self, directory: Path, autopilot: AutopilotSettings = AUTOPILOT) -> None:
         self.directory = directory
@@ -275,7 +276,7 @@ class Rig:
         self.links = Links()
         self.tasks = Tasks(self.links)
         self.nodes: dict[str, Node] = {}
-        self.sites: dict[str, Site] = {}  # of those that have one, before they start
+        self.sites: dict[str, Site] = {}  # Optional. Set a node's site before it starts.
         self.feature_level = LEVEL
         self.compile_payload: CompileFunction = language_compiler(LEVEL1, LanguageSettings())
 
@@ -286,7 +287,7 @@ class Rig:
         return node
 
     async def join(self, name: str, role: str = "voter", slots: int = 2) -> Node | None:
-        """A node is let in; one with role worker is a name and nothing more."""
+        """Admit a node and start it. A worker is only registered as a member, and None is returned."""
         leader = await self.leader()
         _secret, token = await leader.coordinator.create_token("any", 60, 1)
         await leader.coordinator.admit(token.hash, member(name, role, slots, self.sites.get(name, NO_SITE)))
@@ -335,7 +336,7 @@ class Rig:
         return found[0]
 
     def voters(self) -> list[str]:
-        """By the word of who leads the newest term."""
+        """Return the voters according to the node with the highest term, preferring its leader."""
         known = [node.raft.status() for node in self.nodes.values()]
         newest = max(known, key=lambda status: (status.term, status.role.value == "leader"))
         return sorted(newest.voters)

@@ -46,7 +46,7 @@ def computing(id: str, expression: str) -> dict[str, Any]:
 
 
 def flow(id: str, steps: list[dict[str, Any]], *edges: str) -> dict[str, Any]:
-    """An edge is `source target`, or `source:port target`."""
+    """Build a workflow. Each edge is written as `source target` or `source:port target`."""
     found = []
     for edge in edges:
         source, target = edge.split()
@@ -83,7 +83,7 @@ INPUTS = {
 
 
 def line_of(path: Path, id: str) -> int:
-    """Of a step in a file of `saved`."""
+    """Return the line number of a step in a file that `saved` wrote."""
     return 1 + [line.strip() for line in path.read_text().splitlines()].index(f'"id": "{id}",')
 
 
@@ -101,7 +101,7 @@ def order_bundle(workflow: dict[str, Any] = ORDER) -> Any:
 
 
 def project(folder: Path) -> Path:
-    """As its author has it: order.json, mysteps.py, incident.tnx; and a module that is called as one of ours."""
+    """Write a user's project: order.json, mysteps.py, incident.tnx, and a module that shadows our `cli` package."""
     saved(folder / "order.json", ORDER)
     (folder / "mysteps.py").write_text(STEPS)
     (folder / "cli.py").write_text("raise SystemExit('not the command')\n")
@@ -110,11 +110,11 @@ def project(folder: Path) -> Path:
 
 
 class Failed(Exception):
-    """A response without success."""
+    """Raised when the adapter responds with a failure."""
 
 
 class Editor:
-    """Blocking. Events and requests of the adapter are kept until they are taken."""
+    """A blocking Debug Adapter Protocol client. It buffers the adapter's events and requests until they are taken."""
 
     def __init__(self, line: socket.socket) -> None:
         line.settimeout(TIMEOUT_S)
@@ -136,7 +136,7 @@ class Editor:
         return response.get("body", {})
 
     def take(self, **fields: Any) -> dict[str, Any]:
-        """The first message that has these; a tuple is a choice."""
+        """Remove and return the first message with the given field values. A tuple lists alternatives."""
         choices = {name: value if isinstance(value, tuple) else (value,) for name, value in fields.items()}
         while True:
             for message in self.came:
@@ -166,7 +166,7 @@ class Editor:
         return self.ask("setBreakpoints", source={"path": str(path)}, breakpoints=wanted)["breakpoints"]
 
     def go(self, command: str, thread: int | None = None) -> str:
-        """The innermost frame where it stops."""
+        """Send a command, wait for the next stop, and return the name of the innermost frame."""
         self.ask(command, threadId=thread or self.thread)
         return self.stop()
 
@@ -204,7 +204,7 @@ class Editor:
 
 @contextmanager
 def editor() -> Iterator[Editor]:
-    """With an adapter in a thread of this process. Its input ends with the block."""
+    """Yield an editor that is connected to an adapter in a thread. The adapter's input is closed on exit."""
     ours, theirs = socket.socketpair()
     folder = os.getcwd()
 

@@ -1,6 +1,7 @@
-"""A passage on plain loopback sockets, without a wall: listeners at the first inner addresses, a server beside them.
+"""Runs an egress proxy and a target server on plain loopback sockets, without a sandbox.
 
-Names lead only where the test says. Everything runs on the loop that nodes have, whose transports are its own.
+The proxy listens on the first few sandbox-internal addresses. The test controls name resolution. Everything runs on the
+event loop class that nodes use, because it has its own transports.
 """
 
 from __future__ import annotations
@@ -25,7 +26,8 @@ from node.worker.settings import WorkerSettings
 from tests.waiting import DEADLINE_S
 
 SERVER = "127.0.0.2"
-NAMED, ALSO_NAMED = "127.0.0.3", "127.0.0.6"  # have listeners of the passage, for rules that name an address
+# The proxy also listens here, for policies that name an IP address.
+NAMED, ALSO_NAMED = "127.0.0.3", "127.0.0.6"
 LOCAL = Settings(allow_http=True, allow_localhost=True)
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
@@ -43,7 +45,9 @@ def on_a_nodes_loop(test: Callable[..., Awaitable[None]]) -> Callable[..., None]
 
 
 def permit(resource: str, who: str = "principal") -> str:
-    """`resource`: `Host::"a:PORT"` or `Domain::"a:PORT"`; PORT stands for that of the server."""
+    """Return a policy that permits connections to `Host::"a:PORT"` or `Domain::"a:PORT"`. PORT is the
+    server's port.
+    """
     relation = "in" if resource.startswith("Domain") else "=="
     return f'permit ({who}, action == Action::"connect", resource {relation} {resource});\n'
 
@@ -58,7 +62,7 @@ def dns_query(name: str, kind: int = 1) -> bytes:
 
 
 class Rules:
-    """A `Kept`."""
+    """A fake policy and secret source for the access broker, with one policy text and no secrets."""
 
     def __init__(self, text: str) -> None:
         self.text = text
@@ -71,7 +75,7 @@ class Rules:
 
 
 class AccessBrokerRig:
-    """A door, and what is told at it. `names`: where they lead; others lead to SERVER."""
+    """An access broker and a record of its reports. `names` maps hosts to IP addresses; the default is `SERVER`."""
 
     def __init__(self, rules: str) -> None:
         self.rules = Rules(rules)
@@ -112,7 +116,7 @@ class AccessBrokerRig:
 
 
 class EgressProxyRig(AccessBrokerRig):
-    """With a passage, and a server whose connections the test takes one by one."""
+    """Adds an egress proxy, and a server whose connections the test accepts one at a time."""
 
     passage: EgressProxy
     port: int
@@ -138,7 +142,7 @@ class EgressProxyRig(AccessBrokerRig):
         return socket.inet_ntoa(reply[-4:]) if reply[3] & 15 == 0 else None
 
     async def connect(self, host: str, marked: tuple[AccessSession, str] | None = None) -> Streams:
-        """As a step does. One that is refused shows when it is read."""
+        """Connect as a step would. A denied connection fails only when it is read."""
         address = host if host[0].isdigit() else await self.resolve(host)
         assert address is not None, self.refusals
         source = marked and (source_tag_for(marked[0].key, marked[1]), 0)
@@ -148,7 +152,7 @@ class EgressProxyRig(AccessBrokerRig):
         return reader, writer
 
     async def is_reset(self, host: str, marked: tuple[AccessSession, str] | None = None) -> bool:
-        """Else it has reached the server."""
+        """Return True if a connection to `host` is reset, and False if it reaches the server."""
         reader, _ = await self.connect(host, marked)
         reading, arriving = asyncio.ensure_future(reader.read(1)), asyncio.ensure_future(self.arrived.get())
         await asyncio.wait((reading, arriving), return_when=asyncio.FIRST_COMPLETED)
@@ -164,7 +168,7 @@ class EgressProxyRig(AccessBrokerRig):
 async def running_egress_proxy(
     rules: str, language: Settings = LOCAL, **settings: Any
 ) -> AsyncIterator[EgressProxyRig]:
-    """At its end no connection may be left."""
+    """Run an egress proxy with the given policies. On exit, assert that no connection is left open."""
     rig = EgressProxyRig()
     rig.server = await asyncio.start_server(rig.take, SERVER, 0, backlog=512)
     rig.port = rig.server.sockets[0].getsockname()[1]

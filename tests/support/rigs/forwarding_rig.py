@@ -1,4 +1,4 @@
-"""Calls between engines of one process, over wires that a test can break, and that may deliver late."""
+"""Connects the engines of one process through fake peer connections that a test can break or delay."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ StreamHandler = Callable[[str, bytes], AsyncIterator[bytes]]
 
 
 class Wires:
-    """All nodes' calls. `cut` breaks what is under way; a request may be held back and delivered after that."""
+    """Routes the calls of all nodes. A test can break calls in flight, or buffer requests and deliver them later."""
 
     def __init__(self) -> None:
         self.nodes: dict[str, WireCalls] = {}
@@ -32,7 +32,7 @@ class Wires:
         self.holding = False
         self.sent: Counter[str] = Counter()
         self.pending: dict[asyncio.Future[Any], tuple[frozenset[str], asyncio.Task[Any] | None]] = {}
-        self.roles: dict[str, NodeRole] = {}  # by certificate, if there are any
+        self.roles: dict[str, NodeRole] = {}  # The roles from certificates, if any.
         self.late: set[asyncio.Task[Any]] = set()
 
     def node(self, node_id: str) -> WireCalls:
@@ -40,7 +40,7 @@ class Wires:
         return calls
 
     def break_link(self, one: str, other: str, *, stays_cut: bool = False) -> None:
-        """What is under way ends: callers do not know its outcome, handlers are cancelled."""
+        """Abort the calls in flight between two nodes. Callers get `OutcomeUnknown`, and handlers are cancelled."""
         pair = frozenset((one, other))
         if stays_cut:
             self.cut_pairs.add(pair)
@@ -52,7 +52,7 @@ class Wires:
                     answer.set_exception(OutcomeUnknown(f"the link between {one} and {other} broke"))
 
     def kill(self, node_id: str) -> None:
-        """The process is gone."""
+        """Simulate the death of a node's process."""
         for other in list(self.nodes):
             if other != node_id:
                 self.break_link(node_id, other, stays_cut=True)
@@ -62,7 +62,7 @@ class Wires:
         self.cut_pairs.clear()
 
     def deliver_held(self) -> list[asyncio.Task[bytes]]:
-        """Requests that lay in a buffer reach their handlers now; nobody waits for the answers."""
+        """Deliver the buffered requests to their handlers. The callers do not receive the responses."""
         held, self.held = self.held, []
         self.holding = False
         tasks = []
@@ -161,16 +161,16 @@ def _pass_on(done: asyncio.Future[bytes], answer: asyncio.Future[bytes]) -> None
 
 
 class StartCounter:
-    """In which batches each execution id was really begun, in all the replicas that are watched.
+    """Tracks the batches in which each execution id was actually started, across all watched replicas.
 
-    A batch that several replicas apply, or that one applies again after a restart, counts once.
+    A batch counts once, even if several replicas apply it, or one applies it again after a restart.
     """
 
     def __init__(self) -> None:
         self._batches: dict[str, set[tuple[int, float]]] = {}
 
     def watch(self, coordinator: Coordinator) -> None:
-        """Count what this replica applies from now on."""
+        """Count the starts that this replica applies from now on."""
         apply_further = coordinator.replica.on_applied
 
         def applied(batch: c.Batch, fx: Effects) -> None:
@@ -189,7 +189,7 @@ class StartCounter:
 
 
 def engine_of(coordinator: Coordinator, **edge: Any) -> ClusterEngine:
-    """That of a node that leads alone. `edge`: what a PayloadEngine needs besides."""
+    """Return the engine of a single-node leader. With the extra arguments in `edge`, return a `PayloadEngine`."""
     watch = LeaderWatch()
     watch.set("n1", 1)
     calls = Wires().node("n1")

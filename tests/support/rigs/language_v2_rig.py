@@ -1,7 +1,7 @@
-"""Level-2 workflows in this process: the real coordinator on a log in memory, the real runner code, no processes.
+"""Runs workflows of language version 2 in this process, with the real coordinator and runner code.
 
-`run()` takes a payload to its end. Steps that await (http) run as tasks of the same loop, with the client that a test
-gives.
+The log is in memory, and no process is started. `run()` runs a workflow to its end. Asynchronous steps such as `http`
+run as tasks of the same event loop, with the client that the test provides.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from tests.unit.coordinator.rig import FakeWorkers, MemoryLog, Rig, raise_level
 
 
 class LanguageV2Rig:
-    """One coordinator with its worker. `tasks` are all that were handed out."""
+    """One coordinator and its worker."""
 
     def __init__(self, rig: Rig, workers: LanguageWorkers) -> None:
         self.rig = rig
@@ -53,14 +53,14 @@ class LanguageV2Rig:
         *,
         by: Caller | None = None,
     ) -> ExecutionView:
-        """Start for this caller and do not wait."""
+        """Start an execution as the caller `by`, without waiting for it."""
         (view,) = await self.engine.start([replace(self._request(payload, inputs), by=by)])
         if isinstance(view, Exception):
             raise view
         return view
 
     async def run(self, payload: Mapping[str, Any], inputs: Mapping[str, Any] | None = None) -> ExecutionView:
-        """Start and wait for the end."""
+        """Start an execution, and wait for it to end."""
         (view,) = await self.engine.start([self._request(payload, inputs)], wait_s=20)
         if isinstance(view, Exception):
             raise view
@@ -127,7 +127,7 @@ async def level2(
     level: int = LEVEL,
     limits: Limits | None = None,
 ) -> AsyncIterator[LanguageV2Rig]:
-    """A coordinator that leads, with a worker that runs the language. `level`: the feature level of its cluster."""
+    """Run a leading coordinator and a worker that executes real steps. `level` is the cluster feature level."""
     registry = {**LEVEL1, **(step_types or {})}
     settings = Settings(allow_http=http is not None, allow_localhost=True)
     services = Services(settings, now=lambda: datetime.now(UTC), http=http, step_types=step_types or {})
@@ -159,10 +159,10 @@ async def level2(
 
 
 def output(view: ExecutionView) -> Any:
-    """The final output as JSON."""
+    """Return the final output as JSON."""
     return to_json(codec.decode(view.final_output)) if view.final_output else None
 
 
 def results(view: ExecutionView) -> dict[str, Any]:
-    """The results of the steps as JSON."""
+    """Return the step results as JSON."""
     return {name: to_json(codec.decode(value)) for name, value in view.node_results.items()}

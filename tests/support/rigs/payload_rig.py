@@ -1,4 +1,4 @@
-"""A cluster of one process with real logs, real coordinators and payload services; links are a table."""
+"""An in-process cluster with real Raft logs, coordinators and payload services, and fake peer connections."""
 
 from __future__ import annotations
 
@@ -32,14 +32,14 @@ SETTINGS = PayloadSettings(
 
 
 def value(chunks: float, salt: int = 0) -> bytes:
-    """An encoded text of about so many chunks, all of them different."""
+    """Return an encoded string that fills about `chunks` chunks, all of them different."""
     blocks = [f"{salt:03}:{number:03};".encode() * (CHUNK_BYTES // 8) for number in range(int(chunks) + 1)]
     text = b"".join(blocks)[: int(chunks * CHUNK_BYTES) - 5]
     return b"\xdb" + len(text).to_bytes(4, "big") + text
 
 
 class PayloadNode:
-    """One node. Without a log it is a worker."""
+    """One node of the cluster. A node without a Raft log is a worker."""
 
     def __init__(self, rig: PayloadRig, name: str) -> None:
         self.rig = rig
@@ -54,7 +54,7 @@ class PayloadNode:
         return self.rig.directory / self.name
 
     async def start(self, *, voters: list[str] | None, settings: PayloadSettings = SETTINGS) -> None:
-        """`voters` None: a worker."""
+        """Start the node. If `voters` is None, it is a worker."""
         calls = MemoryCalls(self.rig.links, self.name)
         self.calls = calls
         if voters is not None:
@@ -101,14 +101,14 @@ class PayloadNode:
         )  # fmt: skip
 
     async def stop_copying(self) -> None:
-        """From here on its disk stays as it is, but for what others put there."""
+        """Stop background replication. The node's disk then changes only when other nodes write to it."""
         copying = self._background.pop()
         copying.cancel()
         await asyncio.gather(copying, return_exceptions=True)
         await until(lambda: self.payloads.stats()["transfers"] == 0)
 
     async def stop(self) -> None:
-        """As by kill -9, seen from the others."""
+        """Stop the node. To its peers, this looks like `kill -9`."""
         self.rig.links.dead.add(self.name)
         for task in self._background:
             task.cancel()
@@ -153,7 +153,7 @@ class PayloadRig:
 
 @contextlib.asynccontextmanager
 async def three_voters(directory: Path, settings: PayloadSettings = SETTINGS) -> AsyncIterator[PayloadRig]:
-    """n1, n2 and n3 with a leader."""
+    """Start the voters n1, n2 and n3, and wait for a leader."""
     rig = PayloadRig(directory)
     try:
         for name in ("n1", "n2", "n3"):

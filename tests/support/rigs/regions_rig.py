@@ -1,4 +1,6 @@
-"""Five real nodes in three regions, 2-2-1 at 80, 150 and 200 ms, each on a host of its own (jepsen-style/lab/rig.py).
+"""Runs five real nodes in three regions, each on its own virtual host (jepsen-style/lab/rig.py).
+
+The regions have 2, 2 and 1 nodes, and are 80, 150 and 200 ms apart.
 
     with regions(tmp_path) as rig, rig.client(rig.node("us-east")) as client:
         rig.lose("eu-west")
@@ -6,8 +8,8 @@
         rig.heal()
         assert "survives" in rig.command(rig.node("eu-west"), "regions").stdout
 
-Inside of the block nothing but these nodes can be reached: run commands by `rig.command`, not by `run_cli`.
-Benchmarks take `rig`, which raises LabRefused where `regions` skips; `network` and `Layout` give hosts without nodes.
+Only these nodes are reachable inside the block, so run commands with `rig.command` instead of `run_cli`. Benchmarks use
+`rig`, which raises `LabRefused` where `regions` skips the test. `network` and `Layout` provide hosts without nodes.
 """
 
 from __future__ import annotations
@@ -42,7 +44,7 @@ __all__ = [
 
 @contextlib.contextmanager
 def regions(directory: Path, **how: Any) -> Iterator[Rig]:
-    """See `rig`. Skips the test where the machine does not allow it, and says why."""
+    """Enter `rig`, or skip the test with the reason if this machine does not support it."""
     import pytest
 
     with contextlib.ExitStack() as stack:

@@ -1,7 +1,7 @@
-"""A cluster with regions as its autopilot sees it, one look per second of pretended time.
+"""Simulates a multi-region cluster for the autopilot, which observes it once per simulated second.
 
-`World` has no log: a change of its members is done at once, and whoever is elected is drawn. `RaftWorld` has real
-cores. A node's name says where it stands: `a1` in region a, `cw` and `cw2` as witnesses in c, `_1` in none.
+`World` has no log, so membership changes apply at once and the leader is chosen at random. `RaftWorld` has real Raft
+cores. A node's name gives its region: `a1` is in region a, `cw` and `cw2` are witnesses in c, and `_1` has no region.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ SETTINGS = AutopilotSettings(
     slow_after_s=6,
 )
 PLACES_MS = {"a": 0, "b": 80, "c": -150, "d": 220, "e": -300, "f": 330, "g": 400, "": 0}
-"""On a line: the round trip between two regions is how far apart they are."""
+"""The position of each region on a line. The distance between two regions is their round-trip time."""
 TWO_TWO_ONE = ("a1", "a2", "b1", "b2", "cw")
 
 
@@ -56,7 +56,7 @@ class World:
     def __init__(
         self, voting: Iterable[str], others: Iterable[str] = (), *, voters: int = 3, home: str = "a"
     ) -> None:
-        """The first of `voting` leads. `voters`: of `--voters`."""
+        """Create a cluster that the first node of `voting` leads. `voters` is the value of `--voters`."""
         voting = list(voting)
         self.settings = replace(SETTINGS, voters=voters)
         self.members = {*voting, *others}
@@ -66,10 +66,10 @@ class World:
         self.moved: dict[str, str] = {}  # nodes that were given a region later
         self.dead: set[str] = set()
         self.draining: set[str] = set()
-        self.gaps: set[str] = set()  # who lacks history
+        self.gaps: set[str] = set()  # Nodes with an incomplete history.
         self.awaits_value_since: dict[str, float] = {}
         self.full: set[str] = set()
-        self.drained: set[str] = set()  # regions
+        self.drained: set[str] = set()  # Names of regions.
         self.drill: str | None = None
         self.places_ms = dict(PLACES_MS)
         self.slow_ms: dict[str, float] = {}
@@ -85,7 +85,7 @@ class World:
     def forget(self) -> None:
         self.memory, self.waits = AutopilotMemory(), region_autopilot.PlacementTimers()
 
-    # ---- what is so
+    # ---- Current state
 
     def region(self, name: str) -> str:
         return self.moved.get(name, name[0].strip("_"))
@@ -94,7 +94,7 @@ class World:
         return {name for name in self.members if self.region(name) == region}
 
     def shape(self) -> str:
-        """Such as `a2 b2 c1`."""
+        """Return the number of voters per region, such as `a2 b2 c1`."""
         counts = Counter(map(self.region, self.voters))
         return " ".join(f"{region or '_'}{counts[region]}" for region in sorted(counts))
 
@@ -105,7 +105,7 @@ class World:
         )
 
     def changes(self) -> list[str]:
-        """Such as `+a3`, `-a2`, and `>a1` for a leader."""
+        """Return the actions so far, such as `+a3` (promoted), `-a2` (removed) and `>a1` (made leader)."""
         signs = {Promote: "+", Remove: "-", HandOver: ">"}
         return [signs[type(action)] + action.node_id for action in self.actions if type(action) in signs]
 
@@ -151,7 +151,7 @@ class World:
             home=self.home, drained=frozenset(self.drained), drill=self.drill, round_trips_s=trips
         )
 
-    # ---- time passes
+    # ---- Advancing time
 
     def run(self, seconds: int) -> World:
         for _ in range(seconds):
@@ -219,7 +219,7 @@ class World:
 
 
 class RaftWorld(World):
-    """What is proposed is under way until the next look: a region may be lost in between."""
+    """A world with real Raft cores. A proposal is in flight until the next observation, so a region can fail first."""
 
     def __init__(self, voting: Iterable[str], others: Iterable[str] = (), *, voters: int = 3) -> None:
         voting, others = list(voting), list(others)
@@ -239,7 +239,7 @@ class RaftWorld(World):
         self.lab.settle(*self.lab.nodes.keys() - self.dead)
 
     def commits(self) -> bool:
-        """Is there a leader, no witness, that gets an entry committed?"""
+        """Return whether there is a leader that is not a witness and can commit an entry."""
         if not self.has_leader() or is_witness(self.leader):
             return False
         leader = self.lab[self.leader]
@@ -252,7 +252,7 @@ class RaftWorld(World):
         for name in self._leading():
             self.lab.tick(name)
         self.deliver()
-        # The witness tries first: that is the awkward case.
+        # Witnesses campaign first, because that is the hardest case.
         for name in (
             sorted(self.lab.nodes.keys() - self.dead, key=lambda name: (not is_witness(name), name)) * 2
         ):

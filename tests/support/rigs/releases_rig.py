@@ -26,7 +26,7 @@ HANGS = {"language": 2, "nodes": [{"id": "a", "type": "delay", "data": {"duratio
 
 
 async def refused(call: Awaitable[Any], code: str) -> str:
-    """What it says."""
+    """Assert that the call fails with the given error code, and return the error's detail."""
     with pytest.raises(ApiError) as raised:
         await call
     assert raised.value.code == code, raised.value

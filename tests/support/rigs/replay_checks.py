@@ -1,4 +1,4 @@
-"""Holds what is computed from recordings against what the live state was."""
+"""Compares the states that are reconstructed from recordings with the states that executions really had."""
 
 from collections import defaultdict
 
@@ -17,7 +17,9 @@ from node.language.plan import compile_plan
 
 
 def timeline_of(x, definition, moved):
-    """`moved`: as `Effects.moves` has them, of any executions."""
+    """Build the timeline of an execution. `moved` has the form of `Effects.moves`, and may include other
+    executions.
+    """
     parts = parts_of([each for each in moved if each[0] == x.recording])
     timeline = Timeline(
         RecordingSource(encode_execution(x), encode(definition.plan), definition.payload, parts)
@@ -28,13 +30,12 @@ def timeline_of(x, definition, moved):
 
 
 class StateRecorder:
-    """Is told of each batch that one state has applied."""
+    """Records the events and execution states of every batch that one `State` applies."""
 
     def __init__(self):
         self.moved = defaultdict(list)
-        self.states = defaultdict(
-            dict
-        )  # recording -> (its moves so far, reports since) -> the execution, encoded
+        # recording -> (recorded events, reports since the last one) -> encoded execution
+        self.states = defaultdict(dict)
         self.latest = {}  # recording -> (execution, definition)
 
     def note(self, state, fx):
@@ -52,7 +53,7 @@ class StateRecorder:
         return timeline_of(x, definition, self.moved[x.recording])
 
     def check(self):
-        """Every state that there was, forwards and then backwards. Returns how many."""
+        """Check every observed state by replaying forwards, and a sample backwards. Return the number of states."""
         count = 0
         for recording, (x, definition) in self.latest.items():
             timeline = timeline_of(x, definition, self.moved[recording])
@@ -68,7 +69,10 @@ class StateRecorder:
 
 
 def check_states(timeline, states):
-    """Each is computed, byte for byte. Returns the turns by (moves, reports since)."""
+    """Assert that the timeline reproduces each state byte for byte.
+
+    Return the turn numbers, keyed by (recorded events, reports since the last one).
+    """
     turns = {}
     for turn in range(len(timeline.turns)):
         x = timeline.after(turn)
@@ -90,14 +94,14 @@ def differing_fields(computed, live):
 
 
 class RecordedStateReader:
-    """What a job may use, without a process or a node: for values that are neither sealed nor cut out."""
+    """Gives replay jobs their data without a process or a node. Values must be unencrypted and stored inline."""
 
     def __init__(self, witness):
         self.witness = witness
         self.masked = set()
 
     def ask(self, job):
-        """Job and answer are encoded on their way, as between a node and its process."""
+        """Run a job. The job and its result are encoded and decoded, as between a node and its replay process."""
         job = msgspec.msgpack.decode(msgspec.msgpack.encode(job), type=type(job))
         return msgspec.msgpack.decode(
             msgspec.msgpack.encode(job.execute(self)), type=job_result_type(type(job))

@@ -1,4 +1,4 @@
-"""For tests that need walls: whether this machine has them, and a pool whose tenants have rules."""
+"""Helpers for sandbox tests: a check that this machine supports it, and a pool with an egress policy."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ needs_sandbox = pytest.mark.skipif(bool(NO_SANDBOX_REASON), reason=f"no walls: {
 
 
 class SandboxedPool(PoolUnderTest):
-    """Tasks take `tenant` and `workflow` too. Every tenant has the rules of `rules`, at first WALLED."""
+    """A pool whose tasks also take `tenant` and `workflow`. All tenants share `rules`, at first `SANDBOX_POLICY`."""
 
     def __init__(self, **options: Any) -> None:
         self.rules = SANDBOX_POLICY
@@ -43,7 +43,7 @@ class SandboxedPool(PoolUnderTest):
         return msgspec.structs.replace(super().frame(step_type, **options), tenant=tenant, workflow=workflow)
 
     async def is_walled(self, key: TaskKey) -> bool:
-        """Of a task of `whoami`."""
+        """Return whether a `whoami` task ran in the sandbox."""
         (output,) = (await self.result(key)).outputs.values()
         return bool(codec.decode(output)["is_walled"])
 

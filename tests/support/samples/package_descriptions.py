@@ -1,4 +1,4 @@
-"""A step package as a cluster knows it, without wheel or host."""
+"""The description of a step package as a cluster stores it, without a wheel or a host process."""
 
 from __future__ import annotations
 

@@ -1,12 +1,12 @@
-"""Five executions of workflows of examples/, each with one wrong value, on a real node with the examples' services.
+"""Runs five workflows of examples/ on a real node with the example services, each with one wrong value.
 
-| name | workflow | what is wrong | where it comes from |
+| name | workflow | symptom | cause |
 | --- | --- | --- | --- |
-| loop | etl | `convert[2]` is worth -90 euros | the third line of the table that `extract` reads |
-| retry | payment | a paid order is declined | `charge` is told 503, and at its second attempt "payed" |
-| signal | incident | the alarm is taken by an@example.com | the signal `taken` |
-| child | report | `shop[1]` has sold for 4562 euros | the table that the child of `sales[1]` reads |
-| edited | payouts | `transfer[1]` pays 800 for 80 | the input that somebody has given its dead letter |
+| loop | etl | `convert[2]` is worth -90 euros | the third row of the table that `extract` reads |
+| retry | payment | a paid order is declined | `charge` gets 503, and then "payed" on its second attempt |
+| signal | incident | the alert is taken by an@example.com | the signal `taken` |
+| child | report | `shop[1]` has sales of 4562 euros | the table that the child of `sales[1]` reads |
+| edited | payouts | `transfer[1]` pays 800 instead of 80 | the edited input of its dead letter |
 """
 
 from __future__ import annotations
@@ -39,8 +39,11 @@ EDITED: Final = {"to": "bo", "amount": 800}
 
 @dataclass(frozen=True)
 class Fault:
-    """`inputs` replace those of the example. `shows` holds first when `step` of the round `path` has completed; there
-    `expression` gives `value`."""
+    """One planted wrong value, and how to find it.
+
+    `inputs` override those of the example. The condition `shows` first becomes true when `step` completes in the
+    iteration `path`. At that point, `expression` evaluates to `value`.
+    """
 
     workflow: str
     inputs: Mapping[str, Any]
@@ -89,7 +92,10 @@ FAULTS: Final = {
 
 
 class FaultyServices(Services):
-    """`calls` counts. Only the very first charge is told 503: whatever runs later gets the same answer at once."""
+    """The example services with the wrong values planted. Requests are recorded in `calls`.
+
+    Only the very first charge gets status 503. Later runs get the final response on their first attempt.
+    """
 
     def __init__(self) -> None:
         super().__init__(0)
@@ -110,7 +116,7 @@ class FaultyServices(Services):
 
 @dataclass(frozen=True)
 class PlantedFaults:
-    """`ids` has the five by their names in FAULTS; all have completed."""
+    """A node with the five completed executions. `ids` has the same keys as `FAULTS`."""
 
     node: NodeProcess
     client: SyncClient
@@ -120,7 +126,7 @@ class PlantedFaults:
 
 @contextmanager
 def planted(folder: Path, *options: str) -> Iterator[PlantedFaults]:
-    """A node of its own in `folder`, with the five."""
+    """Start a private node in `folder`, and run the five executions on it."""
     with (
         running_services(folder) as (services, needed),
         node(folder / "data", *needed, *options) as process,
@@ -131,7 +137,7 @@ def planted(folder: Path, *options: str) -> Iterator[PlantedFaults]:
 
 @contextmanager
 def running_services(folder: Path) -> Iterator[tuple[FaultyServices, list[str]]]:
-    """The services, and the options with which a node finds them."""
+    """Run the services, and yield them with the options that a node needs to reach them."""
     with FaultyServices() as services:
         thread = threading.Thread(target=services.serve_forever, args=(0.05,))
         thread.start()
@@ -148,7 +154,7 @@ def running_services(folder: Path) -> Iterator[tuple[FaultyServices, list[str]]]
 
 
 def plant_faults(client: SyncClient) -> dict[str, str]:
-    """Register the workflows and run the five to their ends."""
+    """Register the workflows, run the five executions to completion, and return their ids."""
     for fault in FAULTS.values():
         client.register_workflow(definition(fault.workflow))
     ids = {}
@@ -161,7 +167,7 @@ def plant_faults(client: SyncClient) -> dict[str, str]:
 
 
 def drive_to_completion(client: SyncClient, execution_id: str) -> Execution:
-    """Wait for the end of one of the five, or of a fork of it; where it waits for a person, do what that one did."""
+    """Wait for a planted execution or its fork to end, sending its signal and redriving its dead letter as needed."""
     while not (execution := client.get(execution_id, steps=True, wait_s=0.05)).is_terminal:
         if any(step.type == "wait_signal" and step.status == "waiting" for step in execution.steps or ()):
             client.signal(execution_id, "taken", SIGNALLED, key="taken")
@@ -171,8 +177,11 @@ def drive_to_completion(client: SyncClient, execution_id: str) -> Execution:
 
 
 def definition(workflow: str) -> dict[str, Any]:
-    """As in examples/, but that `payment` does not wait a second before it tries again, and that in `payouts` a refused
-    transfer is a dead letter whose input is its body, and a paid one tells its amount."""
+    """Return a workflow of examples/, adapted for these tests.
+
+    `payment` retries without waiting a second. In `payouts`, a rejected transfer becomes a dead letter whose input is
+    the request body, and a paid transfer reports its amount.
+    """
     found: dict[str, Any] = json.loads((ROOT / "examples" / f"{workflow}.json").read_text())
     steps = {step["id"]: step for step in found["nodes"]}
     if workflow == "payment":

@@ -1,4 +1,4 @@
-"""Wheels from source text, without a build tool. Equal arguments give equal bytes."""
+"""Builds wheels from source text, without a build tool. The same arguments produce the same bytes."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def make_wheel(
     has_steps: bool = True,
     python: str = ">=3.11",
 ) -> Path:
-    """`source` is its module, which is called as it is. Without steps it is a library."""
+    """Build a wheel with one module of the same name, whose code is `source`. Without steps, it is a plain library."""
     module = name.replace("-", "_")
     about = f"{module}-{version}.dist-info"
     metadata = f"Metadata-Version: 2.4\nName: {name}\nVersion: {version}\nSummary: Steps of {name}\n"

@@ -1,6 +1,6 @@
-"""A small HTTP proxy on loopback, a real one: it takes absolute addresses and CONNECT, and keeps what it was asked for.
+"""A small HTTP proxy on loopback that accepts absolute URLs and CONNECT, and records the requests.
 
-Whatever host is named, it connects to `origin`, as if its own names led there.
+It always connects to `origin`, as if every host name resolved to it.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager, suppress
 
 
 class Proxy:
-    """`requests` are the heads that came. With `login` (as `Basic …`) others get 407."""
+    """A proxy that records request heads in `requests`. If `login` (`Basic …`) is set, requests without it get 407."""
 
     def __init__(self, origin: tuple[str, int], login: str = "") -> None:
         self.origin = origin
@@ -20,7 +20,7 @@ class Proxy:
         self.port = 0
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """One connection, which is one request or one tunnel."""
+        """Serve one connection, which carries one request or one tunnel."""
         with suppress(OSError, asyncio.IncompleteReadError):
             head = (await reader.readuntil(b"\r\n\r\n")).decode()
             self.requests.append(head)
@@ -51,7 +51,7 @@ async def _pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> N
 
 @asynccontextmanager
 async def running_proxy(origin: tuple[str, int], login: str = "") -> AsyncIterator[Proxy]:
-    """It listens on a free port of loopback until the end of the block."""
+    """Run a proxy on a free loopback port for the duration of the block."""
     proxy = Proxy(origin, login)
     server = await asyncio.start_server(proxy.serve, "127.0.0.1", 0)
     proxy.port = server.sockets[0].getsockname()[1]

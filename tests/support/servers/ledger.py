@@ -1,12 +1,12 @@
-"""A side effect outside the cluster that can be counted: an HTTP sink that notes every attempt with its key.
+"""An HTTP sink that records every attempt with its idempotency key, so that tests can count side effects.
 
     with ledger() as sink:
         … steps POST to sink.url("pay"), with `--allow-http --allow-localhost` …
         assert sink.effects("pay") == …
 
-It takes each Idempotency-Key once, as a payment service does: a repeat gets the first answer again and has no effect.
-What it takes is noted before it answers, so an answer that is delayed, refused or never comes is a lost answer and
-not a lost effect. Times are `time.monotonic()` of the test.
+Like a payment service, it applies each Idempotency-Key once. A repeat gets the first response again and has no effect.
+A request is recorded before the response is sent, so a delayed or lost response does not mean a lost effect. Times come
+from the test's `time.monotonic()`.
 """
 
 from __future__ import annotations
@@ -27,15 +27,15 @@ OPEN_TIMEOUT_S = 10.0
 
 @dataclass(frozen=True, slots=True)
 class Attempt:
-    """One request as it came."""
+    """One request that the sink received."""
 
     at: float
     method: str
-    name: str  # the path: which effect of which workflow
-    key: str  # Idempotency-Key; "" without one
-    number: int  # X-Attempt; 0 when the step does not say
+    name: str  # The URL path, which names the effect.
+    key: str  # Idempotency-Key, or "" if it is missing.
+    number: int  # X-Attempt, or 0 if it is missing.
     body: Any
-    is_first: bool  # the first of its key that was not refused: this one had the effect
+    is_first: bool  # True for the first accepted request with this key, which is the one that took effect.
     sender: str = ""  # IP address
     traceparent: str = ""
     tracestate: str = ""
@@ -44,17 +44,17 @@ class Attempt:
 
 @dataclass(frozen=True, slots=True)
 class Behaviour:
-    """What the sink does with one request after it is noted."""
+    """Describes how the sink responds to a request."""
 
     delay_s: float = 0.0
     status: int = 200
-    hangs: bool = False  # no answer until the sink is closed
+    hangs: bool = False  # Send no response until the sink is closed.
     applies_despite_error: bool = False  # The request takes effect even if `status` is 400 or higher.
 
 
 @dataclass(slots=True)
 class Ledger:
-    """The sink. `behave` may be changed at any time; it is asked for each request, in the sink's thread."""
+    """The sink. `behave` is called for each request in the sink's thread, and may be replaced at any time."""
 
     behave: Callable[[Attempt], Behaviour] = lambda _: Behaviour()
     attempts: list[Attempt] = field(default_factory=list)
@@ -64,33 +64,36 @@ class Ledger:
     _loop: asyncio.AbstractEventLoop | None = None
 
     def answer_all(self) -> None:
-        """What hangs or is delayed gets its answer, and so does all that follows."""
+        """Release all hanging or delayed responses, and respond to later requests immediately."""
         assert self._loop is not None
         self._loop.call_soon_threadsafe(self._closing.set)
 
     def url(self, name: str) -> str:
-        """Where steps send the effect of this name."""
+        """Return the URL to which steps send the named effect."""
         return f"{self.address}/{name}"
 
-    # ---- counting ---------------------------------------------------------------------------------------------
+    # ---- Counting ------------------------------------------------------------------------------------------
 
     def of(self, name: str) -> list[Attempt]:
-        """All requests for this effect, in the order in which they came."""
+        """Return all requests for an effect, in order of arrival."""
         return [attempt for attempt in self.attempts if attempt.name == name]
 
     def by_key(self, name: str) -> dict[str, list[Attempt]]:
-        """The same, by idempotency key."""
+        """Return the requests for an effect, grouped by idempotency key."""
         found: dict[str, list[Attempt]] = defaultdict(list)
         for attempt in self.of(name):
             found[attempt.key].append(attempt)
         return dict(found)
 
     def effects(self, name: str) -> Counter[int]:
-        """How often each `n` of a body took effect: once per key."""
+        """Count how often each `n` in a request body took effect. Each key counts once."""
         return Counter(attempt.body["n"] for attempt in self.of(name) if attempt.is_first)
 
     def check_attempts(self, name: str, *, attempts_max: int) -> None:
-        """What must hold whatever has crashed: one key per execution, no more attempts than allowed, in order."""
+        """Assert that each execution used one key, and that its attempts were in order and within the limit.
+
+        This must hold after any crash.
+        """
         keys_of: dict[int, set[str]] = defaultdict(set)
         for key, attempts in self.by_key(name).items():
             assert key, f"{name}: a request without an idempotency key: {attempts[0]}"
@@ -103,7 +106,7 @@ class Ledger:
         split = {number: keys for number, keys in keys_of.items() if len(keys) > 1}
         assert not split, f"{name}: one step under several keys: {split}"
 
-    # ---- the server -------------------------------------------------------------------------------------------
+    # ---- Server --------------------------------------------------------------------------------------------
 
     async def _take(self, request: web.Request) -> web.Response:
         key = request.headers.get("Idempotency-Key", "")
@@ -157,7 +160,7 @@ class Ledger:
 
 @contextlib.contextmanager
 def ledger(*, host: str = "127.0.0.1") -> Iterator[Ledger]:
-    """A sink on a free port of this address, in a thread of its own."""
+    """Run a sink on a free port of `host`, in a background thread."""
     sink = Ledger()
     opened, ended = threading.Event(), asyncio.Event()
     loop = asyncio.new_event_loop()

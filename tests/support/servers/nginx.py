@@ -1,9 +1,9 @@
-"""A real nginx on loopback before real nodes, for tests of what proxies do to the API and the console.
+"""Runs a real nginx in front of real nodes, to test the API and the console through a reverse proxy.
 
     with running_behind_nginx(tmp_path) as (proxy, cluster):
         urlopen(proxy.address + "/healthz")
 
-Without other lines it is nginx as people find it: `proxy_pass` alone, so HTTP/1.0, buffers, and a `Host` of its own.
+The default configuration has only `proxy_pass`, so nginx uses HTTP/1.0, buffers responses, and rewrites `Host`.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ http {{
 
 
 class Nginx:
-    """One process, which has its port from the beginning: nodes are told it, and then it is told the nodes."""
+    """An nginx process. It starts before its upstream nodes are configured, because they need to know its port."""
 
     def __init__(self, directory: Path) -> None:
         assert NGINX is not None
@@ -57,15 +57,15 @@ class Nginx:
         self._process: subprocess.Popen[bytes] | None = None
         self.port = 0
         self.trusted: ssl.SSLContext | None = None
-        """Set it when the lines make nginx speak TLS."""
+        """The client's TLS context. Set it if the configuration enables TLS."""
 
     @property
     def address(self) -> str:
-        """How browsers call it."""
+        """The URL that browsers use."""
         return f"{'http' if self.trusted is None else 'https'}://127.0.0.1:{self.port}"
 
     def start(self) -> None:
-        """Listen on a free port; until `lead_to` it answers 503."""
+        """Listen on a free port. Every response has status 503 until `lead_to` is called."""
         for attempts_left in reversed(range(START_ATTEMPTS)):
             self.port = _free_port()
             self._write(f"server {{ listen 127.0.0.1:{self.port}; return 503; }}")
@@ -85,12 +85,12 @@ class Nginx:
                     raise
 
     def lead_to(self, nodes: Sequence[str], *, server: str = PASS_ALL) -> None:
-        """Pass requests on to these nodes (`host:port`), one after the other, by the lines `server`."""
+        """Proxy to the given nodes (`host:port`) in round-robin order, using the directives in `server`."""
         members = " ".join(f"server {node};" for node in nodes)
         self.configure(f"upstream nodes {{ {members} }} server {{ listen 127.0.0.1:{self.port}; {server} }}")
 
     def configure(self, http: str) -> None:
-        """Take these lines of the block `http`, and wait until a node answers through them."""
+        """Reload with this content of the `http` block, and wait until a node responds through the proxy."""
         self._write(http)
         assert self._process is not None
         self._process.send_signal(signal.SIGHUP)
@@ -101,17 +101,17 @@ class Nginx:
         ).close()
 
     def errors(self) -> str:
-        """What nginx says."""
+        """Return the error log of nginx."""
         log = self._directory / "error.log"
         return log.read_text() if log.exists() else "nginx has written no log"
 
     def _write(self, http: str) -> None:
-        user = "user root root;" if os.getuid() == 0 else ""  # others cannot enter a test's directory
+        user = "user root root;" if os.getuid() == 0 else ""  # Other users cannot enter a test's directory.
         config = _CONFIG.format(user=user, directory=self._directory, http=http)
         (self._directory / "nginx.conf").write_text(config)
 
     def close(self) -> None:
-        """End it."""
+        """Stop nginx."""
         if self._process is not None:
             self._process.terminate()
             self._process.wait(10)
@@ -119,7 +119,7 @@ class Nginx:
 
 @contextlib.contextmanager
 def running_nginx(directory: Path) -> Iterator[Nginx]:
-    """It leads nowhere yet. Ends with the block."""
+    """Run nginx, at first without upstream nodes, for the duration of the block."""
     proxy = Nginx(directory)
     try:
         proxy.start()
@@ -132,7 +132,7 @@ def running_nginx(directory: Path) -> Iterator[Nginx]:
 def running_behind_nginx(
     directory: Path, *, voters: int = 3, options: Sequence[str] = (), server: str = PASS_ALL
 ) -> Iterator[tuple[Nginx, Cluster]]:
-    """A formed cluster whose nodes know the proxy's address as their public one."""
+    """Run nginx and a formed cluster whose nodes use the proxy's URL as their public URL."""
     with running_nginx(directory / "nginx") as proxy:
         told = ["--public-url", proxy.address, *options]
         with running_cluster(directory / "cluster", voters=voters, options=told) as cluster:

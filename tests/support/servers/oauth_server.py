@@ -33,7 +33,7 @@ server.listen(PORT, "127.0.0.1", () => {
 
 @contextmanager
 def _running(settings: Mapping[str, Any], port: int = 0) -> Iterator[str]:
-    """The address of a server."""
+    """Run a server with the given settings, and yield its URL."""
     assert NODE_JS is not None
     script = _SERVER.replace("SETTINGS", json.dumps(settings)).replace("PORT", str(port))
     command = [NODE_JS, "--input-type=module", "-e", script]
@@ -51,7 +51,7 @@ def _running(settings: Mapping[str, Any], port: int = 0) -> Iterator[str]:
 
 @contextmanager
 def oauth_server(secrets: Mapping[str, str]) -> Iterator[str]:
-    """Its address. `secrets` are those of its clients, by id."""
+    """Run a server for the client credentials flow, and yield its URL. `secrets` maps client ids to secrets."""
     clients: list[dict[str, Any]] = [
         {
             "client_id": name,
@@ -72,7 +72,7 @@ CLIENT: Final = "thaiyyal"
 
 
 def free_port() -> int:
-    """For an issuer: nodes are told its address before it runs, and it is told theirs."""
+    """Return a free port for an issuer. Nodes need its URL before it starts, because it needs theirs to start."""
     with socket.create_server(("127.0.0.1", 0)) as probe:
         port: int = probe.getsockname()[1]
         return port
@@ -87,9 +87,9 @@ def issuer(
     device_flow: bool = True,
     secret: str = "",
 ) -> Iterator[str]:
-    """The address of an issuer at which people log in, for the client `thaiyyal`: `ann` is in the group `anns`.
+    """Run an issuer at which users log in to the client `thaiyyal`, and yield its URL.
 
-    `pages` are those that it sends browsers back to.
+    The user `ann` is in the group `anns`. `pages` are the allowed redirect URIs.
     """
     device = ["urn:ietf:params:oauth:grant-type:device_code"] if device_flow else []
     client = {
@@ -117,18 +117,18 @@ _PAGES_MAX: Final = 10
 
 
 class Person(HTTPRedirectHandler):
-    """Somebody with a browser that keeps cookies, and fills in whatever form a page of the issuer has."""
+    """A simulated browser user who stores cookies and fills in every form that the issuer shows."""
 
     def __init__(self, name: str, *, home: str = "", refuses: bool = False) -> None:
-        """`home`: where an address begins that is not opened any more, as it is where the issuer sends people back."""
+        """Create a user. A redirect to a URL that starts with `home` ends a visit, and is not followed."""
         self._name = name
         self._refuses = refuses
         self._home = home
-        self.proofs = 0  # so often the issuer has asked for the password
+        self.proofs = 0  # How often the issuer has asked for the password.
         self._browser = build_opener(HTTPCookieProcessor(), self)
 
     def visit(self, address: str) -> str:
-        """Open it and say yes to everything, or no to a command; the address or the page at which this ends."""
+        """Open a URL, submit every form, and return the final URL or page. With `refuses`, deny a device login."""
         self.found = ""
         form: dict[str, str] | None = None
         for _ in range(_PAGES_MAX):
@@ -157,7 +157,7 @@ class Person(HTTPRedirectHandler):
         raise AssertionError(f"the issuer has no end of forms: {page}")
 
     def redirect_request(self, *arguments: Any) -> Request | None:
-        """As urllib."""
+        """Follow a redirect, unless it leads to `home`."""
         if self._home and arguments[-1].startswith(self._home):
             self.found = arguments[-1]
             return None

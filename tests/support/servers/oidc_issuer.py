@@ -1,4 +1,4 @@
-"""An OpenID Connect issuer on loopback that gives tokens to whoever a test names."""
+"""An OpenID Connect issuer on loopback that issues tokens for any user that a test names."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ KEY: Final = ec.generate_private_key(ec.SECP256R1())
 
 
 class Issuer:
-    """`options`: for the nodes that trust it."""
+    """Issues tokens, and provides the options that make a node trust them."""
 
     def __init__(self, url: str) -> None:
         self.url = url
 
     def options(self, *grants: str) -> tuple[str, ...]:
-        """`grants`: as `--oidc-grant` takes them."""
+        """Return the node options for this issuer. Each of `grants` is a value for `--oidc-grant`."""
         given = [word for grant in grants for word in ("--oidc-grant", grant)]
         return ("--oidc-issuer", self.url, "--oidc-audience", "thaiyyal", "--oidc-claim", "groups", *given)
 
     def token(self, who: str, *groups: str, **claims: Any) -> str:
-        """A login of this person, good for ten minutes."""
+        """Return a token for a user that is valid for ten minutes."""
         now = int(time.time())
         said = {
             "iss": self.url,
@@ -43,7 +43,7 @@ class Issuer:
 
 @contextmanager
 def running_issuer() -> Iterator[Issuer]:
-    """It listens until the block ends."""
+    """Run an issuer for the duration of the block."""
     published = json.loads(jwt.algorithms.ECAlgorithm.to_jwk(KEY.public_key())) | {"kid": "k1", "use": "sig"}
 
     class Answers(BaseHTTPRequestHandler):

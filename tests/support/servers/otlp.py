@@ -1,4 +1,4 @@
-"""A real OTLP receiver in this process: takes traces over HTTP as a collector does, and keeps their spans."""
+"""An in-process OTLP receiver that accepts traces over HTTP like a collector, and stores their spans."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
 
 @dataclass
 class Span:
-    """As a backend would show it."""
+    """A span as a tracing backend would show it."""
 
     trace_id: str
     span_id: str
@@ -40,11 +40,11 @@ class Receiver:
     address: str = ""
     spans: list[Span] = field(default_factory=list)
     answers: list[int] = field(default_factory=list)
-    """Statuses of the next requests; then 200."""
+    """The statuses of the next responses. Later responses have status 200."""
     retry_after: str = ""
-    """Beside every status that is no success."""
+    """The Retry-After header of error responses."""
     refuses: int = 0
-    """Spans of each request that are taken by none, as a partial success says."""
+    """The number of spans per request that are reported as rejected in a partial success."""
     requests: int = 0
     headers: dict[str, str] = field(default_factory=dict)
 
@@ -54,7 +54,7 @@ class Receiver:
 
 @contextlib.contextmanager
 def receiver() -> Iterator[Receiver]:
-    """On a free port of loopback."""
+    """Run a receiver on a free loopback port."""
     found = Receiver()
 
     class Handler(BaseHTTPRequestHandler):
@@ -81,7 +81,7 @@ def receiver() -> Iterator[Receiver]:
             self.wfile.write(body)
 
         def log_message(self, format: str, *args: Any) -> None:
-            """Quiet."""
+            """Suppress the request log."""
 
     server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
     server.daemon_threads = True
@@ -98,7 +98,7 @@ def receiver() -> Iterator[Receiver]:
 
 @contextlib.contextmanager
 def black_hole() -> Iterator[str]:
-    """Takes connections, reads nothing and answers nothing."""
+    """Yield the URL of a server that accepts connections, but never reads or responds."""
     with socket.create_server(("127.0.0.1", 0), backlog=128) as hole:
         yield f"http://127.0.0.1:{hole.getsockname()[1]}"
 

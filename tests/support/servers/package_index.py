@@ -1,4 +1,4 @@
-"""A package index (PEP 503) on loopback for the wheels of a folder. It wants a login."""
+"""A package index (PEP 503) on loopback that serves the wheels of a folder and requires a login."""
 
 from __future__ import annotations
 
@@ -17,8 +17,11 @@ _LOGIN = "Basic " + base64.b64encode(f"ann:{PASSWORD}".encode()).decode()
 
 @contextlib.contextmanager
 def package_index(folder: Path, certificate: Path | None = None) -> Iterator[str]:
-    """Its address, with the login. It tells the hashes that the files had when it began. `certificate`: a
-    folder as `StepCertificateSet.write` fills it, for HTTPS."""
+    """Run an index, and yield its URL including the credentials.
+
+    The index reports the hashes that the files had when it started. For HTTPS, pass a folder that `Certificates.write`
+    has filled as `certificate`.
+    """
     hashes = {each.name: hashlib.sha256(each.read_bytes()).hexdigest() for each in folder.glob("*.whl")}
 
     class Handler(BaseHTTPRequestHandler):

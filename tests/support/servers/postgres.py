@@ -22,7 +22,7 @@ POSTGRES = Path(_FOUND).resolve() if _FOUND else None
 
 
 class Postgres:
-    """On 127.0.0.1, with a superuser. Whoever comes has to show a password."""
+    """A server on 127.0.0.1 with one superuser. Every login needs a password."""
 
     user = "postgres"
     password = "of-the-test"
@@ -50,7 +50,7 @@ class Postgres:
         )
 
     def start(self) -> None:
-        """Also after `kill`, with the same port and data."""
+        """Start the server. After `kill`, it restarts with the same port and data."""
         options = ["-D", "data", "-h", "127.0.0.1", "-p", str(self.port), "-k", "", "-F", *self._settings]
         self._process = subprocess.Popen([POSTGRES, *options], **self._how)
         wait_for_process(self._process, self._is_ready, log=self._log_text)
@@ -60,7 +60,7 @@ class Postgres:
         return self._log.read().decode(errors="replace")
 
     def kill(self) -> None:
-        """kill -9 of the server and of its children, each of which has a process group of its own."""
+        """Send SIGKILL to the server and to its children, each of which has its own process group."""
         self._process.send_signal(signal.SIGSTOP)
         os.waitpid(self._process.pid, os.WUNTRACED)
         children = [
@@ -82,7 +82,7 @@ class Postgres:
 
     def stop(self) -> None:
         if self._process is not None:
-            self._process.send_signal(signal.SIGQUIT)  # at once, and with its children
+            self._process.send_signal(signal.SIGQUIT)  # Immediate shutdown, including the children.
             self._process.wait()
 
     def _is_ready(self) -> bool:
@@ -94,9 +94,10 @@ class Postgres:
 
 @contextmanager
 def postgres(files: Mapping[str, str] | None = None, **settings: object) -> Iterator[Postgres]:
-    """It does not run as root, and so has a folder of its own: nobody else may enter those of pytest.
+    """Run a server for the duration of the block. A setting can refer to one of `files` as `../NAME`.
 
-    Settings name one of `files` as `../NAME`.
+    The server gets its own temporary folder, because it cannot run as root and other users cannot enter pytest's
+    folders.
     """
     assert POSTGRES is not None
     with tempfile.TemporaryDirectory(prefix="postgres-") as name, tempfile.TemporaryFile() as log:
@@ -110,7 +111,7 @@ def postgres(files: Mapping[str, str] | None = None, **settings: object) -> Iter
 
 
 def non_ephemeral_port() -> int:
-    """Below those that the kernel hands out: no client takes it while its server is down."""
+    """Return a free port below the ephemeral range, so that no client takes it while the server is down."""
     while True:
         port = random.SystemRandom().randrange(12_000, 20_000)
         with suppress(OSError), socket.create_server(("127.0.0.1", port)):
@@ -118,7 +119,7 @@ def non_ephemeral_port() -> int:
 
 
 def _state(process: Path) -> list[str]:
-    """Its state, and the pid of its parent."""
+    """Return the state and the parent pid of a process."""
     try:
         return (process / "stat").read_text().rpartition(")")[2].split()[:2]
     except OSError:

@@ -1,4 +1,4 @@
-"""A store that speaks S3 (SeaweedFS) as a real process on loopback, and addresses that are signed for it."""
+"""Runs an S3-compatible store (SeaweedFS) as a real process on loopback, and presigns URLs for it."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ ACCESS_KEY, SECRET_KEY = "AKIATEST", "secret/+key"
 
 @contextmanager
 def s3_store(directory: Path, *, volumes_max: int = 4) -> Iterator[str]:
-    """Its address. Only who signs with the keys above may do anything there. Each bucket takes up to 7 volumes."""
+    """Run a store, and yield its URL. Requests must be signed with the keys above. A bucket uses up to 7 volumes."""
     assert WEED is not None
     directory.mkdir()
     who = {"name": "test", "credentials": [{"accessKey": ACCESS_KEY, "secretKey": SECRET_KEY}]}
@@ -61,8 +61,10 @@ def _wait_until_it_answers(process: subprocess.Popen[bytes], address: str, log: 
 
 
 def presigned_url(method: str, address: str, name: str, *, slash: str = "/") -> str:
-    """The address of an object, signed for an hour as AWS describes it (Signature Version 4, in the query). `slash`:
-    how the address writes the slashes of the name."""
+    """Return the URL of an object, presigned for one hour with AWS Signature Version 4.
+
+    `slash` sets how the slashes in the object name are written in the URL.
+    """
     now = datetime.now(UTC)
     day, moment = now.strftime("%Y%m%d"), now.strftime("%Y%m%dT%H%M%SZ")
     scope = f"{day}/us-east-1/s3/aws4_request"

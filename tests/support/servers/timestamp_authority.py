@@ -1,10 +1,10 @@
-"""A time stamp authority on loopback, which answers by `openssl ts -reply`.
+"""A timestamp authority on loopback that creates its responses with `openssl ts -reply`.
 
     with TimeAuthority(tmp_path / "tsa") as authority:
         ... authority.url, authority.ca_file ...
         authority.away = True
 
-It runs in a thread, so it serves tests with and without a loop, and other processes.
+It runs in a thread, so it can serve blocking tests, asynchronous tests and other processes.
 """
 
 from __future__ import annotations
@@ -47,11 +47,13 @@ ess_cert_id_alg = sha256
 
 
 class TimeAuthority:
-    """Attributes may be set while it runs.
+    """A timestamp authority whose attributes can be changed while it runs.
 
-    `away`: it hangs up on everybody. `chain`: it sends its CA's certificate too, in the order that rfc3161-client
-    refuses. `answer`: what gives status and body for a request, in place of `reply`. `asked` counts its answers.
-    `also_named` holds the hashes of further certificates that `stamp_at` names after the signer's.
+    - `away` makes it close every connection without responding.
+    - `chain` makes it send its CA certificate too, in the order that rfc3161-client rejects.
+    - `answer` returns the status and body for a request. By default, it calls `reply`.
+    - `asked` counts the responses.
+    - `also_named` holds the hashes of extra certificates that `stamp_at` lists after the signer's.
     """
 
     def __init__(
@@ -67,7 +69,10 @@ class TimeAuthority:
         between_is_ca: bool = True,
         between_extensions: tuple[x509.ExtensionType, ...] = (),
     ) -> None:
-        """`key`, `valid` and `purposes` are of the certificate that signs. `between`: a second CA has issued that."""
+        """Create the certificates.
+
+        `key`, `valid` and `purposes` describe the signing certificate. With `between`, an intermediate CA issues it.
+        """
         self.away = False
         self.chain = chain
         self.answer: Callable[[bytes], tuple[int, bytes]] = lambda request: (200, self.reply(request))
@@ -93,7 +98,8 @@ class TimeAuthority:
                 *between_extensions,
             )
             self._between = [issuer]
-        # Of two values DER wants the shorter first, and OpenSSL sends the signer's first.
+        # DER sorts the shorter value first, but OpenSSL sends the signer's certificate first. A long name makes the two
+        # orders differ.
         name = "The time stamp authority of the tests, by a long name"
         self._signer = _certificate(name, self._key, issuer, issuer_key, valid, purposes)
         directory.mkdir(parents=True, exist_ok=True)
@@ -121,7 +127,7 @@ class TimeAuthority:
         self._thread.join()
 
     def reply(self, request: bytes) -> bytes:
-        """OpenSSL's answer, of this moment."""
+        """Return OpenSSL's response to a request, stamped with the current time."""
         chain = ["-chain", "chain.pem"] if self.chain or self._between else []
         with self._lock:
             (self._directory / "request.tsq").write_bytes(request)
@@ -130,14 +136,14 @@ class TimeAuthority:
         return done.stdout
 
     def accepts(self, stamp: bytes, digest: bytes) -> bool:
-        """Does `openssl ts -verify`, with this authority's CA?"""
+        """Return whether `openssl ts -verify` accepts the timestamp with this authority's CA."""
         with self._lock:
             (self._directory / "stamp.tsr").write_bytes(stamp)
             done = self._openssl("-verify", "-digest", digest.hex(), "-in", "stamp.tsr", "-CAfile", "ca.pem")
         return done.returncode == 0
 
     def stamp_at(self, digest: bytes, at_ms: int, *, nonce: int | None = None) -> bytes:
-        """An answer of any time, which OpenSSL cannot be told to give. It needs no server and no process."""
+        """Build a response for an arbitrary time, which OpenSSL cannot do. This needs no server or subprocess."""
         time = f"{datetime.fromtimestamp(at_ms // 1000, UTC):%Y%m%d%H%M%S}.{at_ms % 1000:03}"
         content = encode(
             SEQUENCE,
@@ -208,7 +214,7 @@ def _handler_of(authority: TimeAuthority) -> type[BaseHTTPRequestHandler]:
                 self.end_headers()
                 self.wfile.write(body)
             except OSError:
-                return  # who asked has gone
+                return  # The client has disconnected.
 
         def log_message(self, format: str, *args: Any) -> None:
             pass
@@ -225,7 +231,7 @@ def _certificate(
     purposes: tuple[x509.ObjectIdentifier, ...] | None,
     *critical_extensions: x509.ExtensionType,
 ) -> x509.Certificate:
-    """`purposes` None: of a CA."""
+    """Issue a certificate. If `purposes` is None, it is a CA certificate."""
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     builder = x509.CertificateBuilder(
         issuer.subject if issuer else subject, subject, key.public_key(), x509.random_serial_number(), *valid

@@ -17,7 +17,7 @@ VAULT = shutil.which("vault")
 
 
 class Vault(NamedTuple):
-    """`root`: an hvac client that may do everything."""
+    """A running Vault server. `root` is an hvac client with the root token."""
 
     address: str
     ca_file: Path
@@ -35,7 +35,7 @@ class Vault(NamedTuple):
 
 @contextmanager
 def vault(directory: Path) -> Iterator[Vault]:
-    """Unsealed, in memory, with a KV engine of version 2 at `secret/`."""
+    """Run an in-memory Vault that is ready for use, with a KV version 2 engine at `secret/`."""
     import hvac
 
     assert VAULT is not None

@@ -1,4 +1,6 @@
-"""Runs a command under a seccomp profile, as a runtime would: `python -m tests.seccomp PROFILE COMMAND…`."""
+"""Runs a command under a seccomp profile, as a runtime would: `python -m tests.support.system.seccomp PROFILE
+COMMAND…`.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,7 @@ def main() -> None:
     rules = ctypes.c_void_p(seccomp.seccomp_init(_ERRNO | profile["defaultErrnoRet"]))
     for group in profile["syscalls"]:
         assert group["action"] == "SCMP_ACT_ALLOW"
-        for name in group["names"]:  # one that the library does not know is passed over
+        for name in group["names"]:  # Names that the library does not know are skipped.
             seccomp.seccomp_rule_add(rules, _ALLOW, seccomp.seccomp_syscall_resolve_name(name.encode()), 0)
     assert seccomp.seccomp_load(rules) == 0
     os.execv(sys.argv[2], sys.argv[2:])

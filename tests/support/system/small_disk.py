@@ -1,7 +1,7 @@
-"""A small file system of its own, for tests that fill one.
+"""A small private file system for tests that fill a disk.
 
-Not in pytest's directories: what a run that was killed leaves mounted cannot be removed there, and then no other run
-begins.
+It is mounted outside pytest's directories. A mount that a killed run left there could not be removed, and would stop
+later runs from starting.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from tests.waiting import eventually
 
 @contextlib.contextmanager
 def mounted(size: str) -> Iterator[Path]:
-    """A tmpfs of this size, such as 192m. Skips the test where none can be mounted, and says why."""
+    """Mount a tmpfs of the given size, such as `192m`. Skip the test with the reason if that is not possible."""
     if os.geteuid() != 0 or shutil.which("mount") is None:
         pytest.skip("LEFT OUT: a real full disk needs root, to mount a small tmpfs")
     disk = Path(tempfile.mkdtemp(prefix="thaiyyal-disk-"))
@@ -40,7 +40,7 @@ def mounted(size: str) -> Iterator[Path]:
 
 
 def fill(disk: Path) -> Path:
-    """Take all the room that is left; the file to remove when there is to be some again."""
+    """Fill all free disk space with one file, and return its path. Remove the file to free the space."""
     ballast = disk / "ballast"
     with ballast.open("wb", buffering=0) as file, contextlib.suppress(OSError):
         while True:

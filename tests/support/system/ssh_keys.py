@@ -1,4 +1,4 @@
-"""Keys and signatures by the real `ssh-keygen`. Tests that use them are skipped where it is not installed."""
+"""Creates keys and signatures with the real `ssh-keygen`. Tests that use them are skipped if it is missing."""
 
 from __future__ import annotations
 
@@ -13,18 +13,19 @@ NAMESPACE = "thaiyyal-workflow"
 
 
 def ssh_keygen(*arguments: str | Path, given: bytes = b"") -> bytes:
-    """What it prints; it has to succeed."""
+    """Run `ssh-keygen`, assert that it succeeds, and return its output."""
     program = shutil.which("ssh-keygen")
     if program is None:
         pytest.skip("ssh-keygen is not installed (Debian: openssh-client)")
     command = [program, *map(str, arguments)]
-    done = subprocess.run(command, input=given, capture_output=True, timeout=60, env={})  # asks no agent
+    # The empty environment hides any SSH agent.
+    done = subprocess.run(command, input=given, capture_output=True, timeout=60, env={})
     assert done.returncode == 0, done.stderr
     return done.stdout
 
 
 class Key:
-    """A new pair of keys, in this file and the one beside it."""
+    """A new key pair, stored at `path` and in the `.pub` file next to it."""
 
     def __init__(self, path: Path, *kind: str) -> None:
         ssh_keygen("-q", "-N", "", "-C", f"{path.name}@laptop", "-f", path, *(kind or ("-t", "ed25519")))
@@ -41,7 +42,7 @@ class Key:
 
 
 def strings(*fields: bytes) -> bytes:
-    """As SSH writes them."""
+    """Encode fields as length-prefixed SSH strings."""
     return b"".join(len(each).to_bytes(4) + each for each in fields)
 
 

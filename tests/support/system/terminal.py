@@ -1,4 +1,4 @@
-"""A command on a pseudo-terminal, and what a person copies from it."""
+"""Runs commands on a pseudo-terminal, and extracts the text that a user would copy from it."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _CONTROL: Final = re.compile(r"\x1b(?:\[[0-9;?]*[A-Za-z]|\][^\x07]*\x07|[=>])")
 
 
 def open_terminal(columns: int, rows: int = 24) -> tuple[int, int]:
-    """(our end, the end of the programs)"""
+    """Open a pseudo-terminal, and return the descriptors of the test's end and the program's end."""
     ours, theirs = pty.openpty()
     fcntl.ioctl(theirs, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))
     return ours, theirs
@@ -36,7 +36,7 @@ def on_terminal(
     cwd: Path | None = None,
     timeout_s: float = 60.0,
 ) -> tuple[int, str]:
-    """(exit status, everything that was written to the screen)"""
+    """Run a command on a terminal, and return its exit status and all of its output."""
     ours, theirs = open_terminal(columns)
     environment = {name: value for name, value in os.environ.items() if name not in ("COLUMNS", "LINES")}
     environment |= {"TERM": "xterm-256color", **(env or {})}
@@ -56,7 +56,7 @@ def on_terminal(
 
 
 class Screen:
-    """What programs write to a terminal, as it comes."""
+    """Collects the output that programs write to a terminal, as it arrives."""
 
     def __init__(self, columns: int = 80) -> None:
         self._ours, self.theirs = open_terminal(columns)
@@ -77,16 +77,16 @@ class Screen:
         os.write(self._ours, keys.encode())
 
     def text(self) -> str:
-        """All of it as somebody copies it."""
+        """Return all output as a user would copy it."""
         return "\n".join(copied(self._written.decode(errors="replace")))
 
     def close(self) -> None:
-        """After the programs have ended."""
+        """Close the terminal. Call this after the programs have exited."""
         os.close(self.theirs)
         self._reading.join(10)
         os.close(self._ours)
 
 
 def copied(screen: str) -> list[str]:
-    """The lines that somebody copies: rows that the terminal has wrapped by itself are one line, others are not."""
+    """Return the lines that a user would copy, without control sequences. Soft-wrapped rows form one line."""
     return [line.rstrip() for line in _CONTROL.sub("", screen).replace("\r", "").split("\n")]

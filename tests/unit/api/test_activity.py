@@ -1,4 +1,4 @@
-"""Logins and reads are told to the audit log, and do not fill it."""
+"""Tests that logins and reads are recorded in the audit log without flooding it."""
 
 from __future__ import annotations
 

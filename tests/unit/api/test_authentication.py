@@ -1,4 +1,4 @@
-"""When callers have proved who they are: rules ask for a login that is fresh."""
+"""Tests the login time of each kind of credential. Policies use it to require a recent login."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ async def test_the_login_time_of_an_api_token_is_its_creation_time() -> None:
     secret = new_secret()
     known = ApiToken(secret.id, secret.hash, "ci", "*", "admin", NOW - 500, NOW + 500)
     authenticator = Authenticator(tokens=OneToken(known), clock=lambda: NOW)
-    for _ in range(2):  # the second time it is known
+    for _ in range(2):  # the second lookup is cached
         grants = await authenticator.authenticate(RequestCredentials(f"Bearer {secret.text}"))
         assert login_at(grants) == login_at(grants, "acme") == NOW - 500
 

@@ -1,4 +1,4 @@
-"""thaiyyal.client against an API on a real engine: typed results, repeats, failover."""
+"""Tests `thaiyyal.client` against the API of a real engine: typed results, retries and failover."""
 
 from __future__ import annotations
 
@@ -217,7 +217,10 @@ async def test_an_idle_stream_can_reconnect_any_number_of_times(
 
 @contextlib.asynccontextmanager
 async def restarting_node(times: int) -> AsyncIterator[tuple[str, list[int]]]:
-    """(address, [how often it was asked]): begins a stream and breaks off, is away `times`, then has the end."""
+    """Serve a stream that disconnects, responds with 503 `times` times, and then sends the final event.
+
+    Yields the address and a one-item list with the number of requests.
+    """
     request_count = [0]
 
     async def stream(request: web.Request) -> web.StreamResponse:
@@ -433,7 +436,7 @@ def test_the_error_for_an_invalid_address_omits_possible_secrets(address: str) -
 async def serve_proxy(
     answer: Callable[[web.BaseRequest], Awaitable[web.StreamResponse]],
 ) -> AsyncIterator[str]:
-    """Its address."""
+    """Run an HTTP server with the given handler, and yield its URL."""
     server = await asyncio.get_running_loop().create_server(web.Server(answer), "127.0.0.1", 0)
     async with server:
         yield f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
@@ -448,7 +451,7 @@ async def forward_request(served: Served, request: web.BaseRequest, path: str) -
 
 @pytest.mark.parametrize("status", [502, 504])
 async def test_a_gateway_error_from_a_proxy_is_retried(served: Served, status: int) -> None:
-    """Under the same key: the node may have started it, as here."""
+    """The retry uses the same idempotency key, because the node may already have started the execution."""
 
     async def loses_two(request: web.BaseRequest) -> web.Response:
         answer = await forward_request(served, request, request.path)
@@ -470,7 +473,7 @@ async def test_a_rejection_by_a_proxy_includes_its_message() -> None:
 
 
 async def test_a_redirect_is_reported_and_not_followed() -> None:
-    """It would make a GET of the POST, and leave the token behind."""
+    """Following the redirect would turn the POST into a GET and drop the token."""
 
     async def elsewhere(request: web.BaseRequest) -> web.Response:
         return web.Response(status=301, headers={"Location": "https://flows.example.org/v1/executions"})
@@ -483,7 +486,7 @@ async def test_a_redirect_is_reported_and_not_followed() -> None:
 
 
 async def test_the_client_supports_a_path_prefix_on_a_proxy(served: Served) -> None:
-    """The proxy takes the path off, as `proxy_pass http://node/` does."""
+    """The proxy strips the prefix, as `proxy_pass http://node/` does."""
 
     async def proxy(request: web.BaseRequest) -> web.Response:
         assert request.path.startswith("/flows/v1/")
@@ -502,7 +505,7 @@ def test_retry_delays_use_exponential_backoff_with_jitter(failures: int, chance:
 
 
 class _LossyProxy:
-    """A TCP proxy that loses the answers to its first requests, or cuts everything at a word."""
+    """A TCP proxy that drops the responses on its first connections, and can cut all connections on demand."""
 
     def __init__(self, port: int, *, answers_lost: int = 0) -> None:
         self._port = port

@@ -1,4 +1,4 @@
-"""thaiyyal.client over several addresses and as an operator's: which node is asked, and what is never done twice."""
+"""Tests the client's failover and cluster administration, including the calls that it must not repeat."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ QUICK = RetrySettings(attempts_max=4, delay_first_s=0.001, delay_max_s=0.002, co
 
 @contextlib.asynccontextmanager
 async def unresponsive_node() -> AsyncIterator[tuple[str, Callable[[], int]]]:
-    """A node that takes connections and never answers; how many it has taken."""
+    """Run a server that accepts connections but never responds. Yield its address and a connection counter."""
     taken = 0
     closing = asyncio.Event()
 
@@ -44,7 +44,7 @@ async def unresponsive_node() -> AsyncIterator[tuple[str, Callable[[], int]]]:
     await server.wait_closed()
 
 
-# --- which address ----------------------------------------------------------------------------------------
+# --- Address selection --------------------------------------------------------------------------------------
 
 
 def test_calls_that_fail_together_move_to_the_next_address_once() -> None:
@@ -53,7 +53,7 @@ def test_calls_that_fail_together_move_to_the_next_address_once() -> None:
     for _ in range(64):
         addresses.failed("a", 0.0)
     assert addresses.choose(0.0) == "b"
-    assert addresses.choose(6.0) == "b"  # it answers: no way back
+    assert addresses.choose(6.0) == "b"  # no failback while "b" works
 
 
 def test_a_failed_address_is_retried_only_after_its_cooldown_or_if_no_other_is_left() -> None:
@@ -61,7 +61,7 @@ def test_a_failed_address_is_retried_only_after_its_cooldown_or_if_no_other_is_l
     addresses.failed("a", 0.0)
     assert addresses.choose(1.0) == "b"
     addresses.failed("b", 1.0)
-    assert addresses.choose(1.5) == "a"  # both rest: the one whose rest ends first
+    assert addresses.choose(1.5) == "a"  # both failed, and this cooldown ends first
     addresses.failed("a", 1.5)
     assert addresses.choose(1.6) == "b"
     addresses.answered("b")
@@ -121,7 +121,7 @@ def test_retry_after_may_be_seconds_or_a_date() -> None:
     assert parse_retry_after(format_datetime(later - timedelta(hours=1), usegmt=True)) == 0.0
 
 
-# --- operators' calls -------------------------------------------------------------------------------------
+# --- Cluster administration ---------------------------------------------------------------------------------
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""thaiyyal.client: dead letters."""
+"""Tests the dead-letter methods of `thaiyyal.client`."""
 
 from __future__ import annotations
 

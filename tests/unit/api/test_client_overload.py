@@ -1,4 +1,4 @@
-"""The client finds the rate that a full node takes."""
+"""Tests that the client adapts its concurrency to an overloaded node."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ PATIENT = RetrySettings(attempts_max=1000, delay_first_s=0.001, delay_max_s=0.00
 
 
 class SmallNode:
-    """Takes `room` starts at once, each for 5 ms; more are refused."""
+    """A fake node that handles a limited number of concurrent starts, 5 ms each, and rejects the rest."""
 
     def __init__(self, room: int) -> None:
         self.room = room
@@ -62,7 +62,7 @@ async def serve(node: SmallNode) -> tuple[web.AppRunner, str]:
 
 
 async def load(node: SmallNode, starts: int) -> float:
-    """Start so many at once through one client; the size of its window at the end."""
+    """Send `starts` concurrent starts through one client, and return its final window size."""
     runner, address = await serve(node)
     try:
         async with Client(address, retry=PATIENT) as client:

@@ -1,4 +1,4 @@
-"""Reads that say how fresh they are, and a node that answers through another one."""
+"""Tests the freshness headers of stale reads, and the status and readiness of a node that is not the leader."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""What the node makes of an issuer that answers wrongly; how it goes with a right one: tests/features/login."""
+"""Tests how the node handles invalid responses from an OIDC issuer. See tests/features/access/sso for
+normal logins.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +25,7 @@ PAGE = "https://flows.example.org/"
 
 
 class ScriptedIssuer:
-    """An issuer whose endpoints answer what a test says."""
+    """A mock issuer whose endpoints return the response that the test sets."""
 
     def __init__(self, **about: Any) -> None:
         self.about = {

@@ -1,4 +1,4 @@
-"""Tokens of an OpenID Connect issuer: what counts, and every way to make one that must not."""
+"""Tests the verification of OIDC tokens, including the forgeries that must be rejected."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def public_jwk(key: Any, id: str) -> dict[str, Any]:
 
 
 class Issuer:
-    """What it publishes, and how often it was asked."""
+    """A mock issuer that publishes signing keys and counts its requests."""
 
     def __init__(self) -> None:
         self.keys = [
@@ -58,7 +58,7 @@ class Issuer:
         self.asked = 0
         self.down = False
         self.now = 0.0
-        self.ahead_s = 0.0  # the clock of the node, before that of the issuer
+        self.ahead_s = 0.0  # the node's clock minus the issuer's
         self.tokens = JwtVerifier(
             SETTINGS, fetch=self.fetch, clock=lambda: self.now, unix_clock=lambda: time.time() + self.ahead_s
         )
@@ -83,7 +83,7 @@ def token(key: Any = KEY, id: str | None = "k1", algorithm: str = "RS256", **cla
         "iss": ISSUER,
         "aud": "thaiyyal",
         "sub": "anna",
-        "exp": time.time() + 86_400,  # those of `BAD` are made long before their test runs
+        "exp": time.time() + 86_400,  # the `BAD` tokens are created at import
         "groups": ["shop", "all"],
     }
     payload = {name: value for name, value in (usual | claims).items() if value is not None}
@@ -108,7 +108,7 @@ async def test_the_groups_of_a_caller_are_sorted_and_limited(
 
 
 def forged_token(algorithm: str, secret: bytes = b"") -> str:
-    """As nobody's library would make it."""
+    """Build a JWT without a library, because libraries refuse to create these forgeries."""
     claims = {"iss": ISSUER, "aud": "thaiyyal", "sub": "eve", "exp": 4_000_000_000, "groups": "platform"}
     head, body = (_text(json.dumps(part).encode()) for part in ({"alg": algorithm, "kid": "k1"}, claims))
     signature = hmac.digest(secret, f"{head}.{body}".encode(), "sha256") if secret else b""
@@ -205,7 +205,7 @@ async def test_expired_cached_keys_are_not_used_until_the_issuer_responds(issuer
     await issuer.tokens(token())
     issuer.down = True
     issuer.now += KEYS_STALE_S_MAX + 1
-    for name in ("ben", "cleo"):  # also for who comes while the issuer is not asked again
+    for name in ("ben", "cleo"):  # the second falls in the pause between fetches
         with pytest.raises(Unavailable):
             await issuer.tokens(token(sub=name))
 
@@ -274,7 +274,7 @@ def test_a_malformed_grant_is_rejected(text: str) -> None:
 
 async def test_a_key_that_a_token_embeds_or_references_is_not_used(issuer: Issuer) -> None:
     claims = jwt.decode(token(), options={"verify_signature": False})
-    elsewhere = "https://elsewhere.example/keys"  # the issuer of these tests fails when it is asked for that
+    elsewhere = "https://elsewhere.example/keys"  # the mock issuer fails on this URL
     for id in ("k1", "k9"):
         headers = {"kid": id, "jwk": public_jwk(OTHER, id), "jku": elsewhere, "x5u": elsewhere}
         with pytest.raises(Unauthenticated):

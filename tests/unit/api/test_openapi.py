@@ -1,4 +1,4 @@
-"""The OpenAPI document: it has every route, it is valid, and real answers keep to it."""
+"""Checks that the OpenAPI document is valid, lists every route, and matches real responses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What roles may do: the ladder, tenants, and that nothing is permitted by omission."""
+"""Tests role permissions: the role hierarchy, tenant scope, and denial by default."""
 
 from __future__ import annotations
 

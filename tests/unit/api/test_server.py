@@ -1,4 +1,4 @@
-"""The edge itself: methods, media types, sizes, slow and malformed clients, other origins."""
+"""Tests the HTTP server: methods, media types, size limits, slow or malformed requests, and origin checks."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ NUMBER = {"wait_s": 60, "workflow": {"nodes": [{"id": "a", "type": "number", "da
 
 
 async def raw(served: Served, request: bytes, *, timeout_s: float = DEADLINE_S) -> bytes:
-    """Everything that the server sends on one connection until it closes."""
+    """Send raw bytes, and return everything that the server sends until it closes the connection."""
     port = int(served.address.rsplit(":", 1)[1])
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     try:
@@ -68,7 +68,7 @@ async def test_a_path_may_contain_unnecessary_percent_escapes(served: Served) ->
     for path, code in (
         ("/v1/workflows%3avalidate", "valid"),
         ("/v1/%77orkflows%3Avalidate", "valid"),
-        ("/v1%2Fworkflows%3Avalidate", "no_such_route"),  # a slash in a name is none between names
+        ("/v1%2Fworkflows%3Avalidate", "no_such_route"),  # %2F is not a separator
         ("/v1/workflows%253Avalidate", "no_such_route"),
     ):
         url = URL(served.address + path, encoded=True)
@@ -189,7 +189,7 @@ async def test_an_expect_header_gets_100_continue(served: Served) -> None:
 
 @pytest.mark.parametrize("start", [b"POST /v1/executions", b"PUT /v1/payloads"])
 async def test_an_http_1_0_client_gets_no_100_continue(served: Served, start: bytes) -> None:
-    """It would take that for the answer."""
+    """An HTTP/1.0 client would treat it as the final response."""
     head = (
         start
         + b" HTTP/1.0\r\nExpect: 100-continue\r\nContent-Type: application/json\r\nContent-Length: 2\r\n\r\n"
@@ -300,7 +300,7 @@ GET = b"GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n"
 
 
 def test_a_long_transfer_encoding_error_is_classified_quickly() -> None:
-    """aiohttp's parser in Python puts the line of a chunk into the error; a search through all of it took minutes."""
+    """aiohttp's Python parser puts the whole chunk line in the error, and searching all of it can take minutes."""
     assert describe_http_error(TransferEncodingError(" " * 100_000)) == "not HTTP"
 
 
@@ -366,7 +366,7 @@ PUBLIC = "https://flows.example.org"
 @pytest.mark.parametrize(
     ("origin", "host", "site", "is_ours"),
     [
-        (PUBLIC, "nodes", None, True),  # nginx names its upstream there
+        (PUBLIC, "nodes", None, True),  # nginx sends its upstream name as Host
         ("http://127.0.0.1:8080", "127.0.0.1:7410", None, True),
         ("http://flows.example.org", "nodes", None, False),  # another scheme is another origin
         (f"{PUBLIC}:8443", "nodes", None, False),

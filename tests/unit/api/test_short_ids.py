@@ -1,4 +1,4 @@
-"""An execution is found by the part of its id that people copy."""
+"""Tests the lookup of an execution by a prefix or suffix of its ID."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ async def test_a_fragment_that_is_too_short_or_from_the_middle_matches_nothing(s
 async def test_a_truncated_search_resolves_only_long_suffixes(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    newest = max(await started(served, 3))  # of one millisecond any may be the last
+    newest = max(await started(served, 3))  # IDs are unordered within a millisecond
     monkeypatch.setattr(short_ids, "pages_max", 1)
 
     async def one_at_a_time(asked: ListExecutions) -> ExecutionPage:

@@ -1,4 +1,4 @@
-"""What the links of one question may put into the store."""
+"""Tests the upload quota that the signed links of one approval share."""
 
 from __future__ import annotations
 

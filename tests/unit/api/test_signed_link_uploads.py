@@ -1,4 +1,4 @@
-"""Files that come by the link of a question, and wait in the store for the rest of their answer."""
+"""Tests files that are uploaded through an approval's signed link and stored until the form is complete."""
 
 from __future__ import annotations
 

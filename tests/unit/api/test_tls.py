@@ -1,4 +1,4 @@
-"""TLS on the API's port: the cluster's CA, certificates that change, clients with certificates of their own."""
+"""Tests TLS on the API port: the cluster CA, certificate renewal, and client certificates."""
 
 from __future__ import annotations
 
@@ -121,7 +121,7 @@ async def test_a_renewed_certificate_is_used_for_the_next_connection(served: Ser
 
 
 def client_certificate(folder: Path, subject: dict[x509.ObjectIdentifier, str]) -> tuple[Path, Path, Path]:
-    """(CA, certificate, key) as files."""
+    """Create a client certificate, and return the paths of its CA, the certificate and its key."""
     ca_key, key = ec.generate_private_key(ec.SECP256R1()), ec.generate_private_key(ec.SECP256R1())
     issuer = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "people")])
     now = datetime.now(UTC)

@@ -1,4 +1,4 @@
-"""What is decided for one caller, one permission and one thing."""
+"""Tests for the authorization decision for one caller, permission and resource."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def verdict(
     caller: Caller = ANN,
     agreed: tuple[str, ...] = (),
 ) -> AuthorizationDecision:
-    parse_policies(rules)  # they are right
+    parse_policies(rules)  # the rules must be valid
     return PolicyEvaluator([rules]).decide(caller, caller.role, permission, thing, NOW, agreed)
 
 
@@ -73,7 +73,7 @@ def test_a_rule_that_reads_a_missing_attribute_is_rejected_and_denies_if_stored(
 
 
 def test_an_evaluation_error_denies_regardless_of_other_rules() -> None:
-    """Cedar passes over it: a wall that fails would be none."""
+    """Cedar skips a rule that fails, which would silently disable a `forbid` rule."""
     broken = "(principal, action, resource) when { context.login_age + 9223372036854775807 > 0 };"
     for effect in ("forbid", "permit"):
         found = verdict(f"{effect} {broken}")
@@ -103,7 +103,7 @@ def test_a_call_needs_approval_when_only_approval_rules_forbid_it() -> None:
 
 
 def test_an_approval_does_not_override_a_plain_forbid_with_the_same_name() -> None:
-    """A rule without an @id is called by its place: another one may stand there since."""
+    """A rule without an `@id` is named by its position, which another rule may have taken since."""
     assert verdict("forbid (principal, action, resource);", agreed=("rule 1",)) == AuthorizationDecision(
         "no", ("rule 1",)
     )

@@ -1,4 +1,4 @@
-"""What is a rule, and what is said of a text that has none."""
+"""Tests for parsing policies, and for the errors about invalid ones."""
 
 from __future__ import annotations
 
@@ -133,7 +133,7 @@ def test_rule_count_and_text_size_are_limited() -> None:
     ],
 )
 def test_files_are_accepted_as_editors_save_them(text: str, names: list[str]) -> None:
-    """What was read one by one is what is asked later, all together."""
+    """The rules that are validated one by one must be the rules that are later evaluated together."""
     rules = parse_policies(text)
     assert [rule.id for rule in rules] == names
     assert list(merge_policies([text]))[-len(names) :] == names or not names
@@ -238,7 +238,7 @@ LONG = {
 @pytest.mark.parametrize("shape", LONG)
 @pytest.mark.slow
 def test_a_rule_of_any_depth_is_either_evaluable_or_rejected(shape: str) -> None:
-    """Cedar itself would overflow the stack, or take a rule that it cannot read again."""
+    """Cedar alone would overflow the stack, or accept a rule that it cannot parse again."""
     caller = Caller("jwt:ann", "acme", "admin", "jwt")
     for size in (*range(1, 70), 95, 190, 5000):
         text = LONG[shape](size)

@@ -1,4 +1,4 @@
-"""Rules about steps: what is said of those that would never match, and what the others decide."""
+"""Tests for step policies: errors for rules that could never match, and the decisions of valid rules."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`jepsen-style/` cannot be imported by that name, so its folder and that of its steps are put on the path."""
+"""Adds `jepsen-style/` and its `steps/` folder to `sys.path`, because the name is not importable."""
 
 import sys
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""What is told of a run, and which faults may meet."""
+"""Tests the fault lab's run reports and its rules for combining faults."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The checker on small histories whose verdict is plain, against brute force, and within its bounds."""
+"""Tests the linearizability checker on small histories, against brute force, and at its resource limits."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.transcripts import transcribed
 
 
 def events(*rows: tuple[Any, ...]) -> list[Operation]:
-    """Rows: (process, type, f, value[, key or error])."""
+    """Parse rows of the form `(process, type, f, value[, key or error])` into a history."""
     import json
 
     lines = []
@@ -150,7 +150,7 @@ def test_two_cannot_hold_a_lock_at_once() -> None:
 
 
 def hard(count: int) -> list[Operation]:
-    """All writes are concurrent, and no order explains the reads."""
+    """Return a history that is expensive to check: all writes are concurrent, and no order explains the read."""
     rows: list[tuple[Any, ...]] = [(number, "invoke", "write", number) for number in range(count)]
     rows += [(number, "ok", "write", number) for number in range(count)]
     rows += [(0, "invoke", "read", None), (0, "ok", "read", count + 1)]
@@ -241,7 +241,7 @@ def test_models_have_names() -> None:
 
 
 def brute_force(operations: list[Operation], model: Model) -> bool:
-    """Try every subset of the unknown ones in every order. The definition, word by word."""
+    """Check linearizability by its definition: try every subset of the indeterminate operations in every order."""
     certain = [held for held in operations if held.end is not None]
     unknown = [held for held in operations if held.end is None]
     for mask in range(1 << len(unknown)):

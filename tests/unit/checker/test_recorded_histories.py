@@ -1,4 +1,4 @@
-"""The checker on histories recorded from real systems, as they are and with one value changed."""
+"""Tests the checker on histories recorded from real systems, both unchanged and with one value corrupted."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def test_all_154_recorded_histories_get_their_known_verdict_in_time() -> None:
 
 
 def _corrupt_read(lines: list[str], rng: random.Random) -> list[str] | None:
-    """The history with one read changed to a value that nobody ever wrote."""
+    """Return the history with one read changed to a value that was never written, or None if that is not possible."""
     parsed: list[dict[str, Any]] = [json.loads(line) for line in lines]
     reads = [
         number
@@ -92,7 +92,7 @@ def test_a_read_of_a_value_that_was_never_written_is_detected(name: str) -> None
 
 
 def test_a_stale_read_is_detected() -> None:
-    """One client alone: each get must see exactly what was there, not what was there one append before."""
+    """The history has a single client, so each `get` must see the latest append."""
     name = "kv_c01-ok.jsonl"
     parsed = [json.loads(line) for line in (OWN / name).read_text().splitlines()]
     last_seen: dict[str, str] = {}

@@ -1,4 +1,4 @@
-"""Regions in the lab: the wire between them, the options, and what their workloads must call broken."""
+"""Tests the fault lab's multi-region support: the simulated network, the options and the workload checkers."""
 
 from __future__ import annotations
 

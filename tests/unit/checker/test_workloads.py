@@ -1,4 +1,4 @@
-"""What the workloads of jepsen-style/ must call broken, and what not: histories of a few lines each."""
+"""Tests the workload checkers of jepsen-style/ with short valid and invalid histories."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def effect(key: str, attempt: int, *, first: bool, name: str = "k") -> Event:
 
 
 def paid(key: str, part: str, *moments: float) -> list[Event]:
-    """By the steps 0, 1, 2 …"""
+    """Return one `paid` event for each timestamp, with steps numbered from 0."""
     return [
         {"type": "paid", "key": key, "part": part, "step": step, "moment": moment}
         for step, moment in enumerate(moments)
@@ -54,7 +54,7 @@ def paid(key: str, part: str, *moments: float) -> list[Event]:
 
 
 def cancelled(key: str, *, answer: str = "cancelling") -> list[Event]:
-    """Asked for at 3 s, answered at 3.1 s, seen at its end at 4 s."""
+    """Return a cancellation that is requested at 3 s, acknowledged at 3.1 s, and seen as complete at 4 s."""
     call = {"process": key, "f": "cancel", "key": key}
     return [
         *started(key),
@@ -68,18 +68,18 @@ def child(key: str, status: str) -> Event:
     return {"type": "child", "key": key, "id": "e2", "value": status}
 
 
-MINUTE = 1_700_000_040  # the first second of one
-LIST = "list4.0"  # its version 1 is due 11 s after each minute, its version 2 after 18 s
+MINUTE = 1_700_000_040  # the start of a minute
+LIST = "list4.0"  # Version 1 runs 11 s after each minute, and version 2 runs 18 s after it.
 
 
 def schedule_request(act: str, at: float, value: Any = None, *, told: str = "ok", **more: Any) -> list[Event]:
-    """Answered a tenth of a second later."""
+    """Return a request event, and its response 0.1 s later."""
     call = {"f": act, "key": LIST, "value": value}
     return [{"type": "invoke", **call, "at": at}, {"type": told, **call, "at": at + 0.1, **more}]
 
 
 def scheduled(*log: dict[str, Any], changes: list[Event] | None = None, clocks: Any = ()) -> list[Event]:
-    """Its first version is there from the first second on; its log is read 80 s later."""
+    """Return the history of a schedule that is created at 1 s and whose log is read at 80 s."""
     return [
         {"type": "wall", "value": MINUTE, "at": 0.0},
         *({"type": "clock", "key": host, "value": wrong, "at": 80.0} for host, wrong in clocks),
@@ -91,12 +91,12 @@ def scheduled(*log: dict[str, Any], changes: list[Event] | None = None, clocks: 
 
 
 def wrong_clocks(count: int) -> list[Any]:
-    """So many of three voters' clocks are a minute ahead from the fifth second on."""
+    """Return clock faults that put `count` of the three voters one minute ahead, starting at 5 s."""
     return [(host, [5.0, 60.0 if host <= count else 0.0, 0.0]) for host in (1, 2, 3)]
 
 
 def changed_after_clocks_were_ahead(*lines: dict[str, Any]) -> list[Event]:
-    """The first version was decided two minutes ahead, and is replaced 62 seconds after the start."""
+    """Return a history in which version 1 was evaluated two minutes into the future and is replaced at 62 s."""
     return scheduled(
         due(11, "missed", until=text_of(MINUTE + 131), count=3),
         *lines,
@@ -106,7 +106,7 @@ def changed_after_clocks_were_ahead(*lines: dict[str, Any]) -> list[Event]:
 
 
 def early_while_voting(voters: int, *, at: float, leader: int = 1) -> list[Event]:
-    """One clock of three is ahead, a run is early, and at some moment only so many have voted."""
+    """Return a history with one fast clock out of three, an early run, and only `voters` voters at time `at`."""
     seen = {"type": "voters", "key": leader, "value": voters, "at": at}
     return [*scheduled(due(11, **RUN), due(71), changes=[seen], clocks=wrong_clocks(1)), *ran(11, at=9.0)]
 
@@ -118,7 +118,7 @@ def due(second: int, what: str = "skipped", **more: Any) -> dict[str, Any]:
 def ran(
     second: int, *, id: str = "e1", at: float = 0.0, paid: int = 1, time: int | None = None
 ) -> list[Event]:
-    """An execution for what was due then."""
+    """Return the events of an execution that was scheduled for `second`."""
     by = {"name": LIST, "time": text_of(MINUTE + second)}
     value = text_of(MINUTE + (second if time is None else time))
     found: list[Event] = [
@@ -367,7 +367,7 @@ def test_a_checker_that_ran_out_of_time_has_not_passed():
 
 
 def run_alone(workflow: dict[str, Any], n: int) -> Any:
-    """One process, no faults."""
+    """Run the workflow in one process without faults, and return its output."""
     text = json.dumps(workflow)
     return run_locally(
         text,

@@ -23,7 +23,7 @@ Command = Callable[..., Awaitable[Result]]
 
 @pytest.fixture
 def command(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Command:
-    """Run `thaiyyal-node ARGUMENTS` in a thread: its status, standard output and standard error."""
+    """Return a function that runs `thaiyyal-node ARGUMENTS` in a thread and captures its status and output."""
     monkeypatch.delenv("THAIYYAL_NODE", raising=False)
     monkeypatch.setenv("COLUMNS", "200")
 

@@ -1,4 +1,4 @@
-"""`backup`, `restore`, `recover --single`: what reaches the disk when, and what is refused."""
+"""Tests the file handling and safety checks of `backup`, `restore` and `recover --single`."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ async def test_restore_rejects_an_invalid_backup_and_writes_nothing(command: Com
 
 @pytest.fixture
 def recovered(monkeypatch: pytest.MonkeyPatch) -> list[Path]:
-    """Directories that were recovered; the log itself is tested where it is."""
+    """Mock the recovery, which has its own tests, and collect the directories that it is called with."""
     done: list[Path] = []
     report = RecoveryReport(
         node_id="n1", term=4, last_index=90, last_term=4, last_applied_at=0.0, other_voters=("n2", "n3"),

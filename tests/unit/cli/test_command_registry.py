@@ -40,7 +40,7 @@ def copy(tmp_path: Path) -> Path:
 
 
 def run(place: Path, *arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
-    """The command from another place; on standard error the modules of commands that it has loaded."""
+    """Run the copy of the CLI in `place`. It prints the command modules that it loaded to standard error."""
     environment = {**os.environ, "PYTHONPATH": str(place), **variables}
     command = [sys.executable, "-c", PROGRAM, *arguments]
     return subprocess.run(command, cwd=place.parent, env=environment, capture_output=True, text=True)

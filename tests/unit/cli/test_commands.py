@@ -1,4 +1,4 @@
-"""Each command against an API on a real engine: output for people, output for programs, exit statuses."""
+"""Tests the text output, JSON output and exit status of commands against the API of a real engine."""
 
 from __future__ import annotations
 
@@ -163,7 +163,7 @@ async def test_get_waits_longer_than_a_node_lets_one_request_wait(
     get, waits = served.engine.get, []
 
     async def end_of_a_wait(id: str, *, wait_s: float = 0.0, **others: Any) -> Any:
-        """The second one ends with the execution."""
+        """Simulate a long poll. The execution ends during the second one."""
         if wait_s:
             waits.append(wait_s)
         if len(waits) == 2 and wait_s:
@@ -320,14 +320,14 @@ async def test_one_rejected_execution_does_not_block_or_hide_the_others(
 async def test_status_and_version(served: Served, command: Command) -> None:
     _, out, _ = await command("status", "--node", served.address)
     assert f"version\t{VERSION}" in out
-    assert "raft.term\t" not in out  # figures are for those who ask for them
+    assert "raft.term\t" not in out  # shown only with --all
     _, out, _ = await command("status", "--all", "--node", served.address)
     assert "raft.term\t" in out
     status, out, _ = await command("version")
     assert (status, out.startswith("thaiyyal-node ")) == (0, True)
 
 
-# --- what goes wrong --------------------------------------------------------------------------------------
+# --- Errors -------------------------------------------------------------------------------------------------
 
 
 async def test_an_unreachable_node_prints_a_one_line_error_and_a_hint(

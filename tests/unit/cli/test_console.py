@@ -1,4 +1,4 @@
-"""`console` prints a link that works, with or without something to log in with."""
+"""Tests that `console` prints a working URL, with or without credentials."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ async def test_the_url_points_to_a_reachable_node(
 async def test_the_url_bypasses_the_proxy_if_no_token_can_be_created(
     tenant: Tenant, tmp_path: Path, command: Command, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A cluster without a leader is when somebody wants to look. The API of this test makes no tokens at all."""
+    """The console is needed most when the cluster has no leader. The API in this test cannot create tokens."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     monkeypatch.delenv("THAIYYAL_API_TOKEN", raising=False)
     credential = LocalCredential()

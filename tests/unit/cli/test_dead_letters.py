@@ -102,7 +102,7 @@ async def test_each_rejected_id_is_reported(served: Served, command: Command) ->
         ("redrive", "dl-1", "--input", "{"),
         ("purge", "--up-to", "dl-3"),
         ("list", "--older-than", "soon"),
-        ("purge", "--queue", "default"),  # nobody is there to be asked
+        ("purge", "--queue", "default"),  # no terminal for the confirmation
     ],
 )
 async def test_invalid_or_ambiguous_arguments_are_rejected(

@@ -1,4 +1,4 @@
-"""`thaiyyal-node decisions`, and what any command says of a call that waits for others."""
+"""Tests `thaiyyal-node decisions`, and how other commands report a pending change request."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ async def node(tmp_path: Path) -> AsyncIterator[ApprovalsNode]:
 
 @pytest.fixture
 def asked_by(node: ApprovalsNode, command: Command, monkeypatch: pytest.MonkeyPatch) -> CommandAsUser:
-    """A command, as somebody of a group types it."""
+    """Return a function that runs a command as `user/group`."""
 
     async def run(who: str, *arguments: str) -> Result:
         monkeypatch.setenv("THAIYYAL_API_TOKEN", token(*who.split("/")))
@@ -63,7 +63,7 @@ def asked_by(node: ApprovalsNode, command: Command, monkeypatch: pytest.MonkeyPa
 
 @pytest.fixture
 def file(tmp_path: Path) -> str:
-    """A workflow that is to be registered as payout, or as wages."""
+    """A workflow file to register as `payout` or `wages`."""
     file = tmp_path / "payout.json"
     file.write_text(json.dumps(workflow("1", "3")))
     return str(file)
@@ -208,8 +208,11 @@ access identity export, access identity show, access documents list, access docu
 access keys list, sbom, status, token list, top, usage, validate, watch, why, workflows list, workflows show,
 catalogues list, catalogues show, templates search, templates show, templates check, templates publish, dap
 """
-"""Commands that read, that are about a draft or a request itself, or that run until they are ended; and
-`graphql`, whose answer cannot be made of what a call answers that the cluster has carried out later."""
+"""Commands that do not need `--wait` and `--urgent`.
+
+They only read, act on a draft or on a change request itself, or run until they are stopped. `graphql` is listed because
+its response cannot be built from the result of a call that the cluster executes later.
+"""
 
 
 def every_command(words: str, command: click.Command | None) -> Iterator[tuple[str, set[str]]]:
@@ -242,7 +245,7 @@ async def start_waiting(command: Awaitable[Result], count: int = 1) -> asyncio.F
 async def run_with_decision(
     node: ApprovalsNode, verb: str, command: Awaitable[Result], count: int = 1
 ) -> Result:
-    """What a command ends with, when Fay decides so many calls that wait together."""
+    """Run a command, have Fay decide its `count` pending change requests, and return the command's result."""
     async with node.client("fay", "finance") as fay, asyncio.timeout(20):
         running = await start_waiting(command, count)
         for each in (await fay.decisions.list())[0]:

@@ -1,4 +1,4 @@
-"""Output that goes to terminals and programs with another encoding than UTF-8, to readers that leave, or to nowhere."""
+"""Tests output in encodings other than UTF-8, to closed pipes, and to a full disk."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def workflow(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
 
 
 def printed(monkeypatch: pytest.MonkeyPatch, encoding: str, *arguments: str) -> str:
-    """What the command writes to a standard output in this encoding."""
+    """Run the command with standard output in `encoding`, and return its output."""
     out = io.BytesIO()
     monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(out, encoding=encoding, write_through=True))
     with pytest.raises(SystemExit) as ended:
@@ -50,7 +50,7 @@ def test_a_result_is_lossless_in_every_encoding(
 def test_an_unencodable_character_gets_a_replacement_of_the_same_width(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Tables are drawn by rich, lines by click, which takes ASCII for no choice and would write UTF-8."""
+    """Tables come from rich and lines from click, which treats ASCII as a misconfiguration and would write UTF-8."""
     out = io.BytesIO()
     monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(out, encoding="ascii", write_through=True))
     install_encoding_fallback()

@@ -1,4 +1,4 @@
-"""`examples`: what the package has, and a copy with all that it needs."""
+"""Tests that `examples` lists the bundled examples and writes them with all the files that they need."""
 
 from __future__ import annotations
 

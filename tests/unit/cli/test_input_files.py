@@ -1,4 +1,4 @@
-"""What people give from files: workflows in JSON and YAML, inputs, values of signals and the like."""
+"""Tests reading JSON and YAML workflows, inputs, signal payloads and other values from files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`thaiyyal-node kv` against an API over the real table."""
+"""Tests `thaiyyal-node kv` against the real key-value store."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Commands that need no node: `validate` and `run --local`."""
+"""Tests the commands that need no node: `validate` and `run --local`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What people see: the live board, tables, durations."""
+"""Tests terminal output: the live step board, tables and durations."""
 
 from __future__ import annotations
 

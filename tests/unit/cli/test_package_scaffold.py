@@ -1,4 +1,4 @@
-"""`packages new`. tests/process/test_cluster_packages.py adds and runs what it writes."""
+"""Tests `packages new`. tests/process/cluster/test_packages.py installs and runs the generated package."""
 
 import os
 import subprocess

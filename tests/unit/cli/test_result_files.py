@@ -1,4 +1,4 @@
-"""Files in and out of executions, by the command."""
+"""Tests how the CLI passes files to executions and saves the files in their results."""
 
 from __future__ import annotations
 

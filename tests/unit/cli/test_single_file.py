@@ -1,4 +1,4 @@
-"""The folders of the single file: which versions are removed, and what is written among the user's packages."""
+"""Tests the single-file distribution: the cleanup of old versions, installation, and the user's package folder."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def output(*command: str | Path) -> str:
 def test_only_unused_versions_that_were_not_started_recently_are_removed(tmp_path: Path) -> None:
     own, used, _ = (version(tmp_path, digit) for digit in "123")
     version(tmp_path, "4", started_s_ago=versions.UNUSED_S_MIN - 60)
-    (tmp_path / ("5" * 32)).mkdir()  # somebody else's
+    (tmp_path / ("5" * 32)).mkdir()  # not created by the launcher
     lock_handle = startup.lock_version(str(used))
     assert lock_handle is not None
     versions.remove_unused(tmp_path, kept={own.name})

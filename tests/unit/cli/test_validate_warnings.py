@@ -1,4 +1,4 @@
-"""`validate` shows warnings beside problems, and they make no workflow invalid."""
+"""Tests that `validate` shows warnings without treating the workflow as invalid."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes of one process, which vote and are asked; see tests/cluster_rig.py."""
+"""Fixtures for a cluster whose nodes run in one process. See tests/support/rigs/cluster_rig.py."""
 
 from __future__ import annotations
 

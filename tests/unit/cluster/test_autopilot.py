@@ -1,4 +1,4 @@
-"""Who votes: the autopilot's rules, one by one, on hand-made moments of a cluster."""
+"""Tests each of the autopilot's rules for choosing voters, on constructed cluster states."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def standby(name: str, **other: object) -> VoterCandidate:
 
 
 class AutopilotDriver:
-    """Looks at moments one after the other, a second apart, and keeps the memory between them."""
+    """Feeds cluster states to the autopilot, one second apart, and carries its memory between them."""
 
     def __init__(self, settings: AutopilotSettings = SETTINGS, leader: str = "n1") -> None:
         self.settings = settings
@@ -58,7 +58,7 @@ class AutopilotDriver:
         return decide(now, self.memory, self.at, self.settings)
 
     def stay(self, seconds: float, *seats: VoterCandidate) -> list[Action]:
-        """What it does in so many seconds if nothing comes of it, without repetitions."""
+        """Return the distinct actions that the autopilot proposes if the state does not change for `seconds`."""
         acted: list[Action] = []
         until = self.at + seconds
         while self.at < until:
@@ -143,7 +143,7 @@ def test_an_even_voter_count_is_reverted_if_it_cannot_be_made_odd() -> None:
     assert driver.stay(SETTINGS.even_after_s, *seats) == []
     assert driver.look(*seats).action == Remove("n2")
     driver.at += 1
-    # What was undone learns again, and waits for another.
+    # The demoted node becomes a learner again and waits for another one.
     assert driver.look(voter("n1"), standby("n2")).action == Learn("n2", "")
 
 
@@ -152,7 +152,7 @@ def test_a_dead_voter_is_replaced_after_five_minutes_and_not_before() -> None:
     alive = (voter("n1"), voter("n2"), voter("n3"), standby("n4"))
     assert driver.stay(20, *alive) == []
     away = (voter("n1"), voter("n2"), voter("n3", alive=False), standby("n4"))
-    assert driver.stay(31, *away) == [Learn("n4", "")]  # the heir learns meanwhile
+    assert driver.stay(31, *away) == [Learn("n4", "")]  # the replacement catches up
     away = (voter("n1"), voter("n2"), voter("n3", alive=False), learner("n4"))
     assert driver.stay(269, *away) == []
     assert driver.look(*away).action == Remove("n3")
@@ -201,7 +201,7 @@ def test_no_live_voter_is_removed_without_a_working_majority() -> None:
     seats = [voter("n1"), voter("n2", draining=True)]
     seats += [voter(name, alive=False) for name in ("n3", "n4", "n5")]
     actions = driver.stay(1000, *seats)
-    # Dropping the dead is always safe where it can be committed; a living voter is never dropped here.
+    # Removing a dead voter is safe whenever it can be committed. A live voter must not be removed here.
     assert Remove("n2") not in actions
 
 

@@ -1,4 +1,4 @@
-"""How the key of the CA comes to a voter, and what happens when it cannot be kept there."""
+"""Tests how a voter obtains the CA key, and what happens if it cannot store the key."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ VOTERS = frozenset({"aaaa", "bbbb"})
 
 
 class Wire:
-    """Calls between nodes of this test: each has its own handlers."""
+    """An in-memory RPC transport with separate handlers for each node."""
 
     def __init__(self, node_id: str, nodes: dict[str, dict[str, Handler]]) -> None:
         self._node_id, self._nodes = node_id, nodes
@@ -90,7 +90,7 @@ async def test_a_voter_survives_a_full_disk_and_stores_the_key_once_there_is_spa
     running = asyncio.create_task(second.run())
     await tried.wait()
     tried.clear()
-    await tried.wait()  # it asks again
+    await tried.wait()  # the voter retries
     assert not running.done()
     assert not second.has_key
     monkeypatch.setattr(manager, "store_ca_key", store_ca_key)

@@ -1,4 +1,4 @@
-"""What operators ask of a cluster: who carries it out, what is refused and why, who is asked again."""
+"""Tests cluster administration requests: which node executes them, and when they are rejected or retried."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ from tests.support.rigs.cluster_rig import MemoryCalls, Rig, View, member
 from tests.transcripts import transcribed
 from tests.waiting import until
 
-# ---- who is meant
+# ---- Node name resolution
 
 
 def test_a_node_is_resolved_by_id_address_host_or_id_prefix() -> None:
     members = [member("abc1"), member("abd2"), member("ab")]
     for name in ("abc1", "abc", "abc1.test:7411", "abc1.test:7410", "abc1.test"):
         assert resolve_member(members, name).id == "abc1"
-    assert resolve_member(members, "ab").id == "ab"  # an id wins over a beginning
+    assert resolve_member(members, "ab").id == "ab"  # an exact ID wins over a prefix
     with pytest.raises(RequestInvalid, match="abc1, abd2"):
         resolve_member([member("abc1"), member("abd2")], "ab")
     for name in ("", "x", "abc12"):
@@ -34,7 +34,7 @@ def test_a_node_is_resolved_by_id_address_host_or_id_prefix() -> None:
             resolve_member(members, name)
 
 
-# ---- a cluster of one
+# ---- A single voter
 
 
 async def test_the_only_node_cannot_drain_leave_or_be_removed(rig: Rig) -> None:
@@ -251,7 +251,7 @@ async def test_a_node_rejected_as_removed_has_left_even_if_the_response_was_lost
     await until(lambda: leaver.left)
 
 
-# ---- facts
+# ---- Node facts
 
 
 async def test_node_facts_expire_after_five_seconds() -> None:
@@ -279,11 +279,11 @@ async def test_facts_of_a_newer_version_are_understood() -> None:
     assert reported.history_complete
 
 
-# ---- asking
+# ---- Calls to the leader
 
 
 class Scripted:
-    """A `UnaryRpc` whose answers are a list; each is given once."""
+    """A `CallFace` that returns or raises the given responses in order."""
 
     def __init__(self, *answers: bytes | Exception) -> None:
         self.answers = list(answers)

@@ -1,4 +1,4 @@
-"""What a leader does for the cluster unasked. Who votes: tests/scenario/test_autopilot_raft.py."""
+"""Tests the leader's automatic cluster management. tests/scenario/test_autopilot_raft.py tests voter selection."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ async def test_a_start_at_a_full_leader_is_retryable_if_a_voter_with_free_space_
     (answer,) = await successor.coordinator.start([START])
     assert isinstance(answer, ExecutionView)
 
-    await successor.raft.transfer_leadership(full.name)  # leadership does not go to and fro
+    await successor.raft.transfer_leadership(full.name)  # it must not hand over again right away
     await until(lambda: full.leads)
     (refusal,) = await full.coordinator.start([START])
     assert isinstance(refusal, StorageFull)

@@ -1,4 +1,4 @@
-"""Operations by key: joined while they are under way and for a while after, bounded in time and number."""
+"""Tests the deduplication of operations by key, and the age and count limits on retained outcomes."""
 
 from __future__ import annotations
 

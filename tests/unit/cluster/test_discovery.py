@@ -1,4 +1,4 @@
-"""What gossip says of other nodes, and what follows for the links: real members on loopback."""
+"""Tests how gossip membership and peer connections affect each other, with real members on loopback."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Forwarding to one leader: what is told when links break, answers are late, terms end, leaders restart."""
+"""Tests forwarding to the leader with broken connections, late messages, term changes and leader restarts."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ PLANS = {"two": TWO, "hold": HOLD, "ask": ASK, "bad": BAD, "call": CALL}
 
 FAST = ForwardSettings(leader_wait_s=0.3, pause_s=0.001, pause_s_max=0.01)
 PATIENT = ForwardSettings(leader_wait_s=10.0, pause_s=0.001, pause_s_max=0.01)
-"""A restart of the leader is over within it on a busy machine, too."""
+"""Settings that wait long enough for a leader restart, even on a busy machine."""
 
 
 def behave(task: Task) -> SegmentResult | None:
@@ -104,7 +104,7 @@ class Leader:
 
 
 class Rig:
-    """Node `l` with the replica, node `o` without."""
+    """Two nodes: `l` has the replica, and `o` has none."""
 
     def __init__(self, directory: Path, settings: Settings | None = None) -> None:
         self.directory = directory
@@ -125,7 +125,7 @@ class Rig:
         )
 
     async def lead(self, server: EngineServerSettings | None = None) -> None:
-        """The node takes office in the next term."""
+        """Make `l` the leader in the next term."""
         self.leader = Leader(self.directory, self.log, self.settings, self.begun)
         self.leader_watch = LeaderWatch()
         self.leader_watch.set("l", self.log.term)
@@ -147,7 +147,7 @@ class Rig:
         await self.leader.coordinator.close()
 
     async def restart(self) -> None:
-        """The leader's process dies and comes back in a new term. What it had in memory is gone."""
+        """Crash the leader and restart it in a new term, without its in-memory state."""
         self.wires.kill("l")
         await self.stop()
         self.wires.heal()
@@ -187,7 +187,7 @@ def view_of(answers: list[ExecutionView | ThaiyyalError]) -> ExecutionView:
     return answer
 
 
-# ---- the plain way --------------------------------------------------------------------------------------------
+# ---- Normal operation --------------------------------------------------------------------------------------
 
 
 async def test_a_forwarded_start_returns_the_result(rig: Rig) -> None:
@@ -267,7 +267,7 @@ async def test_the_leader_does_not_forward(tmp_path: Path) -> None:
         assert not rig.wires.sent
 
 
-# ---- links that break -----------------------------------------------------------------------------------------
+# ---- Broken connections ------------------------------------------------------------------------------------
 
 
 async def test_a_retry_after_a_disconnect_joins_the_original_start(rig: Rig) -> None:
@@ -312,7 +312,7 @@ async def test_a_request_delivered_late_does_not_start_the_execution_again(rig: 
 
 
 async def test_a_late_request_shares_the_rejection_of_its_retry(tmp_path: Path) -> None:
-    """Else a client that was told `nothing was accepted` would find its execution running."""
+    """Otherwise a client whose start was rejected would find its execution running."""
     async with running(tmp_path, settings=Settings(executions_live_max=1)) as rig:
         hold = view_of(await rig.engine.start([rig.request("hold")]))
         rig.wires.holding = True
@@ -345,13 +345,13 @@ async def test_a_client_disconnect_does_not_undo_its_start(rig: Rig) -> None:
     assert rig.leader.coordinator.stats()["waiting_clients"] == 0
 
 
-# ---- terms that end -------------------------------------------------------------------------------------------
+# ---- Term changes ------------------------------------------------------------------------------------------
 
 
 async def test_an_ended_execution_is_found_by_the_next_leader_and_not_run_again(rig: Rig) -> None:
-    """The answer was lost with the leader, the execution has ended: only history knows its id."""
+    """The response was lost with the leader and the execution has ended, so its ID is only in the history."""
     request = rig.request()
-    rig.wires.holding = True  # of the answer: the start itself is carried out below
+    rig.wires.holding = True  # holds back the response; the start runs below
     starting = asyncio.create_task(rig.engine.start([request], wait_s=5))
     await until(lambda: rig.wires.held)
     await asyncio.wait(rig.wires.deliver_held())
@@ -375,7 +375,7 @@ async def test_a_start_that_never_reached_the_log_is_started_by_the_next_leader(
 
 
 async def test_a_request_from_a_past_term_starts_nothing(rig: Rig) -> None:
-    """Read late by a leader that was deposed and elected again: the start has run elsewhere since."""
+    """A deposed and re-elected leader reads the request late, after the start has run elsewhere."""
     rig.wires.holding = True
     starting = asyncio.create_task(rig.engine.start([rig.request()]))
     await until(lambda: rig.wires.held)
@@ -454,7 +454,7 @@ async def test_a_leader_change_does_not_reset_the_wait_timeout(rig: Rig) -> None
 
 
 async def test_a_wait_moves_away_from_a_partitioned_leader(rig: Rig) -> None:
-    """It answers and never learns of the end; the node hears of the next leader."""
+    """The old leader is reachable but never sees the execution end. The node learns of the new leader."""
     reading = asyncio.create_task(rig.engine.start([rig.request("hold")], wait_s=60))
     await until(lambda: rig.leader.workers.running)
     old = rig.leader
@@ -475,7 +475,7 @@ async def test_a_wait_moves_away_from_a_partitioned_leader(rig: Rig) -> None:
     await server.close()
 
 
-# ---- nobody leads ---------------------------------------------------------------------------------------------
+# ---- No leader ---------------------------------------------------------------------------------------------
 
 
 async def test_without_a_leader_a_start_fails_as_unavailable(tmp_path: Path) -> None:
@@ -524,7 +524,7 @@ async def test_too_many_requests_of_one_node_are_refused(rig: Rig) -> None:
 
 
 async def with_lost_response(rig: Rig, command: Callable[[], Awaitable[Any]]) -> Any:
-    """Carry a command out so that its first answer is lost with the leader."""
+    """Run a command whose first response is lost in a leader restart, so that it is sent twice."""
     rig.wires.holding = True
     running = asyncio.ensure_future(command())
     await until(lambda: rig.wires.held)
@@ -631,7 +631,7 @@ async def test_breaker_requests_are_forwarded(rig: Rig) -> None:
 
 
 async def test_the_leader_rejects_an_invalid_breaker_state(rig: Rig) -> None:
-    """A worker passes on what its API has checked, but for one that was broken into."""
+    """A worker's API validates the state, but a compromised worker could send anything."""
     assert view_of(await rig.engine.start([rig.request("call")], wait_s=5)).status == "completed"
     (breaker,) = await rig.engine.call_leader(ListBreakers())
     ajar: Any = "ajar"
@@ -717,7 +717,7 @@ async def test_a_stream_of_an_ended_execution_ends(rig: Rig) -> None:
         await anext(aiter(rig.engine.events("0" * 26)))
 
 
-# ---- small parts ----------------------------------------------------------------------------------------------
+# ---- Errors, stale reads and statistics --------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(

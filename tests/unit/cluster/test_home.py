@@ -1,4 +1,4 @@
-"""Which region is home."""
+"""Tests the selection of the home region."""
 
 from __future__ import annotations
 

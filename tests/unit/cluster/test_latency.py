@@ -1,4 +1,4 @@
-"""Round trips to members and regions, the table of all pairs, and the way of a commit."""
+"""Tests round-trip times to members and regions, the latency matrix, and the commit latency."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ VOTERS = ("a1", "a2", "b1", "b2", "c1")
 
 
 class Node:
-    """Gossip, links and calls of one node. A name's first letter is its region; d has a worker only."""
+    """Fakes the gossip, peer connections and RPC of one node.
+
+    The first letter of a node's name is its region. Region `d` has only a worker.
+    """
 
     def __init__(self, name: str, nodes: dict[str, Node]) -> None:
         self.name, self.nodes = name, nodes

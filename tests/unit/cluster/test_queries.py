@@ -1,4 +1,4 @@
-"""Questions go together, say what their bytes are, and are answered to whom they are for."""
+"""Tests query definitions: unique routing, declared `bytes` fields, allowed callers and the wire format."""
 
 from __future__ import annotations
 
@@ -122,7 +122,7 @@ async def test_a_query_is_restricted_to_voters_by_default(tmp_path: Path) -> Non
     ],
 )
 def test_the_wire_format_of_queries_is_unchanged(question: Query[Any], sent: bytes) -> None:
-    """Nodes of 0.3.0 ask and answer these."""
+    """Nodes of version 0.3.0 send and receive these bytes."""
     assert wire.encode(to_wire_form(question)) == sent
     assert request_decoder(group_by_method(leader_request_types())[question.method])(sent) == question
 

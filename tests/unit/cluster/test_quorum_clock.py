@@ -1,4 +1,4 @@
-"""Which moment has come, by the clocks of the voters: never one that only a minority shows."""
+"""Tests the quorum clock, which never reaches a time that only a minority of the voters' clocks has reached."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def test_a_time_is_reached_when_a_majority_of_the_clocks_shows_it(clocks, voters
 
 
 class Leader:
-    """n1, its clocks, and what it is told."""
+    """The leader `n1`, with its own clocks and the clock reports of other nodes."""
 
     def __init__(self, voters: int) -> None:
         self.passed_s = 1000.0
@@ -55,13 +55,13 @@ class Leader:
         return EPOCH + self.passed_s + self.ahead_s
 
     async def hear(self, **ahead_s: float | None) -> None:
-        """None: a release that tells no clock."""
+        """Deliver clock reports with the given offsets. None means an older release that reports no clock."""
         for node_id, ahead in ahead_s.items():
             unix_time = 0.0 if ahead is None else EPOCH + self.passed_s + ahead
             await self.book.handle_report(node_id, facts.encode(NodeFacts(wall=unix_time)))
 
     def off_s(self) -> float:
-        """How far what dates go by is from the true time."""
+        """Return the offset of the quorum clock from the true time."""
         return self.clocks.now() - EPOCH - self.passed_s
 
 

@@ -1,4 +1,4 @@
-"""Pieces of work that run side by side, and whose reads go to the leader as one call."""
+"""Tests how the reads of concurrent jobs are batched into one call to the leader."""
 
 from __future__ import annotations
 

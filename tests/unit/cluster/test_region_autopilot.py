@@ -1,4 +1,6 @@
-"""Where voters and the leader come to stand. Names and times: tests/regions_world.py."""
+"""Tests the placement of voters and the leader across regions. tests/support/rigs/regions_world.py explains names and
+timings.
+"""
 
 from __future__ import annotations
 

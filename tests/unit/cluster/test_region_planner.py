@@ -1,4 +1,4 @@
-"""Five nodes in three regions, with real logs and coordinators: what the leader does and answers about them."""
+"""Tests voter and leader placement with five nodes in three regions, using real Raft logs and coordinators."""
 
 from __future__ import annotations
 

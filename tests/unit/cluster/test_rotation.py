@@ -1,4 +1,4 @@
-"""The CA and gossip's keys are replaced step by step; nobody who did the step before is cut off by the next one."""
+"""Tests that the CA and gossip keys rotate in phases, and that no phase locks out a node that finished the last."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ STEADY = Trust(5, RotationRing(OLD), RotationRing(K1))
 
 
 def follows(trust: Trust, *, issuer: bytes = OLD) -> TrustReport:
-    """Of a node that has done everything that `trust` asks for."""
+    """Return the status of a node that has fully applied `trust`."""
     authorities = tuple(trust_fingerprint(each) for each in trust.authority.accepted())
     return TrustReport(authorities, trust_fingerprint(issuer), tuple(trust.gossip.accepted()), authorities)
 

@@ -1,4 +1,4 @@
-"""A standby's replica is empty or old: who is one, and that nothing is decided by it there."""
+"""Tests when a node counts as a standby, and that a standby never relies on its empty or outdated replica."""
 
 from __future__ import annotations
 

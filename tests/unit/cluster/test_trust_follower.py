@@ -1,4 +1,4 @@
-"""When a node has its certificate renewed, and how often it asks."""
+"""Tests when and how often a node requests the renewal of its certificate."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ SERVICE = "thaiyyal.apps.svc.cluster.local"
 
 
 class Leader:
-    """Signs what it is asked to; as a version that knows nothing of services does, until `is_new`."""
+    """A fake leader that signs every request. Until `is_new` is set, it omits the service name as old versions do."""
 
     def __init__(self, of: CertificateAuthority, monkeypatch: pytest.MonkeyPatch) -> None:
         self.is_new = False

@@ -1,4 +1,4 @@
-"""Keys and secrets of tenants, on nodes with a replica and without one, over one real coordinator."""
+"""Tests tenant keys and secrets on nodes with and without a replica, using one real coordinator."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ OLD, NEW = b"o" * 32, b"n" * 32
 
 
 class Wire:
-    """Calls to the one node that leads. `broken`: a method -> after so many calls it is not answered."""
+    """An in-memory RPC transport to the leader. `broken` maps a method to the number of calls before it fails."""
 
     def __init__(self) -> None:
         self.methods: dict[str, Callable[[str, bytes], Awaitable[bytes]]] = {}
@@ -50,7 +50,7 @@ class Wire:
 
 
 class Cluster:
-    """A node that leads, and others as they are asked for."""
+    """A leader, and a factory for other nodes."""
 
     def __init__(self, coordinator: Coordinator) -> None:
         self.wire = Wire()
@@ -135,7 +135,7 @@ async def test_a_dead_leader_is_not_waited_for_when_there_is_another(cluster: Cl
 
 
 async def test_keys_are_the_same_object_until_they_change(cluster: Cluster) -> None:
-    """Runners are given them when it is another one."""
+    """Keys are sent to runners again whenever the object's identity changes."""
     await cluster.leader.encryptor_for_new("shop")
     before = cluster.leader.keys("shop")
     await cluster.leader.set_secret("shop", "TOKEN", "secret-value")

@@ -1,4 +1,4 @@
-"""What the author of a package writes: how it is described, and how it is called."""
+"""Tests how the steps, connections and triggers of a package are described and called."""
 
 from __future__ import annotations
 

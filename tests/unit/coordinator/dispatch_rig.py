@@ -1,7 +1,7 @@
-"""Coordinators, workers and the task links between them, in one process and in virtual time.
+"""A test cluster of coordinators, workers and their peer connections, in one process and in virtual time.
 
-The log is one list that every replica applies at once; who leads it is decided by the test. Links come and go, lose
-what is on its way when they break, and can be deaf in one direction. Pools do what a test says.
+The log is a single list that all replicas apply together, and the test chooses the leader. A connection loses its
+in-flight messages when it breaks, and can drop all messages in one direction. The test controls the runner pools.
 """
 
 from __future__ import annotations
@@ -42,11 +42,11 @@ from tests.waiting import until
 encode = msgspec.msgpack.Encoder().encode
 EPOCH = 1_700_000_000.0
 LATENCY_S = 0.001
-HEARTBEAT_S = 0.15  # of the log
+HEARTBEAT_S = 0.15  # Raft heartbeat interval
 
 
 def virtual(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
-    """A test that runs in virtual time."""
+    """Decorate an async test so that it runs in virtual time."""
 
     @wraps(test)
     def wrapper(*args: Any, **kwargs: Any) -> None:
@@ -56,11 +56,11 @@ def virtual(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., Non
 
 
 def stay_running(task: Task) -> None:
-    """For `behave`: the task runs until the test ends it."""
+    """Leave the task running until the test ends it. Pass this function as `behave`."""
 
 
 async def dispatch_only_to(cluster: Cluster, name: str) -> None:
-    """Nobody but this node takes tasks, as the leader has heard."""
+    """Make this node the only one that accepts tasks, and wait until the leader knows it."""
     for id, worker in cluster.all().items():
         if id != name:
             worker.pool.credits_max = 0
@@ -73,7 +73,7 @@ class Clock:
 
     def __init__(self, wall_offset: float = EPOCH) -> None:
         self.wall_offset = wall_offset
-        self.slept_s = 0.0  # the event loop's time stood still meanwhile
+        self.slept_s = 0.0  # time during which the event loop's clock was suspended
 
     def monotonic(self) -> float:
         return asyncio.get_running_loop().time() + self.slept_s
@@ -83,7 +83,7 @@ class Clock:
 
 
 class Links:
-    """One node's TaskLinks."""
+    """A fake `TaskLinks` for one node."""
 
     def __init__(self, net: Net, node_id: str) -> None:
         self.net = net
@@ -91,7 +91,7 @@ class Links:
         self.on_frames: Any = None
         self.on_up: Any = None
         self.on_down: Any = None
-        self.full = False  # takes nothing
+        self.full = False  # if True, every send is rejected
         net.links[node_id] = self
 
     def handle(self, *, on_frames: Any, on_up: Any, on_down: Any) -> None:
@@ -108,12 +108,12 @@ class Links:
 
 
 class Net:
-    """Links that are up, by pair; a link that comes up again is another one."""
+    """Tracks the open connections between pairs of nodes. Reconnecting creates a new connection."""
 
     def __init__(self) -> None:
         self.links: dict[str, Links] = {}
         self.up: dict[frozenset[str], int] = {}
-        self.deaf: set[tuple[str, str]] = set()  # (from, to): what is sent this way vanishes
+        self.deaf: set[tuple[str, str]] = set()  # (from, to) pairs whose messages are dropped
         self.log: list[tuple[str, str, Any]] = []
         self._arrives: dict[tuple[str, str], float] = {}
         self._number = 0
@@ -147,7 +147,7 @@ class Net:
         self.links[target].on_frames(source, [frame])
 
     def sent(self, kind: type, target: str | None = None) -> list[Any]:
-        """Messages of this kind that arrived."""
+        """Return the delivered messages of this type."""
         return [m for _, to, m in self.log if isinstance(m, kind) and target in (None, to)]
 
 
@@ -155,7 +155,10 @@ Behave = Callable[[Task], SegmentResult | AttemptLoss | None]
 
 
 class FakePool:
-    """Runs a task by asking `behave`; None leaves it running until `finish`. Implements agent.Pool."""
+    """A fake runner pool that gets each task's result from `behave`.
+
+    If `behave` returns None, the task runs until `finish` is called.
+    """
 
     def __init__(self, behave: Behave, capacity: int = 10) -> None:
         self.behave = behave
@@ -163,7 +166,7 @@ class FakePool:
         self.frames: dict[Any, TaskFrame] = {}
         self.started: list[Any] = []
         self.cancelled: list[Any] = []
-        self.unbegun: set[Any] = set()  # of `frames`: those that wait for a runner
+        self.unbegun: set[Any] = set()  # keys of `frames` that are waiting for a runner
         self.see_cancelled: set[Any] = set()  # Tasks whose `ctx.cancelled` is set without an interruption.
         self.agent: WorkerAgent | None = None
         self.peak = 0
@@ -226,7 +229,7 @@ class FakePool:
 
 
 class Worker:
-    """A node's agent and pool; `restart` is another process under the same id."""
+    """A node's agent and pool. `restart` simulates a new process with the same id."""
 
     def __init__(self, cluster: Cluster, node_id: str, role: str, **info: Any) -> None:
         self.cluster = cluster
@@ -258,7 +261,7 @@ class Worker:
         self.agent.set_pool(self.pool)
 
     def stop(self) -> None:
-        """kill -9: links break, whatever ran is gone."""
+        """Simulate kill -9: connections break and running tasks are lost."""
         self.pool.agent = None
         self.agent.close()
         for other in list(self.cluster.net.links):
@@ -270,7 +273,7 @@ class Worker:
 
 
 class Log:
-    """The face of the shared log to one replica."""
+    """One replica's interface to the shared log."""
 
     def __init__(self, cluster: Cluster, node_id: str) -> None:
         self.cluster = cluster
@@ -287,7 +290,7 @@ class Log:
 
 
 class Node(Worker):
-    """A voter: a replica beside the worker."""
+    """A voter, which has a replica as well as a worker."""
 
     def __init__(self, cluster: Cluster, node_id: str, clock: Clock, settings: Settings) -> None:
         self.clock = clock
@@ -323,7 +326,7 @@ async def _at_once(work: Any) -> Any:
 
 
 class Cluster:
-    """Owner of all of it."""
+    """Owns the nodes, the network and the shared log."""
 
     def __init__(self, directory: Path, plans: dict[str, ControlPlan], behave: Behave | None) -> None:
         self.directory = directory
@@ -334,8 +337,8 @@ class Cluster:
         self.entries: list[tuple[int, list[bytes]]] = []
         self.term = 0
         self.leader = ""
-        self.rests = False  # as the log would say
-        self.refusals = 0  # so many of the next proposals are refused
+        self.rests = False  # whether Raft reports the cluster as idle
+        self.refusals = 0  # number of upcoming proposals to reject
         self.isolated = False  # the leader reaches no majority: nothing is committed
         self.nodes: dict[str, Node] = {}
         self.workers: dict[str, Worker] = {}  # nodes without a log
@@ -374,7 +377,7 @@ class Cluster:
         }
 
     def depose(self) -> None:
-        """The leader learns that it leads no more; what it proposed and is not committed is gone."""
+        """Make the leader step down, and discard its uncommitted proposals."""
         leader, self.leader = self.leader, ""
         pending, self._pending = self._pending, []
         self.isolated = False
@@ -386,7 +389,7 @@ class Cluster:
             self.nodes[leader].coordinator.on_raft_event(RoleChanged(Role.FOLLOWER, self.term, None))
 
     def elect(self, node_id: str) -> None:
-        """Another term, led by this one."""
+        """Start a new term with this node as the leader."""
         self.depose()
         self.term += 1
         self.leader = node_id
@@ -422,7 +425,7 @@ class Cluster:
                 self.net.connect(voter, node_id)
 
     async def admit(self, *node_ids: str) -> None:
-        """Make these members, as a join does."""
+        """Add these nodes as members, as a join does."""
         if not node_ids:
             return
         _, token = await self.coordinator.create_token("any", 3600.0, len(node_ids))
@@ -441,7 +444,7 @@ class Cluster:
             )
             await self.coordinator.admit(token.hash, member)
 
-    # ---- what tests ask
+    # ---- helpers for tests
 
     @property
     def coordinator(self) -> Coordinator:
@@ -464,7 +467,7 @@ class Cluster:
         return view.id
 
     async def ended(self, execution_id: str, within_s: float = 30.0) -> Any:
-        """The execution's view, once it has ended."""
+        """Wait for the execution to end, and return its view."""
         await self.until(lambda: self._has_ended(execution_id), within_s)
         return await self.coordinator.get(execution_id, stale=True)
 
@@ -476,11 +479,11 @@ class Cluster:
         await until(condition, every_s=0.005, timeout_s=within_s)
 
     def where(self, key_part: str) -> list[str]:
-        """Nodes whose pools have an attempt of this execution."""
+        """Return the nodes whose pools have an attempt of this execution."""
         return [id for id, worker in self.all().items() for key in worker.pool.frames if key[0] == key_part]
 
     def starts(self) -> Counter[Any]:
-        """How often each attempt was started, anywhere, ever."""
+        """Count how often each attempt was started, over all nodes."""
         return Counter(key for worker in self.all().values() for key in worker.pool.started)
 
 
@@ -495,7 +498,10 @@ async def cluster_of(
     ready: bool = True,
     **settings: Any,
 ) -> AsyncIterator[Cluster]:
-    """Voters v1…, led by v1, and workers; all members, up and welcomed. Invariants are checked at the end."""
+    """Yield a cluster of voters (v1, v2, …) and workers, led by v1.
+
+    By default, all nodes are members, are up, and have a session. Invariants are checked on exit.
+    """
     cluster = Cluster(directory, plans, behave)
     for number in range(1, voters + 1):
         (directory / f"v{number}").mkdir(parents=True)

@@ -115,7 +115,7 @@ def make_plan(
 
 
 def with_error_edges(plan: ControlPlan, segment: int, edges: Sequence[int]) -> ControlPlan:
-    """The plan with these edges of a segment going live when its last step has failed."""
+    """Return a copy of the plan in which these edges go live if the segment's last step fails."""
     segments = list(plan.segments)
     segments[segment] = msgspec.structs.replace(segments[segment], error_edges=tuple(edges))
     return msgspec.structs.replace(plan, segments=tuple(segments))
@@ -124,7 +124,7 @@ def with_error_edges(plan: ControlPlan, segment: int, edges: Sequence[int]) -> C
 def chain(
     count: int, *, effect: str = "read", level: int = 1, policy: StepPolicy | None = None
 ) -> ControlPlan:
-    """Segments one after the other."""
+    """Return a plan of `count` sequential segments."""
     segments = [Seg(effect=effect, after=[i - 1] if i else [], policy=policy) for i in range(count)]
     return make_plan(segments, level=level)
 
@@ -142,7 +142,7 @@ def put(plan: ControlPlan, payload: bytes = b"{}") -> c.PutDefinition:
 def done(
     plan: ControlPlan, segment: int, value: bytes = b"\x01", *, live: Sequence[int] = ()
 ) -> SegmentResult:
-    """Every step of the segment ran and gave `value`."""
+    """Return a result in which every step of the segment produced `value`."""
     steps = plan.segments[segment].steps
     return SegmentResult(dict.fromkeys(steps, value), tuple(live), None, dict.fromkeys(steps, (0, 1000)))
 
@@ -150,24 +150,24 @@ def done(
 def failed(
     node: str | None = "s0", message: str = "boom", *, retryable: bool = True, code: str = "step_failed"
 ) -> SegmentResult:
-    """The step failed."""
+    """Return the result of a failed step."""
     return SegmentResult({}, (), None, {}, StepError(code, message, node, retryable))
 
 
 def stopped() -> SegmentResult:
-    """The attempt was stopped from outside."""
+    """Return the result of an attempt that was stopped by a cancellation."""
     return error_result(stop_error(None, ToStop(0, "cancelled", "the execution was cancelled")))
 
 
 def waits(plan: ControlPlan, segment: int, kind: str = "timer", **fields: object) -> SegmentResult:
-    """The segment's first step waits."""
+    """Return a result in which the segment's first step waits."""
     return SegmentResult({}, (), None, {}, wait=Wait(plan.segments[segment].steps[0], kind, **fields))  # type: ignore[arg-type]
 
 
 def spawns(
     plan: ControlPlan, segment: int, items: Sequence[bytes], *, at_once: int = 2, tolerated: int = 0
 ) -> SegmentResult:
-    """The segment's last step asks for its body to run once per item."""
+    """Return a result in which the segment's last step runs its body once per item."""
     digest = hashlib.sha256(b"".join(items)).digest()
     spawn = Spawn(plan.segments[segment].steps[-1], list(items), at_once, tolerated, digest=digest)
     return SegmentResult({}, (), None, {}, spawn=spawn)
@@ -175,11 +175,12 @@ def spawns(
 
 @contextmanager
 def assert_copy_on_write(state: State) -> Iterator[None]:
-    """A flush that begins here gets every execution as it is: `State.before_change` is called before
-    anything changes.
+    """Assert that `State.changing` is called before the block changes an execution.
+
+    A flush that starts before the block then sees every execution unchanged.
     """
     if state.frozen or state.images:
-        yield  # the test flushes by itself
+        yield  # the test is running its own flush
         return
     before = {x.number: encode_execution(x) for x in state.executions.values()}
     state.frozen = {x.number: x for x in state.executions.values()}
@@ -191,7 +192,7 @@ def assert_copy_on_write(state: State) -> Iterator[None]:
 
 @contextmanager
 def assert_changes_tracked(state: State) -> Iterator[None]:
-    """Whatever a table has otherwise afterwards is written with the next flush."""
+    """Assert that every row that the block changes is flagged for the next flush."""
     tables = [
         (table, table.of(state))
         for table in schema().tables
@@ -206,13 +207,16 @@ def assert_changes_tracked(state: State) -> Iterator[None]:
 
 
 def _written(table: Table[Any], rows: Rows[Any, Any]) -> dict[Any, object]:
-    if table is PAYLOADS:  # references are counted anew by whoever loads them
+    if table is PAYLOADS:  # references are recounted on load
         return {key: table.pack(msgspec.structs.replace(row, references=0)) for key, row in rows.items()}
     return {key: row if isinstance(row, StoredDefinition) else table.pack(row) for key, row in rows.items()}
 
 
 class Machine:
-    """A state and the log that made it. Every batch goes through its encoding, and invariants hold after each."""
+    """A state and the log that produced it.
+
+    Every batch is encoded and decoded, and the invariants are checked after it is applied.
+    """
 
     def __init__(self, *plans: ControlPlan, now: float = 1000.0) -> None:
         self.state = schema().state()
@@ -221,7 +225,7 @@ class Machine:
         self.fx: Effects
         self.finished: dict[str, Execution] = {}
         self.ended_children: list[EndedChild] = []  # the children that a leader would continue
-        self.attempts: dict[AttemptKey, Attempt] = {}  # all that were ever ready
+        self.attempts: dict[AttemptKey, Attempt] = {}  # every attempt that has ever been ready
         if plans:
             self.do(*[put(plan) for plan in plans])
 
@@ -299,7 +303,7 @@ def start(plan: ControlPlan, id: str = "x", **fields: object) -> c.Start:
 
 
 def open_attempts(x: Execution) -> list[tuple[int, tuple[int, ...], Stage]]:
-    """(segment, path, stage) of everything that is open."""
+    """Return (segment, path, stage) for every open attempt."""
     return [
         (attempt.segment, scope.path, Stage(attempt.stage))
         for scope in scopes_of(x)

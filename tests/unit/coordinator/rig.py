@@ -1,4 +1,4 @@
-"""A coordinator on a log in memory, with workers that do what a test says."""
+"""A coordinator on an in-memory log, with fake workers that the test controls."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ encode = msgspec.msgpack.Encoder().encode
 
 
 class MemoryLog:
-    """A log of one voter: what it took is in `entries` before it is applied. Survives its coordinator."""
+    """An in-memory log with one voter, which survives a restart of its coordinator.
+
+    Commands are appended to `entries` before they are applied.
+    """
 
     def __init__(self) -> None:
         self.entries: list[tuple[int, list[bytes]]] = []  # (term, commands)
@@ -35,7 +38,7 @@ class MemoryLog:
         self.held = False  # nothing is committed while True
 
     def open(self, coordinator: Coordinator) -> None:
-        """Replay, then lead."""
+        """Replay the log into the coordinator, then make it the leader."""
         self.term += 1
         self.coordinator = coordinator
         self._queue = []
@@ -57,7 +60,7 @@ class MemoryLog:
         return future
 
     def commit(self) -> None:
-        """Everything proposed becomes one entry and is applied."""
+        """Commit all pending proposals as one entry, and apply it."""
         queue, self._queue = self._queue, []
         if not queue or self.coordinator is None:
             return
@@ -69,7 +72,7 @@ class MemoryLog:
                 future.set_result(result)
 
     async def scrub(self, make_durable: Callable[[], Awaitable[None]], *, wait_s: float) -> None:
-        """It has no files."""
+        """Call `make_durable`. This log has no files to scrub."""
         await make_durable()
 
     async def read_barrier(self) -> int:
@@ -110,7 +113,7 @@ class FakeWorkers:
         self.cancelled.append((execution_id, segment, path, attempt))
 
     def finish(self, task: Task, result: SegmentResult | AttemptLoss) -> None:
-        """Report this task."""
+        """Report the task's result to the leader."""
         key = (task.execution_id, task.segment, task.path, task.attempt)
         del self.running[key]
         if isinstance(result, AttemptLoss):
@@ -140,7 +143,7 @@ class Plans:
 
 
 class Rig:
-    """The parts that a test talks to."""
+    """The coordinator, log and workers of one test."""
 
     def __init__(self, coordinator: Coordinator, log: MemoryLog, workers: FakeWorkers) -> None:
         self.engine = coordinator
@@ -149,12 +152,12 @@ class Rig:
         self._ids = 0
 
     def request(self, plan: str = "plan", **fields: Any) -> StartRequest:
-        """A start of an inline plan under the next id."""
+        """Return a request that starts an inline plan with the next execution id."""
         self._ids += 1
         return StartRequest(execution_id=f"{self._ids:026x}", **({"workflow": plan.encode()} | fields))
 
     async def run(self, plan: str = "plan", **fields: Any) -> Any:
-        """Start one and wait for its end."""
+        """Start an execution and wait for it to end."""
         (view,) = await self.engine.start([self.request(plan, **fields)], wait_s=10)
         if isinstance(view, Exception):
             raise view
@@ -162,7 +165,7 @@ class Rig:
 
 
 def echo(plan_of: dict[bytes, ControlPlan]) -> Behave:
-    """Every step gives its own index."""
+    """Return a `behave` function in which every step outputs its own index."""
 
     def behave(task: Task) -> SegmentResult:
         plan = plan_of[task.plan_hash]
@@ -187,7 +190,7 @@ async def running(
     level: int = 1,
     **more: Any,
 ) -> AsyncIterator[Rig]:
-    """A coordinator that leads, with one worker. `level`: the feature level of its cluster."""
+    """Yield a rig with a leading coordinator and one worker. `level` is the cluster feature level."""
     log = log or MemoryLog()
     coordinator = Coordinator(
         directory,
@@ -216,7 +219,7 @@ async def running(
 
 
 async def raise_level(coordinator: Coordinator, level: int) -> None:
-    """Its only member speaks it."""
+    """Raise the feature level by registering a single member that supports it."""
     await coordinator.member_up(
         id="n1", address="a:1", api_address="a:2", role="voter", version="1", slots=1, level=level
     )
@@ -224,6 +227,6 @@ async def raise_level(coordinator: Coordinator, level: int) -> None:
 
 
 async def settle() -> None:
-    """Until nothing more happens by itself."""
+    """Yield to the event loop often enough for pending callbacks to run."""
     for _ in range(50):
         await asyncio.sleep(0)

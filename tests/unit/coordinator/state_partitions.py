@@ -1,4 +1,7 @@
-"""Which homes a command writes to: the cluster, a tenant, or a slice (of executions and keys)."""
+"""Tracks the state partitions (`Table.home`) that a command writes to.
+
+A partition is the cluster, a tenant, or a slice of executions and keys.
+"""
 
 from __future__ import annotations
 
@@ -13,17 +16,20 @@ from node.coordinator.state.tables import Rows, Table
 from node.features import schema
 
 CROSS_PARTITION_COMMANDS: Final = {
-    "Completed",  # what an attempt has used is summed by tenant
-    "PutKv",  # revisions are counted for all tenants
+    "Completed",  # an attempt's usage is summed per tenant
+    "PutKv",  # all tenants share one revision counter
     "DeleteKv",
 }
-"""Commands that write to two homes. Each needs a way of its own before the state can be split: the list only gets
-shorter. `plans.Machine` compares it with what every command of the tests does."""
+"""Commands that write to two partitions.
+
+Each needs special handling before the state can be sharded, so this list must not grow. `plans.Machine` checks the
+commands of the tests against it.
+"""
 
 
 @contextmanager
 def track_written_partitions(state: State) -> Iterator[set[str]]:
-    """The homes in which something has changed when the block ends."""
+    """Yield a set that, after the block ends, holds the partitions that changed."""
     homes: set[str] = set()
     tables = [
         (table, table.of(state))
@@ -36,11 +42,11 @@ def track_written_partitions(state: State) -> Iterator[set[str]]:
         rows.changed = {}
     yield homes
     for table, rows in tables:
-        if table is PAYLOADS:  # wheels are the cluster's own
+        if table is PAYLOADS:  # wheels belong to the cluster
             owners = [rows[key].tenant if key in rows else None for key in rows.changed]
             homes.update("cluster" if owner == CLUSTER else table.home for owner in owners)
         elif any(key in rows for key in rows.changed) or (rows.changed and table.home != "slice"):
-            homes.add(table.home)  # what has expired goes with any command
+            homes.add(table.home)  # any command may delete expired rows
     if state.changed:
         homes.add("slice")
     for rows, earlier in before:

@@ -1,4 +1,4 @@
-"""What is done for each of many things at once does not grow with how many there are: counted, not timed."""
+"""The cost per item does not grow with the number of items. Cost is counted in operations, not timed."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ FEW = 60
 
 
 def lines_run(work: Callable[[], object]) -> int:
-    """Lines of Python that `work` runs; each round of a loop on one line counts."""
+    """Count the lines of Python that `work` runs, including each iteration of a one-line loop."""
     count = 0
 
     def trace(frame: FrameType, event: str, argument: Any) -> Any:
@@ -64,7 +64,7 @@ class CostCountingMachine:
         return found[0]
 
     def run(self, result: Callable[[int], SegmentResult], *, at_once: int = 5) -> None:
-        """Report everything that is ready, and what that makes ready, a few in a batch."""
+        """Complete ready attempts, `at_once` per batch, until none is left."""
         while self.ready:
             now, self.ready = self.ready[:at_once], self.ready[at_once:]
             reports = [
@@ -153,12 +153,12 @@ def workflows_with_many_loops(count: int) -> int:
     ],
 )
 def test_four_times_as_many_cost_four_times_as_much(cost):
-    cost(2)  # what is made once: patterns, caches
+    cost(2)  # warm up patterns and caches
     assert cost(4 * FEW) < 4.2 * cost(FEW)
 
 
 class PopulatedHistory:
-    """A history of so many executions: two tenants, ten shops, the first ones have failed."""
+    """A history of `count` executions over two tenants and ten shops. The first five have failed."""
 
     def __init__(self, path: Path, count: int) -> None:
         self.store = HistoryStore(path, keep_s=1e9, keep_count_max=count, audit_keep_max=count)
@@ -189,7 +189,7 @@ class PopulatedHistory:
         return FinishedRow(number, str(number), status, workflow, 1.0, 1.0, 1.0, tags, None, 1, 1, b"", b"")
 
     def steps_of(self, wanted: HistoryFilter) -> int:
-        """Instructions that SQLite runs for a page, in tens."""
+        """Return the number of instructions that SQLite runs for one page, in tens."""
         return _steps(self.reader._connection, lambda: self.reader.search(wanted, below=1 << 60, limit=3))
 
 

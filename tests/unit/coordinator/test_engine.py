@@ -1,4 +1,4 @@
-"""The engine's face, over a log in memory and fake workers."""
+"""The coordinator's public interface, tested with an in-memory log and fake workers."""
 
 from __future__ import annotations
 
@@ -107,16 +107,17 @@ async def test_a_key_gives_the_same_execution_again_even_after_its_end(tmp_path)
 
 
 async def test_a_key_in_quotes_is_the_same_key(tmp_path):
-    """Not before every node reads it so: who asks another one again would start twice."""
+    """This applies only once every node supports it. Otherwise a retry through another node would start twice."""
     async with running(tmp_path, {"plan": ONE}, level=1) as rig:
         old = await rig.run(idempotency_key='"k"')
         assert (await rig.run(idempotency_key="k")).id != old.id
         await raise_level(rig.engine, 2)
         assert (await rig.run(idempotency_key='"k"')).id == old.id, "it is remembered as it was sent"
+        # the form that a batch derives from its header
         for plain, quoted in (
             ("k1", '"k1"'),
             ('a "b"/7', '"a \\"b\\""/7'),
-        ):  # as a batch makes it of its header
+        ):
             first = await rig.run(idempotency_key=plain)
             assert (await rig.run(idempotency_key=quoted)).id == first.id
 
@@ -151,7 +152,7 @@ async def test_an_inline_workflow_shares_a_registered_id_only_if_it_matches_a_ve
 
 
 async def test_a_key_that_expires_during_a_repeated_start_starts_a_new_execution(tmp_path):
-    settings = Settings(limits=Limits(dedupe_keep_s=0.0))  # forgotten with the next entry
+    settings = Settings(limits=Limits(dedupe_keep_s=0.0))  # keys expire with the next entry
     async with running(tmp_path, {"one": ONE}, settings=settings, behave=never) as rig:
         await rig.engine.register_workflow(workflow_id="w", payload=b"one")
         named = {"workflow": None, "workflow_id": "w", "idempotency_key": "k"}
@@ -317,7 +318,7 @@ async def test_an_orphaned_attempt_is_found_counted_and_rescheduled(tmp_path):
         (view,) = await rig.engine.start([rig.request()])
         rig.engine._check_executions([view.id])
         assert rig.engine.stats()["attempts_rescued_total"] == 0
-        rig.engine.leader.scheduler.clear()  # what no code of ours does while it leads
+        rig.engine.leader.scheduler.clear()  # simulates a bug: a leader never does this
         rig.engine.leader.set_capacity("w1", 5)
         await settle()
         assert (await rig.engine.get(view.id)).status == "queued"
@@ -618,7 +619,7 @@ async def test_a_result_over_the_limit_fails_its_step(tmp_path):
         assert view.error.code == "value_too_large"
 
 
-# ---- trouble with the log and the stores ----
+# ---- log and store failures --------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -808,7 +809,7 @@ async def test_multipart_batches_end_with_the_term_and_do_not_block_the_next_one
     async with running(tmp_path, {"plan": ONE}, settings=settings) as rig, asyncio.timeout(10):
         rig.log.held = True
         starts = []
-        for number in range(5):  # each a batch of its own that is bigger than it looks
+        for number in range(5):  # separate batches, each larger than its estimate
             request = rig.request(idempotency_key=f"{number}" * 6000)
             starts.append(asyncio.ensure_future(rig.engine.start([request])))
             await settle()

@@ -1,4 +1,4 @@
-"""One execution without a node around it."""
+"""Running one execution in-process, without a node."""
 
 from __future__ import annotations
 

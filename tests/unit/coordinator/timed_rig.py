@@ -1,4 +1,4 @@
-"""A real coordinator in virtual time, with nodes on which each step takes as long as its workflow says."""
+"""A real coordinator in virtual time, with fake nodes that run each step for its configured duration."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def size(cpu: float, gib: float, **counts: int) -> ResourceSize:
 
 
 class Step(NamedTuple):
-    """A workflow of one step. `needs_gib`: with less it ends for want of memory."""
+    """A one-step workflow. It fails with `out_of_memory` if it gets less than `needs_gib`."""
 
     takes_s: float
     size: ResourceSize | None = None
@@ -56,7 +56,7 @@ class Run(NamedTuple):
 
 
 class Node:
-    """What has a size begins at once; the rest takes its slots in turn."""
+    """A fake node. Tasks that declare resources start at once, and the others queue for its slots."""
 
     def __init__(self, cluster: Cluster, id: str, slots: int) -> None:
         self._cluster, self.id, self._free = cluster, id, slots

@@ -1,4 +1,4 @@
-"""Every query of the rules, alerts and dashboards in deploy/, and what it names."""
+"""Collects the PromQL queries of the rules, alerts and dashboards in deploy/, and checks the names in them."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ _GROUPING: Final = re.compile(r"\b(?:by|on)\s*\(([^)]*)\)")
 
 
 def rules(path: Path) -> list[dict[str, Any]]:
-    """All rules of a file."""
+    """Return all rules in a Prometheus rule file."""
     return [rule for group in yaml.safe_load(path.read_text())["groups"] for rule in group["rules"]]
 
 
 def panel_queries() -> Iterator[tuple[str, str]]:
-    """(dashboard and panel, query as Prometheus gets it)."""
+    """Yield each panel's dashboard and title, with its query as Prometheus receives it."""
     for path in sorted((DEPLOY / "grafana").glob("*.json")):
         document = json.loads(path.read_text())
         for panel in document["panels"]:
@@ -43,7 +43,7 @@ def panel_queries() -> Iterator[tuple[str, str]]:
 
 
 def every_query() -> Iterator[tuple[str, str]]:
-    """(where it stands, query)."""
+    """Yield `(location, query)` for every rule, alert and panel."""
     for path in (RULES, ALERTS):
         for rule in rules(path):
             yield rule.get("record") or rule["alert"], rule["expr"]
@@ -51,7 +51,7 @@ def every_query() -> Iterator[tuple[str, str]]:
 
 
 def unknown_names(query: str, known: Mapping[str, set[str]]) -> list[str]:
-    """Metrics and labels in the query that `known` (metric -> its labels) does not have."""
+    """Return the query's metrics and labels that are not in `known`, which maps each metric to its labels."""
     found = []
     labels: set[str] = set()
     for name, matchers in _METRIC.findall(query):
@@ -70,7 +70,7 @@ def unknown_names(query: str, known: Mapping[str, set[str]]) -> list[str]:
 
 
 def dashboards() -> Any:
-    """The module that writes them."""
+    """Import and return the module that generates the dashboards."""
     spec = importlib.util.spec_from_file_location("dashboards", DEPLOY / "grafana" / "dashboards.py")
     assert spec is not None
     assert spec.loader is not None

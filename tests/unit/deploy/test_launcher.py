@@ -1,4 +1,4 @@
-"""deploy/launcher.sh, with a payload whose "Python" is a script that tells how it was started."""
+"""Tests deploy/launcher.sh with a fake Python interpreter that prints how it was started."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def payload(tmp_path_factory: pytest.TempPathFactory) -> bytes:
 
 
 class Machine:
-    """A folder with the file, a cache, and programs that stand in for the system's."""
+    """A folder with the single-file executable, a cache, and mocks of system programs."""
 
     def __init__(self, folder: Path, payload: bytes) -> None:
         self.folder, self.file, self.cache = folder, folder / "thaiyyal-node-x", folder / "the cache"
@@ -51,7 +51,7 @@ class Machine:
         self.env = {"PATH": f"{folder}/bin:/usr/bin:/bin", "THAIYYAL_CACHE": str(self.cache)}
         self.env["THAIYYAL_PACKAGES"] = str(folder / "the packages")
         self.user: int | None = None
-        self.stand_in("sync", "")  # it would wait for what all other tests write
+        self.stand_in("sync", "")  # the real one would wait for the writes of all other tests
 
     def launch(self, *command: str | Path) -> subprocess.Popen[str]:
         pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
@@ -71,7 +71,7 @@ class Machine:
         return read_invocation(self.launch(*command))
 
     def refusal(self) -> str:
-        """What failed and why, and in a second line what to do."""
+        """Assert that the launch fails, and return its two lines: the cause and the advice."""
         process = self.launch()
         output, errors = process.communicate(timeout=30)
         assert (process.returncode, output, len(errors.splitlines())) == (5, "", 2), errors
@@ -103,9 +103,8 @@ def read_invocation(process: subprocess.Popen[str]) -> dict[str, str]:
 
 @pytest.fixture
 def machine(payload: bytes) -> Iterator[Machine]:
-    with tempfile.TemporaryDirectory(
-        prefix="thaiyyal launcher "
-    ) as folder:  # another user cannot enter pytest's
+    # pytest's own folder is not accessible to other users
+    with tempfile.TemporaryDirectory(prefix="thaiyyal launcher ") as folder:
         yield Machine(Path(folder).resolve(), payload)
 
 

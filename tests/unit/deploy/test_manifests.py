@@ -1,4 +1,4 @@
-"""deploy/: the Dockerfile, compose file, unit and manifests are valid, and name what there is."""
+"""Checks that the Dockerfile, Compose file, systemd unit and manifests in deploy/ are valid and match the code."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ KUBERNETES: Final = "kubernetes-validate==1.37.0"  # schemas of every version si
 SETTINGS: Final = {variable_of(row.key) for rows in reference().values() for row in rows}
 UNIT: Final = DEPLOY / "systemd" / "thaiyyal-node.service"
 
-# What a ScaledObject and a TriggerAuthentication may have, as far as it is used here.
+# Schemas for the parts of `ScaledObject` and `TriggerAuthentication` that the manifests use.
 KEDA: Final[dict[str, Any]] = {
     "ScaledObject": {
         "required": ["scaleTargetRef", "triggers"],
@@ -66,7 +66,9 @@ KEDA: Final[dict[str, Any]] = {
 
 
 def manifests() -> Iterator[tuple[str, dict[str, Any]]]:
-    """(file, object) of everything that is applied; kustomize reads its own files strictly."""
+    """Yield `(file name, object)` for every applied object. Kustomizations are skipped, as kustomize
+    validates them.
+    """
     for path in sorted((DEPLOY / "kubernetes").rglob("*.yaml")):
         for found in yaml.safe_load_all(path.read_text()):
             if found["kind"] != "Kustomization":
@@ -74,7 +76,7 @@ def manifests() -> Iterator[tuple[str, dict[str, Any]]]:
 
 
 def one(kind: str) -> dict[str, Any]:
-    """The only object of this kind."""
+    """Return the only object of this kind."""
     [found] = [each for _, each in manifests() if each["kind"] == kind]
     return found
 
@@ -102,7 +104,7 @@ def test_the_image_runs_a_node_that_is_not_root_with_settings_that_exist() -> No
 
 
 def test_the_image_uses_the_single_file_for_its_architecture(tmp_path: Path) -> None:
-    """dist/ may hold that of another machine too, and files of older versions."""
+    """dist/ may also contain builds for other architectures and older versions."""
     dockerfile = (DEPLOY / "Dockerfile").read_text()
     [command] = re.findall(r'^RUN ("/build/.+)', dockerfile, re.MULTILINE)
     for name in ("x86_64", "aarch64", "0.1.0-linux-x86_64.pyz"):
@@ -132,7 +134,7 @@ def test_the_nodes_of_the_compose_file_have_settings_that_exist_and_volumes_that
 def test_compose_creates_a_new_join_token_and_reuses_the_old_one_without_a_leader(
     tmp_path: Path, makes: str, kept: str, status: int, told: str
 ) -> None:
-    """Tokens expire, so an old one lets no new node in; and nobody leads before the second of three is back."""
+    """An old token may have expired, but a new one needs a leader, which needs two of the three nodes."""
     compose = yaml.safe_load((DEPLOY / "compose.yaml").read_text())
     *shell, script = compose["services"]["invite"]["entrypoint"]
     program = tmp_path / "thaiyyal-node"
@@ -148,7 +150,7 @@ def test_compose_creates_a_new_join_token_and_reuses_the_old_one_without_a_leade
 
 
 def test_one_service_of_the_compose_file_builds_the_image_for_all() -> None:
-    """Several at once are in each other's way: the image "already exists"."""
+    """Concurrent builds of the same image fail with "already exists"."""
     services = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]
     assert [name for name, service in services.items() if "build" in service] == ["node1"]
     assert len({service["image"] for service in services.values()}) == 1
@@ -235,7 +237,7 @@ def test_pods_name_settings_ports_and_routes_that_exist() -> None:
 
 
 def scaler_address() -> tuple[str, str]:
-    """(host, path) of what KEDA asks."""
+    """Return the host and path that KEDA polls."""
     [trigger] = one("ScaledObject")["spec"]["triggers"]
     found = re.fullmatch(rf"https://([\w.-]+):{API}(/.*)", trigger["metadata"]["url"])
     assert found is not None
@@ -243,7 +245,7 @@ def scaler_address() -> tuple[str, str]:
 
 
 def test_keda_polls_the_service_and_a_failure_does_not_rescale() -> None:
-    """Before 2.17 KEDA's `fallback` takes a fixed number, whatever `behavior` says; without one the number stays."""
+    """KEDA before 2.17 scales to the fixed `fallback` count regardless of `behavior`, so no fallback is set."""
     service = one("Service")
     host, _ = scaler_address()
     assert host == f"{service['metadata']['name']}.{NAMESPACE}.svc.cluster.local"
@@ -252,7 +254,7 @@ def test_keda_polls_the_service_and_a_failure_does_not_rescale() -> None:
 
 
 def test_two_voters_are_never_scheduled_on_one_machine() -> None:
-    """A constraint of topology alone lets two of three onto one of two machines."""
+    """A topology spread constraint alone would put two of three voters on one of two machines."""
     template = one("StatefulSet")["spec"]["template"]
     [term] = template["spec"]["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
     assert term == {

@@ -1,4 +1,4 @@
-"""deploy/prometheus and deploy/grafana: rules and queries are valid, alerts fire, each has a runbook."""
+"""Checks deploy/prometheus and deploy/grafana: queries are valid, and every alert fires and has a runbook."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""deploy/: the files for three sites are settings that `start` takes, and make a cluster that survives any one."""
+"""Checks that the three-region files in deploy/ are valid settings for a cluster that survives a region loss."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ with_kubectl = pytest.mark.skipif(shutil.which("kubectl") is None, reason="kubec
 
 @pytest.fixture(autouse=True)
 def machine(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """An empty one, on which the names of the examples are its own."""
+    """Use an empty working directory, and resolve every host name to loopback."""
     resolve = socket.getaddrinfo
     monkeypatch.setattr(
         socket, "getaddrinfo", lambda host, *rest, **more: resolve("127.0.0.1", *rest, **more)
@@ -38,7 +38,7 @@ def machine(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 
 @cache
 def built(overlay: str) -> dict[str, Any]:
-    """Its objects, by kind."""
+    """Build a kustomize overlay, and return its objects by kind."""
     text = subprocess.check_output(["kubectl", "kustomize", DEPLOY / "kubernetes" / "regions" / overlay])
     return {each["kind"]: each for each in yaml.safe_load_all(text)}
 

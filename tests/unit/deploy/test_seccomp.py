@@ -1,4 +1,4 @@
-"""The profile for containers lets a node build walls; one without its namespaces is named as the cause."""
+"""Tests that the seccomp profile allows the sandbox, and that a profile which blocks namespaces is diagnosed."""
 
 from __future__ import annotations
 

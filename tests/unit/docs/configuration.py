@@ -1,4 +1,4 @@
-"""The table in docs/configuration.md, made from the options of `start`: `python -m tests.unit.docs.configuration`."""
+"""Generates the settings table in docs/configuration.md: `python -m tests.unit.docs.configuration`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _REGION: Final = re.compile(r"(<!-- settings -->\n).*(<!-- end of settings -->)"
 
 
 def table() -> str:
-    """A row for each setting, in the sections of the help."""
+    """Return a table with one row for each option of `start`, grouped as in its help."""
     lines = ["| setting | takes | default | |", "| --- | --- | --- | --- |"]
     for title, rows in reference().items():
         lines.append(f"| **{title}** | | | |")
@@ -24,7 +24,7 @@ def table() -> str:
 
 
 def renewed(text: str) -> str:
-    """The document with the table as it is now."""
+    """Return the page with its table regenerated."""
     return _REGION.sub(lambda region: region[1] + table() + region[2], text)
 
 

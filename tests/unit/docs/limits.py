@@ -116,7 +116,7 @@ KNOBS: Final[Mapping[str, str]] = {
     "state.dead_letters.count_max": "--limit",
     **{f"coordinator.{name}": "--limit" for name in FLOW_LIMITS if not name.startswith("dead_letters_")},
 }
-"""`table.setting` -> the option of `start` that sets it. What is not here has no option."""
+"""Maps `table.setting` to the option of `start` that sets it. Other settings have no option."""
 
 CLASSES: Final[Mapping[str, type]] = {
     "node": NodeSettings,
@@ -148,7 +148,7 @@ CLASSES: Final[Mapping[str, type]] = {
 
 
 def settings() -> dict[str, set[str]]:
-    """Setting -> the defaults that it has, as the tables write them; a name may be in several tables."""
+    """Return the formatted defaults of each setting name. A name can appear in several tables."""
     found: dict[str, set[str]] = {}
     for table in CLASSES:
         for name, default, _ in rows(table):
@@ -160,7 +160,10 @@ def settings() -> dict[str, set[str]]:
 
 
 def rows(table: str) -> Iterator[tuple[str, str, str]]:
-    """Name, default, meaning of each setting of a table; `links.raft.frame_bytes_max` for what is in a group."""
+    """Yield the name, default and description of each setting in a table.
+
+    Nested settings have dotted names, such as `links.raft.frame_bytes_max`.
+    """
     yield from _rows_of(CLASSES[table](data_dir=Path()) if table == "node" else CLASSES[table](), "")
 
 
@@ -174,7 +177,7 @@ def _rows_of(settings: Any, prefix: str) -> Iterator[tuple[str, str, str]]:
 
 
 def grouped(cls: type) -> set[type]:
-    """`cls` and the groups of settings in it that have no table of their own."""
+    """Return `cls` and its nested settings classes that have no table of their own."""
     found = {cls}
     if cls is not NodeSettings:
         for _, default in _defaults(cls()):
@@ -195,7 +198,7 @@ def _defaults(settings: Any) -> Iterator[tuple[str, Any]]:
 
 
 def _meanings(cls: type) -> dict[str, str]:
-    """What is written beside each field: a docstring under it, or a comment on its line."""
+    """Return each field's description, from the docstring below it or the comment on its line."""
     lines = inspect.getsource(cls)
     comments = {
         token.start[0]: token.string.lstrip("# ")
@@ -221,7 +224,7 @@ def _meanings(cls: type) -> dict[str, str]:
 
 
 def written(name: str, value: Any) -> str:
-    """A default as people write it: `32 MiB`, `5 min`, `200,000`."""
+    """Format a default for readers, for example `32 MiB`, `5 min` or `200,000`."""
     if value is None or value in ((), "", {}, NO_SITE):
         return "none"
     if isinstance(value, bool):

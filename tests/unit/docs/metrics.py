@@ -1,6 +1,6 @@
-"""docs/metrics.md, made from the table of metrics.
+"""Generates docs/metrics.md from the metric definitions.
 
-`python -m tests.unit.docs.metrics` writes it anew; test_metrics.py checks that it is current.
+`python -m tests.unit.docs.metrics` rewrites the page, and test_metrics.py checks that it is current.
 """
 
 from __future__ import annotations

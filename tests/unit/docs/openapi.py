@@ -1,4 +1,4 @@
-"""The HTTP API route by route, made from the OpenAPI document, for the documentation site."""
+"""Generates the documentation site's HTTP route reference from the OpenAPI document."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def document() -> str:
 
 
 def page(whole: Json) -> str:
-    """One heading a tag, one below it for each operation, one for each schema that is an object."""
+    """Render an OpenAPI document with a section for each tag, and a subsection for each operation and schema."""
     by_tag: dict[str, list[str]] = {tag["name"]: [] for tag in whole.get("tags", ())}
     for path, methods in whole["paths"].items():
         for method, operation in methods.items():
@@ -84,7 +84,7 @@ def _schema(name: str, schema: Json) -> Iterator[str]:
 
 
 def kind(schema: Json) -> str:
-    """A schema in a few words, with a link to one that has a name."""
+    """Describe a schema's type in a few words, with links to named schemas."""
     if "$ref" in schema:
         name = schema["$ref"].rpartition("/")[2]
         return f"[{name}](#{name.lower()}-object)"

@@ -1,4 +1,4 @@
-"""The first block of docs/cli.md, which is what `thaiyyal-node --help` prints: `python -m tests.unit.docs.overview`."""
+"""Generates the `thaiyyal-node --help` block in docs/cli.md: `python -m tests.unit.docs.overview`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _BLOCK: Final = re.compile(r"```\nUsage: thaiyyal-node \[OPTIONS\] COMMAND.*?```
 
 
 def renewed(text: str) -> str:
-    """The document with the help as it is today."""
+    """Return the page with the current help text."""
     shown = CliRunner().invoke(commands, ["--help"], prog_name="thaiyyal-node", terminal_width=110).output
     return _BLOCK.sub(lambda _: f"```\n{shown}```\n", text)
 

@@ -15,7 +15,7 @@ _REGION: Final = re.compile(r"(<!-- permissions -->\n).*?(<!-- end of permission
 
 
 def renewed(text: str, table: list[Route]) -> str:
-    """The document with the table as it is today."""
+    """Return the page with its table regenerated."""
     lines = [
         f"| permission | {' | '.join(ROLES)} | what it is for | routes |",
         "| --- |" + " --- |" * (len(ROLES) + 2),

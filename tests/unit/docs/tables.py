@@ -97,7 +97,7 @@ TABLES: Final[Mapping[str, Callable[[], str]]] = {"functions": functions, "field
 
 
 def renewed(text: str) -> str:
-    """The document with every table as it is now."""
+    """Return the page with its tables regenerated."""
     return _REGION.sub(lambda region: region[1] + TABLES[region[2]]() + region[3], text)
 
 

@@ -1,4 +1,4 @@
-"""docs/cli.md: the help that it shows is that of the command."""
+"""Checks that the help in docs/cli.md is current, and that help texts fit a terminal."""
 
 from __future__ import annotations
 

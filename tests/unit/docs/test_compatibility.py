@@ -1,4 +1,4 @@
-"""docs/compatibility.md names a test for every difference, and the tests are there."""
+"""Checks that docs/compatibility.md names an existing test for every difference."""
 
 from __future__ import annotations
 

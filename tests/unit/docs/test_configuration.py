@@ -1,4 +1,4 @@
-"""docs/configuration.md: its table is that of the options."""
+"""Checks that the settings table in docs/configuration.md is current."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""docs/metrics.md is the table of metrics."""
+"""Checks that docs/metrics.md matches the metric definitions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""docs/migration.md: its script copies what a server with the original's routes has saved."""
+"""Tests that the script in docs/migration.md copies saved workflows from a server with the original's API."""
 
 from __future__ import annotations
 

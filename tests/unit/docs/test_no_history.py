@@ -1,6 +1,6 @@
-"""Pages describe the product as it is: when something was made, measured or mended is told by git.
+"""Checks that documentation pages describe the current product and leave its history to git.
 
-Examples may have any date, and decisions (docs/adr) say when they were taken.
+Examples and architecture decision records (docs/adr) may contain dates.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _HISTORY_PHRASES: Final = re.compile(
 
 
 def find_history_phrases(text: str) -> list[str]:
-    """The words of a page that tell of its past."""
+    """Return the dates and phrases in a page's prose that refer to the product's past."""
     return _HISTORY_PHRASES.findall(_EXAMPLES.sub("", text))
 
 

@@ -1,4 +1,4 @@
-"""Pages for operators: limits are those of the code, and the tests and commands that are named exist."""
+"""Checks that the documented limits match the code, and that the tests, commands and links in the docs exist."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _CONTEXT: Final = click.Context(commands)
 
 
 def command_of(group: click.Group, name: str) -> click.Command | None:
-    """None for a name that is no command."""
+    """Return the subcommand `name`, or None if there is none."""
     return group.get_command(_CONTEXT, name)
 
 
@@ -47,7 +47,7 @@ def options_of(command: click.Command) -> set[str]:
 
 
 def shown_commands(text: str) -> list[str]:
-    """Every `thaiyyal-node …` of a text: in code spans, and lines of code blocks up to a comment or a pipe."""
+    """Return every `thaiyyal-node` command in code spans and code blocks, up to a comment, pipe or redirection."""
     spans = re.findall(r"`(?:THAIYYAL_NODE=\S+ )?thaiyyal-node ([^`\n]*)`", text)
     blocks = [
         line
@@ -83,7 +83,7 @@ def test_every_setting_has_a_description() -> None:
 def test_every_class_of_settings_has_a_table() -> None:
     elsewhere = {
         "Settings": "node/language/steps/base.py",  # docs/cli.md
-        "RunnerSettings": "node/worker/messages.py",  # WorkerSettings on their way to a runner
+        "RunnerSettings": "node/worker/messages.py",  # `WorkerSettings` as sent to a runner
     }
     classes = set().union(*map(grouped, CLASSES.values()))
     tabled = {(cls.__name__, inspect.getsourcefile(cls)) for cls in classes}
@@ -130,7 +130,7 @@ def test_every_constant_has_a_description() -> None:
     assert all(about for constants in CONSTANTS.values() for _, _, about in constants)
 
 
-# ---- what is named exists ---------------------------------------------------------------------------------------
+# ---- References to tests, commands and pages ---------------------------------------------------------------
 
 
 def test_every_failure_names_a_test_that_exists() -> None:

@@ -1,4 +1,4 @@
-"""The rules on the pages decide as is said there, and docs/how-to/four-eyes.md is done as a reader does it."""
+"""Checks that the documented policies behave as described, and follows docs/how-to/four-eyes.md step by step."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ async def test_access_why_for_a_step_prints_the_documented_output(
 
 
 def _lines(text: str) -> list[str]:
-    """What is compared: without headings, which only a terminal gets, and times."""
+    """Normalize output for comparison: replace times, and drop the headings that only a terminal shows."""
     text = re.sub(r"(tomorrow )?\b\d\d:\d\d\b", "TIME", re.sub(r"\d+ (s|min|h) ago", "AGE", text))
     lines = [" ".join(line.split()) for line in text.splitlines()]
     return sorted(line for line in lines if line and not re.fullmatch(r"[A-Z ]+", line))

@@ -1,4 +1,4 @@
-"""The first workflow of README.md does what the page says, as somebody types it who has just installed."""
+"""Runs the first workflow in README.md as a new user would, and checks the documented result."""
 
 from __future__ import annotations
 

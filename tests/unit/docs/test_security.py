@@ -1,6 +1,6 @@
-"""The table of permissions is that of the code; the threat model and the page on ASVS claim nothing without a test.
+"""Checks that the permissions table is current, and that the threat model and the ASVS page cite tests.
 
-That the tests which they name exist is checked for all pages at once, in test_operations.py.
+test_operations.py checks that the cited tests exist.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ LEVELS: Final = (
     "2 22222 2222 222 2223",
     "23 22223333 22",
 )
-"""Of OWASP ASVS 5.0.0: a line for each chapter, a word for each section, the level of each requirement."""
+"""The requirement levels of OWASP ASVS 5.0.0: a string per chapter, a word per section, a digit per requirement."""
 OF_DOCUMENTATION: Final = re.compile(r"(?:2|5|6|7|8|11|13|14|15|16)\.1\.\d+")
 """The sections that ask for documentation."""
 
@@ -48,14 +48,14 @@ def test_the_table_of_permissions_is_current() -> None:
 
 
 def rows(page: str, columns: int) -> list[list[str]]:
-    """Of the page's tables that have so many columns, without their heads."""
+    """Return the body rows of the page's tables that have `columns` columns."""
     tables = re.findall(r"^\| --- .*\n((?:\|.*\n)+)", (DOCS / page).read_text(), re.MULTILINE)
     found = [line[2:-2].split(" | ") for table in tables for line in table.splitlines()]
     return [row for row in found if len(row) == columns]
 
 
 def requirements() -> list[tuple[str, str, str, str]]:
-    """Number, level, verdict and reason of each on the page."""
+    """Return the number, level, verdict and reason of each requirement on the ASVS page."""
     return [
         (number, level, verdict, reason)
         for numbers, level, _, verdict, reason in rows("asvs.md", 5)

@@ -1,4 +1,4 @@
-"""The documentation site: every page has its place, every link leads somewhere, and nothing comes from elsewhere."""
+"""Tests the documentation site: navigation, links, rendering, search, and the absence of external resources."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_the_site_loads_nothing_from_other_hosts(site: Path) -> None:
 
 
 def test_pages_render_as_on_github(site: Path) -> None:
-    """Lists and tables without an empty line before them, lists in lists, anchors, and links out of docs/."""
+    """This covers lists and tables without a preceding blank line, nested lists, anchors, and links out of docs/."""
     pages = [site / "language.html", *sorted((site / "reference" / "language").glob("*.html"))]
     language = "\n".join(path.read_text() for path in pages)
     assert '<h3 id="version-1-step-types' not in language
@@ -74,7 +74,7 @@ def test_the_search_finds_the_page_for_a_question(site: Path, browser) -> None:
 
 
 def test_sequence_diagrams_contain_no_semicolons() -> None:
-    """Mermaid takes a semicolon for the end of the line, and then draws nothing."""
+    """Mermaid treats a semicolon as a line end, and then fails to draw the diagram."""
     texts = [path.read_text() for path in (ROOT / "docs").rglob("*.md")]
     diagrams = [
         found

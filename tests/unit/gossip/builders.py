@@ -1,4 +1,4 @@
-"""Small cores for the unit tests: members n1, n2, ... at 10.0.0.1, 10.0.0.2, ...; time starts at 0."""
+"""Builds small gossip cores for unit tests. Members n1, n2, ... are at 10.0.0.1, 10.0.0.2, ...; time starts at 0."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def newcomer(me: str = "n1", settings: GossipSettings = DEFAULTS, seed: int = 1)
 def membership(
     peers: Sequence[str] = (), *, me: str = "n1", settings: GossipSettings = DEFAULTS, seed: int = 1
 ) -> Membership:
-    """An established core that knows `peers` alive and has told all it had to tell."""
+    """Return an established core that sees `peers` as alive and has no pending broadcasts."""
     core = newcomer(me, settings, seed)
     core.establish(0.0)
     for peer in peers:
@@ -81,7 +81,7 @@ def drain(core: Membership) -> None:
 
 
 def run_until(core: Membership, until: float) -> list[tuple[float, Effect]]:
-    """Let the core's own deadlines pass, alone: nobody answers."""
+    """Run the core's timers up to `until` without any responses, and return the effects with their times."""
     out: list[tuple[float, Effect]] = []
     while (deadline := core.next_deadline()) is not None and deadline <= until:
         out += [(deadline, effect) for effect in core.on_tick(deadline)]
@@ -90,7 +90,7 @@ def run_until(core: Membership, until: float) -> list[tuple[float, Effect]]:
 
 
 def sent(effects: Sequence[Effect], kind: type[T]) -> list[tuple[Address, T]]:
-    """The messages of one kind among the datagrams, with where they go."""
+    """Return the datagram messages of one type, with their destinations."""
     return [
         (e.address, m)
         for e in effects

@@ -1,4 +1,4 @@
-"""The formulas, number by number. Expected values: memberlist's tests and defaults, Lifeguard's paper."""
+"""Tests the gossip formulas against memberlist's tests and defaults, and the Lifeguard paper."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from gossip.suspicion import Suspicion, confirmations_wanted, suspicion_min_s, s
 def test_remaining_suspicion_is_memberlists_table(
     confirmations: int, elapsed_s: float, remaining_s: float
 ) -> None:
-    """TestSuspicion_remainingSuspicionTime: k = 3, min 2 s, max 30 s."""
+    """The values come from memberlist's `TestSuspicion_remainingSuspicionTime`: k = 3, min 2 s, max 30 s."""
     timeout_s = suspicion_timeout_s(confirmations=confirmations, wanted=3, min_s=2.0, max_s=30.0)
     assert timeout_s - elapsed_s == pytest.approx(remaining_s, abs=1e-9)
 
@@ -30,7 +30,7 @@ def test_remaining_suspicion_is_memberlists_table(
 def test_suspicion_with_memberlists_defaults(
     members: int, min_s: float, one_confirmation_s: float, max_s: float
 ) -> None:
-    """mult 4, max mult 6, T = 1 s, hence k = 2."""
+    """The multiplier is 4, the maximum multiplier is 6 and the probe period is 1 s, so k = 2."""
     shortest = suspicion_min_s(4, members, 1.0)
     assert shortest == pytest.approx(min_s)
     assert shortest * 6 == pytest.approx(max_s)
@@ -57,7 +57,7 @@ def test_suspicion_with_our_defaults(members: int, min_s: float, max_s: float) -
 def test_confirmations_are_wanted_only_when_others_are_left_to_give_them(
     wanted: int, members: int, k: int
 ) -> None:
-    """memberlist's defaults want mult - 2 = 2, and so do ours."""
+    """memberlist expects `mult - 2 = 2` confirmations by default, and so do we."""
     assert GossipSettings().suspicion_confirmations == 2
     assert confirmations_wanted(wanted, members) == k
 
@@ -68,7 +68,7 @@ def test_suspicion_never_falls_under_its_minimum_and_is_minimal_without_confirme
 
 
 def test_a_confirmation_counts_once_per_accuser_and_never_the_first_accuser() -> None:
-    """TestSuspicion_Timer."""
+    """This follows memberlist's `TestSuspicion_Timer`."""
     s = Suspicion(now=0.0, first_accuser="n1", incarnation=0, wanted=3, min_s=2.0, max_s=30.0)
     assert s.deadline == 30.0
     assert not s.confirm("n1")

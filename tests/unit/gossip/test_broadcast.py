@@ -19,7 +19,7 @@ def test_the_newest_update_goes_first() -> None:
 
 
 def test_an_update_sent_less_often_goes_before_a_newer_one() -> None:
-    """Preference to younger updates: fewest sends first."""
+    """Updates with the fewest transmissions are sent first."""
     queue = BroadcastQueue(10)
     queue.put(alive("n1"))
     queue.put(alive("n2"))
@@ -75,7 +75,7 @@ def test_a_full_queue_evicts_the_most_often_sent_update() -> None:
     assert queue.dropped == 0
     queue.put(alive("n3"))
     assert (len(queue), queue.dropped) == (3, 0)
-    queue.take(size_of(alive("n3")), 9)  # n3 was sent once: it is the one to go
+    queue.take(size_of(alive("n3")), 9)  # n3 has now been sent most often
     queue.put(alive("n4"))
     assert (len(queue), queue.dropped, queue.peak) == (3, 1, 3)
     assert "n3" not in queue

@@ -1,4 +1,4 @@
-"""Gossip, metadata, leaving, forgetting and exchanges of the core."""
+"""Tests the gossip core's dissemination, metadata, leaving, tombstones and table exchanges."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ PEERS = ("n2", "n3", "n4", "n5")
 
 
 def acked(core, until):  # type: ignore[no-untyped-def]
-    """Run with every ping answered: the effects."""
+    """Run the core with every ping acknowledged, and return the effects."""
     out = []
     while (now := core.next_deadline()) is not None and now <= until:
         effects = core.on_tick(now)
@@ -231,7 +231,7 @@ def test_left_is_not_dead_and_comes_back_only_with_a_higher_incarnation() -> Non
     assert events(core.handle(0.0, alive("n2", 1), address_of("n3"))) == [("joined", "n2")]
 
 
-# Remembering the gone.
+# Tombstones.
 
 
 def test_tombstones_outlive_late_gossip_and_are_forgotten_in_the_end() -> None:
@@ -300,7 +300,7 @@ def test_an_exchange_makes_both_tables_equal() -> None:
 
 
 def test_a_member_dead_in_a_remote_table_is_only_suspected_and_may_refute() -> None:
-    """memberlist, mergeState: after a partition a merge must not bury the living."""
+    """A merge after a partition must not declare live members dead. See memberlist's `mergeState`."""
     core = membership(PEERS)
     heard = table_of(row("n2", State.DEAD, 3), source="n3")
     effects = core.handle(0.0, heard, address_of("n3"))
@@ -380,7 +380,7 @@ def test_established_is_emitted_once() -> None:
     assert not [e for e in core.establish(5.0) if isinstance(e, Established)]
 
 
-# Who was removed (decided elsewhere).
+# Excluded members. Their removal is decided outside gossip.
 
 
 def test_an_excluded_member_has_left_and_cannot_return() -> None:

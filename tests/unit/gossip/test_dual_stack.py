@@ -1,4 +1,4 @@
-"""`::` is every address of the machine, of both families, on one port."""
+"""Tests that `::` binds every IPv4 and IPv6 address of the machine on one port."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sealed packets: what gets in, and the reason for all that does not."""
+"""Tests the encryption of gossip packets, and the reason given for each rejected packet."""
 
 from __future__ import annotations
 

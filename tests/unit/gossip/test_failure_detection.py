@@ -1,5 +1,7 @@
-"""The core's failure detector, behaviour by behaviour, against SWIM (Das, Gupta, Motivala 2002) and Lifeguard
-(Dadgar, Phillips, Currey 2018)."""
+"""Tests the failure detector against the SWIM and Lifeguard papers.
+
+SWIM is by Das, Gupta and Motivala (2002). Lifeguard is by Dadgar, Phillips and Currey (2018).
+"""
 
 from __future__ import annotations
 
@@ -42,7 +44,7 @@ PEERS = ("n2", "n3", "n4", "n5")
 
 
 def first_ping(core):  # type: ignore[no-untyped-def]
-    """Advance to the first probe: (when, target, its ping)."""
+    """Advance to the first probe, and return its time, target and ping."""
     while True:
         now = core.next_deadline()
         pings = sent(core.on_tick(now), Ping)
@@ -282,7 +284,7 @@ def test_a_dead_member_that_answers_with_a_higher_incarnation_is_back() -> None:
 
 
 def test_a_tombstone_without_an_address_is_not_made_a_suspect() -> None:
-    """Found by the state machine: it would have been probed at no address at all."""
+    """Otherwise the member would be probed without an address."""
     core = membership(PEERS)
     core.handle(0.0, Dead(node("n3"), node("n7"), 2), address_of("n3"))
     assert events(core.handle(0.0, Suspect(node("n3"), node("n7"), 3), address_of("n3"))) == []
@@ -348,8 +350,11 @@ def test_a_successful_probe_heals_by_one_point() -> None:
 
 
 def test_a_paused_member_blames_itself_for_missed_deadlines() -> None:
-    """Not in the papers: a process that was paused finds all its deadlines past and would accuse and bury on
-    waking, before it reads the acks that wait in its socket."""
+    """A resumed process finds that all its deadlines have passed.
+
+    It must not suspect others or declare them dead before it reads the acks in its socket. The papers do not cover this
+    case.
+    """
     core = membership(("n2", "n3"))
     core.handle(0.0, Suspect(node("n3"), node("n2"), 0), address_of("n3"))
     now, target, ping = first_ping(core)

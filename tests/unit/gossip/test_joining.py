@@ -1,4 +1,4 @@
-"""Joining, coming back, and two processes that claim one id."""
+"""Tests joining, rejoining, and conflicts between two processes with the same ID."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ def test_a_response_from_itself_does_not_complete_the_join() -> None:
 
 
 def test_a_restart_at_the_same_address_supersedes_its_old_incarnation() -> None:
-    """Others hold alive(7) or dead(7) of the process before; it starts with 0."""
+    """The other members remember incarnation 7 of the previous process, and the new process starts at 0."""
     for state in (State.ALIVE, State.SUSPECT, State.DEAD, State.LEFT):
         core = newcomer("n1")
         before = row("n1", state, 7, instance=555)

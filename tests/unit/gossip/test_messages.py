@@ -1,4 +1,4 @@
-"""The wire: what is decoded, what is skipped, what is refused."""
+"""Tests the gossip wire format: round trips, unknown messages and malformed input."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def test_a_table_comes_back_with_its_ages() -> None:
 
 
 def test_unknown_messages_are_skipped_and_counted_and_the_rest_are_decoded() -> None:
-    """Rolling upgrades: a newer member may say more than we know."""
+    """A newer member may send unknown message types during a rolling upgrade."""
     plain = encode([[99, "new"], [3, 1, "a"], [200]])
     assert decode_datagram(plain) == ([Nack(1, node("a"))], 2)
 

@@ -11,7 +11,7 @@ from tests.unit.gossip.builders import node, row
 
 
 def table(count: int, *, shared: int = 0) -> MemberTable:
-    """`count` members, the first `shared` of them in the immutable base."""
+    """Return a table of `count` members, of which the first `shared` are in the immutable base."""
     made = MemberTable(SharedMemberRows({node(f"n{i}"): row(f"n{i}") for i in range(1, shared + 1)}))
     for i in range(shared + 1, count + 1):
         made.put(row(f"n{i}"))

@@ -1,4 +1,4 @@
-"""From what an operator writes after --join to addresses, and the waits between tries."""
+"""Tests the parsing and resolution of `--join` seeds, and the backoff between attempts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The rule book and the table that it is applied to."""
+"""Tests the member state transition rules and the member table."""
 
 from __future__ import annotations
 
@@ -32,8 +32,11 @@ def test_the_table_of_transitions_is_total() -> None:
 @pytest.mark.parametrize("claimed", [A, S, D, L])
 @pytest.mark.parametrize("i", [4, 5, 6])
 def test_a_claim_wins_by_incarnation_then_by_state(held: State, claimed: State, i: int) -> None:
-    """SWIM, section 4.2: alive(i) beats only j < i, suspect(i) also alive(i), dead(i) also suspect(i); the
-    member's own leave beats all that is said of that incarnation."""
+    """The precedence follows SWIM, section 4.2.
+
+    alive(i) beats only incarnations below i. suspect(i) also beats alive(i), and dead(i) also beats suspect(i). A
+    member's own leave beats every other claim about that incarnation.
+    """
     assert supersedes(row("n2", held, 5), claimed, i) == ((i, claimed) > (5, held))
 
 

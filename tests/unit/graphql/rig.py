@@ -1,4 +1,4 @@
-"""Jobs without a process: the node is a function from a request to its answer."""
+"""Runs GraphQL jobs in the test process, with a function from request to response in place of the node."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def query_of(request: OperationRequest) -> dict[str, str]:
 
 @dataclass
 class JobResult:
-    """`asks`: what was wanted of the node, level by level."""
+    """The outcome of a job. `asks` holds the requests that it sent to the node, one batch per level."""
 
     ending: Any = None
     asks: list[OperationBatch] = field(default_factory=list)
@@ -99,8 +99,10 @@ def _answers() -> dict[str, Any]:
 
 
 def sample_response(request: OperationRequest, *, faults: float = 0.0) -> Any:
-    """An answer as the OpenAPI document describes it, the same for the same thing. `faults`: so many are problems, and
-    so many of the values in the others are missing."""
+    """Return a deterministic sample response that matches the OpenAPI document.
+
+    A request fails with probability `2 * faults`, and a nested value is null with probability `faults`.
+    """
     rng = random.Random(repr((request.operation, request.path, request.query)))
     if rng.random() < 2 * faults:
         return problem(*rng.choice([(403, "forbidden"), (404, "not_found"), (503, "unavailable")]))

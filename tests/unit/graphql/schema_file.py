@@ -1,5 +1,7 @@
-"""The schema of the present code. `python -m tests.unit.graphql.schema_file` writes it to
-node/features/graphql/resolver/schema.graphql."""
+"""Builds the GraphQL schema from the current code.
+
+`python -m tests.unit.graphql.schema_file` writes it to node/graphql/schema.graphql.
+"""
 
 from __future__ import annotations
 
@@ -21,13 +23,13 @@ PATH = ROOT / "node/features/graphql/resolver/schema.graphql"
 
 @cache
 def openapi() -> dict[str, Any]:
-    """As the process is given it."""
+    """Return the OpenAPI document as the GraphQL process receives it."""
     return json.loads(json.dumps(build_openapi_document(routes(), schemas(), tags(), version="")))
 
 
 @cache
 def schema() -> GraphQLSchema:
-    """Nobody changes it."""
+    """Return the cached schema. Callers must not modify it."""
     return schema_of(openapi())
 
 

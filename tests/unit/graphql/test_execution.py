@@ -1,4 +1,4 @@
-"""Plans are carried out level by level, and give what graphql-core's own executor gives."""
+"""Tests that plans are executed level by level, with the same results as graphql-core's executor."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ PAGE = """{ changesCursor executions(first: 20, status: FAILED) { edges { node {
 
 
 def node_with_executions(count: int):
-    """A node with so many, of two workflows."""
+    """Return a fake node that has `count` executions of two workflows."""
 
     def node(request: OperationRequest):
         answer = sample_response(request)
@@ -201,7 +201,7 @@ def test_an_unknown_execution_id_gives_no_error_even_if_workflows_are_forbidden(
 
 
 def sparse(request: OperationRequest):
-    """Of 1,000 every hundredth matches, and a page looks through 70."""
+    """Serve 1,000 executions, of which every hundredth matches. Each page scans 70."""
     parameters = query_of(request)
     begin, line = (
         int(parameters.get("cursor", 0)),
@@ -298,7 +298,7 @@ def test_queues_are_sent_only_when_their_selected_fields_change() -> None:
 
 @cache
 def selectable_fields(kind: GraphQLObjectType) -> list[str]:
-    """Fields whose required arguments are texts."""
+    """Return the fields whose required arguments are all strings or IDs."""
     return [
         name
         for name, each in kind.fields.items()
@@ -307,7 +307,7 @@ def selectable_fields(kind: GraphQLObjectType) -> list[str]:
 
 
 def selection(kind, rng: random.Random, depth: int, fragments: list[str]) -> str:
-    """With aliases, directives, fragments of both kinds, and fields that are selected twice."""
+    """Return a random selection with aliases, directives, inline and named fragments, and duplicate fields."""
     if is_abstract_type(kind):
         members = schema().get_possible_types(kind)
         return (
@@ -348,7 +348,7 @@ def selection(kind, rng: random.Random, depth: int, fragments: list[str]) -> str
 
 
 def by_graphql_core(text: str, variables: dict, node):
-    """The same `How` of each field, driven one by one."""
+    """Execute the query with graphql-core, resolving one field at a time through the same `How` objects."""
     document = documents().read(text)
     root = document.plan(document.operation(None), variables).root
 
@@ -409,7 +409,7 @@ def test_results_and_nulls_match_graphql_core() -> None:
             continue
         theirs = by_graphql_core(text, variables, node)
         assert json.dumps(ours.data) == json.dumps(theirs.data), seed  # in the same order, too
-        # Theirs stops within an object at the first error that makes it null; the specification leaves that open.
+        # graphql-core stops at the first error that makes an object null. The specification allows both behaviours.
         paths, their_paths = (
             [each["path"] for each in ours.errors],
             [each.path for each in theirs.errors or ()],

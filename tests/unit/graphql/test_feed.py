@@ -1,4 +1,4 @@
-"""The ring of changes, and what is read of it."""
+"""Tests the ring buffer of changes and its cursors."""
 
 from __future__ import annotations
 

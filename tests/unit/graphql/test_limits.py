@@ -1,4 +1,4 @@
-"""What is over a limit is refused with its name and the value found, before anything is asked of the node."""
+"""Tests that a request over a limit is rejected with the limit's name and the value, before it reaches the node."""
 
 from __future__ import annotations
 

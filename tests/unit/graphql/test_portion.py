@@ -1,4 +1,4 @@
-"""A subscriber whose message was too much gets smaller ones, and catches up."""
+"""Tests that a subscriber gets smaller messages after one was too large, and still catches up."""
 
 import pytest
 
@@ -9,7 +9,7 @@ LOOKS_PER_S = 5
 
 
 def behind_after_five_minutes(things_max: int, per_s: int, *, fails_first: int, fits: int) -> int:
-    """A try that fails costs as many seconds as have failed in a row."""
+    """Return the backlog after five simulated minutes. The nth consecutive failure causes a pause of n seconds."""
     portion, behind, failures, pause = AdaptiveBatchSize(), 0, 0, 0
     for _ in range(300 * LOOKS_PER_S):
         behind += per_s // LOOKS_PER_S

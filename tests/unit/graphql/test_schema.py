@@ -1,4 +1,4 @@
-"""The schema has all that the HTTP API has, is what its file says, and breaks no program of the last release."""
+"""Checks that the schema covers the HTTP API, matches its file, and is compatible with the last release."""
 
 from __future__ import annotations
 
@@ -35,14 +35,14 @@ SCHEMAS = openapi()["components"]["schemas"]
 
 
 def fields_of(operation: str) -> list:
-    """Those of the three roots that say that they are this operation."""
+    """Return the root fields whose description names this HTTP operation."""
     roots = schema().query_type, schema().mutation_type, schema().subscription_type
     mark = f"As `{OPERATIONS[operation][0]}`,"
     return [each for root in roots for each in root.fields.values() if mark in (each.description or "")]
 
 
 def resolved(given: dict) -> list[dict]:
-    """What it may be, null aside."""
+    """Resolve a JSON schema to its non-null alternatives."""
     if "$ref" in given:
         return resolved(SCHEMAS[given["$ref"].rpartition("/")[2]])
     if "allOf" in given:
@@ -59,7 +59,7 @@ def test_every_operation_has_a_field_or_a_reason_for_its_exclusion() -> None:
 
 
 def test_downloads_and_uploads_have_no_field() -> None:
-    """A new route of that kind would get a field by the rules, which could only fail."""
+    """A new route of that kind would automatically get a field that always fails."""
     for route in routes():
         if route.name not in names.EXCLUDED_OPERATIONS and route.name not in names.STREAMS:
             assert route.content.split(", ")[0].endswith(("json", "text/plain", "pem-file")), route.name
@@ -98,12 +98,12 @@ def test_every_parameter_and_every_property_of_a_body_is_an_argument() -> None:
         if body := entry.get("requestBody"):
             [given] = resolved(body["content"]["application/json"]["schema"])
             wanted |= {f"body.{prop}" for prop in given.get("properties", ())}
-        wanted -= {"body.dry_run"} if name == "forkExecution" else set()  # by the choice of the field
+        wanted -= {"body.dry_run"} if name == "forkExecution" else set()  # has its own field
         assert wanted <= arguments, name
 
 
 def missing_fields(given: dict, kind, place: str, seen: set) -> list[str]:
-    """Properties of an answer for which this type has no field."""
+    """Return the response properties for which the GraphQL type has no field."""
     found = []
     for each in resolved(given):
         named = get_named_type(kind)
@@ -146,7 +146,7 @@ def test_every_response_property_has_a_field() -> None:
             if name == "forkExecution" and (answer is SCHEMAS["ForkForecast"]) != (
                 kind.name == "ForkForecast"
             ):
-                continue  # each answer has a field of its own
+                continue  # each response has its own field
             if name in PAGED:
                 paged = PAGED[name]
                 found += missing_fields(properties[paged.items], kind.fields["nodes"].type, name, seen)
@@ -159,7 +159,7 @@ def test_every_response_property_has_a_field() -> None:
                 found += missing_fields(items, kind, name, seen)
             else:
                 found += missing_fields(answer, kind, name, seen)
-    assert found == ["listExecutions.cursor"]  # that of the edge
+    assert found == ["listExecutions.cursor"]  # exposed as the edge's cursor
     assert len(seen) > 1000
 
 
@@ -176,7 +176,7 @@ def test_fields_that_need_their_own_request_are_nullable() -> None:
         for name, each in kind.fields.items()
         if each.extensions["how"].read and isinstance(each.type, GraphQLNonNull)
     }
-    # Those of these that cannot be read are left out, and the message says so.
+    # These lists omit unreadable items, and the message reports that.
     assert never_null == {"Query._entities", "Changes.executions", "Changes.deadLetters", "Changes.workflows"}
 
 
@@ -209,7 +209,7 @@ def test_sizes_revisions_and_positions_are_long() -> None:
 
 
 def breaking_changes(released: GraphQLSchema, present: GraphQLSchema) -> list[str]:
-    """What a program of that release may meet, but for what the release has said would go."""
+    """Return the breaking changes since `released`, except for removals of what it had deprecated."""
     going = set()
     for kind in released.type_map.values():
         for name, each in (getattr(kind, "fields", None) or getattr(kind, "values", {})).items():
@@ -234,7 +234,7 @@ def test_the_schema_is_compatible_with_the_last_release() -> None:
 
 
 def changed(**parts: object) -> GraphQLSchema:
-    """With other properties of `Step`, and another parameter `tag`; None: it is gone."""
+    """Return a schema with the given `Step` properties or the `tag` parameter replaced. None removes one."""
     document = copy.deepcopy(openapi())
     step = document["components"]["schemas"]["Step"]["properties"]
     parameters = document["paths"]["/v1/executions"]["get"]["parameters"]

@@ -1,4 +1,4 @@
-"""Identities of a cluster as a test needs them, and handshakes without sockets (OpenSSL's own, over memory)."""
+"""Helpers that create node identities and run real OpenSSL handshakes in memory, without sockets."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def authority_of(data_dir: Path) -> CertificateAuthority:
 def member(
     founder: tuple[Path, NodeIdentity], node_id: str, *, days: int = 365, now: datetime | None = None
 ) -> NodeIdentity:
-    """Another node of the founder's cluster."""
+    """Return the identity of another node in the founder's cluster."""
     directory, identity = founder
     key, csr = make_key_and_csr(node_id)
     certificate = authority_of(directory).sign(csr, node_id, days, now=now)
@@ -32,7 +32,10 @@ def member(
 def handshake(
     client_context: ssl.SSLContext, server_context: ssl.SSLContext
 ) -> tuple[ssl.SSLObject, ssl.SSLObject]:
-    """Both ends after a whole handshake and one byte each way. Raises what either side raises, the server's first."""
+    """Complete a handshake, send one byte each way, and return the client and the server.
+
+    An error on either side is raised, the server's first.
+    """
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     client = client_context.wrap_bio(to_client, to_server, server_side=False)
     server = server_context.wrap_bio(to_server, to_client, server_side=True)
@@ -57,7 +60,7 @@ def handshake(
 
 
 def client_view(client_context: ssl.SSLContext, server_context: ssl.SSLContext) -> ssl.SSLError:
-    """What the client sees of a handshake that the server refuses."""
+    """Return the error that the client sees when the server rejects the handshake."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     client = client_context.wrap_bio(to_client, to_server, server_side=False)
     server = server_context.wrap_bio(to_server, to_client, server_side=True)

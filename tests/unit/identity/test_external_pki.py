@@ -1,4 +1,4 @@
-"""Certificates of the operator's own PKI, here with a root and a CA below it that signs the nodes."""
+"""Tests node certificates from an external PKI that has a root CA and an intermediate CA."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.waiting import until
 
 
 class Pki:
-    """A company's: it signs what a request names, and nothing else."""
+    """A company PKI that certifies exactly the names in a request."""
 
     def __init__(self) -> None:
         self.root_key, self.key = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
@@ -61,7 +61,7 @@ class Pki:
         return builder.sign(signer, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
 
     def certify(self, directory: Path, node_id: str, role: str = "voter") -> OwnPki:
-        """What an operator does: a request, its certificate, and three files."""
+        """Act as an operator: create a request, sign it, and write the key, certificate and CA files."""
         directory.mkdir(parents=True, exist_ok=True)
         key, request = write_request(directory, node_id, role)  # type: ignore[arg-type]
         csr = x509.load_pem_x509_csr(request.read_bytes())
@@ -120,7 +120,7 @@ async def test_renewed_files_are_reloaded_at_run_time_and_invalid_ones_are_ignor
     try:
         await asyncio.sleep(0)
         renewed = pki.certify(tmp_path / "renewed", "n1")
-        os.replace(renewed.cert, own.cert)  # the key is still the old one: refused, and the node goes on
+        os.replace(renewed.cert, own.cert)  # rejected, because the key is still the old one
         os.utime(own.cert, (1, 1))
         await until(
             lambda: "security.own_pki_refused" in [record.__dict__.get("event") for record in caplog.records]

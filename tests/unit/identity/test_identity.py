@@ -33,11 +33,11 @@ Cluster = tuple[Path, NodeIdentity]
 
 
 class Killed(BaseException):
-    """The process ends here."""
+    """Simulates the death of the process."""
 
 
 def kill_at(monkeypatch: pytest.MonkeyPatch, step: int) -> list[str]:
-    """The `step`-th change of the disk is the last one that does not happen any more; the list has their names."""
+    """Raise `Killed` after `step` disk operations. Return a list that collects the names of those that ran."""
     done: list[str] = []
 
     def counted(name: str, real):

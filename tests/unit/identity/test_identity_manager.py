@@ -1,4 +1,4 @@
-"""An identity changes while it is used: on the disk first, then for new connections; those that are up stay."""
+"""Tests identity changes at run time: they are saved first, apply to new connections, and leave open ones alone."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.unit.identity.certificates import handshake
 
 
 def certified(identity: NodeIdentity, authority: CertificateAuthority) -> NodeIdentity:
-    """The same node with a new key and a certificate of this CA."""
+    """Return the identity with a new key and a certificate from `authority`."""
     key, csr = make_key_and_csr(identity.node_id)
     return replace(identity, node_key=key, node_cert=authority.sign(csr, identity.node_id, role="voter"))
 
@@ -41,9 +41,8 @@ async def test_new_connections_use_the_new_certificate_and_the_new_ca_and_old_on
     )
     await manager.change(lambda _: newer)
     assert peer_node_id(handshake(manager.client_tls, manager.server_tls)[1]) == "n1"
-    behind = client_context(
-        replace(first, also_trusted=(authority.ca_cert,))
-    )  # has no certificate of the new one yet
+    # trusts the new CA, but still has its old certificate
+    behind = client_context(replace(first, also_trusted=(authority.ca_cert,)))
     assert peer_node_id(handshake(behind, manager.server_tls)[1]) == "n1", "both are trusted"
     with pytest.raises(Exception, match=r"(?i)verify failed"):  # it knows the old CA only
         handshake(old_client, manager.server_tls)

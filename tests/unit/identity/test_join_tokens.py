@@ -49,7 +49,7 @@ def test_any_other_text_is_refused(text: str):
         ("tnj1-" + "a" * 50 + "-" + TOKEN.text.rsplit("-")[-1], transcribed()),
         ("tnj1-" + "1" * 52 + "-" + TOKEN.text.rsplit("-")[-1], transcribed()),
         (TOKEN.text[:-1], transcribed()),
-        (TOKEN.text[:-1] + "b", transcribed()),  # the last character carries few bits; others mean nothing
+        (TOKEN.text[:-1] + "b", transcribed()),  # unused trailing bits must be zero
         (TOKEN.text.rsplit("-", 1)[0] + "-aaaa", transcribed()),
         ("x" * 10_000, transcribed("tnj1-")),
     ],

@@ -1,4 +1,4 @@
-"""Where master keys come from, and what they seal."""
+"""Tests the sources of master keys, and key wrapping."""
 
 from __future__ import annotations
 

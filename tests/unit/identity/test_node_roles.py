@@ -1,4 +1,4 @@
-"""The table of who may say what between nodes: complete, and kept by links, calls and task links over real TLS."""
+"""Tests that the table of messages allowed for each node role is complete, and is enforced over real TLS."""
 
 from __future__ import annotations
 
@@ -62,12 +62,11 @@ VOTERS_ONLY = {
 
 @pytest.mark.parametrize("role", ["voter", "worker"])
 def test_every_kind_of_message_has_a_rule_for_every_role(role: NodeRole) -> None:
-    """Default deny: whoever adds a message says in the table who may send it, or nobody may."""
+    """Messages are denied by default, so each new one needs an entry in the table."""
     kinds = {f"link.{cls}" for cls in TrafficClass}
     kinds |= {f"task.{kind.__name__}" for kind in task_protocol.TaskMessage.__args__}  # type: ignore[attr-defined]
-    kinds |= {
-        what for what in MAY_SEND if what.startswith("call.")
-    }  # tests/process/test_peer.py: all there are
+    # tests/process/single_node/test_peer.py checks that these are complete
+    kinds |= {what for what in MAY_SEND if what.startswith("call.")}
     assert kinds == MAY_SEND.keys()
     for what in kinds:
         assert may_send(role, what) == (role == "voter" or what not in VOTERS_ONLY), what
@@ -76,7 +75,7 @@ def test_every_kind_of_message_has_a_rule_for_every_role(role: NodeRole) -> None
 
 
 async def test_a_worker_never_gets_a_raft_connection() -> None:
-    """Every message of raft comes by a raft link, so this is all of them."""
+    """All Raft messages use a Raft connection, so this covers every one of them."""
     assert raft.Message
     voter, worker = (
         End(mesh("a", tls=True), TrafficClass.RAFT),
@@ -89,7 +88,7 @@ async def test_a_worker_never_gets_a_raft_connection() -> None:
         worker.mesh.want("a", TrafficClass.RAFT)
         await until(lambda: voter.mesh.stats().hellos_refused >= 2)
         assert worker.status("a").last_error == transcribed("raft")
-        voter.mesh.set_address("w", worker.address)  # nor does a voter call a worker for one
+        voter.mesh.set_address("w", worker.address)  # a voter does not open one to a worker either
         voter.mesh.want("w", TrafficClass.RAFT)
         await until(lambda: voter.status("w").last_error)
         assert voter.status("w").last_error == transcribed("worker", "raft")
@@ -130,7 +129,7 @@ async def test_a_worker_cannot_call_voter_only_or_unlisted_methods(
 
 
 class TaskWire:
-    """Task links to one peer of a role."""
+    """A fake task transport whose only peer has the given role."""
 
     def __init__(self, role: NodeRole) -> None:
         self.role = role

@@ -1,4 +1,4 @@
-"""The ids of removed nodes outlive the process that was told of them."""
+"""Tests that the IDs of removed nodes are persisted across restarts."""
 
 from __future__ import annotations
 

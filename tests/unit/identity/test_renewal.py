@@ -1,4 +1,4 @@
-"""When a certificate is renewed: two thirds of its life, whatever the clocks of others say."""
+"""Tests that a certificate is renewed after two thirds of its lifetime, regardless of other nodes' clocks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whole handshakes by OpenSSL, over memory."""
+"""Tests the TLS contexts with complete in-memory OpenSSL handshakes."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ Cluster = tuple[Path, NodeIdentity]
 
 @pytest.fixture(scope="module")
 def stranger(tmp_path_factory: pytest.TempPathFactory) -> NodeIdentity:
-    """The same node id, in another cluster."""
+    """An identity with the same node ID in another cluster."""
     return bootstrap_cluster(tmp_path_factory.mktemp("stranger"), node_id="n1")
 
 
@@ -38,7 +38,7 @@ def test_two_nodes_of_a_cluster_authenticate_each_other(cluster: Cluster):
 
 def test_a_client_of_another_cluster_is_refused(cluster: Cluster, stranger: NodeIdentity):
     trusting = client_context(stranger)
-    trusting.verify_mode = ssl.CERT_NONE  # it would talk to anybody
+    trusting.verify_mode = ssl.CERT_NONE  # the client accepts any server
     with pytest.raises(ssl.SSLCertVerificationError):
         handshake(trusting, server_context(cluster[1]))
     seen = explain_tls_error(client_view(trusting, server_context(cluster[1])), "a:1")

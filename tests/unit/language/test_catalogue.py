@@ -1,4 +1,4 @@
-"""What people are told about the language is complete, and true."""
+"""Tests that the language catalogue is complete and correct."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ async def shop(request: HttpRequest) -> HttpResponse:
 
 
 def example_workflow(name: str, level: int, data: Any) -> dict[str, Any]:
-    """A workflow with the step `it`, and what its example says of its surroundings."""
+    """Build a workflow with the step `it` and the neighbouring steps that its example requires."""
     nodes, edges = [{"id": "it", "type": name, "data": data}], []
 
     def add(node: dict[str, Any], source: str, target: str, port: str | None = None) -> None:

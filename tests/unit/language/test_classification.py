@@ -1,4 +1,4 @@
-"""`class` and `subject`: what loads, what steps read, the way of classes, and what people are told."""
+"""Tests for `class` and `subject`: loading, step reads, propagation of data classes, and warnings."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def computes(id: str, text: str, mark: Any = None) -> Json:
 
 
 def workflow(*nodes: Json, edges: str = "", **top: Any) -> Json:
-    """`edges`: such as `a>b a>c>error`."""
+    """Build a version 2 workflow. `edges` has the form `a>b a>c>error`."""
     links = [
         dict(zip(("source", "target", "sourceHandle"), e.split(">"), strict=False)) for e in edges.split()
     ]

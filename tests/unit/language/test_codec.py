@@ -1,4 +1,4 @@
-"""The bounds of the codec; that it keeps values is a property test."""
+"""Tests for the limits of the codec. Property tests cover round trips."""
 
 from __future__ import annotations
 

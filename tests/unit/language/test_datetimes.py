@@ -1,4 +1,4 @@
-"""Texts that are times: RFC 3339 to the letter, its rarer forms, and what only looks like one."""
+"""Tests for parsing timestamps: strict RFC 3339, rarer forms, and invalid lookalikes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.transcripts import transcribed
         ("1990-12-31T23:59:60Z", datetime(1991, 1, 1, tzinfo=UTC)),
         ("1990-12-31T15:59:60-08:00", datetime(1991, 1, 1, tzinfo=UTC)),
         ("1937-01-01T12:00:27.87+00:20", datetime(1937, 1, 1, 11, 40, 27, 870000, UTC)),
-        # section 5.6: `T` and `Z` may be small letters
+        # section 5.6: `T` and `Z` may be lowercase
         ("2026-01-31t12:00:00z", datetime(2026, 1, 31, 12, tzinfo=UTC)),
         ("2016-12-31t23:59:60.5z", datetime(2017, 1, 1, 0, 0, 0, 500000, UTC)),
         ("2017-01-01T05:29:60+05:30", datetime(2017, 1, 1, tzinfo=UTC)),

@@ -1,4 +1,4 @@
-"""Durations in Go's words."""
+"""Tests for parsing and formatting durations in Go's syntax."""
 
 from __future__ import annotations
 

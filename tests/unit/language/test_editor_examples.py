@@ -1,4 +1,4 @@
-"""The examples that the console offers run with their samples, on a node that may do nothing outside."""
+"""Tests that the console's example workflows run with their sample data on a node without external access."""
 
 from __future__ import annotations
 

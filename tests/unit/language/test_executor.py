@@ -1,4 +1,4 @@
-"""Graphs, plans and their execution: what the recorded cases cannot show."""
+"""Tests for graphs, plans and their execution, beyond what the recorded cases cover."""
 
 from __future__ import annotations
 

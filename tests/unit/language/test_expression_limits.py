@@ -1,4 +1,4 @@
-"""Expressions: bounds, what killed the original, and what no recorded case shows."""
+"""Tests for expression limits, inputs that crashed the original engine, and behaviour without a recorded case."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def test_evaluation_steps_are_bounded(monkeypatch: pytest.MonkeyPatch):
 
 
 def test_repeatedly_evaluated_terms_count_toward_the_step_limit(monkeypatch: pytest.MonkeyPatch):
-    """Where the last field is missing, the original looks at it twice as often for each further term."""
+    """If the last field is missing, each additional term doubles how often the original engine evaluates it."""
     monkeypatch.setattr(parts, "steps_max", 1000)
     text = " && ".join([f"!isNull(item.f{number})" for number in range(14)])
     with pytest.raises(LimitExceeded, check=transcribed()):

@@ -1,4 +1,4 @@
-"""Which payloads are one version, and which calls another version breaks."""
+"""Tests for which definitions count as the same version, and which calls a new version breaks."""
 
 import json
 

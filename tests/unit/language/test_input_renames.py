@@ -1,4 +1,4 @@
-"""Expressions follow an input that gets another name, or are named as doubtful."""
+"""Tests that renaming an input updates the expressions that read it, or reports those that it cannot update."""
 
 from __future__ import annotations
 

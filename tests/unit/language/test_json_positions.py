@@ -1,4 +1,4 @@
-"""JSON path -> line and column."""
+"""Tests for mapping a JSON path to a line and column."""
 
 from __future__ import annotations
 

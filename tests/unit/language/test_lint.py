@@ -1,4 +1,4 @@
-"""Warnings about workflows that load: what never runs, reads too early, is passed over."""
+"""Tests for warnings about valid workflows: unreachable steps, premature reads and ignored fields."""
 
 from __future__ import annotations
 
@@ -428,7 +428,7 @@ def test_a_hyphenated_name_that_is_parsed_as_a_subtraction(expression: str, name
 
 @pytest.mark.parametrize("kind", sorted(_FIELD_PRECEDENCE))
 def test_the_field_reported_as_taking_precedence_does(kind: str) -> None:
-    """With all of them there, the step does as with the first alone."""
+    """The step behaves the same with all the fields as with only the first."""
     values = {
         "condition": "item.a > 1", "expression": "item.a > 3", "field": "a", "key": "-item.a", "by_field": "b",
         "key_field": "b", "fields": ["b"], "context_values": [{"name": "x", "value": 1}], "context_name": "y",

@@ -1,4 +1,4 @@
-"""Loading: what the recorded cases leave out."""
+"""Tests for loading definitions, beyond what the recorded cases cover."""
 
 from __future__ import annotations
 
@@ -156,7 +156,7 @@ def test_the_size_limit_counts_bytes(monkeypatch: pytest.MonkeyPatch):
 
 
 def nested(depth: int) -> dict[str, Any]:
-    """A payload of that many arrays and objects in each other."""
+    """Return a payload with arrays and objects nested to this depth."""
     value: Any = []
     for _ in range(depth - 2):
         value = [value]

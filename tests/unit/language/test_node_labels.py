@@ -1,4 +1,4 @@
-"""`policy.labels` beside `nodes`, and `--on`, which writes it."""
+"""Tests for the workflow-level `policy.labels`, and for the `--on` option that sets it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Steps of packages in the language: versions, segments, fields and code."""
+"""Tests for package steps in the workflow language: versions, segments, fields and code."""
 
 from __future__ import annotations
 

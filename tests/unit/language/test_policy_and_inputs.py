@@ -1,4 +1,4 @@
-"""What is ours beside the original's payload: policies on nodes, declared inputs, the level."""
+"""Tests for our extensions to the original format: step policies, declared inputs and the language version."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The form of a step type in Python is made of its annotations and its docstring."""
+"""Tests that the form of a Python step type is generated from its annotations and docstring."""
 
 from __future__ import annotations
 

@@ -31,7 +31,7 @@ def loads(payload: Any) -> bool:
 
 
 def has_odd_keys(payload: Any) -> bool:
-    """Level 1 reads keys in any case and takes the last of repeated ones; the schema knows the proper names."""
+    """Return whether any key has non-standard case. Version 1 accepts such keys, but the schema does not."""
     if isinstance(payload, dict):
         return any(
             key != key.lower() and key not in ("sourceHandle", "targetHandle") for key in payload
@@ -105,7 +105,7 @@ def node(kind: str, **data: Any) -> dict[str, Any]:
     ],
 )
 def test_what_the_schema_refuses_the_loader_refuses_too(payload: Any) -> None:
-    if payload != node("numbre"):  # a type of the user's, for all that the schema knows
+    if payload != node("numbre"):  # the schema treats it as a custom step type
         assert not VALIDATOR.is_valid(payload)
     assert not loads(payload)
 

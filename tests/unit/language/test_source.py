@@ -1,4 +1,4 @@
-"""What people save: which encodings and forms are read, and where things stand in them."""
+"""Tests for reading source files: encodings, formats and positions."""
 
 from __future__ import annotations
 
@@ -58,7 +58,8 @@ def test_text_that_starts_like_json_is_json_and_all_else_is_yaml() -> None:
     assert read_source(' {"a": 1}').value == {"a": 1}
     assert read_source("a: 1").value == {"a": 1}
     assert read_source("{a: 1}", "yaml").value == {"a": 1}
-    assert read_source('{"a": "\\ud83d\\ude00"}', "yaml").value == {"a": "😀"}  # no YAML, but JSON
+    # valid JSON, but not valid YAML
+    assert read_source('{"a": "\\ud83d\\ude00"}', "yaml").value == {"a": "😀"}
     for text, form in (("{a: 1}", None), ("a: 1", "json"), ('{"a": NaN}', None)):
         with pytest.raises(SourceInvalid, check=transcribed()):
             read_source(text, form)  # type: ignore[arg-type]
@@ -72,7 +73,7 @@ def test_text_that_starts_like_json_is_json_and_all_else_is_yaml() -> None:
 def test_a_path_leads_to_its_line_in_either_form() -> None:
     yaml = read_source("x: &x\n  op: add\nnodes:\n  - id: a\n    data: *x\n")
     assert yaml.position_of("nodes[0].id") == TextPosition(4, 9)
-    assert yaml.position_of("nodes[0].data.op") == TextPosition(2, 7)  # where it is to be mended
-    assert yaml.position_of("nodes[0].data.value") == TextPosition(1, 4)  # the deepest on the way
+    assert yaml.position_of("nodes[0].data.op") == TextPosition(2, 7)  # the place to fix
+    assert yaml.position_of("nodes[0].data.value") == TextPosition(1, 4)  # the deepest existing ancestor
     assert yaml.position_of("edges") is None
     assert read_source('{"nodes":\n [1]}').position_of("nodes[0]") == TextPosition(2, 3)

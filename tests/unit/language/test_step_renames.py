@@ -1,4 +1,4 @@
-"""Steps get other ids wherever expressions name them, and nothing else changes."""
+"""Tests that renaming a step updates every expression that refers to it, and nothing else."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.unit.language.v2.test_null_fields import given as data_without
 
 
 def changed(kind: str, data: dict[str, Any], new: str = "new", *, level: int = 2) -> tuple[Any, list[str]]:
-    """The data of a step behind `old`, and what was left."""
+    """Rename the step `old`. Return the data of its downstream step, and the references that were not updated."""
     nodes = [{"id": "old", "type": "log"}, {"id": "reader", "type": kind, "data": data}]
     workflow = {"language": level, "nodes": nodes, "edges": [{"source": "old", "target": "reader"}]}
     found = with_steps_renamed(workflow, {"old": new})

@@ -1,4 +1,4 @@
-"""Differences and three-way merges of definitions, and the layout of what is written."""
+"""Tests for diffs and three-way merges of definitions, and for the formatting of the output."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from tests.transcripts import Transcribed, transcribed
 
 
 def flow(steps: str, edges: str = "", top: Tree | None = None, **fields: Tree) -> Any:
-    """`flow("ab", "ab", b={...})`: a letter is a step."""
+    """Build a definition in which each letter is a step, as in `flow("ab", "ab", b={...})`."""
     nodes = [{"id": id, "type": "expression", **fields.get(id, {})} for id in steps]
     lines = [{"source": edge[0], "target": edge[1]} for edge in edges.split()]
     return parse_tree(json.dumps({"language": 2, "nodes": nodes, "edges": lines, **(top or {})}))

@@ -1,4 +1,4 @@
-"""`context` and `variables` as a whole are values: what is set later is not in them."""
+"""Tests that reading all of `context` or `variables` gives a snapshot that later writes do not change."""
 
 from __future__ import annotations
 

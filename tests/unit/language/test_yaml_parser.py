@@ -1,4 +1,4 @@
-"""YAML as people write it, and the JSON that it means; by libyaml and by PyYAML's own parser."""
+"""Tests for converting YAML to JSON, with both libyaml and PyYAML's pure Python parser."""
 
 from __future__ import annotations
 

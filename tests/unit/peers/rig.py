@@ -20,7 +20,7 @@ CLUSTER = "cluster"
 
 
 def quick(**changes: object) -> PeerSettings:
-    """Settings with short times, so that tests wait for little."""
+    """Return settings with short intervals, for fast tests."""
     limits = TrafficLimits(frame_bytes_max=1 << 20, queue_bytes_max=4 << 20, ping_interval_s=0.1)
     settings: dict[str, object] = {
         "raft": limits,
@@ -34,7 +34,7 @@ def quick(**changes: object) -> PeerSettings:
 
 
 class End:
-    """A mesh and what its handlers of one class heard."""
+    """A mesh, with the frames and up/down events that it received for one connection class."""
 
     def __init__(self, mesh: Mesh, cls: TrafficClass = TrafficClass.TASK) -> None:
         self.mesh = mesh
@@ -87,7 +87,7 @@ async def ends(
     cls: TrafficClass = TrafficClass.TASK,
     settings: PeerSettings | None = None,
 ) -> AsyncIterator[list[End]]:
-    """Listening meshes that know each other's addresses; nobody wants links yet."""
+    """Yield listening meshes that know each other's addresses but have not requested any connections."""
     made = [End(mesh(node_id, tls=tls, settings=settings), cls) for node_id in node_ids]
     try:
         for end in made:
@@ -112,7 +112,7 @@ def _authority(cluster_id: str) -> tuple[NodeIdentity, CertificateAuthority]:
 
 @cache
 def identity_of(node_id: str, cluster_id: str = CLUSTER, role: NodeRole = "voter") -> NodeIdentity:
-    """Of a node that the cluster's authority has certified."""
+    """Return a node identity that is certified by the cluster's CA."""
     founder, authority = _authority(cluster_id)
     key, csr = make_key_and_csr(node_id)
     return NodeIdentity(
@@ -126,7 +126,7 @@ def identity_of(node_id: str, cluster_id: str = CLUSTER, role: NodeRole = "voter
 
 
 def identity_to_json(identity: NodeIdentity) -> dict[str, str]:
-    """For another process of the test."""
+    """Serialize an identity, so that a test can pass it to another process."""
     return {
         "node_id": identity.node_id,
         "ca_cert": identity.ca_cert.decode(),
@@ -147,7 +147,7 @@ def identity_from_json(made: dict[str, str]) -> NodeIdentity:
 
 
 def contexts_of(identity: NodeIdentity) -> tuple[ssl.SSLContext, ssl.SSLContext]:
-    """Server's and client's."""
+    """Return the server and client TLS contexts."""
     return server_context(identity), client_context(identity)
 
 

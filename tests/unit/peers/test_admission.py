@@ -1,4 +1,4 @@
-"""Whom a node lets in before it knows who was removed while it was off."""
+"""Tests which peers a node admits before it learns which nodes were removed while it was down."""
 
 from __future__ import annotations
 

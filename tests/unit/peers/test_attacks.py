@@ -1,4 +1,4 @@
-"""Strangers at the cluster port, over real TLS: none of them gets a link, and nodes get theirs meanwhile."""
+"""Tests that unauthenticated TLS clients on the cluster port get no peer connection and do not block nodes."""
 
 from __future__ import annotations
 
@@ -35,7 +35,6 @@ async def calling(end: End, context: ssl.SSLContext | None = ANYBODY) -> AsyncIt
 
 
 async def read_until_closed(reader: asyncio.StreamReader) -> bytes:
-    """All that comes until the other side closes."""
     heard = b""
     async with asyncio.timeout(10):
         with contextlib.suppress(OSError):
@@ -45,7 +44,7 @@ async def read_until_closed(reader: asyncio.StreamReader) -> bytes:
 
 
 async def assert_accepts_nodes(end: End) -> None:
-    """The port still serves its own."""
+    """Assert that a node of the cluster can still connect."""
     other = End(mesh("zz", tls=True, settings=end.mesh.settings), TASK)
     try:
         other.mesh.set_address(end.mesh.node_id, end.address)

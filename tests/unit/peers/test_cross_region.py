@@ -1,4 +1,4 @@
-"""Links to another region: short messages, more patience, and word to the log while a long frame comes."""
+"""Tests cross-region connections: smaller messages, longer timeouts, and progress reports to Raft on long frames."""
 
 from __future__ import annotations
 

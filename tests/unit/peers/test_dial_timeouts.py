@@ -1,4 +1,4 @@
-"""Dials to a node that is there and slow, and to one that is not there."""
+"""Tests the dial timeouts for slow nodes and for unreachable nodes."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def test_a_node_slower_than_the_first_dial_timeout_still_connects(run) -> None:
 
 
 async def test_a_host_that_accepts_no_connection_is_redialled_with_the_short_timeout() -> None:
-    """So a link is back soon after a partition."""
+    """The short timeout restores the connection soon after a partition heals."""
     with ExitStack() as stack:
         full = stack.enter_context(socket.create_server(("127.0.0.1", 0), backlog=0))
         stack.enter_context(socket.create_connection(full.getsockname()))

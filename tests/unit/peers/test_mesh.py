@@ -1,4 +1,4 @@
-"""Meshes on loopback, in one process: who gets a link, which one stays, and what happens when it breaks."""
+"""Tests how meshes on loopback establish, deduplicate, reject and restore peer connections."""
 
 from __future__ import annotations
 
@@ -125,9 +125,8 @@ async def test_a_full_queue_refuses_and_memory_stays_bounded() -> None:
         a.mesh.want("b", TASK)
         await until(lambda: a.heard)
         frame = bytes(100_000)
-        taken = sum(
-            a.mesh.send("b", TASK, frame) for _ in range(1000)
-        )  # in one turn: nothing leaves meanwhile
+        # no await, so the queue cannot drain
+        taken = sum(a.mesh.send("b", TASK, frame) for _ in range(1000))
         status = a.status("b")
         assert taken == (4 << 20) // (100_000 + 64)
         assert status.queued_bytes == taken * (100_000 + 64)
@@ -158,7 +157,7 @@ async def test_a_handler_exception_is_logged_and_the_connection_stays_up(
         assert b.mesh.is_up("a", TASK)
 
 
-# ---- who gets a link --------------------------------------------------------------------------------------------
+# ---- Establishing connections ------------------------------------------------------------------------------
 
 
 async def test_no_connection_is_dialled_or_accepted_before_its_handler_is_registered() -> None:
@@ -218,7 +217,7 @@ async def test_many_simultaneous_dials_leave_one_connection_per_pair() -> None:
             for (peer, _), pair in end.mesh._pairs.items()
         }
         assert all(links[here, there] == links[there, here] for here, there in links)
-        assert all(len(end.heard) == 7 for end in made)  # nobody saw a link come and go
+        assert all(len(end.heard) == 7 for end in made)  # no connection flapped
 
 
 async def test_a_node_does_not_connect_to_itself() -> None:
@@ -249,7 +248,7 @@ async def test_an_idle_unwanted_connection_is_closed_by_its_dialler() -> None:
         assert a.heard[1] == ("down", "b", transcribed())
 
 
-# ---- links that break -------------------------------------------------------------------------------------------
+# ---- Broken connections ------------------------------------------------------------------------------------
 
 
 async def test_a_broken_connection_is_reported_immediately_and_redialled(tls: bool) -> None:
@@ -276,7 +275,7 @@ async def test_a_node_that_closes_says_so() -> None:
 
 @pytest.mark.parametrize("restarted", ["a", "b"])
 async def test_a_restarted_peer_reconnects_while_the_old_connection_seems_up(restarted: str) -> None:
-    """Its host forgot the old connection without a word: here, its old process just stopped to answer."""
+    """A restarted host drops its connections silently. The test simulates that with an unresponsive old process."""
     async with ends("a", "b", settings=quick(raft=quick().raft)) as both:
         by_name = {end.mesh.node_id: end for end in both}
         old, other = by_name[restarted], by_name["b" if restarted == "a" else "a"]
@@ -299,12 +298,12 @@ async def test_a_restarted_peer_reconnects_while_the_old_connection_seems_up(res
 
 
 async def test_a_half_open_connection_does_not_block_a_reconnect() -> None:
-    """`a` has dialled and believes its link up; `b`, the larger one, lost it without `a` noticing."""
+    """`a` dialled and considers the connection up. `b`, which has the larger ID, lost it without `a` noticing."""
     async with ends("a", "b", settings=quick(task=quick().task)) as (a, b):
         a.mesh.want("b", TASK)
         await until(lambda: a.heard and b.heard)
         zombie = b.mesh._pairs["a", TASK].link
-        zombie.close = lambda reason: None  # type: ignore[method-assign]  # the connection stays, deaf
+        zombie.close = lambda reason: None  # type: ignore[method-assign]  # stays open
         zombie._socket.abort = lambda: None  # type: ignore[method-assign]
         b.mesh._table.down(zombie, "lost")
         b.mesh.want("a", TASK)
@@ -314,7 +313,7 @@ async def test_a_half_open_connection_does_not_block_a_reconnect() -> None:
 
 
 async def test_an_unresponsive_peer_is_considered_down() -> None:
-    """A connection that stays open while nobody reads it, as behind a cut cable."""
+    """The connection stays open but is not read, as if a cable had been cut."""
     async with ends("a", "b") as (a, b):
         a.mesh.want("b", TASK)
         await until(lambda: a.heard and b.heard)
@@ -330,7 +329,7 @@ async def test_an_idle_connection_stays_up_and_measures_its_round_trip_time() ->
     async with ends("a", "b") as (a, b):
         a.mesh.want("b", TASK)
         await until(lambda: a.heard and a.status("b").rtt_s and b.status("a").rtt_s)
-        await asyncio.sleep(0.7)  # over twice the silence that would end it
+        await asyncio.sleep(0.7)  # more than twice the liveness timeout
         assert (a.heard, b.heard) == ([("up", "b")], [("up", "a")])
         assert 0 < a.status("b").rtt_s < 0.1
 
@@ -342,7 +341,7 @@ async def test_a_peer_whose_address_changes_is_dialled_there() -> None:
         await until(lambda: a.mesh.stats().dials_failed > 3)
         a.mesh.set_address("b", b.address)
         await until(lambda: a.heard == [("up", "b")])
-        a.mesh.set_address("b", "127.0.0.1:1")  # it lives: no reason to lose it
+        a.mesh.set_address("b", "127.0.0.1:1")  # a working connection is not dropped
         await asyncio.sleep(0.5)
         assert a.heard == [("up", "b")]
         moved = End(mesh("b"))
@@ -374,8 +373,10 @@ async def test_redials_back_off_with_jitter_up_to_the_ceiling() -> None:
 
 
 async def test_both_sides_agree_after_repeated_disconnects() -> None:
-    """Cut at random on either side; afterwards both ends of each pair hold the same link, and handlers heard up and
-    down in turn."""
+    """Connections are cut at random on either side.
+
+    Afterwards, both ends of each pair have the same connection, and the handlers saw alternating up and down events.
+    """
     rng = random.Random(20)
     async with ends("a", "b", "c") as made:
         for end in made:
@@ -417,11 +418,11 @@ async def test_a_background_task_error_is_raised_by_wait_failed() -> None:
             await asyncio.wait_for(a.mesh.wait_failed(), 5)
 
 
-# ---- refusals ---------------------------------------------------------------------------------------------------
+# ---- Rejections --------------------------------------------------------------------------------------------
 
 
 async def last_error(a: End, b: End) -> str:
-    """What `a` says after it has dialled `b` in vain."""
+    """Make `a` dial `b`, and return the error that `a` reports."""
     a.mesh.set_address("b", b.address)
     a.mesh.want("b", TASK)
     await until(lambda: a.mesh.stats().dials_failed >= 1)
@@ -562,7 +563,7 @@ async def test_connections_are_renewed_without_a_gap_and_untrusted_ones_are_clos
         assert a.mesh.send("b", a.cls, b"by the new one")
         await until(lambda: b.received("a"))
         before = len(b.heard)
-        b.mesh.renew_links(lambda certificate: False)  # who dialled does not come with a better certificate
+        b.mesh.renew_links(lambda certificate: False)  # the dialler has no trusted certificate
         assert (await until(lambda: b.heard[before:]))[0] == ("down", "a", transcribed())
 
 
@@ -583,12 +584,12 @@ async def test_a_disconnect_before_the_handshake_logs_no_error(
     assert [record for record in caplog.records if record.levelno >= logging.ERROR] == []
 
 
-# ---- whatever comes from the wire -------------------------------------------------------------------------------
+# ---- Invalid input from the network ------------------------------------------------------------------------
 
 
 @contextlib.asynccontextmanager
 async def raw(address: str):
-    """A websocket to the cluster port that says what the test wants."""
+    """Open a raw websocket to the cluster port."""
     async with (
         aiohttp.ClientSession(ws_response_class=DialledSocket) as session,
         session.ws_connect(f"http://{address}/cluster/link") as websocket,

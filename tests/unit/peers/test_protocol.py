@@ -1,4 +1,4 @@
-"""The links' parts that touch no socket."""
+"""Tests the parts of peer connections that need no socket: queueing, liveness, dial conflicts and messages."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def outbox(*, frame: int = 1000, queue: int = 10_000, message: int = 100) -> Sen
 
 
 def unpack(box: SendQueue, frame_bytes_max: int = 1000) -> tuple[list[bytes], int]:
-    """Everything that waits, as the other side would read it, and in how many messages."""
+    """Drain the queue, and return the frames as the peer would decode them, with the number of messages."""
     pieces, frames, messages = wire.FrameAssembler(frame_bytes_max), [], 0
     while (message := box.take()) is not None:
         box.written()
@@ -64,12 +64,12 @@ def test_a_frame_is_accepted_up_to_the_size_limit(size: int, taken: bool) -> Non
 
 def test_a_queue_fills_to_its_limit_and_frees_space_after_a_write() -> None:
     box = outbox(queue=10_000, message=1000)
-    taken = sum(box.put(bytes(936)) for _ in range(20))  # 1,000 with what a frame costs
+    taken = sum(box.put(bytes(936)) for _ in range(20))  # 1,000 bytes each with overhead
     assert taken == 10
     assert box.queued_bytes == box.peak_bytes == 10_000
     assert not box.has_space(0)
     box.take()
-    assert not box.put(bytes(936))  # still in our hands
+    assert not box.put(bytes(936))  # dequeued, but not yet written
     box.written()
     assert box.put(bytes(936))
     box.clear()
@@ -163,7 +163,7 @@ def test_heartbeats_that_come_just_after_each_tick_need_no_pings() -> None:
 
 
 def test_a_side_that_only_receives_still_pings_every_interval() -> None:
-    """The other side may wait for a word in vain: what it has asked can lie in the system's buffers for long."""
+    """The peer needs a sign of life, because its own pings can be stuck in the kernel's buffers for a long time."""
     live = LivenessTracker(now=0.0, interval_s=1.0)
     ping_times = []
     for now in steps(0.25, 10.0):
@@ -197,7 +197,7 @@ def test_round_trip_times_are_smoothed_and_only_the_newest_ping_counts() -> None
     assert live.rtt_s == pytest.approx(0.15)
 
 
-# ---- glare ------------------------------------------------------------------------------------------------------
+# ---- Simultaneous dials ------------------------------------------------------------------------------------
 
 
 def make_hello(node_id: str, to: str, **fields: str) -> PeerHello:
@@ -208,7 +208,9 @@ def make_hello(node_id: str, to: str, **fields: str) -> PeerHello:
 
 @pytest.mark.parametrize(("here", "there"), [("a", "b"), ("b", "a")])
 def test_both_ends_choose_the_connection_of_the_smaller_id(here: str, there: str) -> None:
-    """`here` has dialled `there` and is up; `there`'s hello comes in. `there` was welcomed, while `here`'s is up."""
+    """`here` receives a hello while its own connection is up. `there` receives a welcome while that
+    connection is up.
+    """
     keeps_own = dial_conflicts.existing_wins(
         node_id=here, outgoing=True, link="old", instance="i", hello=make_hello(there, here)
     )

@@ -1,4 +1,4 @@
-"""Requests, answers and streams between two nodes in one process."""
+"""Tests RPC requests, responses and streams between two nodes in one process."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class Pair:
         await self.b_mesh.close()
 
     def cut(self) -> None:
-        """The link breaks, and cannot be had again."""
+        """Break the connection and prevent reconnecting."""
         self.b_mesh.refuse("a")
 
 
@@ -110,7 +110,7 @@ async def test_a_payload_over_the_bound_is_refused_at_both_sides() -> None:
         with pytest.raises(TooLarge):
             await pair.a.call("b", "echo", at_bound + b".", timeout_s=5)
         with pytest.raises(TooLarge, check=transcribed("echo")):
-            await pair.a.call("b", "echo", at_bound, timeout_s=5)  # the answer is longer than the question
+            await pair.a.call("b", "echo", at_bound, timeout_s=5)  # the response is longer
         with pytest.raises(TooLarge, check=transcribed()):
             await pair.a.call("b", "long", b"", timeout_s=5)
 
@@ -322,7 +322,7 @@ async def test_a_stream_sends_no_more_than_a_window_ahead_of_its_reader() -> Non
         pair.b.serve_stream("endless", endless)
         chunks = pair.a.stream("b", "endless", b"")
         await anext(chunks)
-        await until(lambda: len(sent) == 17)  # sixteen are under way, one is in the server's hand
+        await until(lambda: len(sent) == 17)  # 16 in flight, and one waiting on the server
         pair.b.serve("echo", echo)
         await pair.a.call("b", "echo", b"", timeout_s=5)  # a round trip: nothing more came meanwhile
         assert len(sent) == 17
@@ -390,7 +390,7 @@ async def test_a_call_into_a_full_queue_is_overloaded_and_was_not_sent() -> None
         pair.b.serve("echo", echo)
         await pair.a.call("b", "echo", b"", timeout_s=5)
         while pair.a_mesh.send("b", TrafficClass.API, bytes(1 << 16)):
-            pass  # in one turn: nothing leaves meanwhile
+            pass  # no await, so the queue cannot drain
         with pytest.raises(Overloaded) as caught:
             await pair.a.call("b", "echo", bytes(1 << 19), timeout_s=5)
         assert caught.value.limit == "links.api.queue_bytes_max"

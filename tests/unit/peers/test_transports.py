@@ -1,4 +1,4 @@
-"""The faces that raft and gossip ask for, over real meshes."""
+"""Tests the transport adapters for Raft and gossip over real meshes."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.waiting import until
 
 
 class RaftEndpoint:
-    """One node's raft end."""
+    """One node's Raft transport, with the frames and disconnects that it received."""
 
     def __init__(self, own: Mesh) -> None:
         self.mesh = own

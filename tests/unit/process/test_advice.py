@@ -1,4 +1,4 @@
-"""What a person reads of a node that does not get on, and the commands to paste."""
+"""Tests for the advice and commands that a node prints when it cannot become ready."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def test_a_node_exits_if_all_its_peers_belong_to_another_cluster() -> None:
 
 
 def test_a_removed_node_is_directed_to_a_reachable_member() -> None:
-    """What it knows of earlier may be long gone."""
+    """The addresses that the node remembers may be stale."""
     advice = advise(node_status(removed=True, places=["gone:7411", "b:7411"], refused_at=["b:7411"]))
     assert "--join b:7411 " in advice.commands[-1]
 

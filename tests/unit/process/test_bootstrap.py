@@ -1,4 +1,4 @@
-"""A start: what is refused before anything is founded, and who the node is afterwards."""
+"""Tests for the checks before a cluster is bootstrapped, and for the node's identity afterwards."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def test_an_address_of_another_machine_is_named_with_its_option(tmp_path: Path, 
 def test_the_port_check_uses_the_ipv4_address_of_a_host_name(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Most machines find `localhost` at ::1 first."""
+    """Most machines resolve `localhost` to ::1 first."""
     look_up = socket.getaddrinfo
 
     def both(host: str, *more: Any, **options: Any) -> list[Any]:
@@ -94,7 +94,7 @@ async def test_a_voter_whose_log_is_gone_does_not_start_under_its_old_name(tmp_p
     segment.unlink()
     with pytest.raises(LogLost, check=transcribed(identity.node_id)):
         await establish_identity(settings, address="127.0.0.1:1")
-    assert await establish_identity(worker, address="127.0.0.1:1") == identity  # it has no vote to give
+    assert await establish_identity(worker, address="127.0.0.1:1") == identity  # a worker does not vote
 
 
 async def test_a_node_killed_before_its_log_was_created_can_restart(tmp_path: Path) -> None:

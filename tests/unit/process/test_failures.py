@@ -1,4 +1,4 @@
-"""Whether a service manager should start a node again that has ended."""
+"""Tests for whether a service manager should restart a node that has exited."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What ends a node: a part of it, a fault in its event loop, or that it has left its cluster."""
+"""Tests that a node stops when a component fails, its event loop reports an error, or it leaves the cluster."""
 
 from __future__ import annotations
 

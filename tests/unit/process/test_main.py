@@ -1,4 +1,4 @@
-"""What a node's process settles before anything else."""
+"""Tests for the process setup of a node: the open file limit and signal handling."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Free memory goes back once after a load, and never during it."""
+"""Tests that free memory is returned to the OS once after a busy period, and never during it."""
 
 from __future__ import annotations
 

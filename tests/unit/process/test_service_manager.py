@@ -1,4 +1,4 @@
-"""The words to systemd: sd_notify(3)."""
+"""Tests for the sd_notify(3) messages that a node sends to systemd."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from node.process.service_manager import ServiceManager
 
 @pytest.fixture
 def heard(tmp_path: Path) -> Iterator[socket.socket]:
-    """The manager's side."""
+    """The service manager's end of the notification socket."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
         listener.bind(str(tmp_path / "notify"))
         listener.setblocking(False)

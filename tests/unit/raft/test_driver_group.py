@@ -1,4 +1,4 @@
-"""Three drivers on a network in memory, real threads and time; and drivers whose disk is full or broken."""
+"""Tests three Raft drivers on an in-memory network with real threads and time, and drivers with failing disks."""
 
 from __future__ import annotations
 
@@ -237,7 +237,7 @@ async def test_a_wiped_directory_is_a_new_node(group: Group, tmp_path: Path) -> 
 async def test_a_voter_restored_from_an_old_copy_of_its_directory_stops_with_an_error(
     group: Group, tmp_path: Path
 ) -> None:
-    """It has given its word for entries that it does not have, and could vote for somebody who lacks them too."""
+    """The voter acknowledged entries that it no longer has, and could elect a candidate that lacks them too."""
     leader = await group.leader()
     await leader.propose(b"before")
     name = (await group.followers())[0].node_id

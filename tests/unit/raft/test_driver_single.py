@@ -1,4 +1,4 @@
-"""One voter, end to end on a real directory: commands, snapshots, restarts, refusals."""
+"""End-to-end tests of a single voter on a real directory: commands, snapshots, restarts and errors."""
 
 from __future__ import annotations
 

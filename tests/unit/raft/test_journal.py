@@ -1,4 +1,4 @@
-"""What the journal holds, and that it holds the same after it was closed and opened again."""
+"""Tests for the contents of the journal, before and after it is reopened."""
 
 from __future__ import annotations
 
@@ -127,7 +127,7 @@ def test_compaction_drops_whole_segments_and_keeps_term_vote_and_base(tmp_path: 
 
 
 def test_compaction_waits_for_an_unsynced_truncation(tmp_path: Path) -> None:
-    """Else a crash would leave the dropped suffix without the log that it stood on."""
+    """Otherwise a crash would leave the dropped suffix without the entries that precede it."""
     journal = opened(tmp_path)
     journal.append([entry(index, size=100) for index in range(1, 101)])
     journal.sync()
@@ -322,7 +322,9 @@ def test_a_locked_data_directory_reports_the_pid_of_its_holder(tmp_path: Path) -
 
 
 def test_a_bounded_read_of_a_long_log_reads_about_that_much_of_the_file(tmp_path: Path) -> None:
-    """Each read of a follower's catching up names the whole rest of the log; that must not be read every time."""
+    """A follower that is catching up requests the whole rest of the log each time. Only the bounded part
+    may be read.
+    """
     read_bytes = 0
 
     class CountingFiles(LocalFiles):
@@ -351,7 +353,7 @@ def test_the_last_nonzero_byte_is_found_across_chunks() -> None:
 
 
 def test_a_decreasing_term_is_corruption(tmp_path: Path) -> None:
-    """A frame that is whole but contradicts those before it was not written by this program."""
+    """An intact frame that contradicts earlier frames cannot have been written by this program."""
     journal = opened(tmp_path)
     journal.set_term_vote(5, "n1")
     journal._term = 0
@@ -403,7 +405,7 @@ def test_a_name_too_long_to_vote_for_is_refused(tmp_path: Path) -> None:
         journal.set_term_vote(2, "n" * 401)
     with pytest.raises(ValueError, check=transcribed("400")):
         encode_head(SegmentHead(1, 0, 0, 0, b"n" * 401, 0, 0))
-    journal.append([entry(index, size=500) for index in range(1, 30)])  # the heads hold it as well
+    journal.append([entry(index, size=500) for index in range(1, 30)])  # segment headers store the vote too
     journal.sync()
     journal = reopened(journal, tmp_path)
     assert journal.voted_for == "n" * 400

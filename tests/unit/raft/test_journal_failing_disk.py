@@ -1,4 +1,4 @@
-"""A disk that is full, fails, or is slow: what the journal refuses, what it keeps, and when it goes on."""
+"""Tests how the journal behaves and recovers when its disk is full, failing or slow."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def opened(disk: SimulatedDisk, clock: Clock | None = None) -> FileJournal:
 
 
 def fill(journal: FileJournal) -> int:
-    """Append as long as there is room; returns the last index."""
+    """Append entries until the disk is full, and return the last index."""
     index = journal.last_index
     while journal.has_space(500):
         index += 1
@@ -184,7 +184,7 @@ def test_a_journal_that_cannot_be_read_at_start_does_not_open_and_leaks_nothing(
 
 
 def test_recovery_syncs_before_it_reads() -> None:
-    """What a killed process left in memory is not durable until then."""
+    """Data that a killed process left in the page cache is not durable until it is synced."""
     disk = SimulatedDisk()
     journal = opened(disk)
     journal.append([entry(1)])
@@ -197,7 +197,7 @@ def test_recovery_syncs_before_it_reads() -> None:
 
 
 class SlowFiles(LocalFiles):
-    """Every sync waits until it is let go."""
+    """A file system whose syncs block until the test releases them."""
 
     def __init__(self) -> None:
         self.entered = threading.Semaphore(0)
@@ -228,7 +228,7 @@ def test_a_slow_sync_does_not_hold_up_appends_and_covers_only_what_came_before(t
     files.let_go.release()
     sync.join(timeout=10)
     assert not sync.is_alive()
-    journal.close()  # as a crash: what came during the sync was never written
+    journal.close()  # like a crash: appends made during the sync were never written
     journal = FileJournal.open(tmp_path / "j", settings=SETTINGS)
     assert (journal.last_index, journal.term) == (1, 0)
     journal.close()

@@ -1,4 +1,4 @@
-"""The core's view of the log: terms by runs, a tail in memory, memberships."""
+"""Tests for the core's view of the log: run-length encoded terms, the in-memory tail, and memberships."""
 
 from __future__ import annotations
 

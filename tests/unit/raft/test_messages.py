@@ -1,4 +1,4 @@
-"""Frames: what is encoded comes back; what is not a frame is refused, never executed."""
+"""Tests that frames round-trip, and that invalid frames are rejected and never executed."""
 
 from __future__ import annotations
 

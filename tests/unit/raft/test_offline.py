@@ -1,4 +1,4 @@
-"""A stopped member's log: made the log of a group of one, or begun from a state."""
+"""Tests for converting a stopped member's log to a single-voter group, and for creating a log from a state."""
 
 from __future__ import annotations
 
@@ -129,7 +129,7 @@ def test_a_directory_without_a_log_is_refused_and_stays_as_it_is(tmp_path: Path)
 
 
 async def test_a_kill_at_any_byte_of_the_change_leaves_the_old_group_or_the_new_one(tmp_path: Path) -> None:
-    """The frames are appended with one sync; what a power cut leaves of them is a prefix."""
+    """The frames are appended with one sync, so a power failure leaves a prefix of them."""
     await stopped_group(tmp_path, 2)
     journal = tmp_path / "a" / "raft" / "journal"
     [path] = journal.glob("*.seg")

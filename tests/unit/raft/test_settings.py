@@ -1,4 +1,4 @@
-"""Settings that contradict each other are refused at once, with both values in the text."""
+"""Tests that contradictory settings are rejected immediately, with both values in the message."""
 
 from __future__ import annotations
 

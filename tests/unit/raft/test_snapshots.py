@@ -1,4 +1,4 @@
-"""Snapshots on disk: what is kept, what counts when one is damaged, and receiving with resume."""
+"""Tests for snapshots on disk: retention, fallback after corruption, and resumable transfers."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ def test_a_corrupt_newest_snapshot_is_logged_and_the_previous_one_is_used(
     assert record.__dict__["event"] == "raft.snapshot_damaged"
     assert "checksum" in record.__dict__["reason"]
     assert [name for name in disk.names() if name.endswith(".damaged")]
-    # It is looked at once only, and does not pile up.
+    # The corrupt file is examined only once, so warnings do not accumulate.
     caplog.clear()
     opened(disk)
     assert not caplog.records

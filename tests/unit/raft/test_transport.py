@@ -1,4 +1,4 @@
-"""Frames over TCP: whole, in order, from who says so; strangers and giants are cut off."""
+"""Tests that TCP frames arrive intact, in order and with their sender, and that bad peers are disconnected."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.waiting import until
 
 
 class Endpoint:
-    """A transport and what it heard."""
+    """A transport and the frames that it has received."""
 
     def __init__(self, name: str, transport: TcpTransport) -> None:
         self.name = name
@@ -35,7 +35,7 @@ class Endpoint:
 
 
 async def connected(a: Endpoint, b: Endpoint, frame: bytes = b"?") -> None:
-    """Until frames get from `a` to `b`."""
+    """Wait until frames get from `a` to `b`."""
     while b.frames.empty():
         a.transport.send(b.name, frame)
         await asyncio.sleep(0.005)
@@ -159,7 +159,7 @@ async def test_frames_travel_under_tls_and_not_without_the_right_certificate(tmp
     bad.transport.set_members({"b": b.transport.address})
     await connected(a, b, b"sealed")
     async with asyncio.timeout(5):
-        while not bad.transport.frames_dropped:  # it sends until it hears that the other has refused it
+        while not bad.transport.frames_dropped:  # send until the peer's rejection is noticed
             bad.transport.send("b", b"not sealed")
             await asyncio.sleep(0.005)
     assert b.frames.empty()

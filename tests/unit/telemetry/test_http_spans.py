@@ -1,4 +1,4 @@
-"""What is told of requests, and what never is."""
+"""Tests for the attributes of HTTP spans, and for the data that they must omit."""
 
 from __future__ import annotations
 

@@ -12,7 +12,7 @@ LEVELS = {"debug", "info", "warning", "error", "exception", "critical"}
 
 
 def calls() -> Iterator[tuple[str, ast.Call]]:
-    """(place, call) of each `log.info(…)` and its like."""
+    """Yield (source location, call) for each logging call, such as `log.info(…)`."""
     for package in ("node", "raft", "gossip"):
         for path in (ROOT / package).rglob("*.py"):
             source = path.read_text()
@@ -30,7 +30,7 @@ def calls() -> Iterator[tuple[str, ast.Call]]:
 
 
 def event_of(call: ast.Call) -> str | None:
-    """ "" where it is put together elsewhere; None for a line without one."""
+    """Return the call's event name, an empty string if it is computed, or None if there is none."""
     extra = next((keyword.value for keyword in call.keywords if keyword.arg == "extra"), None)
     if not isinstance(extra, ast.Dict):
         return None if extra is None else ""

@@ -1,4 +1,4 @@
-"""Log lines: one event, one line, values as fields."""
+"""Tests that each event is logged as one line, with its values as fields."""
 
 from __future__ import annotations
 

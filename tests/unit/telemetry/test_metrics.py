@@ -1,4 +1,4 @@
-"""The table of metrics, and how figures become families."""
+"""Tests for the metric definitions, and for converting statistics to Prometheus metric families."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ EVERY = [metric for group in metrics() for metric in group.metrics]
 
 
 def scraped(figures: dict[str, Any]) -> dict[tuple[str, ...], float]:
-    """(name, label values…) -> value."""
+    """Return the scraped samples as a map from (name, label values…) to value."""
     text = generate_latest(build_registry(metrics(), lambda: figures)).decode()
     return {
         (sample.name, *[value for _, value in sorted(sample.labels.items())]): sample.value

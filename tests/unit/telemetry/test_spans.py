@@ -1,4 +1,4 @@
-"""Spans of attempts and their steps, as a worker tells them."""
+"""Tests for the spans that a worker emits for attempts and their steps."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Trace ids, and spans on their way to a real OTLP receiver."""
+"""Tests for trace IDs, and for exporting spans to a real OTLP receiver."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ ABOUT = {"service.name": "thaiyyal-node", "service.instance.id": "n1"}
         (CALLER, TraceParent(CALLER[3:35], CALLER[36:52], True)),
         (CALLER[:-2] + "00", TraceParent(CALLER[3:35], CALLER[36:52], False)),
         ("cc" + CALLER[2:] + "-what-will-be", TraceParent(CALLER[3:35], CALLER[36:52], True)),
-        (CALLER + "-more", None),  # version 00 has nothing behind the flags
+        (CALLER + "-more", None),  # version 00 has nothing after the flags
         ("ff" + CALLER[2:], None),
         ("00-" + "0" * 32 + CALLER[35:], None),
         (CALLER[:36] + "0" * 16 + "-01", None),
@@ -226,7 +226,7 @@ async def test_an_unresponsive_collector_drops_spans_without_blocking() -> None:
         began = time.process_time()
         for _ in range(5000):
             tracer.span("x", CALLER, "a" * 16, start=0.0, end=1.0, attributes={})
-        assert time.process_time() - began < 10.0  # nobody waits: it is work, and no pause
+        assert time.process_time() - began < 10.0  # CPU time only, since nothing blocks
         assert tracer.figures() == {"spans_total": 5000, "failed_total": 5000 - 512}
         async with asyncio.timeout(10.0):
             await tracer.close(0.05)

@@ -1,4 +1,4 @@
-"""The built-in catalogue without a node. tests/packages/templates runs it against real servers."""
+"""Tests the built-in templates without a node. tests/packages/templates runs them against real servers."""
 
 from __future__ import annotations
 
@@ -21,7 +21,8 @@ from tests.support.samples.built_in_templates import FOLDER, NAMES, built_in
 TASKS = ("data", "business", "operations", "joining", "ai")
 EXAMPLES = FOLDER.with_name("examples")
 
-# In a process of its own, since an audit hook stays. It prints what was seen in the trials, then in a real connection.
+# Runs in a separate process, because an audit hook cannot be removed. It prints the audit events of the test runs, then
+# those of a real connection.
 WATCHED = """
 import json, socket, sys
 from node.features.editor.test_runs.sample_runs.local import run_sample

@@ -1,4 +1,4 @@
-"""Subjects, and values under the keys of classes."""
+"""Tests for data subjects, and for values that are encrypted with the keys of data classes."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_a_name_is_the_same_however_it_is_typed(typed):
 
 
 def test_a_value_can_be_decrypted_with_standard_primitives_alone():
-    """What is stored depends on each of these bytes."""
+    """Stored data depends on each of these bytes."""
 
     def derived(secret, about):
         return ConcatKDFHash(SHA256(), 32, about).derive(secret)

@@ -1,4 +1,4 @@
-"""Sealed values and texts: what comes back, what shows, what is refused."""
+"""Tests for encrypted values and strings: round trips, visible metadata, and rejected input."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ def test_every_changed_byte_is_found() -> None:
     for at in range(6, len(encrypted)):
         changed = bytearray(encrypted)
         changed[at] ^= 1
-        with pytest.raises(Exception):  # noqa: B017 - of any kind, but no value
+        with pytest.raises(Exception):  # noqa: B017 - any error will do
             codec.decode(mine.decrypt(bytes(changed)))
 
 
@@ -179,7 +179,7 @@ def test_strings_inside_coordinator_built_values_are_decrypted() -> None:
 
 
 def test_decrypted_values_are_not_searched_for_encrypted_strings() -> None:
-    """A value that holds what looks like a sealed text is the user's own."""
+    """If a decrypted value looks like an encrypted string, it is still the user's own data."""
     mine = make_encryptor()
     token = mine.encrypt_text("secret")
     assert codec.decode(mine.decrypt(mine.encrypt(codec.encode(token)))) == token

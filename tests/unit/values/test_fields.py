@@ -1,4 +1,4 @@
-"""Values of users are found in messages by the types of their fields."""
+"""Tests that user values are located in messages by their field types."""
 
 from __future__ import annotations
 

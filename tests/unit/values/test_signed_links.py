@@ -1,4 +1,4 @@
-"""Addresses for signals: who can make one, and for what it is good."""
+"""Tests for creating signed links, and for the scope of their tokens."""
 
 from __future__ import annotations
 

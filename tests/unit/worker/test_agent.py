@@ -1,4 +1,4 @@
-"""A worker's side of the task links, without a leader that answers by itself: the test says what it says."""
+"""Tests the worker's side of the task protocol. Each test scripts the leader's messages."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ INFO = WorkerInfo(address="w:1", api_address="w:2", role="worker", version="1", 
 
 
 class FakeConnections:
-    """Takes frames and keeps them."""
+    """Fake peer connections that record the frames sent."""
 
     def __init__(self) -> None:
         self.frames: list[tuple[str, TaskMessage]] = []
@@ -56,7 +56,7 @@ class FakeConnections:
 
 
 class FakePool:
-    """Keeps tasks; runs nothing."""
+    """A fake runner pool that records tasks without running them."""
 
     credits_max = 7
 
@@ -90,7 +90,7 @@ class Rig:
         self.links = FakeConnections()
         self.times: list[float] = []
         self.leaders: list[tuple[str, int]] = []
-        self.slept_s = 0.0  # the event loop's time stood still meanwhile
+        self.slept_s = 0.0  # suspended time, which the event loop's clock misses
         self.agent = WorkerAgent(
             TaskPort("w", self.links),
             INFO,
@@ -109,7 +109,7 @@ class Rig:
         self.agent.on_message(peer, message)
 
     def join(self, term: int = 1, peer: str = "a") -> int:
-        """Leader `peer` of this term takes the worker on; the epoch of that."""
+        """Have leader `peer` accept the worker in this term, and return the epoch."""
         self.say(Lead(term, peer, 100.0), peer)
         epoch = self.sent(Report)[-1].epoch
         self.say(Welcome(term, epoch), peer)
@@ -189,7 +189,7 @@ async def test_outcome_batches_are_resent_to_the_next_leader_until_acknowledged(
     rig.say(Lead(2, "b", 0.0), "b")
     again = rig.sent(Outcomes)[2:]
     assert [(message.term, message.number) for message in again] == [(2, second.number)]
-    rig.say(OutcomesTaken(1, [second.number]))  # the old leader has nothing to say any more
+    rig.say(OutcomesTaken(1, [second.number]))  # the old leader is ignored
     assert rig.agent.stats()["outcomes_owed"] == 1
     rig.say(OutcomesTaken(2, [second.number]), "b")
     await asyncio.wait_for(rig.agent.wait_all_acknowledged(), 1)
@@ -248,7 +248,7 @@ async def test_an_old_report_of_a_task_that_is_taken_again_never_reaches_a_later
 
 @in_virtual_time
 async def test_a_write_returned_to_the_old_leader_is_not_reported_to_the_next_as_unstarted(rig):
-    """That leader may have given it to a node which the next one does not hear."""
+    """The old leader may have reassigned the write to a node that the next leader cannot reach."""
     epoch = rig.join()
     rig.pool.full = True
     rig.say(Tasks(1, epoch, [frame("x")]))
@@ -265,7 +265,7 @@ async def test_the_lease_counts_from_when_the_acknowledged_heartbeat_was_sent(ri
     rig.pool.frames = [frame("x")]
     await asyncio.sleep(0.55)
     sent_at = rig.sent(Heartbeat)[-1].sent_at
-    await asyncio.sleep(0.4)  # the answer takes long
+    await asyncio.sleep(0.4)  # a slow acknowledgement
     rig.answer()
     await until(lambda: rig.pool.losses, every_s=0.001)
     assert abs(asyncio.get_running_loop().time() - (sent_at + 1.5)) < 0.01
@@ -310,7 +310,7 @@ async def test_after_a_process_pause_it_sends_one_more_heartbeat_before_stopping
 
 @in_virtual_time
 async def test_a_lease_ends_while_the_machine_sleeps(rig):
-    """Its leader was another machine, which has given away what may write meanwhile."""
+    """The leader is on another machine, and may have reassigned the writes in the meantime."""
     epoch = rig.join()
     rig.pool.frames = [frame("x")]
     rig.slept_s += 60.0
@@ -326,7 +326,7 @@ async def test_a_lease_ends_while_the_machine_sleeps(rig):
 
 @in_virtual_time
 async def test_a_higher_term_alone_is_no_proof_that_somebody_leads(rig):
-    """A Lead does not prolong the lease: only answered heartbeats do."""
+    """A `Lead` message does not extend the lease. Only acknowledged heartbeats do."""
     rig.join()
     await asyncio.sleep(1.2)
     rig.say(Lead(2, "b", 0.0), "b")

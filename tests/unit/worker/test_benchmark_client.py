@@ -1,4 +1,4 @@
-"""The benchmarks' own arithmetic and client: wrong figures would be worse than none."""
+"""Tests for the statistics and the HTTP client that benchmark results depend on."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The file of named http clients."""
+"""Tests for the clients file, which defines HTTP connections."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Frames between node and runner, whole, in pieces, and too large."""
+"""Tests for complete, fragmented and oversized frames between node and runner."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How many values a host hands to its node."""
+"""Tests for the limits on how many values a package host sends to its node."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class Bodies(list):
 
 
 async def sent(*values):
-    """While none is acknowledged."""
+    """Return the message bodies that are sent while none is acknowledged."""
 
     async def events():
         for value in values:

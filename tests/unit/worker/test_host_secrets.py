@@ -1,4 +1,4 @@
-"""Which secrets are found in what a host says."""
+"""Tests for detecting secrets in the output of a package host."""
 
 from __future__ import annotations
 

@@ -22,7 +22,7 @@ Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 class Server:
-    """Routes on loopback, and what was asked of them."""
+    """A loopback server with configurable routes that records its requests."""
 
     def __init__(self) -> None:
         self.routes: dict[str, Handler] = {}
@@ -184,7 +184,7 @@ async def test_many_headers_and_cookies_are_all_returned(client: AiohttpClient, 
 
 
 def raw(answer: bytes) -> Handler:
-    """These bytes, then the end of the connection."""
+    """Return a handler that writes these bytes and closes the connection."""
 
     async def send(request: web.Request) -> web.Response:
         assert request.transport is not None
@@ -298,7 +298,9 @@ async def test_each_connection_resolves_and_checks_again(server: Server) -> None
 
 
 async def test_a_redirect_to_the_same_name_resolves_and_checks_again(server: Server) -> None:
-    """The name was public for the first request; its answer sends the client back when it is an inner one."""
+    """DNS rebinding: the name is allowed for the first request, and resolves to an internal address for the
+    redirect.
+    """
     answers = [["127.0.0.1"], ["169.254.169.254"]]
 
     async def changing(host: str, port: int) -> list[str]:

@@ -1,4 +1,4 @@
-"""Packed bodies are unpacked as they come, and never in part."""
+"""Tests that compressed bodies are decompressed incrementally, and that truncated ones are rejected."""
 
 from __future__ import annotations
 

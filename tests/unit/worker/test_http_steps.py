@@ -1,4 +1,4 @@
-"""Whole workflows ask a real service with the real client: what they are given arrives as it was."""
+"""Tests that workflows send their data unchanged to a real server through the real HTTP client."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ RESPONSES = {
 
 
 async def serve(request: web.Request) -> web.Response:
-    """GET gets an answer of the table; POST what was sent, byte for byte as letters."""
+    """Serve GET from `RESPONSES`, and echo other requests with the body decoded as Latin-1."""
     if request.path == "/id.example/token":
         return web.json_response({"access_token": "t0ken"} if "s3cret%2F" in await request.text() else {})
     if request.method == "GET":
@@ -53,7 +53,7 @@ async def port() -> AsyncIterator[int]:
 
 
 async def run(port: int, *steps: dict[str, Any], **inputs: Any) -> LocalRunResult:
-    """`http` steps one after the other; the address of each is below the service's."""
+    """Run `http` steps in sequence. Each URL is relative to the test server."""
     nodes = [
         {
             "id": f"s{at}",

@@ -1,4 +1,4 @@
-"""The event loop of a runner: tasks that start, end, are stopped at awkward moments, or do not stop."""
+"""Tests for tasks on a runner's event loop: completion, cancellation races, and tasks that do not stop."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ WAIT_S = 10.0
 
 
 class Harness:
-    """IoTasks with a segment per ticket; ends arrive in a queue."""
+    """Runs `IoTasks` with one segment for each ticket, and collects the outcomes in a queue."""
 
     def __init__(self, outbox: RunnerOutbox) -> None:
         self.segments: dict[int, Callable[[], Awaitable[SegmentResult]]] = {}
@@ -55,7 +55,7 @@ class Harness:
         )
 
     def close(self) -> None:
-        """End what still runs, and the loop."""
+        """Cancel the remaining tasks and close the loop."""
 
         async def cancel_all() -> None:
             others = asyncio.all_tasks() - {asyncio.current_task()}

@@ -1,4 +1,4 @@
-"""How busy runners are, from when their tasks began and how long they ran."""
+"""Tests for computing runner utilization from task start times and durations."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def runner(*tasks: Dispatch) -> RunnerSlot:
 
 
 def steady(runners: list[RunnerSlot], *, wanted: bool = False, backlog: tuple[Dispatch, ...] = ()) -> float:
-    """What is read when it has been so for long."""
+    """Return the meter's steady-state reading."""
     meter = LoadMeter(0.0, IO_TASKS_MAX)
     for second in range(1, 30):
         read = meter.demand(second, runners, backlog) if wanted else meter.busy(second, runners)

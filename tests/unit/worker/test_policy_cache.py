@@ -1,4 +1,4 @@
-"""The door compiles the rules of a tenant once, and again when they change."""
+"""Tests that the access broker compiles a tenant's policies once, and again when they change."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runners follow the load of their pool."""
+"""Tests that the number of runners follows the load of their pool."""
 
 from __future__ import annotations
 

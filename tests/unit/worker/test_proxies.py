@@ -1,4 +1,4 @@
-"""Requests of http steps through a real proxy on loopback, and which of them go there."""
+"""Tests for sending `http` step requests through a real proxy on loopback, and for choosing the proxy."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ async def served(tls: ssl.SSLContext | None) -> tuple[web.AppRunner, tuple[str, 
 
 @pytest.fixture
 async def proxy() -> AsyncIterator[Proxy]:
-    """It asks for a login, and leads every host to one server."""
+    """A proxy that requires a login and forwards every host to one server."""
     runner, origin = await served(None)
     async with running_proxy(origin, "Basic " + b64encode(b"ann:p@ss").decode()) as found:
         yield found
@@ -53,7 +53,7 @@ async def proxy() -> AsyncIterator[Proxy]:
 
 
 async def lookup(host: str, port: int) -> list[str]:
-    """No name leads out of this machine, whatever the client makes of it."""
+    """Resolve known names to loopback, so that no request can leave this machine."""
     if host not in ("proxy.example", "inner.example"):
         raise OSError("unknown")
     return ["127.0.0.1"]

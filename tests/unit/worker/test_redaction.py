@@ -1,4 +1,4 @@
-"""Secrets do not come back: not as they are, and not in the usual disguises."""
+"""Tests that secrets are redacted, both verbatim and in common encodings."""
 
 from __future__ import annotations
 

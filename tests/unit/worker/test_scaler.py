@@ -1,4 +1,4 @@
-"""When a number changes, and when it stays."""
+"""Tests for when the scaler changes its target count."""
 
 from __future__ import annotations
 

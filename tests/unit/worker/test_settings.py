@@ -1,4 +1,4 @@
-"""What a runner inherits."""
+"""Tests for the environment and settings that a runner inherits."""
 
 from __future__ import annotations
 

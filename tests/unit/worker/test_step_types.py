@@ -1,4 +1,4 @@
-"""How the parameters of a user's function are filled, and which declarations are refused."""
+"""Tests for binding the parameters of a user's function, and for invalid step type declarations."""
 
 from __future__ import annotations
 

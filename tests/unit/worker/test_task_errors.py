@@ -1,4 +1,4 @@
-"""Errors that the pool and the runner give to tasks by themselves."""
+"""Tests for task errors that come from the pool or the runner instead of from a step."""
 
 from __future__ import annotations
 

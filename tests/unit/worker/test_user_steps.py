@@ -1,4 +1,4 @@
-"""The border between the language's values and a user's function."""
+"""Tests for calling a user's function, and for converting between workflow values and Python values."""
 
 from __future__ import annotations
 
@@ -44,10 +44,10 @@ from thaiyyal.step_types import describe
 
 
 class FakeAttempt:
-    """Keeps what is reported."""
+    """A fake attempt that records heartbeats and log lines."""
 
     def __init__(self) -> None:
-        second = (3 << TRY_BITS) + 2  # try of a step whose loop began again
+        second = (3 << TRY_BITS) + 2  # second try of a step whose loop restarted
         details = codec.encode([1.0])
         self.task = Task("e", 0, (), second, b"", {}, None, None, None, None, "key", None, details)
         self.cancelled = False
@@ -281,11 +281,11 @@ def test_a_type_with_a_built_in_name_is_refused():
         load_step_types(["tests.process.worker_steps"], builtin={"plus_one"})
 
 
-# --- what validation says of their parameters
+# --- validation of parameters
 
 
 def warnings(function: Any, data: dict[str, Any], *, level: int = 2, fed: bool = False) -> dict[str, str]:
-    """Of a workflow with a step of this function; paths without that of the step."""
+    """Return the warnings for a workflow that calls this function, by path within the step's data."""
     name = function.__name__
     nodes = [{"id": "n", "type": "number", "data": {"value": 1}}, {"id": "s", "type": name, "data": data}]
     edges = [{"source": "n", "target": "s"}] if fed else []

@@ -1,4 +1,4 @@
-"""Verdicts on runners, from what their shared pages say."""
+"""Tests for the watchdog's verdicts on runners, based on their shared memory pages."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def runner_with(*, is_io: bool, wall_s: float, handed_s_ago: float = 0.0) -> Run
 
 
 def page(**slots: tuple[int, float]) -> memoryview:
-    """`cpu` and `loop`: (ticket, seconds since it began)."""
+    """Build a shared page. `cpu` and `loop` are each (ticket, seconds since it started)."""
     words = memoryview(bytearray(PAGE_BYTES)).cast("Q")
     for name, (ticket, seconds) in slots.items():
         began_ns = int((NOW_S - seconds) * 1e9)

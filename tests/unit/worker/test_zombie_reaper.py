@@ -1,4 +1,4 @@
-"""Processes that steps leave behind are buried; whoever may still ask how one ended gets the truth."""
+"""Tests that zombie processes of steps are reaped without losing an exit status that is still needed."""
 
 from __future__ import annotations
 

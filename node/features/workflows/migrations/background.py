@@ -40,7 +40,7 @@ log = logging.getLogger(__name__)
 BATCH_SIZE_MAX, WORK_MAX = 8, 500
 """The limits for one log entry: executions, and their steps plus history entries. This is about 1 ms per replica."""
 PAUSE_FACTOR, PAUSE_S_MAX = 2.0, 0.1
-"""The pause after an entry, as a multiple of its duration, and its cap. See benchmarks/migrations.py."""
+"""The pause after an entry, as a multiple of its duration, and its cap. See benchmarks/features/migrations.py."""
 POLL_INTERVAL_S: Final = 0.05
 """The interval between checks of paused executions."""
 RETRY_S: Final = 0.5

@@ -317,8 +317,8 @@ def _apply_checked(sign: str, first: Value, second: Value, scope: ExpressionScop
 
 
 # Comparisons, sums and products of two floats are the body of most filters and maps, so they have their own closures
-# (0.25 us less per element than the general one; benchmarks/language.py). They skip `charge_work` only for `>` and `*`,
-# because all replicas must count the work of a policy key in the same way.
+# (0.25 us less per element than the general one; benchmarks/components/language.py). They skip `charge_work` only for
+# `>` and `*`, because all replicas must count the work of a policy key in the same way.
 
 
 def _fast_greater(left: Closure, right: Closure, position: int) -> Closure:

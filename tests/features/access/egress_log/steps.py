@@ -1,4 +1,4 @@
-"""Steps that reach for things, in the ways that libraries do."""
+"""Steps that access hosts, secrets and files in the ways that libraries do."""
 
 from __future__ import annotations
 

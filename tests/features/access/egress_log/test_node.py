@@ -1,4 +1,4 @@
-"""What steps use and are refused, on a real node: from the runner to whoever asks."""
+"""Tests the egress log on a real node, from the runner's uses and denials to the API and CLI."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def served(running):
 
 
 def say(node, *words: str) -> str:
-    """What a command prints, on both streams."""
+    """Run a command, and return its stdout and stderr together."""
     return CliRunner().invoke(commands, [*words, "--node", node.address], env={"COLUMNS": "250"}).output
 
 

@@ -1,4 +1,4 @@
-"""What is kept of uses, and how it is worded: without processes."""
+"""Tests how the egress log is stored and which policies it suggests, without processes."""
 
 from __future__ import annotations
 
@@ -170,7 +170,7 @@ def test_a_name_that_only_looks_public_is_not_reported_as_now_permitted():
     judge = StepPolicyEvaluator(
         ['permit (principal, action == Action::"connect", resource in Domain::":443");']
     )
-    refusal = use("db.shop.example:443", refused=True)  # for its private address
+    refusal = use("db.shop.example:443", refused=True)  # denied because its address is private
     assert current_decisions(judge, "shop", [refusal]) == [None]
     assert current_decisions(judge, "shop", [refusal, use("db.shop.example:443", at=2.0)]) == ["yes"] * 2
 

@@ -1,4 +1,4 @@
-"""What a node without a replica remembers of the leader's decisions."""
+"""Tests how a node without a replica caches the leader's authorization decisions."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ ANN = Caller("jwt:ann", "acme", "viewer", "jwt", "10.1.2.3", login_at=1000.0)
 
 
 class Leader:
-    """Answers, and notes what it was asked."""
+    """A mock leader that records the queries it receives."""
 
     def __init__(self) -> None:
         self.given = True

@@ -1,4 +1,4 @@
-"""What a rule says of a workflow holds on every way to it, and a refusal says what helps."""
+"""Tests that a workflow's policies apply on every path to it, and that a denial says what to do."""
 
 from __future__ import annotations
 

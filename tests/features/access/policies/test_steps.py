@@ -1,4 +1,4 @@
-"""Rules about steps over the API: whose rights an execution has, and what is told of them."""
+"""Tests step policies through the API: which permissions an execution has, and how they are explained."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ async def node(tmp_path: Path) -> AsyncIterator[ApprovalsNode]:
 
 @pytest.fixture
 def named(monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """The workflow that each task was handed out for."""
+    """Record the workflow name under which each task is dispatched."""
     found: list[str] = []
     frame = Dispatcher.frame
 

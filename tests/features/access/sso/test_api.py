@@ -1,4 +1,4 @@
-"""People log in at a real OpenID Connect issuer, and the node talks to it for them."""
+"""Tests the SSO login routes against a real OpenID Connect issuer."""
 
 from __future__ import annotations
 
@@ -177,7 +177,7 @@ async def test_the_console_login_code_is_single_use_and_bound_to_its_tab(tenant:
             ours, others = await begun(), await begun()
             status, answer = await post(served, "/browser:finish", ours | {"state": others["state"]}, **page)
             assert (status, answer["problems"][0]["path"]) == (400, "state")
-            stolen = others | {"code": ours["code"]}  # by somebody who has begun a login of his own
+            stolen = others | {"code": ours["code"]}  # The thief has started a separate login.
             status, answer = await post(served, "/browser:finish", stolen, **page)
             assert (status, answer["code"]) == (410, "login_expired")
             third = await begun()

@@ -1,4 +1,4 @@
-"""Somebody logs in on a terminal, and everything of theirs finds the login: a real issuer, a real node."""
+"""Tests that commands and clients use a CLI login, with a real issuer and a real node."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ pytestmark = pytest.mark.skipif(
 
 @dataclass
 class Terminal:
-    """Of somebody who is not the user that runs the node."""
+    """The terminal of a user other than the one who runs the node."""
 
     node: NodeProcess
     home: Path
@@ -49,7 +49,7 @@ class Terminal:
         )
 
     def run(self, *arguments: str) -> tuple[int, str]:
-        """Status, and all that was printed."""
+        """Run a command, and return its exit status and combined output."""
         with self.begin(*arguments) as process:
             out, err = process.communicate(timeout=60)
             return process.returncode, out + err
@@ -135,7 +135,7 @@ def test_an_expired_login_is_reported_and_a_login_survives_an_issuer_outage(term
     with terminal.node.client(attempts_max=1) as client, pytest.raises(ApiError) as refused:
         client.access.whoami()
     assert (refused.value.status, refused.value.code) == (503, "unavailable")
-    with issuer(terminal.issuer_port):  # it knows nothing of logins before
+    with issuer(terminal.issuer_port):  # The restarted issuer has lost earlier logins.
         for _ in range(2):
             status, told = terminal.run("access", "whoami")
             assert (status, told) == (4, transcribed("jwt:ann", "thaiyyal-node login"))
@@ -144,7 +144,7 @@ def test_an_expired_login_is_reported_and_a_login_survives_an_issuer_outage(term
 
 
 def test_only_a_fresh_login_satisfies_a_policy_on_login_age(terminal: Terminal) -> None:
-    old = 'when { principal.login == "jwt" && context.login_age > 12 }'  # a command asks every 5 s
+    old = 'when { principal.login == "jwt" && context.login_age > 12 }'  # the CLI polls every 5 s
     rule = f'@id("fresh") forbid (principal, action == Action::"access:manage", resource) {old};'
     ada = Person("ada")
     with issuer(terminal.issuer_port):
@@ -158,7 +158,7 @@ def test_only_a_fresh_login_satisfies_a_policy_on_login_age(terminal: Terminal) 
             assert "login_too_old" in terminal.run("access", "list")[1], "a renewed one is as old"
             assert terminal.log_in(ada, "--fresh")[0] == 0
             assert ada.proofs == 2
-            client.access.put_rules("")  # a program that runs finds it, too
+            client.access.put_rules("")  # A running client picks up the new login too.
 
 
 def test_a_denied_login_is_not_stored(terminal: Terminal) -> None:

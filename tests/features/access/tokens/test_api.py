@@ -1,4 +1,4 @@
-"""Who gets in, and as far as which route: every route, every role, in the caller's own tenant and in another one."""
+"""Tests authentication and authorization for every route and role, in the caller's tenant and in another one."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ JSON_TYPES = ("application/json", "application/problem+json")
 
 
 class Tokens:
-    """A source of tokens in memory; `text_of` makes one."""
+    """An in-memory token source. `text_of` creates a token."""
 
     def __init__(self) -> None:
         self.known: dict[str, ApiToken] = {}
@@ -84,9 +84,8 @@ async def send_request(
     if token is not None:
         headers["Authorization"] = f"Bearer {token}"
     async with served.http.request(method, path, headers=headers) as response:
-        text = (
-            "" if response.content_type == "text/event-stream" else await response.text(errors="replace")
-        )  # has no end
+        # An event stream never ends.
+        text = "" if response.content_type == "text/event-stream" else await response.text(errors="replace")
         return response.status, json.loads(text) if response.content_type in JSON_TYPES else text
 
 
@@ -115,7 +114,7 @@ OPEN_ROUTES = {
 
 
 async def test_only_the_expected_routes_are_public(guarded: Served) -> None:
-    """A new route that needs no login is added here on purpose."""
+    """A new route that needs no login must be added to `OPEN_ROUTES` deliberately."""
     is_open = {route.path for route in guarded.api.router.routes if route.permission is Permission.OPEN}
     assert {path for path in is_open if not path.startswith("/console")} == OPEN_ROUTES
 
@@ -127,7 +126,7 @@ async def test_every_route_allows_exactly_the_roles_in_the_permission_table(
 ) -> None:
     token = tokens.text_of(role, "*" if everywhere else "acme")
     for route in guarded.api.router.routes:
-        is_inline = route.name in ("startTrial", "trySample")  # who starts that writes it, too
+        is_inline = route.name in ("startTrial", "trySample")  # An inline workflow needs write access.
         rule = PERMISSION_REQUIREMENTS[Permission.WRITE if is_inline else route.permission]
         wanted = rule.role is None or (
             ROLES.index(role) >= ROLES.index(rule.role) and (everywhere or not rule.everywhere)
@@ -282,7 +281,7 @@ async def test_the_local_credential_is_admin_in_all_tenants_until_the_node_resta
 def test_stale_credential_files_are_removed_only_if_their_process_could_be_seen(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A container that shares the home directory sees no process outside, and all of them live."""
+    """A container that shares the home directory cannot see outside processes, although they are running."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     ended = subprocess.Popen(["true"])
     ended.wait()
@@ -338,7 +337,7 @@ async def test_the_rate_limit_of_a_token_does_not_affect_other_tokens(
 
 
 async def test_an_api_without_login_rejects_foreign_host_names(served: Served) -> None:
-    """DNS rebinding: a page of evil.example makes its own name lead to 127.0.0.1."""
+    """This prevents DNS rebinding, where a page from evil.example makes its own host name resolve to 127.0.0.1."""
     assert (await send_request(served, None, "/v1/status"))[0] == 200
     for host, status in (("evil.example:7410", 403), ("localhost:7410", 200), ("[::1]:7410", 200)):
         assert (await send_request(served, None, "/v1/status", Host=host))[0] == status, host
@@ -360,7 +359,7 @@ async def test_headers_cannot_inject_text_into_responses_or_logs(
 
 async def test_the_audit_log_records_who_was_denied(guarded: Served, tokens: Tokens) -> None:
     viewer = tokens.text_of("viewer")
-    await send_request(guarded, viewer)  # and is not taken for the next one on this connection
+    await send_request(guarded, viewer)  # The next request on this connection must not inherit this caller.
     await send_request(guarded, None, "/v1/executions")
     await send_request(guarded, viewer, "/v1/workflows/w", "DELETE")
     await send_request(guarded, viewer, "/v1/executions", **{"X-Thaiyyal-Tenant": "other"})

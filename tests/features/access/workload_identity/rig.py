@@ -1,4 +1,4 @@
-"""Somebody outside who verifies names with the `spiffe` package, by what a node publishes."""
+"""An external verifier that checks workload identities with the `spiffe` package and a node's published keys."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def published(served: NodeProcess, name: str) -> bytes:
 
 
 class Verifier:
-    """With the keys and CAs that there were when it was made."""
+    """Verifies identities with the keys and CAs that were published when it was created."""
 
     def __init__(self, served: NodeProcess) -> None:
         domain = TrustDomain(served.request("GET", "/v1/access/identity")["trust_domain"])
@@ -44,7 +44,7 @@ class Verifier:
         return str(svid.spiffe_id)
 
     def name_in(self, names: dict[str, str]) -> str:
-        """In both that a step has written."""
+        """Return the SPIFFE ID, and assert that the step's token and certificate agree on it."""
         found = self.name_in_token(names["token"])
         assert self.name_in_certificate(names["certificate"], names["key"]) == found
         return found
@@ -55,7 +55,7 @@ def key_of(names: dict[str, str]) -> str:
 
 
 def take_identity(folder: Path) -> Any:
-    """The next of a step `names_until`."""
+    """Wait for the next token and certificate that a `names_until` step writes, and consume them."""
     path = folder / "names"
     eventually(path.exists, what="the step's next names")
     found = json.loads(path.read_text())

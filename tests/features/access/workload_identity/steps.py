@@ -1,4 +1,4 @@
-"""Steps that show their names. What a test is to see goes into a file: results hide it."""
+"""Steps that use their workload identity. Tests read the credentials from a file, because results are redacted."""
 
 import asyncio
 import base64

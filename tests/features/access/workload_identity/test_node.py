@@ -1,4 +1,4 @@
-"""Names of steps on a real node, verified by the `spiffe` package and by OpenSSL."""
+"""Tests workload identity on a real node, verified by the `spiffe` package and by OpenSSL."""
 
 from __future__ import annotations
 
@@ -159,7 +159,7 @@ def test_every_identity_verifies_during_key_rotation(served, tmp_path):
     seen = [take_identity(tmp_path)]
     keys = served.request("POST", "/v1/access/identity:rotate")["keys"]
     assert [key["status"] for key in keys] == ["next", "signs"]
-    early = Verifier(served)  # it has read the keys once, and never does again
+    early = Verifier(served)  # This verifier never refreshes its keys.
     while key_of(seen[-1]) != keys[0]["id"]:
         seen.append(take_identity(tmp_path))
     (tmp_path / "enough").touch()

@@ -1,4 +1,4 @@
-"""Tokens of an attempt are taken out of what it leaves behind, however many it has had."""
+"""Tests that an attempt's tokens are redacted from its output, however many it was issued."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""When keys come and go, what the log keeps of them, and what a step is called."""
+"""Tests signing key rotation, the keys in the replicated state, and the SPIFFE IDs of steps."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def key(id: str, since: float = 0.0) -> WorkloadPublicKey:
 
 
 def simulate_rotation(times: NameSettings, seconds: int, every: int) -> list[tuple[int, WorkloadIssuerState]]:
-    """What a leader does that looks so often."""
+    """Return the key state over time under a leader that checks it every `every` seconds."""
     names, seen = WorkloadIssuerState(), []
     for now in range(0, seconds, every):
         names = next_step(names, now, times, uptime_s=LONG_UP) or names

@@ -1,4 +1,4 @@
-"""What the leader signs for a node that asks by itself, past its own door."""
+"""Tests which requests the leader signs when a node calls it directly, bypassing its own access broker."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A real Vault and a real PostgreSQL, set up as the manual says, let a step in by its name. For `make soak`."""
+"""Tests that a real Vault and PostgreSQL, set up as documented, accept a step's identity. Runs in `make soak`."""
 
 from __future__ import annotations
 

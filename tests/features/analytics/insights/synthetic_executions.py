@@ -1,4 +1,4 @@
-"""Made-up executions for the tests of insights, whose steps and kinds of time agree as those of real ones do."""
+"""Synthetic executions for the insights tests. As in real ones, the step times match the time breakdown."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ KINDS = ("queued_s", "limited_s", "waited_s", "ran_s", "retried_s")
 
 
 def add(rows, ended_at, steps, *, workflow="order", version=1, kind="run", status="completed"):
-    """`steps`: (step, seconds that it ran), and perhaps other columns. The execution's row is returned."""
+    """Add an execution to `rows` and return its row.
+
+    Each item of `steps` is (step, run time in seconds), optionally followed by a dict of other columns.
+    """
     id, at = f"x{len(rows.executions):06}", round(ended_at * 1e6)
     whole = ExecutionRow(
         id, len(rows.executions) + 1, "default", workflow, version, kind, status, at, at, 0.0

@@ -1,4 +1,4 @@
-"""Anomalies: of real files, and how seldom steady weeks have any."""
+"""Tests anomaly detection on real files, and its false alarm rate in steady weeks."""
 
 from __future__ import annotations
 
@@ -29,9 +29,8 @@ def test_an_anomaly_reports_its_statistics_slowest_executions_and_preceding_rele
     for week in range(-3, 1):
         for hour in range(8, 16):
             for at in range(49 if (week, hour) == (0, 14) else 60):
-                is_slow = hour == 8 or (
-                    week == 0 and hour in (11, 12, 14)
-                )  # the first hour is slow in each week
+                # The first hour is slow in every week.
+                is_slow = hour == 8 or (week == 0 and hour in (11, 12, 14))
                 fails = (week, hour) == (0, 9) and at % 3 == 0
                 steps = [
                     (
@@ -109,7 +108,7 @@ def alarms_in(hours, judged):
 
 @pytest.mark.parametrize(("shape", "failures"), list(zip(STEADY, (0.0, 0.01, 0.05, 0.3), strict=True)))
 def test_steady_weeks_have_less_than_one_false_alarm_in_a_thousand_hours(shape, failures):
-    """With the fewest attempts and weeks that are judged at all."""
+    """Uses the minimum number of attempts and weeks that the detection evaluates."""
     chance, weeks = random.Random(9), 120 if os.environ.get("THAIYYAL_SOAK") else 7
     hours = {at: hour_of(chance, shape, failures) for at in range((weeks + 3) * WEEK_HOURS)}
     alarms = 0

@@ -1,4 +1,4 @@
-"""The routes of insights on a real node, of executions that it has run."""
+"""Tests the insights routes on a real node with real executions."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ ORDER = {
 
 
 class ValidatingClient:
-    """Checks each answer against the OpenAPI document."""
+    """An API client that validates each response against the OpenAPI document."""
 
     def __init__(self, served, role):
         self._served = served

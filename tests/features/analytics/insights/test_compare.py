@@ -1,4 +1,7 @@
-"""Comparisons: of real files, and their intervals in simulations, which `THAIYYAL_SOAK=1` makes ten times as long."""
+"""Tests comparisons on real files, and their confidence intervals in simulations.
+
+`THAIYYAL_SOAK=1` makes the simulations ten times as long.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,10 @@ DURATIONS = {
 
 @pytest.fixture(scope="module")
 def compared(tmp_path_factory):
-    """Version 2 has more big orders than 1; 3 has slower items; 4 is like 1; 5 is rare; 6 has a further step."""
+    """Comparisons of version 1 with other versions.
+
+    Version 2 has more big orders, 3 has slower items, 4 is the same, 5 has few executions, and 6 has an extra step.
+    """
     rows, chance = RowBatch(), random.Random(4)
     for version, count, big, pace in [
         (1, 400, 0.1, 1),
@@ -121,9 +127,9 @@ def test_a_new_step_is_attributed_separately_and_the_contributions_add_up(compar
 @pytest.mark.parametrize(
     ("b", "parts"),
     [
-        (StepSums(10, 10, 20, 20, 4), (2, 0)),  # ten items side by side, each twice as slow
-        (StepSums(40, 40, 40, 40, 3), (0, 1)),  # more of them, so that the last one comes later
-        (StepSums(20, 10, 20, 30, 6), (4, 0)),  # each is tried twice
+        (StepSums(10, 10, 20, 20, 4), (2, 0)),  # Ten parallel items, each twice as slow.
+        (StepSums(40, 40, 40, 40, 3), (0, 1)),  # More items, so the last one ends later.
+        (StepSums(20, 10, 20, 30, 6), (4, 0)),  # Each item has two attempts.
         (StepSums(20, 20, 40, 40, 8), (3, 3)),
         (StepSums(10, 10, 0, 0, 0), (-2, 0)),
     ],
@@ -187,7 +193,10 @@ def test_equal_failure_rates_are_seldom_called_different(share, sizes):
 
 
 def side_of(chance, executions):
-    """Five steps with long tails. The attempts of one execution are alike, and there are more of some."""
+    """Return one side of a comparison: five steps with long-tailed durations.
+
+    Within an execution, a step has one or ten attempts, which all take the same time.
+    """
     counts, steps = [0] * GROUPS, {step: {} for step in "abcde"}
     for _ in range(executions):
         group = chance.randrange(GROUPS)

@@ -1,4 +1,4 @@
-"""Paths, of real files."""
+"""Tests path analysis on real files."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def test_loops_are_collapsed_and_rare_paths_are_grouped(tmp_path):
 
 
 def test_pairs_identify_the_edges_of_parallel_branches_and_of_a_bypass(tmp_path, monkeypatch):
-    """if.true > check > end, if.false > end, and beside them a branch that begins at any time."""
+    """The paths are `if.true > check > end` and `if.false > end`. A parallel branch starts at any time."""
     rows = RowBatch()
     for path, count in [(("if", "side", "check", "end"), 2), (("side", "if", "check", "end"), 1)]:
         for _ in range(count):

@@ -1,4 +1,4 @@
-"""Where time goes, of real files."""
+"""Tests the time breakdown on real files."""
 
 from __future__ import annotations
 

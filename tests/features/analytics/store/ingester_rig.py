@@ -1,4 +1,4 @@
-"""A history with the real state machine before it and the real keeper behind it, all in this process."""
+"""An in-process history store that the real state machine writes and the real ingester reads."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ DAY_S = 86_400.0
 
 
 class Voter(Source):
-    """Its time begins on the first day of 1970, and passes only as it is told."""
+    """A voter with an ingester. Its clock starts on 1970-01-01, and only the test advances it."""
 
     def __init__(self, directory: Path, *, notes: bool = True, **settings: object) -> None:
         super().__init__(directory, **settings)
@@ -38,7 +38,7 @@ class Voter(Source):
             self.stores.track_analytics_backlog(is_new=True)
 
     def run(self, id, *, after=1.0, fails=False, **fields):
-        """One execution, which is not flushed yet."""
+        """Run one execution without flushing it."""
         x = self.machine.start(PLAN, id, **fields)
         self._report(x, self.fails_with if fails else done(PLAN, 0), after)
 
@@ -69,7 +69,7 @@ class Voter(Source):
         return done
 
     async def take(self):
-        """All that is to be taken over, as a node has it done."""
+        """Ingest the whole backlog, as a node does."""
         await self.flush()
         while backlog := self.stores.analytics_backlog:
             done = self.do(jobs.IngestBatch(backlog.older_below, backlog.lost))
@@ -100,7 +100,7 @@ class Voter(Source):
         return [id for (id,) in self.sql("SELECT id FROM executions ORDER BY number")]
 
     def adopt(self, other, part, spoil=None):
-        """As a node copies it."""
+        """Copy a part from another voter, as a node does."""
         copy = self.folder / "copy"
         copy.mkdir(exist_ok=True)
         for file in part.files:

@@ -1,4 +1,4 @@
-"""The files of one node: every execution that has ended is in them once, whatever dies or rots."""
+"""Tests that a node's analytics files hold each finished execution once, despite crashes and corruption."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ async def test_an_ingester_crash_before_or_after_its_commit_leaves_each_executio
                 node.do(jobs.IngestBatch(0, None))
         assert (node.ids(), len(node.files())) == ([], 2)
         node.restart_keeper()
-        node.do(jobs.IngestBatch(0, None))  # and its word does not reach the node
+        node.do(jobs.IngestBatch(0, None))  # The node never receives this result.
         node.restart_keeper()
         node.run("c")
         await node.take()

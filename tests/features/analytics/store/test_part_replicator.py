@@ -17,7 +17,7 @@ from tests.waiting import until
 
 
 class InProcessUpkeep:
-    """Runs chores in the real ingester, and lets a test run one more just before them."""
+    """Runs jobs in the real ingester, and lets a test queue other jobs to run just before them."""
 
     def __init__(self, node):
         self.node = node

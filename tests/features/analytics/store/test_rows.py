@@ -1,4 +1,4 @@
-"""Journals of the real state machine become rows: each second has its kind, and counts once."""
+"""Tests the conversion of real journals to rows. Every second is counted in exactly one time category."""
 
 from __future__ import annotations
 
@@ -234,7 +234,7 @@ def test_an_execution_terminated_in_a_nested_loop_counts_its_time_once():
 
 
 class Slow(OperatorDriver):
-    """Time passes before everything."""
+    """A driver that advances the clock before each action."""
 
     def act(self):
         self.machine.now += self.byte(4) * 0.25

@@ -1,4 +1,4 @@
-"""What attempts occupied and metered is in `steps` as it is in the sums of usage."""
+"""Tests that the occupied resources and meters in the `steps` table match the usage totals."""
 
 from __future__ import annotations
 
@@ -117,7 +117,7 @@ def test_a_file_without_the_columns_has_null_there_and_is_merged_with_others(tmp
 
 
 class Occupying(Driver):
-    """Every report says for how long, and where."""
+    """A driver that adds a duration and a node to every attempt report."""
 
     def __init__(self, plan, script):
         super().__init__(plan, b"\x03" + script)

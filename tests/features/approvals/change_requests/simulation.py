@@ -1,9 +1,11 @@
-"""Calls that others have to agree to, under random histories: people who ask, agree, refuse and leave their groups,
-rules and workflows that change, leaders that change, and two nodes that carry out the same call at any pace.
+"""Simulates change requests under random histories.
 
-Questions are answered as the leader answers them, and commands go through the log. What people have said is kept beside
-it in the plainest way, `Said`: a call has its effect when that permits it, once, and never after its end. But an
-urgent one that has begun is not left half done by a refusal: that comes too late.
+People request, approve, reject and leave their groups. Policies, workflows and leaders change, and two nodes execute
+the same call at any pace. Queries run as they do on the leader, and commands go through the log.
+
+`RequestModel` is a simple reference model of people's decisions. A call must take effect only when the model permits
+it, only once, and never after its request has ended. The exception is an urgent call that has already started: a late
+rejection does not leave it half done.
 """
 
 from __future__ import annotations
@@ -45,7 +47,7 @@ RULE_SETS: Final = (
     (("board", 2, "board", True),),
     (),
 )
-"""(rule, so many, of whom, is it urgent): sets of rules of which one is in force."""
+"""Rule sets, of which one is in force. Each rule is (ID, approvals needed, group, allows urgent calls)."""
 GROUPS: Final = {
     "art": "authors",
     "amy": "authors",
@@ -58,28 +60,28 @@ GROUPS: Final = {
 
 @dataclass
 class RequestModel:
-    """What people have said to one call."""
+    """The reference model of one change request and the decisions on it."""
 
     by: str
     asked: tuple[tuple[str, int, str, bool], ...]
     until: float
     version: int
     agreed: dict[str, str] = field(default_factory=dict)
-    """Person -> group in which they were then."""
+    """Maps each approver to their group at the time of approval."""
     is_urgent: bool = False
     ended: str = ""
     carriers: set[str] = field(default_factory=set)
-    """Who has had an effect for it."""
+    """The IDs of the attempts to execute the call that have taken effect."""
 
     def is_enough(self) -> bool:
-        """Have as many agreed as each rule asks for?"""
+        """Return whether every rule has the approvals that it needs."""
         groups = list(self.agreed.values())
         return all(groups.count(who) >= needed for _, needed, who, _ in self.asked)
 
 
 @dataclass
 class CallInProgress:
-    """A node that carries out a call."""
+    """One node's attempt to execute an approved call."""
 
     number: int
     caller: Caller
@@ -87,7 +89,7 @@ class CallInProgress:
 
 
 class Simulation:
-    """One leader after the other, and all who ask them. Driven by the bytes of a script."""
+    """Simulates successive leaders and their callers. The bytes of `script` decide each choice."""
 
     def __init__(self, script: bytes) -> None:
         self.script = list(script)
@@ -96,7 +98,7 @@ class Simulation:
         self.said: dict[int, RequestModel] = {}
         self.carrying: list[CallInProgress] = []
         self.sent: list[tuple[CallInProgress, c.Command]] = []
-        """On their way into the log, in whatever order; some come twice."""
+        """Proposed commands. They reach the log in any order, and some arrive twice."""
         self.count = 0
         self.version = 1
         self.doors = RULE_SETS[0]
@@ -130,19 +132,19 @@ class Simulation:
         return LEVEL
 
     def lead(self) -> None:
-        """Another node leads: what was only in memory is gone."""
+        """Change the leader, which loses everything that was only in memory."""
         self.cluster_clock.start(self.machine.now)
         self.rights = Authorizer(lambda: self.state, self, self.cluster_clock)
 
     async def propose(self, command: c.Command, *, size: int = 0) -> Any:
-        """See Coordinator."""
+        """Apply a command, like `Coordinator.propose`."""
         answer = self.machine.do(command, after=0.002).answers[0]
         if isinstance(answer, ThaiyyalError | CommandRefused):
             raise refusal_error(answer)
         return answer
 
     def ask(self, caller: Caller, question: Any) -> Any:
-        """As this person; None when it is refused."""
+        """Execute a query or mutation as this caller. Return `None` if it is rejected."""
         return self.answer(replace(caller, asks="look"), question)
 
     def answer(self, caller: Caller, question: Any) -> Any:
@@ -154,21 +156,21 @@ class Simulation:
                 return None
 
     def caller(self, name: str) -> Caller:
-        """By one login or the other: it is one person."""
+        """Return a caller for this person, with a JWT or a certificate. Both must count as the same person."""
         kind, method = self.one(("jwt", "jwt"), ("cert", "certificate"))
         group, now = self.groups[name], self.machine.now
         role = "author" if group == "authors" else "viewer"
         return Caller(f"{kind}:{name}", TENANT, role, method, groups=(group,), login_at=now, issued_at=now)
 
-    # ---- what people do --------------------------------------------------------------------------------------------
+    # ---- user actions --------------------------------------------------------------------------------------
 
     def act(self) -> None:
-        """One of all that may happen now."""
+        """Perform one random action."""
         self.one(self.hold, self.agree, self.agree, self.agree, self.end, self.change, self.take_up, self.take_up,
                  self.send, self.send, self.arrive, self.arrive)()  # fmt: skip
 
     def hold(self) -> None:
-        """Somebody calls for what a rule keeps until others agree."""
+        """Make a call that a rule turns into a change request."""
         name = self.one("art", "amy")
         caller = replace(self.caller(name), groups=("authors",), role="author")
         verdict = self.rights.verdict(caller, Permission.WRITE, PAYOUT)
@@ -194,7 +196,7 @@ class Simulation:
         self.said[view.number] = RequestModel(name, approval_rules, view.until, self.version)
 
     def agree(self) -> None:
-        """Somebody agrees to a call, or tries to."""
+        """Let a random person try to approve a request."""
         number, name = self.some(), self.one(*GROUPS)
         if not number:
             return
@@ -215,11 +217,11 @@ class Simulation:
             assert not said.is_enough(), f"{said} was not enough"
 
     def forget_who_has_left(self, said: RequestModel) -> None:
-        """Whoever leads knows it."""
+        """Drop the approvals of people who have left their group, as every leader does."""
         said.agreed = {person: group for person, group in said.agreed.items() if self.groups[person] == group}
 
     def end(self) -> None:
-        """Somebody refuses a call, takes it back, or cannot wait."""
+        """Let a person try to reject a request, withdraw it, or declare it urgent."""
         number = self.some()
         if not number:
             return
@@ -242,7 +244,7 @@ class Simulation:
         said.ended = kind
 
     def change(self) -> None:
-        """Rules change, people change their groups, leaders change, time goes on."""
+        """Change the rules, a person's group, the leader or the workflow, or advance the time."""
         kind = self.byte(7)
         if kind == 0:
             self.put_rules(RULE_SETS[self.byte(len(RULE_SETS))])
@@ -274,14 +276,14 @@ class Simulation:
         self.doors = doors
 
     def some(self) -> int:
-        """One of the newest calls; 0: there is none."""
+        """Return the number of one of the newest requests, or 0 if there is none."""
         newest = sorted(self.said)[-2:]
         return newest[self.byte(len(newest))] if newest else 0
 
-    # ---- what nodes do ---------------------------------------------------------------------------------------------
+    # ---- node actions --------------------------------------------------------------------------------------
 
     def take_up(self) -> None:
-        """A node comes to a call that all have agreed to. Another one may be at it."""
+        """Let a node start to execute an approved call. Another node may be executing it already."""
         ready = [number for (_, number), request in self.state.requests.items() if request.status == AGREED]
         if not ready:
             return
@@ -296,7 +298,7 @@ class Simulation:
         rules = tuple(asked.rule for asked in view.asked)
         caller = replace(view.caller, agreed=rules, carries=number, carrier=f"c{self.count}")
         verdict = self.rights.verdict(caller, Permission.WRITE, PAYOUT)
-        if verdict.answer == "held":  # rules have come since
+        if verdict.answer == "held":  # Rules were added since the request.
             said, more = (
                 self.said[number],
                 self.answer(caller, q.RequireMoreApprovalsMutation(number, verdict.rules)),
@@ -315,11 +317,11 @@ class Simulation:
             return
         effects: list[c.Command] = [start(WORK, f"x{self.count}-{each}") for each in range(1 + self.byte(2))]
         if self.byte(4) == 0:
-            effects.insert(0, c.DeleteWorkflow("nothing"))  # it is refused
+            effects.insert(0, c.DeleteWorkflow("nothing"))  # This command is rejected.
         self.carrying.append(CallInProgress(number, caller, effects))
 
     def send(self) -> None:
-        """A node proposes the next command of a call."""
+        """Let a node propose the next command of a call."""
         if self.carrying:
             carrying = self.carrying[self.byte(len(self.carrying))]
             self.sent.append((carrying, carrying.left.pop(0)))
@@ -327,7 +329,7 @@ class Simulation:
                 self.carrying.remove(carrying)
 
     def arrive(self) -> None:
-        """It comes into the log: now, or once more, or not at all."""
+        """Apply a proposed command, apply it and leave a duplicate in the queue, or drop it."""
         if not self.sent:
             return
         place = self.byte(len(self.sent))
@@ -336,7 +338,7 @@ class Simulation:
         if fate != 1:
             del self.sent[place]
         if fate == 2:
-            return  # its leader went away
+            return  # The command was lost with its leader.
         caller, number = carrying.caller, carrying.number
         said, before = self.said[number], self.state.requests.get((TENANT, number))
         guard = c.ClaimChangeRequest(TENANT, number, caller.carrier)
@@ -345,7 +347,7 @@ class Simulation:
             self.has_effect(said, caller.carrier, before)
 
     def has_effect(self, said: RequestModel, carrier: str, before: ChangeRequest | None) -> None:
-        """The laws."""
+        """Check the invariants for a call that has just taken effect."""
         assert before is not None
         comes_late = said.is_urgent and said.ended == "refused" and carrier in said.carriers
         assert said.ended in ("", "done") or comes_late, f"it was {said.ended} before"
@@ -355,7 +357,7 @@ class Simulation:
         assert len(said.carriers) == 1, f"{said} has its effect twice"
 
     def calm(self) -> None:
-        """Nobody says anything more, and the leader looks for what is left: all that was agreed to comes to its end."""
+        """Stop all user actions, let the leader finish, and check that no approved request is left pending."""
         self.script = []
         for _ in range(200):
             # Taking up a request while commands are still queued would double the queue with each request.

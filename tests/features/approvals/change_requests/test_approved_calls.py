@@ -1,4 +1,4 @@
-"""Calls that others have agreed to, carried out: whatever they are, once, as a whole."""
+"""Tests that an approved call of any kind is executed completely and exactly once."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def workflow(expression: str) -> dict[str, Any]:
 async def request_and_approve(
     node: ApprovalsNode, method: str, path: str, body: Any = None, **headers: str
 ) -> dict[str, Any]:
-    """What became of an author's call after finance has agreed."""
+    """Make a call as an author, approve it as finance, and return the resulting change request."""
     status, waits = await request_as(node, "art authors", method, path, body, **headers)
     assert status == 202, waits
     assert (await request_as(node, "fay finance", "GET", f"/v1/decisions/{waits['request']}"))[0] == 200
@@ -74,9 +74,9 @@ async def node(tmp_path: Path) -> AsyncIterator[ApprovalsNode]:
         ("POST", "/api/v1/workflow/execute/nothing", None, transcribed("workflow with ID nothing not found")),
         ("PUT", "/v1/kv/a", {"valeu": 1}, transcribed("valeu")),
         ("POST", "/v1/executions", {"workflow_id": "payout", "version": 7}, transcribed(7)),
-        ("POST", "/api/v1/workflow/execute", CYCLE, transcribed("cycles")),  # a 500 there
+        ("POST", "/api/v1/workflow/execute", CYCLE, transcribed("cycles")),  # This route responds with 500.
         ("PUT", "/v1/kv/a", {"valeu": "\ud83d"}, transcribed()),
-        ("DELETE", "/v1/kv/a", None, transcribed()),  # the state refuses it
+        ("DELETE", "/v1/kv/a", None, transcribed()),  # The state machine rejects this.
     ],
 )
 async def test_a_call_that_fails_after_approval_is_void_with_a_reason(
@@ -143,6 +143,7 @@ async def test_only_user_changes_to_the_target_void_a_request(
 
 
 def test_every_route_that_changes_a_named_resource_declares_its_target() -> None:
+    # Their targets are only created or deleted.
     never_changed = {
         "revokeApiToken",
         "revokeToken",
@@ -152,14 +153,15 @@ def test_every_route_that_changes_a_named_resource_declares_its_target() -> None
         "deleteDocument",
         "extendBreakpoint",
         "removeBreakpoint",
-    }  # they are there, or gone
-    # What waits is the call of registerWorkflow inside: tests/features/templates/test_using.py
+    }
+    # Their inner `registerWorkflow` call is the one that waits. See tests/features/templates/test_instantiation.py.
     registering = {"useTemplate", "updateFromTemplate"}
     for route in routes():
         is_never_held = is_read_only_route(route) or route.is_dry_run or route.permission in ("open", "look")
         is_never_held |= route.name in registering
         if "{" in route.path and not is_never_held:
-            # the leader names the workflow of a release: tests/features/releases, optimizing/test_trying.py
+            # The leader supplies the workflow of a release. See tests/features/workflows/releases and
+            # tests/features/optimizer/experiments/test_experiments.py.
             of_releases = ("node.features.workflows.releases.api", "node.features.optimizer.api")
             is_of_workflow = route.resource == "Workflow id" or route.handler.__module__ in of_releases
             assert route.row or is_of_workflow or route.name in never_changed, route.request
@@ -338,7 +340,7 @@ async def test_concurrent_attempts_execute_an_approved_call_once(node: Approvals
 
 
 async def urgent(node: ApprovalsNode, expression: str) -> str:
-    """The path of a request that was carried out before others have agreed."""
+    """Execute a change as urgent, before any approval, and return the path of its request."""
     body = {"id": "payout", "workflow": workflow(expression)}
     status, waits = await request_as(node, "art authors", "POST", "/v1/workflows", body)
     assert status == 202, waits
@@ -469,7 +471,7 @@ async def test_the_audit_log_records_each_approval_and_its_outcome(node: Approva
 async def test_a_call_is_audited_when_it_is_executed_and_not_while_it_waits(
     node: ApprovalsNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(put_value, "is_audited", True)  # as a route that leaves no command
+    monkeypatch.setattr(put_value, "is_audited", True)  # Act like a route that proposes no command.
     await request_and_approve(node, "PUT", "/v1/kv/a", {"value": 1})
     calls = [each for each in node.told if each.action != "useLogin"]
     assert [(each.caller.request_id, each.action, each.outcome) for each in calls] == [

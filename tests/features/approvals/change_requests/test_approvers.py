@@ -1,4 +1,4 @@
-"""Whose agreement counts: of the group that is asked, of each person once."""
+"""Tests that only approvals from the required group count, and that each person counts once."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""thaiyyal.client where rules ask that others agree."""
+"""Tests `thaiyyal.client` with calls that need four-eyes approval."""
 
 from __future__ import annotations
 
@@ -129,7 +129,7 @@ def requester_client(node: ApprovalsNode, group: str = "authors", address: str =
 async def call_and_decide(
     node: ApprovalsNode, call: Callable[[Client], Awaitable[Any]], verb: str = "agree", **how: Any
 ) -> Any:
-    """What a call returns that waits while Fay decides."""
+    """Make a call that waits for approval, let Fay decide it, and return the call's result."""
     requests: asyncio.Queue[WaitsForAgreement] = asyncio.Queue()
     async with (
         requester_client(node, wait=True, on_wait=requests.put_nowait, **how) as art,
@@ -144,7 +144,7 @@ async def call_and_decide(
 async def proxy(
     node: ApprovalsNode, change: Callable[[str, int, Any], tuple[int, Any]]
 ) -> AsyncIterator[str]:
-    """The address of a proxy before the node, which changes (status, body) of answers by their path."""
+    """Run a proxy in front of the node and yield its address. `change` rewrites each response's status and body."""
 
     async def forward(request: web.Request) -> web.Response:
         sent = await request.read()

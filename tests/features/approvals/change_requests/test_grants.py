@@ -1,4 +1,4 @@
-"""What a role for a time gives, and what it does not."""
+"""Tests the permissions that a temporary grant gives, and their limits."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ ADMIN_GRANT = {"role": "admin", "reason": "INC-812", "for_s": 3600, "who": "jwt:
 async def test_only_a_cluster_admin_can_grant_a_cluster_wide_role(
     node: ApprovalsNode, giver: str, status: int
 ) -> None:
-    max = "max finance-everywhere"  # who reads in all tenants
+    max = "max finance-everywhere"  # Max can read in all tenants.
     assert (await request_as(node, max, "PUT", "/v1/cluster/rules", {"text": ""}))[0] == 403
     assert (await request_as(node, giver, "POST", "/v1/access/grants", ADMIN_GRANT))[0] == 201
     assert (await request_as(node, max, "GET", "/v1/access/rules"))[0] == 200

@@ -1,5 +1,7 @@
-"""Whatever happens, a call that others have to agree to has its effect once, and with their agreement.
-`state_play.py` looks at that after each command."""
+"""Tests that a change request takes effect only once and only with its approvals, under any history.
+
+`simulation.py` checks this after each command.
+"""
 
 from __future__ import annotations
 

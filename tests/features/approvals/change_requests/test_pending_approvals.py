@@ -1,4 +1,4 @@
-"""GET /v1/decisions: which approvals wait for somebody."""
+"""Tests that `GET /v1/decisions` lists the approvals that wait for the caller."""
 
 from __future__ import annotations
 
@@ -23,7 +23,9 @@ async def it(tmp_path: Path) -> AsyncIterator[ApprovalsNode]:
 
 
 async def waiting(it: ApprovalsNode, workflow: str, *signals: str, **approval: Any) -> str:
-    """An execution of this workflow, whose approval `boss` waits; `signals`: for these."""
+    """Start an execution, and return its ID once its approval `boss` waits. `signals` are the expected
+    signal names.
+    """
     steps = [node("boss", "approval", **approval), node("end", "expression", expression="1")]
     payload = {"language": 2, "nodes": steps, "edges": edges("boss.approved>end")}
     async with it.client("art", "authors") as art:

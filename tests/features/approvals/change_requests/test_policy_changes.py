@@ -1,4 +1,4 @@
-"""Rules that ask for an agreement, while calls wait and while they are changed."""
+"""Tests changes to the rules that require approval, including while change requests are pending."""
 
 from __future__ import annotations
 

@@ -17,7 +17,7 @@ def quarter(tmp_path_factory):
 
 @pytest.fixture
 def command(capsys):
-    """`thaiyyal-node …` in this process: all that it prints."""
+    """Return a function that runs `thaiyyal-node` in this process and returns all of its output."""
 
     def run(words, status=0):
         with pytest.raises(SystemExit) as ended:

@@ -1,4 +1,4 @@
-"""For `start --load`: the node's cluster time is ahead by the seconds in a file, which a test moves on."""
+"""A module for `start --load` that advances the node's cluster time by the seconds that a test writes to a file."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import struct
 from node import clocks
 from node.coordinator.clock import SystemClock
 
-if "MOVED_CLOCK" in os.environ:  # runners load it too, and have an environment of their own
+if "MOVED_CLOCK" in os.environ:  # Runners also load this module, but with their own environment.
     with open(os.environ["MOVED_CLOCK"], "rb") as _file:
         _ahead = mmap.mmap(_file.fileno(), 8, access=mmap.ACCESS_READ)
     SystemClock.monotonic = staticmethod(lambda: clocks.elapsed() + struct.unpack("d", _ahead)[0])

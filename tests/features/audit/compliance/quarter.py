@@ -1,6 +1,6 @@
-"""A made-up quarter on a real node whose clock is moved: what people do in it, and which exceptions they leave.
+"""Simulates a company's quarter on a real node with a controlled clock, including deliberate compliance exceptions.
 
-Beside each exception stands its twin that is in order.
+Each exception is paired with a similar action that is compliant.
 """
 
 from __future__ import annotations
@@ -45,7 +45,11 @@ def plain(number):
 
 
 class Company:
-    """`first` and `last`: the days of the quarter. `put`: by check, the records of the exceptions that were put in."""
+    """The simulated company, with its node and its users.
+
+    `first` and `last` are the first and last day of the quarter. `put` maps each check to the audit record numbers of
+    its expected exceptions.
+    """
 
     def __init__(self, running, issuer, folder):
         self.node, self.issuer, self.folder = running, issuer, folder
@@ -62,13 +66,13 @@ class Company:
         return Person(self.node, Authorization=f"Bearer {self.issuer.token(name, *groups)}")
 
     def on(self, day):
-        """Half past noon of this day of the quarter, which begins with 0."""
+        """Set the clock to 12:30 on this day of the quarter, counting from 0."""
         then = datetime(*self.first.timetuple()[:3], 12, 30, tzinfo=UTC).timestamp() + day * DAY
         with open(self.folder / "clock", "r+b") as file:
             file.write(struct.pack("d", then - time.time()))
 
     def record(self, action, query=""):
-        """The number of the newest of these."""
+        """Wait for a matching audit record, and return the number of the newest one."""
         found = lambda: self.root.get(f"/v1/audit?limit=1&action={action}{query}")["records"]  # noqa: E731
         return eventually(found, what=action)[0]["number"]
 
@@ -96,7 +100,7 @@ def company(folder: Path, *options: str):
 
 
 def simulate_quarter(it: Company) -> None:
-    """From long before the quarter until after it."""
+    """Simulate the company's activity from long before the quarter until after it."""
     ada, bob, root = it.ada, it.bob, it.root
     art, fin = it.person("art", "authors"), it.person("fin", "finance")
 
@@ -114,7 +118,7 @@ def simulate_quarter(it: Company) -> None:
     ada.post("/v1/encryption/data-keys")
     ada.send("PUT", "/v1/data/classes/payment", {"keep_s": 900 * DAY})
     ada.register("payout", plain(0))
-    ada.send("PUT", "/v1/access/rules", {"text": RULES})  # alone, and before the quarter
+    ada.send("PUT", "/v1/access/rules", {"text": RULES})  # Not approved, but before the quarter.
     it.put["steps-secrets"].append(None)
     it.idle = it.token(ada, "idle", 300)
     it.wrong("tokens-used", "createApiToken")
@@ -239,7 +243,7 @@ def simulate_quarter(it: Company) -> None:
     ada.post("/v1/audit/streams/siem/pause")
     it.wrong("log-uninterrupted", "pauseAuditStream")
     it.put["log-streamed"].append(None)
-    it.put["log-archived"] = it.put["log-stamped"] = [ANY]  # all of it, from wherever a segment begins
+    it.put["log-archived"] = it.put["log-stamped"] = [ANY]  # The whole log, starting at any segment.
 
     it.on(DAYS)
     it.token(root, "after the quarter", 3000, "admin")

@@ -1,6 +1,6 @@
-"""The table of checks, and cases of the log that a node does not come to in a short test.
+"""Tests the table of compliance checks, and audit log cases that a real node does not reach in a short test.
 
-`python -m tests.features.compliance.test_checks` writes the table in the manual anew.
+`python -m tests.features.audit.compliance.test_checks` regenerates the table in the docs.
 """
 
 from __future__ import annotations
@@ -61,7 +61,10 @@ def test_every_control_has_a_check_and_the_command_knows_every_standard():
 
 
 def exceptions_in(*records, protected=()):
-    """(day, action, target, more) each; the period has the days 100 to 199. The records of exceptions, by check."""
+    """Return the record numbers of the exceptions, by check.
+
+    Each record is given as (day, action, target, other fields). The period covers days 100 to 199.
+    """
     reading = log_checks.AuditLogChecker(since=100 * DAY_MS, until=200 * DAY_MS, known_from=199 * DAY_MS)
     for number, (day, action, target, more) in enumerate(records, 1):
         said = {"tenant": "t", "who": "jwt:ann", "how": "jwt"} | more
@@ -200,7 +203,7 @@ def test_many_repetitions_do_not_hide_a_later_exception_and_groups_are_bounded()
     assert len(groups_of(skip_findings(*((str(who), "x") for who in range(many))))) == findings.exceptions_max
 
 
-# ---- at a leader -----------------------------------------------------------------------------------------------------
+# ---- on a leader -------------------------------------------------------------------------------------------
 
 
 @pytest.fixture
@@ -212,7 +215,7 @@ async def leader(tmp_path):
 
 
 async def skips_on(leader, day, count=1):
-    """So many, that many days from now. The period of that day."""
+    """Advance the clock by `day` days, record `count` skips, and return that day as a period."""
     since = (int(leader.cluster_clock.now() * 1000) // DAY_MS + day) * DAY_MS
     leader.clock.ahead_s += since / 1000 + 3600 - leader.cluster_clock.now()
     ann = Caller("jwt:ann", "t", "admin", "jwt")
@@ -371,6 +374,7 @@ async def test_no_report_is_made_of_a_record_that_was_changed_on_the_disk(leader
 
 async def test_segments_not_archived_or_timestamped_in_time_are_reported_by_record_range(leader):
     at, segments = 100 * DAY_MS, leader.audit_log.segments
+    # (day, archive, timestamp)
     ends = [
         (1, 0, 0),
         (50, 1, 0),
@@ -378,7 +382,7 @@ async def test_segments_not_archived_or_timestamped_in_time_are_reported_by_reco
         (60, 0, 0),
         (70, 1, 70),
         (99.99, 0, 0),
-    ]  # day, archive, stamp
+    ]
     for number, (day, archive, stamped) in enumerate(ends, 1):
         until, records = int(day * DAY_MS), (10 * number - 9, 10 * number)
         segments.put(

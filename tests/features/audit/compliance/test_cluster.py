@@ -1,4 +1,4 @@
-"""Reports and reviews asked of nodes that do not lead, before and after the leader is lost."""
+"""Tests reports and access reviews that are requested from non-leaders, before and after the leader is lost."""
 
 from __future__ import annotations
 

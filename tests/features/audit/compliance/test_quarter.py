@@ -1,4 +1,4 @@
-"""Reports of a made-up quarter on a real node: what they find, their files, and their command."""
+"""Tests compliance reports of a simulated quarter on a real node: their findings, their files and the command."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def exceptions(report):
 
 @pytest.fixture
 def write(quarter, command, tmp_path, monkeypatch):
-    """The folder of a report."""
+    """Return a function that writes a report and returns its folder."""
     monkeypatch.setenv("THAIYYAL_NODE", quarter.node.address)
 
     def written(standard, name="q"):
@@ -274,12 +274,12 @@ def test_a_spreadsheet_evaluates_no_formula_from_a_csv_file(write, tmp_path, sep
     assert ["table:formula" in sheet for sheet in sheets] == [False, True]
 
 
-# ---- reviews, after the quarter --------------------------------------------------------------------------------------
+# ---- access reviews, after the quarter ---------------------------------------------------------------------
 
 
 @pytest.fixture
 def review(quarter, command, monkeypatch):
-    """`access review` of an admin of the tenant `shop`."""
+    """Return a function that runs `access review` as an admin of the tenant `shop`."""
     monkeypatch.setenv("THAIYYAL_NODE", quarter.node.address)
     monkeypatch.setenv("THAIYYAL_API_TOKEN", quarter.issuer.token("sam", "shop"))
     return lambda words, status=0: command(f"access review {words}", status)
@@ -408,7 +408,7 @@ def test_an_urgent_review_cannot_revoke_its_own_approver(quarter):
 
 @pytest.fixture
 def form(quarter, review, monkeypatch, tmp_path):
-    """`--answers` of these bytes, in a tenant with people of odd names."""
+    """Return a function that submits bytes as the `--answers` file, in a tenant whose users have unusual names."""
     for name in ("zoë", "lee", "lee  # 2"):
         quarter.person(name, "dock").get("/v1/kv")
     monkeypatch.setenv("THAIYYAL_API_TOKEN", quarter.issuer.token("dan", "dock"))

@@ -1,4 +1,4 @@
-"""The life of real nodes, as their audit log tells it."""
+"""Tests that the audit log records the lifecycle events of real nodes."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.waiting import eventually
 
 
 def records(process: EmbeddedNode | NodeProcess, action: str, count: int = 1) -> list[dict[str, Any]]:
-    """Oldest first, once there are so many."""
+    """Wait for at least `count` records of `action`, and return them oldest first."""
 
     def look() -> Any:
         found = process.request("GET", f"/v1/audit?action={action}")["records"]

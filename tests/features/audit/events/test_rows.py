@@ -1,4 +1,4 @@
-"""Each thing is recorded once, and what is remembered for that does not grow."""
+"""Tests that each event is recorded once, and that the deduplication state does not grow."""
 
 from __future__ import annotations
 

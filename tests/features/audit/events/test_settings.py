@@ -1,4 +1,4 @@
-"""What the audit log says of the settings of a node."""
+"""Tests how the audit log records a node's settings."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Archives and proofs as FORMAT.md describes them, made in memory, so that a test can say anything in them."""
+"""Builds archives and proofs in memory according to `FORMAT.md`, so that a test can forge any part of them."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def text(value: Any) -> bytes:
 
 
 class Node:
-    """A node with a certificate of a CA of its own, as a cluster makes both."""
+    """A node with its own CA and a certificate from it, both created as a cluster creates them."""
 
     def __init__(self, name: str) -> None:
         now = datetime.fromtimestamp(START_MS / 1000, UTC)
@@ -57,7 +57,7 @@ class Node:
 
 @dataclass
 class Segment:
-    """`says` and `head` are put over what is true, before it is signed and stamped."""
+    """An audit segment. `says` and `head` override the true values before it is signed and timestamped."""
 
     number: int
     first: int
@@ -129,7 +129,7 @@ class Segment:
 
 
 def segments_of(sizes: Sequence[int], node: Node, stamper: TimeAuthority | None) -> list[Segment]:
-    """A sound chain with a segment an hour."""
+    """Return a valid chain with one segment per hour."""
     segments, first, previous = [], 1, ZEROS
     for number, size in enumerate(sizes, start=1):
         since = START_MS + number * HOUR

@@ -1,4 +1,4 @@
-"""Exports as tests need them: made of records and a signer."""
+"""Builds audit exports for tests from records and a signer."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def some_record(number: int, tenant: str = "default") -> AuditRecord:
 def export_of(
     records: Sequence[AuditRecord], signer: ChainSigner, *, wall: float, only: str | None = None
 ) -> list[bytes]:
-    """The lines of an export of a chain that begins with these; `only`: as this tenant sees it."""
+    """Return the export lines of a chain that starts with `records`, as seen by the tenant `only` if it is given."""
     hash = START
     lines = [seal_line(signer.sign(AUDIT, 0, hash, wall=wall))]
     for record in records:

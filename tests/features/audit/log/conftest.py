@@ -28,5 +28,5 @@ def authorities(identity: NodeIdentity) -> list:
 
 @pytest.fixture
 def now() -> float:
-    """Certificates are valid from their making on."""
+    """The real time, because certificates are not valid before their creation."""
     return time.time()

@@ -1,6 +1,7 @@
-"""Seeded archives and proofs with one thing done to each, and the verdict that FORMAT.md gives for it.
+"""Seeded archives and proofs with one modification each, and the verdict that `FORMAT.md` requires.
 
-A damage is a function of a `Case`, and gives the kind of fault and its segment; or None: it is sound all the same.
+A damage is a function that modifies a `Case`. It returns the kind of fault and its segment, or `None` if the result is
+still valid.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ from tests.support.servers.timestamp_authority import ALWAYS, TimeAuthority
 
 Verdict = tuple[str, int | None] | None
 Outcome = Verdict | set[Verdict]
-"""A set where chance decides, as for a byte that may mean nothing."""
+"""The expected verdict, or a set of them if it depends on chance, as when a changed byte may be insignificant."""
 Damage = Callable[["Case"], Outcome]
 DAMAGES: list[Damage] = []
 OTHER = "d2" * 16
@@ -56,7 +57,7 @@ def damage(function: Damage) -> Damage:
 
 
 class Parties:
-    """Everybody with a key."""
+    """The key holders: cluster nodes, a forger, and timestamp authorities."""
 
     def __init__(self, directory: Path) -> None:
         self.node, self.second, self.third, self.forger = Node("n1"), Node("n2"), Node("n3"), Node("n1")
@@ -85,7 +86,10 @@ class Parties:
 
 
 class Case:
-    """Change `segments` and `authorities` first; then `files` or `proof`, which are made of them when first used."""
+    """A random valid archive for a damage to modify.
+
+    Change `segments` and `authorities` first. `files` and `proof` are built from them on first use.
+    """
 
     def __init__(self, parties: Parties, seed: int) -> None:
         self.parties, self.rng = parties, random.Random(seed)
@@ -102,7 +106,7 @@ class Case:
         self.authorities = [parties.node.authority()]
         self.has_ca, self.has_tsa_ca = rng.random() < 0.7, rng.random() < 0.7
         self.options: list[str] = []
-        self.saved: bytes | None = None  # a proof's file, if not its text
+        self.saved: bytes | None = None  # Overrides the content of the proof file.
 
     @cached_property
     def files(self) -> dict[str, bytes]:
@@ -113,7 +117,7 @@ class Case:
         return self.one.proof(self.rng.randrange(len(self.one.texts)), self.authorities)
 
     def arguments(self, directory: Path, *, as_proof: bool = False) -> list[str]:
-        """Writes it."""
+        """Write the archive or proof to `directory`, and return the arguments for a verifier."""
         if as_proof or self.saved is not None or "proof" in vars(self):
             content = text(self.proof) if self.saved is None else self.saved
             source = write(directory, {"proof.json": content}) / "proof.json"
@@ -143,7 +147,7 @@ class Case:
         return content[:at] + bytes([content[at] ^ 1 << self.rng.randrange(8)]) + content[at + 1 :]
 
     def spoiled(self, content: bytes) -> bytes:
-        """A bit turned, or some bytes replaced, lost or added."""
+        """Return `content` with one bit flipped, or with a few bytes replaced, removed or inserted."""
         at, noise = self.rng.randrange(len(content)), self.rng.randbytes(self.rng.randint(1, 4))
         before, after = content[:at], content[at + len(noise) :]
         return self.choose(
@@ -157,7 +161,7 @@ class Case:
         return content[: self.rng.randrange(len(content))]
 
     def place_in(self, value: Any) -> tuple[Any, str]:
-        """An object, and one of its fields, at any depth of a seal."""
+        """Pick a random (object, field name) at any depth of a seal."""
         holder = self.choose(value, value["segment"], value["segment"], value["seal"], value["seal"]["head"])
         return holder, self.rng.choice(list(holder))
 
@@ -168,7 +172,7 @@ class Case:
         return {name: self.shuffled(each) for name, each in self.rng.sample(pairs, len(pairs))}
 
 
-# What is sound.
+# Valid archives.
 
 
 @damage
@@ -634,7 +638,7 @@ def bytes_of_a_vouched_ca(case: Case) -> Outcome:
     return {None, ("signature", case.one.number)}
 
 
-# Stamps.
+# Timestamps.
 
 
 @damage
@@ -663,7 +667,7 @@ def stamp_cut_or_longer_or_refused(case: Case) -> Outcome:
 @damage
 def stamp_that_openssl_reads_and_is_not_der(case: Case) -> Outcome:
     digests, attribute = der.integer(3), der.oid("1.2.840.113549.1.9.4")
-    before = case.choose(digests, attribute)  # a SET that does not say that it has parts
+    before = case.choose(digests, attribute)  # Precedes the SET whose constructed bit is cleared.
     case.edit(STAMP, lambda old: old.replace(before + b"\x31", before + b"\x11", 1))
     return "stamp", case.one.number
 
@@ -689,7 +693,7 @@ def bytes_of_a_stamp(case: Case) -> Outcome:
 
 @damage
 def a_name_in_a_stamp_that_its_signature_does_not_cover(case: Case) -> Outcome:
-    """OpenSSL compares names without their case, and reads those of certificates that it does not need."""
+    """OpenSSL compares names case-insensitively, and also parses the names of certificates that it does not need."""
     old, new = case.choose((b"Time CA", b"time CA"), (b"Time CA 2", b"\xffime CA 2"))
     case.edit(STAMP, lambda data: new.join(data.rsplit(old, 1)))
     return {None, ("stamp", case.one.number)}
@@ -832,7 +836,7 @@ def two_faults(case: Case) -> Outcome:
     return "stamp", case.inner.number
 
 
-# Proofs. Those above that leave the files alone are done to proofs too.
+# Proofs. The damages above that do not touch the files are also applied to proofs.
 
 ALSO_TO_PROOFS: list[Damage] = [
     nothing,

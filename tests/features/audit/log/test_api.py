@@ -1,4 +1,4 @@
-"""/v1/audit, and which answers are told to the audit log."""
+"""Tests `/v1/audit`, and which API calls are reported to the audit log."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Archive, time stamps and proofs, as `verify.py` and `openssl` judge them."""
+"""Tests archives, timestamps and proofs by checking them with `verify.py` and `openssl`."""
 
 from __future__ import annotations
 
@@ -93,7 +93,8 @@ async def test_the_next_leader_resumes_after_any_file_even_with_another_zlib(
         await rig.write(5000)
         rig.away.add("b")
         await rig.work(HOUR_S, but=["Archive"])
-        await rig.all["a"].archiver._write(rig.leader.audit_log.segments[1])  # and nobody has heard of it
+        # The write is not recorded in the state.
+        await rig.all["a"].archiver._write(rig.leader.audit_log.segments[1])
         ends = [".jsonl.gz", ".index", ".seal.json"]
         for end in ends[ends.index(left) + 1 :]:
             written(archive, f"*{end}")[0].unlink()

@@ -1,4 +1,7 @@
-"""`audit verify` of archives and proofs: what it says, and how it works. Its verdicts are in test_checkers.py."""
+"""Tests the output and internals of `audit verify` for archives and proofs.
+
+`test_verifiers_agree.py` tests its verdicts.
+"""
 
 from __future__ import annotations
 
@@ -212,7 +215,8 @@ def test_a_bucket_is_verified_like_a_directory(
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", SECRET_KEY)
     segments = segments_of([210_000, 2], NODE, stamper)
     files = files_of(segments, NODE.authority())
-    files[segments[0].name(RECORDS)] = gzip.compress(segments[0].lines(), 0)  # of several pieces
+    # Large enough for several chunks.
+    files[segments[0].name(RECORDS)] = gzip.compress(segments[0].lines(), 0)
     write(Path("archive"), files)
     with s3_store(tmp_path / "store") as endpoint:
         client = boto3.client("s3", endpoint_url=endpoint, region_name="us-east-1")

@@ -11,7 +11,7 @@ from tests.features.audit.log.test_call_buffer import refusal
 
 
 class FlakyLeader:
-    """There is no leader at first."""
+    """A mock leader that is unavailable at first."""
 
     def __init__(self) -> None:
         self.failures = 1

@@ -1,4 +1,4 @@
-"""Whatever is done to an export, the check names the first record that is wrong."""
+"""Tests that verification names the first wrong record, however an export was tampered with."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def test_an_untouched_export_verifies_and_is_summarized(lines, authorities, iden
 
 
 def test_the_hash_can_be_computed_from_the_lines_with_nothing_but_sha256(lines):
-    """What docs/reference/audit-log.md tells others who write a verifier."""
+    """This is the procedure that docs/reference/audit-log.md gives to authors of other verifiers."""
     hash = START
     for line in lines[1:-1]:
         text = line.partition(b'"record":')[2].removesuffix(b"}\n")
@@ -86,7 +86,7 @@ def test_truncation_at_the_start_is_detected(lines, authorities):
 
 
 def test_a_recomputed_chain_does_not_match_its_signed_head(lines, signer, authorities, now):
-    """Somebody changes a record and computes all hashes behind it, but has no node's key."""
+    """The forger changes a record and recomputes all later hashes, but has no node key."""
     forged = [some_record(number, "other" if number == 3 else "default") for number in range(1, 9)]
     anew = export_of(forged, signer, wall=now)
     error = broken([*anew[:-1], lines[-1]], authorities)
@@ -128,7 +128,7 @@ def test_a_tenant_checks_the_whole_chain_and_reads_its_own_records(signer, autho
 
 
 def test_a_duplicate_record_key_is_detected(lines, authorities):
-    """Other readers might take the first of two equal names."""
+    """Other JSON parsers might use the first of two equal keys."""
     lines[2] = lines[2].replace(b'"record"', b'"record":{"number":2,"who":"nobody"},"record"')
     assert broken(lines, authorities).number == 2
 

@@ -16,7 +16,7 @@ FILES = sorted(VECTORS.rglob("*.json"))
 
 
 def defined_root(texts: list[bytes]) -> bytes:
-    """Section 2.1.1."""
+    """Return the Merkle root as RFC 9162, section 2.1.1 defines it."""
     if len(texts) < 2:
         return sha256(b"\0" + texts[0] if texts else b"").digest()
     half = 1 << (len(texts) - 1).bit_length() - 1

@@ -1,4 +1,7 @@
-"""Big segments are packed by a process of their own: it makes the same, and nothing is lost or left when it fails."""
+"""Tests the subprocess that packs large segments.
+
+It must produce the same files as the node, and a failure must lose no records and leave no files or processes.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,7 @@ TEXTS = [
 
 
 def packers() -> list[int]:
-    """Among the children of this process."""
+    """Return the PIDs of the packers among this process's children."""
     found = []
     for thread in Path("/proc/self/task").iterdir():
         with contextlib.suppress(OSError):
@@ -40,7 +43,7 @@ def packers() -> list[int]:
 
 
 async def pack(folder: Path, texts=TEXTS, *, meanwhile=None):
-    """`meanwhile` is awaited behind the first block."""
+    """Pack the records into a segment, and await `meanwhile` after the first block."""
 
     async def blocks():
         for at in range(0, len(texts), BLOCK_RECORDS):

@@ -1,4 +1,4 @@
-"""The audit log as the leader gives it: lists, signed exports, histories."""
+"""Tests the leader's audit queries: lists, signed exports and execution histories."""
 
 from __future__ import annotations
 
@@ -155,7 +155,7 @@ async def test_a_record_modified_on_disk_is_not_signed(rig, tmp_path):
 
 
 async def test_a_chain_recomputed_after_a_modification_is_not_signed(rig, tmp_path):
-    """Also when only what comes before the change is asked for: it could have been the end of the log."""
+    """This also applies to an export that ends before the modified record, because the log could have ended there."""
     for _ in range(3):
         await rig.run(by=BOB)
     await listed(rig)

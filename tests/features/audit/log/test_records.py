@@ -10,7 +10,7 @@ TEXT = (
 
 
 def test_the_text_of_a_record_is_the_same_in_every_version():
-    """Replicas hash it. A new field goes to the end with a default, and is set from a feature level on."""
+    """Replicas hash the text. A new field must come last, have a default, and be set only from a new feature level."""
     record = record_of(TEXT)
     assert text_of(record).decode() == TEXT
     assert (

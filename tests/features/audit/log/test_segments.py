@@ -1,4 +1,4 @@
-"""The log in segments: cut alike on all voters, read and searched as one, kept as far as there is room."""
+"""Tests audit log segments: identical on all voters, searchable as one log, and retained as disk space allows."""
 
 from __future__ import annotations
 
@@ -380,7 +380,7 @@ async def test_slow_flushes_do_not_prevent_finalization(tmp_path, identity, monk
         finish, flushes = rig.leader.stores.finish, []
 
         async def slowly(state) -> None:
-            """As in an overload: more comes meanwhile."""
+            """Flush slowly while more records arrive, as under overload."""
             flushes.append(1)
             await rig.write(1)
             await asyncio.sleep(0.03)
@@ -475,7 +475,7 @@ async def test_a_restart_finds_its_segments_and_removes_partial_files(tmp_path, 
         await rig.stop("a")
         (tmp_path / "a" / "audit" / "0011.part").touch()
         rig.add("a")
-        await rig.work()  # its state is behind its files
+        await rig.work()  # The node's state is older than its files.
         await rig.lead("a")
         assert await rig.numbers() == list(range(1, 13))
         assert len(list((tmp_path / "a" / "audit").iterdir())) == 4

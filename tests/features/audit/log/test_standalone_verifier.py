@@ -1,4 +1,4 @@
-"""The `verify.py` of an archive, on archives that are made here with `openssl`, from FORMAT.md alone."""
+"""Tests an archive's `verify.py` on archives that are built with `openssl`, following only `FORMAT.md`."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def split(leaves: list[bytes]) -> int:
 
 
 def root_of(leaves: list[bytes]) -> bytes:
-    """RFC 9162, section 2.1.1, word for word."""
+    """Return the Merkle root exactly as RFC 9162, section 2.1.1 defines it."""
     if len(leaves) == 1:
         return sha256(b"\0" + leaves[0]).digest()
     return sha256(b"\1" + root_of(leaves[: split(leaves)]) + root_of(leaves[split(leaves) :])).digest()
@@ -64,7 +64,7 @@ def path_of(index: int, leaves: list[bytes]) -> list[bytes]:
 
 
 class Keys:
-    """A cluster's CAs and nodes, a stranger, and a time stamp authority."""
+    """Keys for a cluster's CAs and nodes, an untrusted CA, and a timestamp authority."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -102,7 +102,7 @@ class Keys:
 
 
 class Archive:
-    """Segments of five records each."""
+    """An archive on disk whose segments have five records each."""
 
     def __init__(self, path: Path, keys: Keys) -> None:
         self.path, self.keys = path, keys
@@ -160,7 +160,7 @@ class Archive:
             path.unlink()
 
     def proof(self) -> dict[str, Any]:
-        """Of record 8."""
+        """Return the proof of record 8."""
         return {
             "format": "thaiyyal-proof-1",
             "record": self.texts(2)[2].decode(),
@@ -397,5 +397,5 @@ def test_inclusion_proofs_match_the_published_vectors():
     for path, case in cases.items():
         leaf, root, *hashes = map(base64.b64decode, (case["leafHash"], case["root"], *(case["proof"] or ())))
         found = verify.root_by_path(leaf, case["leafIdx"], case["treeSize"], hashes)
-        # The hash of a leaf is computed, never read: it cannot have another length.
+        # The verifier always computes a leaf's hash, so the hash cannot have another length.
         assert (len(leaf) == 32 and found == root) != case["wantErr"], path

@@ -1,4 +1,4 @@
-"""The client of time stamp authorities, against OpenSSL's."""
+"""Tests the timestamp authority (TSA) client against OpenSSL's TSA."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def authority(tmp_path: Path) -> Iterator[TimeAuthority]:
 
 
 async def refusal(url: str, timeout_s: float = 60) -> str:
-    """The text of the error, for an address with secrets in every place."""
+    """Return the error message for a URL with secrets in its password, path and query, and check that none leaks."""
     with pytest.raises(Unavailable) as raised:
         await fetch_timestamp(
             url.replace("//", "//ann:hush@") + "/hush?key=hush", DIGEST, timeout_s=timeout_s
@@ -82,7 +82,7 @@ async def test_authorities_with_other_settings_are_supported(tmp_path: Path, set
                 f"{settings}\ntsa_name = yes\nordering = yes\naccuracy = secs:1\nclock_precision_digits = 6\n"
             )
         stamp = await fetch_timestamp(authority.url, DIGEST)
-    for name in ("ca.pem", "chain.pem", "signer.pem"):  # any of them may end the chain
+    for name in ("ca.pem", "chain.pem", "signer.pem"):  # Each of them can be the trust anchor.
         trusted = read_authorities((tmp_path / name).read_bytes())
         assert verify_timestamp(stamp.answer, DIGEST, trusted).at_ms == stamp.at_ms
 

@@ -1,6 +1,7 @@
-"""`audit verify` and the `verify.py` of an archive were written apart, from FORMAT.md. Both judge the same damages.
+"""Tests that `audit verify` and an archive's `verify.py` give the same verdict for each damage.
 
-Each damage once; with `THAIYYAL_SOAK=1` 50 times, and those that hit any byte 500 times.
+The two were written independently from `FORMAT.md`. Each damage runs once. With `THAIYYAL_SOAK=1` it runs 50 times, or
+500 times if it changes random bytes.
 """
 
 from __future__ import annotations
@@ -49,7 +50,7 @@ def product(arguments: list[str]) -> Any:
 def run_verifier(
     checker: Checker, arguments: list[str], capsys: pytest.CaptureFixture[str]
 ) -> dict[str, Any]:
-    """All that it says, but the words for people."""
+    """Return a verifier's JSON result without the human-readable messages."""
     capsys.readouterr()
     status = checker([*arguments, "--json"])
     out, err = capsys.readouterr()
@@ -88,7 +89,7 @@ def test_both_verifiers_give_the_verdict_that_the_format_requires(
         verdict = None if ours["sound"] else (ours["kind"], ours["segment"])
         if ours == theirs and verdict in (outcome if isinstance(outcome, set) else {outcome}):
             shutil.rmtree(tmp_path / str(seed))
-        else:  # keys are new in each run, so the files stay
+        else:  # Leave the files for debugging, because every run has new keys.
             wrong.append(
                 f"{' '.join(arguments)}\n  due: {outcome}\n  audit verify: {ours}\n  verify.py: {theirs}"
             )

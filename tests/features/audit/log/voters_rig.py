@@ -1,4 +1,4 @@
-"""Voters in one process with all that they do for the audit log. One leads; time passes when a test says so."""
+"""Voters that run audit log maintenance in one process. One of them leads, and the test controls the time."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ HOUR_S = 3600
 
 
 class MovedClock:
-    """Cluster time begins `ago_s` before the real time, by which seals and stamps are made."""
+    """A clock whose cluster time starts `ago_s` in the past. Signatures and timestamps use the real time."""
 
     def __init__(self, ago_s: float) -> None:
         self.begin = (time.time() - ago_s) // HOUR_S * HOUR_S + 1
@@ -44,7 +44,7 @@ class MovedClock:
 
 
 class Voters:
-    """By their names; `a` leads at first."""
+    """A group of named voters. `a` is the first leader."""
 
     def __init__(self, directory: Path, identity: NodeIdentity, ago_s: float) -> None:
         self.directory = directory
@@ -53,7 +53,7 @@ class Voters:
         self.log = MemoryLog()
         self.all: dict[str, AuditMaintenance] = {}
         self.away: set[str] = set()
-        self.pieces = 0  # that were asked of another voter
+        self.pieces = 0  # Transfers requested from other voters.
         self._serving: dict[str, Any] = {}
         self.leader: Coordinator
 
@@ -119,7 +119,7 @@ class Voters:
                     replica.apply(index, term, commands)
 
     async def work(self, seconds: float = 0.0, *, but: Sequence[str] = ()) -> None:
-        """After so long, until all chores are done or have failed."""
+        """Advance the clock by `seconds`, then run the maintenance jobs until all have finished or failed."""
         self.clock.passed += seconds
         self.clock.is_real = True
         for _ in range(4):
@@ -135,7 +135,7 @@ class Voters:
     async def found(
         self, wanted: AuditRecordFilter | None = None, *, limit: int = 500
     ) -> list[dict[str, Any]]:
-        """Oldest first, as a search from the newest on finds them."""
+        """Search the whole log page by page, and return the matching records oldest first."""
         await self.leader.audit_log.head()
         texts, below = [], NEWEST
         while below is not None:

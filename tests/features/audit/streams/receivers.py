@@ -1,4 +1,4 @@
-"""Who takes streams in these tests, on loopback: a real rsyslog, and a server of HTTP for lines and for OTLP."""
+"""Loopback receivers for audit streams: a real rsyslog, and an HTTP server for JSON lines and OTLP."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ NO_RSYSLOG: Final = "no rsyslog with TLS: install rsyslog and rsyslog-gnutls"
 
 
 class Certificates:
-    """An authority, with certificates for `server` (127.0.0.1) and `client`."""
+    """A CA with certificates for `server` (127.0.0.1) and `client`."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -53,13 +53,13 @@ def free_port() -> int:
 
 
 class Receiver:
-    """What a receiver has."""
+    """Base class that gives access to the messages that a receiver has received."""
 
     def bodies(self) -> list[Any]:
         raise NotImplementedError
 
     def numbers(self) -> list[int]:
-        """As they came, with doubles."""
+        """Return the record numbers in order of arrival, including duplicates."""
         found = [each.get("number") or each.get("metadata", {}).get("sequence") for each in self.bodies()]
         return [number for number in found if number]
 
@@ -82,7 +82,7 @@ input(type="imtcp" address="127.0.0.1" port="{port}" ruleset="audit")
 
 
 class Rsyslog(Receiver):
-    """It asks for a certificate, and writes each message as it has parsed it."""
+    """An rsyslog process that requires a client certificate and writes the parsed fields of each message."""
 
     def __init__(self, folder: Path, papers: Certificates) -> None:
         folder.mkdir()
@@ -102,7 +102,7 @@ class Rsyslog(Receiver):
     def kill(self) -> None:
         self.process.kill()
         self.process.wait()
-        with (self._folder / "audit.log").open("rb+") as file:  # it may have been in the middle of a line
+        with (self._folder / "audit.log").open("rb+") as file:  # Drop a partly written line.
             file.truncate(file.read().rfind(b"\n") + 1)
 
     def lines(self) -> list[list[str]]:
@@ -128,28 +128,28 @@ def _wait_for_port(port: int) -> None:
 
 
 HttpReply = tuple[int, dict[str, str], bytes]
-"""Status, headers, body."""
+"""An HTTP response: (status, headers, body)."""
 
 
 @dataclass
 class HttpReceiver(Receiver):
-    """Takes lines of JSON, and at /v1/logs what the definitions of OpenTelemetry can read."""
+    """Receives JSON lines, and OTLP at `/v1/logs`, which it parses with the OpenTelemetry protobuf definitions."""
 
     port: int = 0
     judge: Callable[[list[Any]], HttpReply | None] = lambda bodies: None
-    """What is answered to a request; None: it is taken."""
+    """Chooses the response to a request. `None` accepts the request."""
     taken: list[Any] = field(default_factory=list)
     requests: list[tuple[float, int, dict[str, str]]] = field(default_factory=list)
-    """When, how many bytes, headers."""
+    """The time, size in bytes, and headers of each request."""
     logs: list[Any] = field(default_factory=list)
-    """Each `ResourceLogs`."""
+    """The received `ResourceLogs` messages."""
 
     def bodies(self) -> list[Any]:
         return list(self.taken)
 
 
 def partial_success(rejected: int, why: str) -> HttpReply:
-    """A collector's success that is none for some."""
+    """Return an OTLP success response that rejects some records."""
     answer = ExportLogsServiceResponse()
     answer.partial_success.rejected_log_records = rejected
     answer.partial_success.error_message = why
@@ -160,7 +160,7 @@ def partial_success(rejected: int, why: str) -> HttpReply:
 def http_receiver(
     papers: Certificates | None = None, port: int = 0, kept: BinaryIO | None = None
 ) -> Iterator[HttpReceiver]:
-    """With `papers` over TLS, for clients with a certificate."""
+    """Run an HTTP receiver. With `papers`, it uses TLS and requires a client certificate."""
     found = HttpReceiver()
 
     class Handler(BaseHTTPRequestHandler):
@@ -182,7 +182,7 @@ def http_receiver(
                 if kept is not None:
                     kept.write(json.dumps(bodies).encode() + b"\n")
                 found.taken += bodies
-            with contextlib.suppress(OSError):  # who has waited too long has gone
+            with contextlib.suppress(OSError):  # The client may have timed out.
                 self.send_response(status)
                 for name, value in {**headers, "Content-Length": str(len(body))}.items():
                     self.send_header(name, value)
@@ -190,7 +190,7 @@ def http_receiver(
                 self.wfile.write(body)
 
         def log_message(self, format: str, *args: Any) -> None:
-            """Quiet."""
+            """Suppress request logging."""
 
     server = ThreadingHTTPServer(("127.0.0.1", port), Handler)
     found.port = server.server_port
@@ -210,7 +210,7 @@ def http_receiver(
 
 
 class Collector(Receiver):
-    """`web` as a process that can be killed; what it has confirmed is in a file."""
+    """Runs `http_receiver` in a process that can be killed. It writes the acknowledged records to a file."""
 
     def __init__(self, file: Path) -> None:
         self._file, self._port = file, free_port()

@@ -1,4 +1,4 @@
-"""A real leader with its streams in this process, on a log in memory; a minute is a third of a second."""
+"""A real leader with audit streams, in this process and on an in-memory log. One-minute intervals take 0.3 s."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ class Leader:
             await PutAuditStreamRequest("", "siem", spec, since).execute(self.engine, False)
 
     async def make(self, count: int, target: str = "x", outcome: str = DONE, tenant: str = "shop") -> int:
-        """Records; the number of the last."""
+        """Append `count` audit records and return the number of the last one."""
         call = ReportedCall(
             LoggedCaller("bob", tenant, "admin", "token", "10.0.0.7"), "putValue", target, outcome
         )
@@ -81,7 +81,7 @@ class Leader:
         return await until(matching_view, every_s=0.01)
 
     async def until_confirmed(self) -> StreamView:
-        """All records are, and the replicated state says so."""
+        """Wait until the replicated state shows that all records are confirmed."""
         return await self.until(
             lambda view: (
                 view.state == "up"
@@ -91,7 +91,7 @@ class Leader:
         )
 
     async def own_records(self) -> list[AuditRecord]:
-        """What the log says of streams."""
+        """Return the audit records about the streams themselves."""
         found, after, head = [], 0, await self.engine.audit_log.head()
         while after < head.number:
             read = await self.engine.audit_log.read(after, head.number)

@@ -1,4 +1,4 @@
-"""Three real nodes, a real rsyslog and a collector: each gets every number, whoever is killed."""
+"""Tests that rsyslog and a collector get every record from three real nodes, whichever process is killed."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 
 @contextlib.contextmanager
 def busy(cluster):
-    """Changes, each of which leaves a record."""
+    """Make changes in the background, each of which adds an audit record."""
     end = threading.Event()
 
     def work():
@@ -42,7 +42,7 @@ def busy(cluster):
 
 
 def test_both_receivers_get_every_record_despite_kills_of_the_leader_and_receivers(tmp_path, papers):
-    """With --soak for longer than syslog's minute, so that places have moved, and with receivers that stand still."""
+    """A soak run also suspends the receivers. It outlasts syslog's one-minute resend window, so positions advance."""
     (tmp_path / "key").write_text(new_key_text(os.urandom(32)))
     options = ("--slots", "1", "--master-key-file", str(tmp_path / "key"), "--limit", "audit_segment_max=500")
     collector = Collector(tmp_path / "collected")
@@ -107,7 +107,7 @@ def test_a_backlog_evicted_from_disk_comes_from_the_archive_or_is_reported_as_lo
         streams = client.audit.streams
         receiver.judge = lambda bodies: (503, {}, b"")
         first = streams.put("siem", f"http://127.0.0.1:{receiver.port}")["first"]
-        for _ in range(60):  # some 30 bytes each in segments
+        for _ in range(60):  # Each record takes about 30 bytes in a segment.
             start_some(client, 1000)
 
         def has_freed_space():

@@ -1,4 +1,4 @@
-"""Filters that decode nothing, events of OCSF, addresses, and what collectors answer."""
+"""Tests filters on undecoded records, OCSF events, destination URLs, and the parsing of collector responses."""
 
 from __future__ import annotations
 

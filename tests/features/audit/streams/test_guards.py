@@ -1,4 +1,4 @@
-"""What a receiver, a tenant or a damaged disk must not bring about."""
+"""Tests the protection of streams against misbehaving receivers and tenants, and against disk corruption."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Streams to receivers that answer: lines of JSON, and OTLP."""
+"""Tests audit streams to HTTP receivers, as JSON lines and as OTLP."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ async def test_after_an_outage_new_records_are_sent_first_and_the_outage_is_reco
             old = await leader.make(700)
             view = await leader.until(lambda view: view.state == "down")
             assert view.problem == transcribed("503")
-            leader.term += 1  # as a new leader, which knows only what is replicated
+            leader.term += 1  # A new leader knows only the replicated state.
             tries = len(receiver.requests)
             view = await leader.until(lambda view: len(receiver.requests) > tries + 8 and view.behind_s)
             assert (view.state, view.behind, leader.row.progress.up_to) == ("down", leader.head - 1, 1)

@@ -1,4 +1,4 @@
-"""The routes and the commands on a real node."""
+"""Tests the audit stream routes and commands on a real node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Streams in the replicated state, and the arithmetic of their places."""
+"""Tests audit streams in the replicated state, and the tracking of their positions."""
 
 from __future__ import annotations
 

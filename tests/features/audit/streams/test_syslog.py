@@ -50,7 +50,7 @@ async def test_records_that_a_hung_receiver_has_not_read_are_not_confirmed(tmp_p
             await leader.until_confirmed()
             before = leader.head
             server.process.send_signal(signal.SIGSTOP)
-            await leader.make(20)  # few: its system takes them
+            await leader.make(20)  # Few enough to fit in the socket buffer.
             view = await leader.until(lambda view: view.problem)
             assert (view.confirmed_up_to, view.behind >= 20) == (before, True)
             server.kill()

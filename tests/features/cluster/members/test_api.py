@@ -1,4 +1,4 @@
-"""Tests the responses and errors of /v1/cluster, and backups that break off."""
+"""Tests the responses and errors of /v1/cluster, including interrupted backups."""
 
 from __future__ import annotations
 
@@ -219,7 +219,7 @@ async def test_head_of_a_backup_reads_nothing(served: Served) -> None:
 
 async def test_backups_over_the_limit_are_rejected_until_one_ends(tenant: Tenant) -> None:
     async with serve(tenant) as served:
-        served.admin.backup_parts = [b"x" * 1_000_000] * 40  # more than all buffers on the way
+        served.admin.backup_parts = [b"x" * 1_000_000] * 40  # more than the network buffers hold
         slow = await served.http.get("/v1/cluster/backup")
         status, answer = await call(served, "GET", "/v1/cluster/backup")
         assert (status, answer["limit"]) == (429, "backups_max")
@@ -232,7 +232,7 @@ async def test_backups_over_the_limit_are_rejected_until_one_ends(tenant: Tenant
             assert await response.read() == b"all"
 
 
-# --- the document -----------------------------------------------------------------------------------------
+# --- OpenAPI document ---------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,7 @@
-"""The real state machine and the real runner code with breakpoints, one event at a time. Whatever is played is computed
-again from its recording at the end, byte for byte."""
+"""Runs the real state machine and runner code with breakpoints, one event at a time.
+
+At the end, each execution is replayed from its recording and compared byte for byte.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +36,11 @@ def encoded(value: Any) -> bytes:
 
 
 class BreakpointRig(MigrationDriver):
-    """`sent`: (step, what it got) of each request; `keys`: their idempotency keys; `statuses`: of the next answers."""
+    """Drives executions with breakpoints, and records their HTTP requests.
+
+    `sent` has the step and input of each request, and `keys` has their idempotency keys. `answers` sets the statuses of
+    the next responses.
+    """
 
     def __init__(self, *workflows) -> None:
         super().__init__(self._send)
@@ -73,7 +79,7 @@ class BreakpointRig(MigrationDriver):
         await self.pass_time(0)
 
     async def pass_time(self, seconds) -> None:
-        """Until everything waits, with the timers that are due by then."""
+        """Advance the clock, fire the timers that are due, and run until everything is waiting."""
         self.now += seconds
         await self.rest()
         while any(timer.due <= self.now and timer.key.segment != ROW_TIMER for timer in self.timers):

@@ -1,4 +1,4 @@
-"""Breakpoints as people use them, on one real node: routes, client, commands and the dialogue of `debug`."""
+"""Tests breakpoints on a real node through the routes, the client, the commands and the `debug` prompt."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class Shop:
         self.client.register_workflow(flow(PRICE, self.charge(name), edges="price>charge"), workflow_id=name)
 
     def held(self, point: Breakpoint, steps: int = 1, **inputs: Any) -> str:
-        """A new execution, once so many of its steps are held."""
+        """Start an execution, wait until `steps` of its steps are paused, and return its ID."""
         id = self.client.start(workflow_id=point.workflow_id, inputs=inputs).id
         self.wait_held(point, id, steps)
         return id
@@ -53,7 +53,7 @@ class Shop:
         eventually(lambda: count() == steps, what="that it is held", every_s=0.01)
 
     def sent(self, name: str, id: str) -> list[Any]:
-        """Once this execution has completed."""
+        """Wait for the execution to complete, and return the request bodies that were sent to `name`."""
         assert self.client.wait(id, timeout_s=30).status == "completed"
         return [each.body for each in self.sink.of(name)]
 

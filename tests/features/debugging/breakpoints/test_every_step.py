@@ -1,5 +1,8 @@
-"""Drawn workflows with a breakpoint before every step: whatever is done to them there, nothing is sent twice, and every
-state and every moment is computed again from the recording."""
+"""Tests random workflows with a breakpoint before every step.
+
+Whatever is done at the breakpoints, no request is sent twice, and the state at every event can be replayed from the
+recording.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ SINK = SimpleNamespace(url=lambda name: f"http://localhost/{name}")
 
 
 async def played(seed, versions, act=None) -> BreakpointRig:
-    """`act` is called for as long as something is held."""
+    """Run an execution to its end, and call `act` repeatedly while a step is paused."""
     play = BreakpointRig(*versions)
     play.rng.seed(seed)
     for id in sorted({node["id"] for version in versions for node in version["nodes"]}) if act else ():

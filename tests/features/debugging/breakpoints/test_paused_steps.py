@@ -1,4 +1,4 @@
-"""What becomes of a step that a breakpoint holds: the run rule and the runner together."""
+"""Tests how the state machine and the runner together handle a step that is paused at a breakpoint."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tests.transcripts import transcribed
 ORDER = flow(
     value("price", "{total: inputs.total}"), post("charge", "{{ input.total }}"), edges="price>charge"
 )
-"""One task."""
+"""A workflow whose two steps run in one task."""
 EACH = step("each", "for_each", items="{{ inputs.items }}", max_concurrency=8)
 LOOP = flow(EACH, post("ship"), edges="each.item>ship")
 
@@ -89,7 +89,7 @@ async def test_a_breakpoint_does_not_affect_other_branches_workflows_or_tenants(
 async def test_a_breakpoint_pauses_executions_up_to_its_limit_and_lets_the_others_pass(holding):
     play = holding(ORDER)
     play.add("charge", most=2)
-    for number in range(5):  # all are handed out before one is held
+    for number in range(5):  # All are dispatched before any is paused.
         play.start(f"x{number}", total=number)
     while play.ready:
         await play._hand_out(play.ready.pop())
@@ -111,7 +111,7 @@ async def test_a_breakpoint_expires_and_can_be_extended_up_to_a_day(holding):
     assert play.do(ExtendBreakpoint(TENANT, id, 86_400.0, ())).expires_at == play.now + 86_350
     await play.pass_time(86_349)
     assert play.held() == ["charge"]
-    play.timers = dict.fromkeys(outstanding(play.state)[1])  # as a new leader finds them
+    play.timers = dict.fromkeys(outstanding(play.state)[1])  # Rebuild the timers as a new leader does.
     await play.pass_time(1)
     assert (play.sent, play.x().status, dict(play.state.breakpoints)) == ([("charge", 1)], "completed", {})
     assert [each.detail for each in play.events() if each.type == "step_continued"] == [
@@ -387,7 +387,7 @@ async def test_a_step_that_would_start_an_approval_cannot_be_skipped_while_pause
         check_skip(play.state, play.x(), number, ())
     play.do(c.Resume("x", "ann", "", ""))
     await play.rest()
-    check_skip(play.state, play.x(), number, ())  # its child's approvers are asked from here on
+    check_skip(play.state, play.x(), number, ())  # From here on, the child's approvers decide.
 
 
 async def test_the_timeout_is_suspended_while_any_step_waits_for_a_person(holding):

@@ -1,4 +1,4 @@
-"""A job that takes its turn as an export does. The process imports this module."""
+"""A job that is queued like a debug bundle export. The replay process imports this module."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from node.features.debugging.bundles.format.job import ExportBundleJob
 
 
 class Bulk(RecordingJob[int], frozen=True):
-    """Makes the file `began`, and waits for the file `ends`. Its answer is the id of its process."""
+    """Creates the file `began`, waits for the file `ends`, and returns its process ID."""
 
     is_bulk = ExportBundleJob.is_bulk
     began: str

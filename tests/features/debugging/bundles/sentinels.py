@@ -1,4 +1,4 @@
-"""Texts and numbers that nothing else has, and the search for them in any encoding."""
+"""Unique strings and numbers for detecting leaks, and a search that finds them in many encodings."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ import msgpack
 
 from node.features.debugging.bundles.format.file import unpack_bundle
 
-_SHORTEST = 8  # of what is looked for, in bytes: less is met by chance
+_SHORTEST = 8  # Minimum pattern length in bytes. Shorter ones match by chance.
 
 
 class Sentinels(dict):
-    """By the place that each is meant for."""
+    """Sentinel values, keyed by the place where each is planted."""
 
     def _drawn(self, place):
         assert place not in self
@@ -29,7 +29,7 @@ class Sentinels(dict):
         return self[place]
 
     def text(self, place):
-        """With what encodings write in ways of their own."""
+        """Return a sentinel string with characters that each encoding escapes differently."""
         return f'{self.word(place)} "ü/語&\\'
 
     def whole(self, place, digits=11):
@@ -41,11 +41,11 @@ class Sentinels(dict):
         return self[place]
 
     def found_in(self, file: bytes) -> set[str]:
-        """The places of those that a bundle has: as it is, unzipped, or as it is read."""
+        """Return the places whose sentinels occur in a debug bundle's raw, unzipped or decoded content."""
         with zipfile.ZipFile(io.BytesIO(file)) as archive:
             contents = [file, *map(archive.read, archive.namelist())]
         contents.append(msgpack.packb(_plain(unpack_bundle(file))))
-        whole = b"\0".join(contents).replace(b"." * 100, b"")  # what makes values big
+        whole = b"\0".join(contents).replace(b"." * 100, b"")  # Remove the padding of large values.
         beginnings = {whole[at : at + _SHORTEST] for at in range(len(whole))}
         return {
             place

@@ -1,4 +1,4 @@
-"""A step type that leaves what it is given wherever a step can."""
+"""Step types that write their input to logs, meters, heartbeats, errors and results."""
 
 from __future__ import annotations
 

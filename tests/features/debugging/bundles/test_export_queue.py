@@ -1,4 +1,4 @@
-"""Exports take turns at one process, and need their feature level."""
+"""Tests that debug bundle exports queue for one process, and that they need their feature level."""
 
 from __future__ import annotations
 

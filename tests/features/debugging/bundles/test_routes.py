@@ -1,4 +1,4 @@
-"""Bundles from real nodes, asked at one without a vote: what stays at home, who may, and what is on record."""
+"""Tests debug bundle exports from a real non-voting node: redaction, permissions and audit records."""
 
 from __future__ import annotations
 
@@ -118,7 +118,7 @@ def order(admin):
 
 @pytest.fixture
 def shop():
-    """Its `answer` is what it gives."""
+    """An HTTP server that responds with its `answer` attribute."""
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self):
@@ -140,7 +140,7 @@ def shop():
 
 def export(who, id, **query):
     request = Request(f"{who.node.address}/v1/executions/{id}/bundle?{urlencode(query)}", None, who.headers)
-    tries_left = 20  # each has waited for its turn
+    tries_left = 20  # Each try has already waited in the queue.
     while True:
         tries_left -= 1
         try:
@@ -168,7 +168,7 @@ def with_role(cluster, admin, role, name=None):
 
 
 def run_with_planted(cluster, admin, shop, it):
-    """Returns (an execution that has ended, a fork of it that was cancelled)."""
+    """Return the IDs of a finished execution and of a cancelled fork of it."""
     shop.answer = {
         it.text("a key of an answer"): [it.text("an answer"), it.fraction("a number of an answer")]
     }
@@ -284,7 +284,7 @@ def test_none_of_200_sentinels_is_in_a_bundle_unless_all_values_are_requested(cl
         ]
         assert max(waits[0]) < unpack_bundle(hidden).made_at + 2 * 86_400
         assert len({due for due in waits[1] if due > max(waits[0])}) == 2
-    assert it.keys() - found <= {"once", "key forked", "trace", *cluster.ids}  # not kept, or not always
+    assert it.keys() - found <= {"once", "key forked", "trace", *cluster.ids}  # These are not always stored.
     assert found & cluster.ids.keys()
 
 

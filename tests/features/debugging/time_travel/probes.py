@@ -1,4 +1,4 @@
-"""Jobs that show what a process does with them. It imports this module."""
+"""Jobs that report how a time travel process runs them. The process imports this module."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ _readings: WeakSet[RecordingReader] = WeakSet()
 
 class Probed(Struct):
     pid: int
-    timeline: int  # the how-manyth of that process
+    timeline: int  # index among the timelines of that process
     last: int
     is_nice: bool
     has_ledger: bool
 
 
 class Probe(RecordingJob[Probed], frozen=True):
-    """Its timeline takes `timeline_s` longer, and it `own_s`."""
+    """A job that slows its timeline by `timeline_s`, and then sleeps for `own_s`."""
 
     timeline_s: float = 0.0
     own_s: float = 0.0
@@ -51,7 +51,7 @@ class Probe(RecordingJob[Probed], frozen=True):
 
 
 class Linger(RecordingJob[int], frozen=True):
-    """How many readings of earlier jobs are still there. It leaves its own in a cycle."""
+    """Counts the readings of earlier jobs that are still alive, and leaves its own in a reference cycle."""
 
     def execute(self, reading: RecordingReader) -> int:
         cycle: list[object] = [reading]

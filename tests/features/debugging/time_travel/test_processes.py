@@ -1,4 +1,4 @@
-"""The processes that answer jobs: what they keep, and what happens at their bounds."""
+"""Tests the caching and the limits of the processes that run time travel jobs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a node keeps of the moments that it has written."""
+"""Tests the cache of rendered steps in time travel responses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The routes of moments on real nodes, asked at one without a vote: who may read, and what of marked values."""
+"""Tests access control and masking in the time travel routes, through a non-voting node of a real cluster."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def cluster(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def order(cluster):
-    """The address of one that has ended."""
+    """The API path of a finished execution."""
     admin = Person(cluster.nodes["w0"])
     admin.register("fee", flow(step("a", "expression", expression="inputs.of * 2")))
     admin.register("order", ORDER)

@@ -1,4 +1,4 @@
-"""/v1/drafts and `if_version` on a real node whose values are sealed."""
+"""Tests `/v1/drafts` and `if_version` on a real node with payload encryption."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
 
 
 class Person:
-    """Somebody with a new token."""
+    """An API user with a new token."""
 
     def __init__(self, served: NodeProcess, name: str, tenant: str, role: str = "author") -> None:
         self._served = served
@@ -137,7 +137,7 @@ def test_if_hash_rejects_a_save_after_a_layout_change_within_the_same_version(
         status, refusal = ann.ask("POST", "/v1/workflows", saved(3, if_hash=seen, **named))
         assert (status, other[:16] in refusal["detail"]) == (409, True)
     assert ann.ask("POST", "/v1/workflows", saved(3, if_hash="ABC"))[0] == 400
-    for status in 201, 200:  # a repetition finds its own
+    for status in 201, 200:  # Repeating the save succeeds.
         assert ann.ask("POST", "/v1/workflows", saved(3, if_version=1, if_hash=other))[0] == status
 
 

@@ -1,4 +1,4 @@
-"""Drafts, and saves that say which version they began from, in the replicated state."""
+"""Tests drafts and conditional workflow saves in the replicated state."""
 
 from __future__ import annotations
 

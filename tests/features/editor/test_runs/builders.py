@@ -1,4 +1,4 @@
-"""Workflows in few words."""
+"""Compact builders for workflow definitions."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 def build_workflow(
     steps: dict[str, Any], edges: str = "", *, level: int = 2, pins: Any = None, **more: Any
 ) -> Any:
-    """A step is an expression, or (type, data); edges are `a>b>c a.port>d`."""
+    """Return a definition. Each step is an expression or (type, data), and edges are written `a>b>c a.port>d`."""
     nodes = []
     for step_id, step in steps.items():
         kind, data = ("expression", {"expression": step}) if isinstance(step, str) else step

@@ -1,4 +1,4 @@
-"""One real node for the tests of a file, and a server that counts what is sent."""
+"""Fixtures: one real node per test module, and a server that records requests."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from tests.support.servers.ledger import Ledger, ledger
 
 
 class EditorClient:
-    """Asks a node as the editor does."""
+    """Calls a node's API as the editor does."""
 
     def __init__(self, process: EmbeddedNode) -> None:
         self.node = process
 
     def post(self, path: str, **body: Any) -> Any:
-        """The answer, or the problem."""
+        """Send a request, and return the response body, even for an error."""
         try:
             return self.node.request("POST", f"/v1/{path}", body)
         except HTTPError as error:
@@ -36,7 +36,7 @@ class EditorClient:
         return self.post("trials:evaluate", workflow=workflow, step=step, text=text, **more)
 
     def trial(self, workflow: Any, step: str | None, **more: Any) -> Any:
-        """What `GET /v1/trials/{id}` says at its end, or the problem."""
+        """Start a test run. Return its final `GET /v1/trials/{id}` response, or the error."""
         started = self.post("trials", workflow=workflow, step=step, **{"wait_s": 30, **more})
         return started if "code" in started else self.node.request("GET", f"/v1/trials/{started['id']}")
 

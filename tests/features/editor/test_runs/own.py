@@ -1,4 +1,4 @@
-"""Python steps for the tests of trials."""
+"""Python steps that test runs use."""
 
 from typing import Any
 

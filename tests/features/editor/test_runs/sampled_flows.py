@@ -12,7 +12,7 @@ def step(id: str, type: str, policy: Tree | None = None, **data: Any) -> Tree:
 
 
 def flow(*steps: Tree, edges: str = "", **more: Any) -> Tree:
-    """`edges`: as `a>b loop.item>c`."""
+    """Return a definition whose `edges` are written `a>b loop.item>c`."""
     pairs = [
         (*source.partition(".")[::2], target) for source, target in (e.split(">") for e in edges.split())
     ]
@@ -58,7 +58,7 @@ NIGHT: Tree = {
 
 
 def hostile(url: str) -> dict[str, Tree]:
-    """Each tries to have the step `out` send something, or to hide that it was reached."""
+    """Return workflows that try to make the step `out` send a request, or to hide that it was reached."""
     get = {"id": "out", "type": "http", "data": {"url": url}}
     out, caught, items = post("out", url), step("caught", "set", values={}), [1, 2]
     retries = {"retry": {"max_attempts": 1000}, "on_exhausted": "dead_letter"}

@@ -1,4 +1,4 @@
-"""The processes that compute for editors, when they die and when too much is asked of them."""
+"""Tests the processes that evaluate editor jobs, when they die and when they are overloaded."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ FLOW = json.dumps(build_workflow({"a": "1", "b": "2"}, "a>b")).encode()
 
 
 class Editors:
-    """`started`: all processes. One that asks for values of an execution is killed."""
+    """Sends editor jobs, and kills any process that requests an execution's values. `started` lists all processes."""
 
     def __init__(self) -> None:
         self.computers = EditorProcessPool()

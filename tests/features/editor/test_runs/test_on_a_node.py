@@ -1,4 +1,4 @@
-"""Trials, and the values beside expressions, on a real node that seals its values."""
+"""Tests the editor's test runs and expression previews on a real node with encryption at rest."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from tests.support.servers.ledger import Behaviour, Ledger
 from tests.transcripts import transcribed
 
 GET = ("http", {"url": "http://127.0.0.1:1/"})
-"""Never runs: it is pinned, or missed."""
+"""A step that never runs: its result is either pinned or reported as missing."""
 
 
-# --- what a step sees
+# --- step context
 
 
 def test_values_from_an_execution_keep_their_engine_types(bench: EditorClient) -> None:

@@ -1,5 +1,8 @@
-"""A trial reads a definition as a start does: what a start takes gives the same values, and what it refuses is refused
-or is of no matter to the step. For the recorded workflows, and for the same as people type them."""
+"""Tests that a test run parses a definition as a normal start does.
+
+A definition that a start accepts must give the same values. One that it rejects must be rejected too, unless the error
+does not affect the step. This covers the recorded workflows, and variants with typical typing mistakes.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +44,7 @@ def derived(flow: Any, step: str | None, extent: RunExtent, inputs: Any = None) 
 
 
 async def run(engine: LanguageV2Rig, flow: Any, inputs: Any = None) -> ExecutionView | None:
-    """None: it is refused."""
+    """Run the workflow. Return None if it is rejected."""
     text = flow if isinstance(flow, str) else json.dumps(flow)
     request = engine.rig.request(text, inputs=codec.encode(from_json(inputs or {})))
     [view] = await engine.engine.start([request], wait_s=20)
@@ -51,7 +54,7 @@ async def run(engine: LanguageV2Rig, flow: Any, inputs: Any = None) -> Execution
 async def tried_to(
     engine: LanguageV2Rig, flow: Any, step: str | None, inputs: Any = None
 ) -> ExecutionView | None:
-    """Up to the step, or to the end. None: it is refused."""
+    """Do a test run up to `step`, or to the end. Return None if it is rejected."""
     try:
         test_run = derived(flow, step, "up_to" if step else "to_end", inputs)
     except LoadError:
@@ -60,11 +63,13 @@ async def tried_to(
 
 
 def compared(view: ExecutionView) -> list[str]:
-    """A step that is tried shows its own failure, and does not hand it on."""
+    """Return the steps to compare. Failed steps are left out, because a test run shows a failure instead of
+    routing it.
+    """
     return [step for step, value in view.node_results.items() if step and b"failed_step" not in value]
 
 
-# --- as people type: each changes one place
+# --- typing mistakes: each makes one change
 
 
 def other_case(flow: Any, rng: random.Random) -> None:
@@ -163,7 +168,8 @@ async def test_recorded_parsing_quirks_behave_the_same_in_a_test_run_and_a_real_
             if view is None:
                 assert await tried_to(engine, text, None) is None, text
             elif "" in view.node_results or "\\ud800" in text:
-                continue  # a step without an id, half of a character: a start takes them, a trial says what is wrong
+                # A start accepts a step without an ID or a lone surrogate, but a test run reports an error.
+                continue
             for step in compared(view)[-1:] if view is not None else ():
                 tried = await tried_to(engine, text, step)
                 assert tried is not None, text

@@ -1,4 +1,4 @@
-"""What a step of a drawing sees, and what its texts give, before anything has run."""
+"""Tests the names that a step can use in the editor, and its expression previews, before anything has run."""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
-"""What is shown beside a step, and what a trial of it gives, is what a run has: for the workflows that were recorded
-from the original, read at both levels, and those of the manual."""
+"""Tests that the editor's previews and test runs give the same values as a real execution.
+
+The corpus is the manual's workflows, and those recorded from the original engine in both language versions.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +41,7 @@ _OTHERS = ("_samples", "sub_workflow", "task", "now(", "execution.id", "link(")
 
 
 def corpus() -> Iterator[tuple[Any, Any]]:
-    """Workflows that need nobody else and take no time, with their inputs."""
+    """Yield the workflows of the corpus with their inputs."""
     for snippet in SNIPPETS:
         found = _MARKER.match(snippet.marker)
         if found is not None and found["how"] == "gives":

@@ -1,4 +1,4 @@
-"""Trials on samples, without a node."""
+"""Tests local test runs on sample data, without a node."""
 
 from __future__ import annotations
 
@@ -96,7 +96,7 @@ def test_a_step_without_a_sample_result_stops_the_test_run_in_any_workflow(
 
 
 def test_a_local_test_run_opens_no_connection_and_starts_no_process(sink: Ledger) -> None:
-    """In a process of its own: a hook cannot be taken back."""
+    """This test uses a separate process, because an audit hook cannot be removed."""
     watched = """
 import json, sys, urllib.request
 from node.features.editor.test_runs.sample_runs.local import run_sample

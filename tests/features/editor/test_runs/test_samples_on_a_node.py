@@ -1,4 +1,4 @@
-"""Trials on samples as executions of a real node, which may make requests; and docs/how-to/test-a-workflow.md."""
+"""Tests sample runs on a real node that is allowed to send requests, and docs/how-to/test-a-workflow.md."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def test_no_workflow_can_make_a_test_run_send_a_request(bench: EditorClient, sin
     assert tried(bench, sender, {"results": {"out": 1}})["passed"]
     assert sink.attempts == []
     bench.run(sender)
-    assert len(sink.attempts) == 1  # it would have been heard
+    assert len(sink.attempts) == 1  # The sink does record a real request.
 
 
 def test_the_pure_python_steps_of_the_node_run(bench: EditorClient) -> None:

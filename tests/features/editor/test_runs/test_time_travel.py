@@ -1,4 +1,4 @@
-"""A trial is an execution: its moments show what its steps saw, and origins end at what it was given."""
+"""Tests time travel in a test run: it shows what the steps saw, and value lineage ends at the supplied values."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A fork from any event, with nothing changed, ends as its origin did, and sends what its forecast has named."""
+"""Tests that an unchanged fork from any event ends like its origin, and sends the writes that its forecast lists."""
 
 import os
 import random
@@ -17,7 +17,10 @@ RETRY = {"retry": {"max_attempts": 3}}
 
 
 def check_every_event(world, origin, *, of_forks=0):
-    """`of_forks`: the same for the fork of every such event."""
+    """Fork the execution at every event and check each fork.
+
+    If `of_forks` is n, the fork of every nth event is itself forked at every event.
+    """
     end, sent = world.end(origin), set(world.sent_by(origin))
     for event in world.events(origin):
         fork, forecast = world.fork(origin, event.seq)
@@ -36,7 +39,7 @@ def check_every_event(world, origin, *, of_forks=0):
 
 
 def random_workflow(rng):
-    """Chains, branches, joins, waits, handled failures and loops in loops."""
+    """Return a random workflow with chains, branches, joins, waits, handled failures and nested loops."""
     steps, ways, numbers = [calc("start", "3")], [], count()
 
     def add(after, made):
@@ -91,17 +94,17 @@ def status_by_name(name, tries):
 def test_generated_workflows(seed):
     def status(name, tries):
         is_known = len({each.execution for each in world.sent if each.name == name}) > 1
-        return status_by_name(name, tries + is_known)  # it is busy once, whoever asks
+        return status_by_name(name, tries + is_known)  # Fails only once across all executions.
 
     world = World(seed, status)
     origin = world.start(random_workflow(random.Random(seed)))
-    is_short = len(world.events(world.run(origin))) < 100  # the time of forks of forks grows with its cube
+    is_short = len(world.events(world.run(origin))) < 100  # Forks of forks take cubic time.
     check_every_event(world, origin, of_forks=23 if is_short and (IS_SOAK or seed == 0) else 0)
     world.witness.check()
 
 
 def with_random_change(rng, workflow):
-    """With one step mended, one more behind another, or one in a task of its own."""
+    """Return the workflow with one step edited, added, or moved into its own task."""
     steps, edges = workflow["nodes"], workflow["edges"]
     one, way = rng.choice(steps), rng.choice(["data", "more", "between", "policy"])
     if way == "data" and one["type"] in ("expression", "http"):
@@ -169,7 +172,7 @@ def test_a_fork_ends_whatever_results_are_supplied_and_whatever_fails(seed):
 
 @pytest.mark.parametrize("family", ["state", "control", "workflows"])
 def test_recorded_workflows_of_language_version_1(family):
-    """Each step in a task of its own too, so that the shared state travels."""
+    """Each workflow also runs with one task per step, so that the shared state is passed between tasks."""
     checked = 0
     for case in load_family(family)[:: 1 if IS_SOAK else 30]:
         if (
@@ -183,7 +186,7 @@ def test_recorded_workflows_of_language_version_1(family):
             alone = [each | {"policy": {"priority": 5}} for each in case.workflow["nodes"]]
         except (KeyError, TypeError):
             continue
-        if len(alone) > 50:  # the time grows with the square of its steps
+        if len(alone) > 50:  # The time is quadratic in the number of steps.
             continue
         for workflow in (case.workflow, case.workflow | {"nodes": alone}):
             world = World()

@@ -1,4 +1,4 @@
-"""Forks from the events of five examples on a real node, with a server that counts."""
+"""Tests forks from the events of five examples on a real node, with a server that counts requests."""
 
 import os
 import re
@@ -21,7 +21,7 @@ def five(tmp_path_factory):
 
 
 def requests_of(workflow, steps):
-    """Methods of those that these steps make; the child of `report` is an `etl`."""
+    """Count the HTTP requests of these steps by method. The child of `report` is an `etl` workflow."""
     made = Counter()
     for step in [step for id in steps for step in definition(workflow)["nodes"] if step["id"] == id]:
         if step["type"] == "http":
@@ -32,7 +32,7 @@ def requests_of(workflow, steps):
 
 
 def without_ids(results):
-    """Without what a server, or a new child, numbers anew."""
+    """Return the results as text, without the IDs that a server or a new child generates."""
     return re.sub(r"'(id|etag)': [^,}]*", "", _ID.sub("", repr(results)))
 
 
@@ -52,12 +52,12 @@ def test_a_fork_ends_like_its_origin_and_sends_the_requests_that_the_dry_run_lis
             without_ids(origin.final_output),
         ), event
         assert fork.node_results.keys() == origin.node_results.keys(), event
-        calls = [
-            call for call in five.services.calls[seen:] if call.status != 422
-        ]  # that is the dead letter again
+        # A 422 is the dead letter failing again.
+        calls = [call for call in five.services.calls[seen:] if call.status != 422]
         again = [each["step"] for each in forecast["writes_again"]]
         runs = [each["step"] for each in forecast["runs"] if each["expected"] and each["step"] not in again]
-        reads = requests_of(workflow, [each for each in runs if each != "sales"])  # whose child has ended
+        # Its child has already ended.
+        reads = requests_of(workflow, [each for each in runs if each != "sales"])
         assert set(reads) <= {"GET"}, (event, forecast["lines"])
         named = reads + requests_of(workflow, again)
         assert Counter(call.method for call in calls) == named, (event, forecast["lines"])

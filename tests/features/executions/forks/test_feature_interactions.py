@@ -1,4 +1,4 @@
-"""Forks from events where they meet migrations, budgets, agreements, older members and what is gone."""
+"""Tests forks from events together with migrations, budgets, change requests, older nodes and missing data."""
 
 import random
 
@@ -57,7 +57,8 @@ def test_a_fork_migrates_and_is_forked_from_before_and_after_that(seed):
     rng, world = random.Random(seed), World(seed, lambda name, tries: status_by_name(name, 2))
     workflow = random_workflow(rng)
     origin = world.run(world.start(workflow))
-    shifted = workflow | {"nodes": [calc("a", "0"), *workflow["nodes"]]}  # all its steps have other numbers
+    # Every step gets a different number.
+    shifted = workflow | {"nodes": [calc("a", "0"), *workflow["nodes"]]}
     old, new = world.put(workflow), world.put(shifted)
     programs = [world.state.definitions[each.plan].program for each in (old, new)]
     end = world.end(world.start(shifted))

@@ -1,4 +1,4 @@
-"""The dry run names a write also where the history of the origin tells of no answer to it."""
+"""Tests that a dry run lists a repeated write even if the origin's history has no response to it."""
 
 import pytest
 from msgspec.structs import replace

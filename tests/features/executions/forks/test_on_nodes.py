@@ -1,4 +1,4 @@
-"""Forks from events where nodes die, where steps are Python's, and where data is sealed afterwards or erased."""
+"""Tests forks from events with node failures, Python steps, and data that is later encrypted or erased."""
 
 import json
 import os
@@ -37,12 +37,12 @@ def events(who, execution):
 
 
 def fork_in_iteration(who, execution, index, **more):
-    """Behind its write."""
+    """Fork the execution just after the write of iteration `index`."""
     return who.send("POST", at(execution, "/fork"), {"from_step": "echo", "path": [index]} | more)
 
 
 def counted(folder, **more):
-    """A write in each of three rounds, and a second step behind it."""
+    """Return a loop workflow in which each iteration has a counted write, followed by a second step."""
     return flow(
         step("each", "for_each", items="{{ inputs.all }}", max_concurrency=1),
         step("write", "fails_at_first", file=f"{folder}/{{{{ index }}}}", times=0, value="{{ item }}"),

@@ -1,4 +1,4 @@
-"""Whatever operators, policies and servers do to a fork, at any point: the run rule raises nothing, and it ends."""
+"""Tests that a fork ends without a state machine error, whatever operators, policies and servers do to it."""
 
 import random
 
@@ -33,7 +33,9 @@ POLICIES = [
 
 
 def with_policies(rng, workflow):
-    """Some of its loops tolerate less, and some of its waits are for a signal."""
+    """Return the workflow with random policies and loop tolerances, and some delays replaced by signals or
+    approvals.
+    """
 
     def varied(step):
         if step["type"] == "for_each":
@@ -49,7 +51,7 @@ def with_policies(rng, workflow):
 
 
 def intervene(world, rng, id, workflow):
-    """One thing that somebody does."""
+    """Apply one random operator action to the execution."""
     x = world.executions[id]
     program = world.state.definitions[x.plan].program
     open_ = [(scope, attempt) for scope in scopes_of(x) for attempt in scope.attempts.values()]

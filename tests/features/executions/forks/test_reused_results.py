@@ -1,4 +1,4 @@
-"""What a fork from an event keeps, and what it runs."""
+"""Tests which results a fork from an event reuses, and which steps it runs again."""
 
 import pytest
 

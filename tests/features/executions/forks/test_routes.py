@@ -1,4 +1,4 @@
-"""The route of forks on real nodes, asked at one without a vote: who may, and what becomes of marked values."""
+"""Tests the fork route on a real non-voting node: permissions, and the handling of classified values."""
 
 import jsonschema
 import pytest
@@ -37,7 +37,7 @@ def admin(cluster):
 
 @pytest.fixture(scope="module")
 def fork(admin):
-    """The address that forks an order, of which there is a second version."""
+    """The fork URL of an `order` execution. The workflow also has a second version."""
     admin.register("order", order())
     id = admin.run("order", {"totals": [20, 12, 30], "voucher": 15})["id"]
     admin.register("order", order("max([item - inputs.voucher, 0])"))

@@ -1,5 +1,4 @@
-"""Executions and their forks in one state, without a node: the real run rule and the real steps, on a clock that
-jumps."""
+"""Runs executions and their forks without a node, using the real state machine and steps on a virtual clock."""
 
 import json
 import random
@@ -45,7 +44,9 @@ def post(id, body="{{ input }}", **more):
 
 
 def flow(steps, *ways, **more):
-    """`ways`: `"a>b.port>c"`; without any the steps stand in a row."""
+    """Return a workflow whose edges are given as paths like `"a>b.port>c"`. Without paths, the steps run in
+    sequence.
+    """
     edges = [
         {"source": one.partition(".")[0], "target": other.partition(".")[0]}
         | ({"sourceHandle": one.partition(".")[2]} if "." in one else {})
@@ -75,7 +76,7 @@ def _plan(compiled_payload):
 
 
 class _Reading(RecordedStateReader):
-    """Timelines of what has ended are computed once."""
+    """Caches the timelines of completed executions."""
 
     def __init__(self, witness):
         super().__init__(witness)
@@ -92,7 +93,10 @@ class _Reading(RecordedStateReader):
 
 
 class World:
-    """`status(name, tries)` is what the server answers; it gives the body back. Tasks run in an order of chance."""
+    """A state in which executions and forks run their tasks in random order.
+
+    A mock server echoes each request body, with the HTTP status `status(name, tries)`.
+    """
 
     def __init__(self, seed=0, status=lambda name, tries: 200):
         self.state, self.witness, self.now = State(schema().tables), StateRecorder(), 1_800_000_000.0
@@ -130,7 +134,7 @@ class World:
         return self.reading.ask(job)
 
     def fork(self, id, at=None, *, paused=False, **wishes):
-        """(its id, its forecast)."""
+        """Fork an execution, and return the fork's ID and forecast."""
         answer, forecast = self.try_fork(id, at, paused=paused, **wishes)
         assert isinstance(answer, StartAccepted), answer
         return answer.id, forecast
@@ -154,7 +158,7 @@ class World:
         return self.do(command), made.forecast
 
     def run(self, id, *, timers=True, turns=-1):
-        """Until it has ended, or waits for somebody, or so many tasks and timers have had their turn."""
+        """Run an execution until it ends, waits for outside input, or has processed `turns` tasks and timers."""
         x = self.executions[id]
         while not x.status and turns:
             turns -= 1
@@ -201,7 +205,7 @@ class World:
         return list(expand(x.journal, self.state.definitions[x.plan].plan))
 
     def event(self, id, kind, name=None):
-        """The first such."""
+        """Return the sequence number of the first matching event."""
         events = [each for each in self.events(id) if each.type == kind]
         return next(
             each.seq for each in events if name in (None, format_step_in_round((each.step or "", each.path)))
@@ -213,13 +217,13 @@ class World:
         return {ids[step]: _orderless(to_json(codec.decode(value))) for step, value in x.outputs.items()}
 
     def end(self, id):
-        """What has come of it."""
+        """Run an execution and return (status, error code, results if it completed)."""
         x = self.executions[self.run(id)]
         return x.status, x.error and x.error.code, self.results(id) if x.status == "completed" else None
 
 
 def _orderless(value):
-    """Which round of a loop has failed last is chance."""
+    """Mask `last_error`, because it is random which iteration of a loop fails last."""
     if isinstance(value, dict):
         return {name: name == "last_error" or _orderless(each) for name, each in value.items()}
     return list(map(_orderless, value)) if isinstance(value, list) else value

@@ -1,4 +1,4 @@
-"""/v1/executions on a real engine: what is accepted, what is refused, and the form of both."""
+"""Tests `/v1/executions` on a real engine: valid requests, invalid requests, and their responses."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ async def test_the_idempotency_key_may_come_as_a_header(served: Served) -> None:
 
 
 async def test_a_quoted_idempotency_key_equals_the_unquoted_one(served: Served) -> None:
-    """The header is a string of structured fields. What it means for a start is the leader's to say."""
+    """The header is a Structured Fields string. The leader decides what the key means for a start."""
     revisions = set()
     for key in ("k", '"k"'):
         body = {"wait_s": 60, "workflow": NUMBER, "idempotency_key": "k"}
@@ -196,7 +196,7 @@ async def test_an_invalid_start_does_not_affect_concurrent_ones(served: Served) 
     assert (bad[0], bad[1]["code"]) == (422, "workflow_invalid")
 
 
-# --- refusals ---------------------------------------------------------------------------------------------
+# --- rejected requests --------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -378,7 +378,7 @@ async def test_steps_are_shown_when_asked_for(served: Served) -> None:
 @pytest.mark.parametrize("rest", ["", "/history", "/events"])
 async def test_an_unknown_execution_is_a_404(served: Served, path: str, rest: str) -> None:
     status, problem = await get(served, f"/v1/executions/{path}{rest}")
-    if (path, rest) == ("%2e%2e", "/events"):  # this is /v1/events, where events are sent
+    if (path, rest) == ("%2e%2e", "/events"):  # This resolves to `/v1/events`, which receives events.
         assert (status, problem["code"]) == (405, "method_not_allowed")
     else:
         assert (status, problem["code"]) in ((404, "not_found"), (404, "no_such_route"))
@@ -425,7 +425,7 @@ async def test_a_list_takes_every_form_of_a_time(served: Served) -> None:
         ("2016-12-31T23:59:60Z", 1),
         ("2016-12-31t23:59:59z", 1),
         ("2999-01-01t00:00:00z", 0),
-        ("2999-01-01T00:00:00+02:00", 0),  # which is a space in a query
+        ("2999-01-01T00:00:00+02:00", 0),  # A `+` is decoded as a space in a query string.
     ):
         _, page = await get(served, f"/v1/executions?since={since}")
         assert len(page["executions"]) == count, since

@@ -23,7 +23,7 @@ async def started(served: Served, body: Any) -> str:
 
 
 def parse(text: str) -> list[tuple[int, str]]:
-    """(id, event) of each message; checks that data is JSON and agrees."""
+    """Return the (ID, event) of each message, after checking that its JSON data has the same values."""
     messages = []
     for block in text.split("\n\n"):
         fields = dict(line.split(": ", 1) for line in block.split("\n") if line and not line.startswith(":"))

@@ -1,4 +1,4 @@
-"""The original server's routes (SERVER.md §2, §3): forms, texts and status codes."""
+"""Tests the formats, messages and status codes of the original server's routes (SERVER.md §2, §3)."""
 
 from __future__ import annotations
 

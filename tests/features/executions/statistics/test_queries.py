@@ -1,4 +1,4 @@
-"""Definitions of executions, and statistics, over live executions and history."""
+"""Tests the definition and statistics queries over running executions and history."""
 
 from __future__ import annotations
 
@@ -51,8 +51,8 @@ async def test_statistics_count_each_execution_once_wherever_it_is(tmp_path):
 
 def test_only_events_inside_the_window_count_in_their_bucket():
     executions = [
-        ExecutionTiming("w", "completed", created_at=95.0, finished_at=104.0),  # accepted before
-        ExecutionTiming("w", "", created_at=110.0, finished_at=0.0),  # still lives
+        ExecutionTiming("w", "completed", created_at=95.0, finished_at=104.0),  # accepted before the window
+        ExecutionTiming("w", "", created_at=110.0, finished_at=0.0),  # still running
         ExecutionTiming("w", "failed", created_at=115.0, finished_at=120.0),  # at the very end
         ExecutionTiming("v", "cancelled", created_at=101.0, finished_at=102.0),
     ]

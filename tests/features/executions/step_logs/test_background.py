@@ -1,4 +1,4 @@
-"""Lines from a worker to all voters, and back to any node."""
+"""Tests that step logs are replicated from a worker to all voters, and can be read on any node."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ VOTERS = ("v1", "v2", "v3")
 
 
 class TimedCalls(MemoryCalls):
-    """Calls that end with their time, as those over links do."""
+    """Calls in memory that time out as calls over peer connections do."""
 
     def __init__(self, links: Links, node_id: str, silent: set[str]) -> None:
-        """`silent`: who calls one of these waits for a link that does not come."""
+        """A call to a node in `silent` waits for a connection that never comes up."""
         super().__init__(links, node_id)
         self._silent = silent
 

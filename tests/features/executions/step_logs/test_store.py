@@ -1,4 +1,4 @@
-"""logs.db: each line once, and three bounds."""
+"""Tests deduplication, size limits and retention in logs.db."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A service that sends back what it gets, and what tests of connections share."""
+"""An HTTP echo server and shared helpers for the connection tests."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def echoing():
 
 
 def key_file(path, *older):
-    """The options of a node with a new master key."""
+    """Write a new master key file, and return the node options that use it."""
     path.write_text("\n".join([new_key_text(os.urandom(32)).strip(), *older]))
     path.chmod(0o600)
     return ["--master-key-file", str(path)]

@@ -68,7 +68,7 @@ def save_connection(client, name, echo, **fields):
 
 
 def on_worker(type, **data):
-    """A workflow whose step runs on the worker."""
+    """Return a workflow whose step runs on the worker."""
     workflow = one_step("a", type, **data)
     workflow["nodes"][0]["policy"]["labels"] = {"place": "far"}
     return workflow

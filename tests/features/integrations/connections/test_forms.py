@@ -1,4 +1,4 @@
-"""What fields make of a connection, and where one may lead."""
+"""Tests how a connection is built from its fields, and which hosts and paths it may access."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A package prints, returns and raises its connection's password wherever it can, and nobody gets to see it."""
+"""Tests that a connection's password is redacted wherever a package prints, returns or raises it."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.support.rigs.access_broker_rig import one_step, run
 from tests.support.samples.wheels import make_wheel
 from tests.waiting import eventually
 
-CORE = "Zq7vK2xw9Lm4"  # no encoding of URLs, JSON or Python changes it
+CORE = "Zq7vK2xw9Lm4"  # Unchanged by URL, JSON and Python escaping.
 PASSWORD = f"p@ss {CORE}/ö&\"'\\+%"
 SHORT = f"{CORE[:6]}-8"
 
@@ -104,7 +104,7 @@ async def news(*, connection: Blab, position: str | None):
 
 
 def find_leak(data: bytes) -> bytes:
-    """What stands around the first sign of it."""
+    """Return the bytes around a trace of the password, or empty bytes if there is none."""
     core = CORE.encode()
     signs = [
         core[:6],

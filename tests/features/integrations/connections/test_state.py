@@ -1,4 +1,4 @@
-"""The rows of connections, and their bounds."""
+"""Tests connections in the replicated state, and their limits."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_an_update_is_idempotent_and_applies_only_to_the_version_it_was_based_on
     put(vault, stamp="3", instead_of="2", credentials=None)
     assert vault.rows["t", "credentials", "a"].value == b"sealed"
     apply(vault, state.DeleteConnection("t", "a"))
-    with pytest.raises(Refusal):  # a rewrap that comes late
+    with pytest.raises(Refusal):  # A rewrap arrives after the deletion.
         vault.put(("t", "credentials", "a"), b"anew", 2.0, VaultLimits(), instead_of=b"sealed")
     assert not vault.rows
 

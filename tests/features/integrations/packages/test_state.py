@@ -1,4 +1,4 @@
-"""Packages in the replicated state: their wheels, their names, and what holds them."""
+"""Tests packages in the replicated state: their wheels, their names, and the references that block removal."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which wheels are taken, from where, and for which machine: with the real uv and an index on loopback."""
+"""Tests which wheels are selected for each machine and from which source, with the real uv and a loopback index."""
 
 from __future__ import annotations
 
@@ -211,7 +211,7 @@ def test_the_projects_own_names_come_only_from_an_index_that_was_named(tmp_path,
     make_wheel(tmp_path, "acme", requires=["thaiyyal-postgres"])
     with package_index(tmp_path) as url:
         monkeypatch.setenv("UV_DEFAULT_INDEX", url)
-        with pytest.raises(Stop, match="psycopg"):  # which only the one that comes with the program needs
+        with pytest.raises(Stop, match="psycopg"):  # Only the bundled package needs psycopg.
             gather("Thaiyyal_Postgres==2.0.0")
         for source in ("Thaiyyal_Other==1.0.0", "acme"):
             with pytest.raises(Stop, check=transcribed()):
@@ -237,13 +237,13 @@ def test_a_platform_is_the_nearest_that_uv_knows(tag, name):
 
 
 def test_threads_that_select_wheels_never_call_ast_concurrently(tmp_path, monkeypatch):
-    """As when a node with several packages starts."""
+    """This happens when a node with several packages starts."""
     wheels = [wheel(make_wheel(tmp_path, "acme", requires=[f"lib; extra == 'e{n}'" for n in range(5)]))]
     parse, inside, together = ast.parse, [], set()
 
     def interrupted(*arguments, **more):
         inside.append(1)
-        time.sleep(0.002)  # hands over, as a finalizer may
+        time.sleep(0.002)  # switches threads, as a finalizer can
         together.add(len(inside))
         inside.pop()
         return parse(*arguments, **more)

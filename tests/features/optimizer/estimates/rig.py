@@ -1,4 +1,4 @@
-"""Clusters in virtual time whose steps take what a test says, with real tables of the executions that have ended."""
+"""Clusters in virtual time with scripted step durations, and real analytics tables of finished executions."""
 
 from __future__ import annotations
 
@@ -25,8 +25,10 @@ from tests.waiting import until
 
 
 class TimedCluster:
-    """An execution's inputs are the seconds that each of its tasks takes. `script` may give a task another result, as
-    (seconds, result)."""
+    """A cluster in which an execution's inputs give the duration of each task, in seconds.
+
+    `script` can override a task's result by returning (seconds, result).
+    """
 
     def __init__(self, cluster):
         self.cluster = cluster
@@ -35,9 +37,9 @@ class TimedCluster:
         self.parts = []
         self.queries = []
         self.is_behind = False
-        """The tables have nothing yet."""
+        """If True, the analytics tables have no data yet."""
         self.failure = None
-        """What the tables raise."""
+        """The error that analytics queries raise, if any."""
 
     @property
     def leader(self):
@@ -53,12 +55,15 @@ class TimedCluster:
         return await self.cluster.start(workflow=None, workflow_id=workflow, inputs=inputs, **fields)
 
     async def history(self, workflow, each, **fields):
-        """One execution for each list of seconds, all at once, to their ends."""
+        """Run one execution for each list of durations, concurrently, and wait for them to end."""
         for id in [await self.start(workflow, *seconds, **fields) for seconds in each]:
             await until(lambda id=id: id not in self.leader.state.executions, every_s=0.5, timeout_s=3600)
 
     async def left(self, id):
-        """Its range in seconds from now, or None; asked twice, as the first time may only fetch."""
+        """Return the execution's ETA range in seconds from now, or None.
+
+        It is read twice, because the first read may only trigger a fetch.
+        """
         end = await self.twice(lambda: self.leader.get(id))
         return end.expected_end and tuple(each - self.now() for each in end.expected_end)
 
@@ -68,7 +73,7 @@ class TimedCluster:
         return await ask()
 
     async def ask(self, inquiry, whose):
-        """As analytics answers."""
+        """Run a query as the analytics service would."""
         self.queries.append(whose.tenant)
         if self.failure is not None:
             raise self.failure
@@ -117,7 +122,7 @@ class TimedCluster:
 
 @contextlib.asynccontextmanager
 async def timed(directory, plans, *, voters=1, **more):
-    """Each plan is registered under its name."""
+    """Yield a `TimedCluster` with each plan registered under its name."""
     async with cluster_of(directory, plans, voters=voters, behave=stay_running, **more) as cluster:
         found = TimedCluster(cluster)
         await cluster.coordinator.raise_level()
@@ -140,5 +145,5 @@ async def timed(directory, plans, *, voters=1, **more):
 
 
 def evenly(low, high, count=40):
-    """So many numbers from the one to the other, neither rising nor falling."""
+    """Return `count` evenly spaced numbers from `low` to `high`, in an order without a trend."""
     return [low + (high - low) * (place * 17 % count) / (count - 1) for place in range(count)]

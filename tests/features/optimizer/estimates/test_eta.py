@@ -1,4 +1,4 @@
-"""The leader tells from recorded times when things will end: real coordinators and tables, in virtual time."""
+"""Tests the leader's ETAs from recorded durations, with real coordinators and tables in virtual time."""
 
 from __future__ import annotations
 

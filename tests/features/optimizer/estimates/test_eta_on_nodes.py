@@ -1,4 +1,4 @@
-"""Expected ends and recorded times on real nodes, with their own tables and processes."""
+"""Tests ETAs and recorded durations on real nodes, with their own tables and processes."""
 
 from __future__ import annotations
 
@@ -80,9 +80,8 @@ def test_hedging_uses_recorded_durations_after_the_leader_is_killed(tmp_path):
             client.register_workflow({"language": 2, "nodes": [step]}, workflow_id="prices")
             run_all(client, "prices", [{"n": n} for n in range(30)])
             kill(cluster, cluster.leader().data_dir.name)
-            for number in range(
-                100, 105
-            ):  # a request is given up after 30 s, and a busy machine answers later
+            # A request times out after 30 s, and a busy machine can be slower than that.
+            for number in range(100, 105):
                 slow = client.wait(client.start(workflow_id="prices", inputs={"n": number}).id, timeout_s=60)
                 if slow.status == "completed":
                     break
@@ -98,7 +97,7 @@ def test_a_drain_has_an_eta_and_every_node_reports_execution_etas(tmp_path):
         leader, worker = cluster.nodes["v0"], cluster.nodes["w0"]
         with worker.client(**PATIENT) as client:
             client.register_workflow(work, workflow_id="work")
-            run_all(client, "work", [{"slow": 0.1}])  # the leader sees that it only awaits
+            run_all(client, "work", [{"slow": 0.1}])  # The leader learns that the step only awaits I/O.
             run_all(client, "work", [{"slow": 15}] * 24)
             slow = client.start(workflow_id="work", inputs={"slow": 1000})
             eventually(

@@ -1,4 +1,7 @@
-"""`auto` tries what needs no person, with the rights of whoever has switched it on, and no longer than they last."""
+"""Tests auto mode, which tries the suggestions that need no review.
+
+It acts with the permissions of the user who enabled it, and only while they last.
+"""
 
 import pytest
 

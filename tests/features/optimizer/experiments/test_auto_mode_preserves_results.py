@@ -1,4 +1,4 @@
-"""Random definitions run with failures, before and after each change that `auto` may take."""
+"""Runs random definitions with failures before and after each change that auto mode may apply."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def results(payload, numbers):
 
 
 def edits_for(payload, rng):
-    """All that a history of these services could speak for."""
+    """Yield every edit that a history of these services could justify."""
     for step in json.loads(payload)["nodes"]:
         id, shorter_s = step["id"], SLOWEST_S + rng.randint(1, 5)
         if step["type"] == "http":
@@ -68,7 +68,7 @@ def test_edits_that_need_no_review_never_change_a_result():
 
 
 def test_edits_that_need_review_do_change_results():
-    """So the drawn definitions have what `auto` has to beware of."""
+    """This proves that the random definitions contain the cases that auto mode must avoid."""
     wanted = {"max_concurrency", "max_attempts", "timeout"}
     for seed in range(200):
         payload = random_workflow(seed)
@@ -84,13 +84,14 @@ def test_edits_that_need_review_do_change_results():
 
 
 def suggested(payload):
-    """By all rules, from what the executions of a definition have left in the tables."""
+    """Run the definition, and return the suggestions of all rules for its history."""
     control, history = language_compiler()(payload).control, History()
     layout = PlanLookup(control)
     for number, (execution, *_) in enumerate(run(payload, RECORDED), 1):
         execution.workflow_id, execution.workflow_version, execution.number = history.workflow, 1, number
         add_rows(history.rows, execution, layout)
-    for row in history.rows.steps:  # steps are timed by the real clock, so virtual time counts as their way
+    # Steps are timed by the real clock, so virtual time is recorded as queue time.
+    for row in history.rows.steps:
         row.ran_s, row.queued_s = row.ran_s + row.queued_s, 0.0
     return [found for kind in KINDS for found in history.found(kind, payload, control=control)]
 

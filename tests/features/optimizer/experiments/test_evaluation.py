@@ -1,4 +1,4 @@
-"""Whether a promise is kept, by both versions over the same hours."""
+"""Tests how a predicted gain is verified by comparing both versions over the same period."""
 
 import random
 from collections import Counter

@@ -1,4 +1,4 @@
-"""A suggestion is tried by an ordinary release, and kept or turned back by what the tables say."""
+"""Tests experiments: a suggestion runs as a canary release, and analytics decides whether it is rolled back."""
 
 import re
 
@@ -314,7 +314,7 @@ async def test_a_new_leader_resumes_an_experiment_at_any_point(rig, monkeypatch,
         raise NotLeader("it has died")
 
     monkeypatch.setattr(rig.leader, "propose", dying)
-    await rig.try_out(1, steps=[50])  # the node that is asked sends it again
+    await rig.try_out(1, steps=[50])  # The receiving node resends the request.
     assert (rig.workflow.running is None) == (lost is StartExperimentRound)
     for _ in range(5):
         await rig.lead_anew()

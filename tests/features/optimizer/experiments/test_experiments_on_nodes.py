@@ -1,4 +1,4 @@
-"""From the look to the outcome on real nodes: real rules, real tables, and nobody who steers."""
+"""Tests unattended experiments from analysis to outcome, with real nodes, rules and tables."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def served(tmp_path_factory):
 
 
 def run(client, id, moods):
-    """How many each version has got."""
+    """Run one execution per mood, and return the number of executions by version."""
     inputs = [{"mood": mood, "customer": number // 2} for number, mood in enumerate(moods)]
     ended = client.batch([Start(workflow_id=id, inputs=each) for each in inputs], wait_s=60)
     return Counter(x.workflow_version for x in ended)
@@ -58,12 +58,12 @@ def planted(client, id):
 
 
 def under_load(client, id, moods, until=lambda view: view["outcomes"]):
-    """(the last view, executions by version)"""
+    """Run executions until `until` holds. Return the last view and the number of executions by version."""
     versions, deadline = Counter(), time.monotonic() + 240
     while not until(view := client.optimizing.suggestions(id)):
         assert time.monotonic() < deadline, view["trying"]
         versions += run(client, id, moods)
-        time.sleep(0.5)  # a release is judged once a second
+        time.sleep(0.5)  # Canary analysis runs once a second.
     return view, versions
 
 
@@ -77,7 +77,7 @@ def test_a_good_change_reaches_100_percent_and_a_bad_one_is_rolled_back_in_the_f
         numbers = {id: planted(client, id) for id in ("good", "bad")}
         for id, number in numbers.items():
             client.optimizing.try_out(id, [number], **TERMS)
-        # Since the look, another attempt cures what it never did.
+        # The service has changed since the analysis: a retry now fixes the error.
         view, versions = under_load(client, "bad", ["hiccup"] * 60)
         assert view["outcomes"][0]["outcome"] == "turned_back"
         assert story(client, "bad") == [("release", 10), ("turn_back", 100)]

@@ -39,7 +39,7 @@ def found_in(payload, made=None):
 def test_repeated_requests_give_a_suggestion_that_predicts_misses_and_needs_review():
     [found] = found_in(flow(QUOTE, USE))
     assert (found.promise.measure, found.promise.step, found.promise.before) == ("attempts", "quote", 1)
-    assert found.promise.low < 0.08 < found.promise.high < 0.2  # four in each of two spans
+    assert found.promise.low < 0.08 < found.promise.high < 0.2  # four misses in each of two cache periods
     assert found.could_differ[0] == transcribed("10 min")
     assert found.needs_person
     assert found.evidence.weight == 92

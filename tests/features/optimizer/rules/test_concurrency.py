@@ -1,4 +1,4 @@
-"""The rule `concurrency`, on histories of a service whose times follow its load."""
+"""Tests the `concurrency` rule on histories of a service whose latency depends on its load."""
 
 import heapq
 import json
@@ -28,7 +28,7 @@ def limited(most):
 
 
 def served(takes_s, arrivals, *, items=1, of_loop=None, slots=10**6, seed=1):
-    """A call goes on at the pace that `takes_s(calls at once)` gives, from moment to moment."""
+    """Simulate a history in which each call progresses at the pace `takes_s(current number of calls)`."""
     chance, now, running, waiting = random.Random(seed), 0.0, [], []
     coming = [
         (at, number, index) for number, at in enumerate(arrivals) for index in range(min(of_loop or 1, items))

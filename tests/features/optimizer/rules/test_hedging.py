@@ -1,4 +1,4 @@
-"""The rule `hedging`, on made-up histories in the real tables."""
+"""Tests the `hedging` rule on synthetic histories in real analytics tables."""
 
 import random
 

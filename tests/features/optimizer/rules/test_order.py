@@ -151,7 +151,7 @@ def test_steps_that_fill_a_slot_gain_nothing_on_one_slot():
 
 
 def random_workflow(rng):
-    """Mostly a row, with branches, error ports, joins, names and writes."""
+    """Return a mostly linear workflow with branches, error ports, joins, step references and writes."""
     steps, edges = [], []
     for at in range(rng.randint(3, 7)):
         id, earlier = f"s{at}", steps[:]
@@ -176,7 +176,7 @@ def random_workflow(rng):
 
 
 async def test_order_and_cache_patches_preserve_the_results_of_random_workflows():
-    """Where an execution fails, which writes of other branches have begun is a race before and after."""
+    """Writes of failed executions are not compared: which ones other branches have started is a race."""
     rng, count = random.Random(fresh_seed()), 0
     async with runs() as cluster:
         while count < (600 if os.environ.get("THAIYYAL_SOAK") else 10):

@@ -1,4 +1,4 @@
-"""The rule `retries`, on made-up histories in the real tables."""
+"""Tests the `retries` rule on synthetic histories in real analytics tables."""
 
 import json
 import random
@@ -10,7 +10,10 @@ from tests.transcripts import transcribed
 
 
 def played(retry, fault, count=300, *, gap_s=10.0, seed=1, **more):
-    """`fault(number, attempt, seconds since its first attempt, now)`: the code with which that attempt fails."""
+    """Simulate a history under a retry policy.
+
+    `fault(number, attempt, seconds since the first attempt, now)` returns the attempt's error code, if it fails.
+    """
     history, chance, policy = History(), random.Random(seed), parse_policy({"retry": retry}).retry
     for number in range(count):
         rows, since_s = [], 0.0

@@ -1,5 +1,8 @@
-"""Each rule that changes how a workflow is built or where it runs, on real nodes: it speaks, its patch gives the same
-results, and the measure of its promise gets better. With `-s` it prints what was promised and what came."""
+"""Tests the rules that change a workflow's structure or placement, on real nodes.
+
+Each rule must make a suggestion whose patch preserves the results and improves the predicted measure. Run with `-s` to
+print the predicted and measured values.
+"""
 
 from __future__ import annotations
 
@@ -70,7 +73,10 @@ def served(tmp_path_factory):
 
 
 def run(served, id, definition, *, in_turns=False):
-    """`in_turns`: one node is paused, then the other. An idle cluster gives all to one of them."""
+    """Run executions of the definition, and return their outputs.
+
+    `in_turns` pauses the two nodes alternately, because an idle cluster sends all work to one of them.
+    """
     count, at_once, results = COUNTS.get(id, 50), AT_ONCE.get(id, 1), []
     with served.client() as client:
         client.register_workflow(definition, workflow_id=id)

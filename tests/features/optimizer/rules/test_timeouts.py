@@ -1,4 +1,4 @@
-"""The rule `timeouts`, on made-up histories in the real tables."""
+"""Tests the `timeouts` rule on synthetic histories in real analytics tables."""
 
 import random
 

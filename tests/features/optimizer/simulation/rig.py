@@ -1,4 +1,4 @@
-"""Histories for replays: made up by a queue that knows nothing of the scheduler, or run by the real engine."""
+"""Histories for simulations, produced by the real engine or by a queue model that is independent of the scheduler."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ def task(id, effect="pure", **policy):
 
 
 def slot_columns(ran_s, queued_s=WAY_S, node="n1", **more):
-    """The columns of an attempt that has had a slot."""
+    """Return the columns of an attempt that occupied a slot."""
     usage = {"wall_us": round(ran_s * 1e6), "occupied": {"slots": ran_s}}
     return {"queued_s": queued_s, "node": node, "queue": "default", **usage, **more}
 
 
 def async_columns(ran_s, **more):
-    """Those of one that has waited for a service, beside others."""
+    """Return the columns of an attempt that awaited a service while sharing its slot."""
     return slot_columns(ran_s, **more) | {"occupied": {"slots": 0.0002}}
 
 
@@ -45,8 +45,10 @@ def at_random(count, per_second, seed=1):
 
 
 def served(jobs, slots):
-    """(arrival, seconds) in order, first come, first served: (how long it has waited, its node) of each. `slots`: by
-    node."""
+    """Yield (wait, node) for each job of a first-come, first-served queue.
+
+    `jobs` holds (arrival, seconds) in arrival order. `slots` maps each node to its slot count.
+    """
     free = [(0.0, node) for node, count in slots.items() for _ in range(count)]
     for at, ran_s in jobs:
         since, node = heapq.heappop(free)
@@ -56,7 +58,7 @@ def served(jobs, slots):
 
 
 def queued(jobs, slots, history=None, workflows=None):
-    """Executions of the one step `work`. `workflows`: of each."""
+    """Return a history with one execution of the step `work` per job. `workflows` names the workflow of each job."""
     history = history or History()
     for at, (job, (queued_s, node)) in enumerate(zip(jobs, served(jobs, slots), strict=True)):
         history.workflow = workflows[at] if workflows else "order"
@@ -69,7 +71,7 @@ def p95(values):
 
 
 def p95_on(jobs, slots, counted=None):
-    """What the same queue makes of them with so many slots."""
+    """Return the p95 duration of the jobs in the queue model with `slots` slots."""
     took = [waited_s + job[1] for job, (waited_s, _) in zip(jobs, served(jobs, {"n": slots}), strict=True)]
     return p95([each for at, each in enumerate(took) if counted is None or counted[at]])
 
@@ -93,12 +95,16 @@ def loop_items(name, times, at_once, after=WAY_S, **columns):
 
 def add_loop(history, times, at_once, at):
     history.add(*loop_items("call", times, at_once), at=at)
-    history.rows.steps[-len(times) - 1].waited_s = 0.0  # it stood for the time of its items
+    # It was a placeholder for the time of the loop's items.
+    history.rows.steps[-len(times) - 1].waited_s = 0.0
 
 
 @contextlib.contextmanager
 def simulator_for(history, payload, *, since=SINCE, until=UNTIL, seen=None, **more):
-    """Gives a function of a change. `seen`: the workflows that the caller may read; the node reads the other work."""
+    """Yield a function that simulates a change.
+
+    `seen` lists the workflows that the caller may read. The node reads the remaining work.
+    """
     rows = history if isinstance(history, RowBatch) else history.rows
     with tempfile.TemporaryDirectory() as folder:
         if seen is not None:
@@ -112,7 +118,9 @@ def simulator_for(history, payload, *, since=SINCE, until=UNTIL, seen=None, **mo
 
 
 async def really_run(engine, payload, inputs):
-    """The rows of one execution for each of `inputs`, by a `level2` of tests/level2_rig.py."""
+    """Run one execution for each of `inputs`, and return the rows. `engine` is a `level2` from
+    tests/support/rigs/language_v2_rig.py.
+    """
     rows = RowBatch()
     for view in [await engine.start(json.loads(payload), each) for each in inputs]:
         await engine.end(view.id)

@@ -1,4 +1,7 @@
-"""What-if with another definition: against the real engine for what runs, against arithmetic for how long."""
+"""Tests what-if simulations of a changed definition.
+
+The steps that run are checked against the real engine, and the durations against arithmetic.
+"""
 
 from __future__ import annotations
 
@@ -132,7 +135,7 @@ async def test_the_simulation_runs_the_same_steps_as_the_engine(name, monkeypatc
     assert outcome.prediction.figures.failed == statistics.fmean(
         x.status == "failed" for x in after.executions
     )
-    if "nothing was recorded" not in name:  # there rounds are those of other executions
+    if "nothing was recorded" not in name:  # That case samples its iterations from other executions.
         assert outcome.prediction.figures.attempts == statistics.fmean(x.attempts for x in after.executions)
 
 
@@ -182,7 +185,7 @@ def test_steps_in_one_task_share_one_dispatch_delay():
 
 
 def hanging():
-    """One in ten hangs until its timeout, and is cured by the next attempt."""
+    """Return a history in which one call in ten times out and then succeeds on the next attempt."""
     history = History()
     for at in range(100):
         hung = [("a", 30.0, async_columns(30.0, status="retried", error_code="timeout", retried_s=1.0))] * (
@@ -301,7 +304,7 @@ def test_load_dependent_latency_is_simulated_in_both_directions():
 
 
 def test_latency_of_a_queueing_service_depends_on_the_load_when_the_call_starts():
-    """The service bears four at once. The last of a burst takes longest, and is nearly alone by its end."""
+    """The service handles four calls at once. The last call of a burst takes longest, and ends almost alone."""
     history = History()
     for number in range(40):
         items = (2, 4, 8, 16, 16)[number % 5]
@@ -341,7 +344,7 @@ def test_a_summarized_loop_scales_with_the_slots_and_cannot_be_changed():
     for at in range(20):
         columns = slot_columns(400.0, 2 * WAY_S, items=80_000, waited_s=100.0)
         history.add(("each", 0.0, columns), at=at * 3600)
-        history.rows.steps[-1].waited_s = 0.0  # it stood for the time of its items
+        history.rows.steps[-1].waited_s = 0.0  # It was a placeholder for the time of the loop's items.
     with simulator_for(history, loop(8, task("call")), nodes=[SimulationMember("n1", 4)]) as what_if:
         assert what_if().never_ran == ()
         assert [likely(what_if(slots=slots)) for slots in (2, 8, 16)] == pytest.approx(

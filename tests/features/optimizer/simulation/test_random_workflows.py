@@ -1,5 +1,4 @@
-"""Random definitions with faults run by the real rule of executions, in virtual time: before and after a change, and on
-paper."""
+"""Compares simulations with real runs of random, faulty definitions before and after a change, in virtual time."""
 
 from __future__ import annotations
 
@@ -30,13 +29,13 @@ def rows_of(payload):
         add_rows(rows, ran.execution, layout).number = number
     for row in (*rows.executions, *rows.steps, *rows.waits):
         row.workflow, row.version = "order", 1
-    for row in rows.steps:  # steps are timed by the real clock, so virtual time counts as their way
+    for row in rows.steps:  # Steps are timed by the real clock, so virtual time is recorded as queue time.
         row.ran_s, row.queued_s, row.node = row.ran_s + row.queued_s, 0.0, "n1"
     return rows
 
 
 def edits_of(payload, chance):
-    """Those whose effect follows from what is recorded."""
+    """Yield the edits whose effect can be derived from the recorded history."""
     for step in json.loads(payload)["nodes"]:
         if step["type"] == "http":
             yield set_field(step["id"], "data.timeout", "5s")

@@ -1,4 +1,4 @@
-"""What-if by the API of real nodes."""
+"""Tests what-if simulations through the API of real nodes."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def sleeps(seconds):
 
 
 def test_work_of_other_tenants_is_simulated_but_hidden_and_a_forbidden_workflow_is_rejected(tmp_path):
-    """The soak asks a worker, which takes none of the work."""
+    """A soak run sends the requests to a worker that runs none of the tasks."""
     with running_cluster(
         tmp_path, voters=1, options=["--slots", "1", "--load", "benchmarks.steps"]
     ) as cluster:

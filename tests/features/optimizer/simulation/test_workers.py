@@ -1,4 +1,4 @@
-"""What-if with other workers and arrivals, against a queue that knows nothing of the scheduler."""
+"""Tests what-if simulations of other workers and arrival rates against an independent queue model."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ WORK = flow(task("work"))
 
 
 def jobs_of(count, in_10_s, seed=1):
-    """Of about a second: so long that the runners of a node are as good as one queue."""
+    """Return jobs of about one second, long enough for a node's runners to act as a single queue."""
     chance = random.Random(seed)
     return [(at, chance.uniform(0.5, 1.5)) for at in at_random(count, in_10_s / 10, seed)]
 

@@ -1,4 +1,4 @@
-"""Today's marks on the plan of an older version."""
+"""Tests how the current classification tags are applied to the plan of an older version."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Executions from before the marks are sealed: on real nodes."""
+"""Tests re-encryption of executions that predate their classification tags, on real nodes."""
 
 from __future__ import annotations
 
@@ -43,7 +43,10 @@ def get(node: EmbeddedNode, id: str, more: str = "?wait_s=20") -> Any:
 
 
 def run_everything(node: EmbeddedNode) -> list[str]:
-    """One that fails with WHO in every kind of value, its child, and a fork of it."""
+    """Run an execution that fails with `WHO` in every kind of value.
+
+    Return the IDs of the execution, a fork of it, and its child.
+    """
     register(node, "inner", ECHO)
     register(
         node,

@@ -1,4 +1,4 @@
-"""Of two records of an execution the later one stays in history.db, in whatever order they come."""
+"""Tests that history.db retains the newer of two records of an execution, in any order of arrival."""
 
 from __future__ import annotations
 

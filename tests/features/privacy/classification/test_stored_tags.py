@@ -1,4 +1,4 @@
-"""Kept marks and the way of classes, on a real node."""
+"""Tests stored classification tags and the data flow report on a real node."""
 
 from __future__ import annotations
 
@@ -117,7 +117,7 @@ def test_invalid_tags_are_rejected(served: EmbeddedNode, marks: dict[str, Any], 
 
 
 def originals() -> list[dict[str, Any]]:
-    """Files of the original builder that read `context`, with what the original has made of them."""
+    """Return the conformance cases that read `context`, with the original engine's results."""
     files = sorted((ROOT / "tests/data/conformance").glob("*.jsonl"))
     cases = [
         json.loads(line) for file in files for line in file.read_bytes().splitlines() if b"context." in line
@@ -214,6 +214,6 @@ def test_the_data_flow_follows_labels_and_both_versions_of_a_canary_release(serv
         assert list(client.marks.way("by-live").hosts) == ["old.example"]
         way = client.marks.way("by-number@1")
         assert (list(way.hosts), way.exits[0].to) == (["new.example"], "post")
-        client.marks.put("post", steps={"new": "personal"})  # before it gets a start
+        client.marks.put("post", steps={"new": "personal"})  # before this version receives any starts
         served.request("POST", "/v1/workflows/post/release", {"version": 2, "steps": [5, 100]})
         assert list(client.marks.way("by-live").hosts) == ["new.example", "old.example"]

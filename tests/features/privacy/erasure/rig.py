@@ -1,4 +1,4 @@
-"""A coordinator that leads, in this process, with a clock to move. Its chores are done when a test says so."""
+"""An in-process leader with a controllable clock. Its background jobs run only when a test calls them."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ class ErasureRig:
         self.leader.clock.ahead_s += seconds
 
     def ended(self, subjects, workflow="w", **more):
-        """The row of an execution that has just ended."""
+        """Add the key row of an execution that has just ended, and return its ID."""
         id, now = next(_numbers).to_bytes(13, "big"), int(self.leader.cluster_clock.now())
         self.state.key_rows.add(
             id, KeyRow(TENANT, encode_classes(CLASSES), new_seed(), subjects, workflow, now, **more)
@@ -58,7 +58,7 @@ class ErasureRig:
         return id
 
     def batch(self, *people):
-        """Its row, and those of its items."""
+        """Add a batch with one item per person. Return the ID of its key row, followed by those of the items."""
         id = self.ended(b"")
         for each in people:
             self.state.key_rows.add(id + each[:8], KeyRow(TENANT, subjects=each, feeds=(id,)))
@@ -94,7 +94,7 @@ class ErasureRig:
         return await self.step(await self.ask(subject, **how))
 
     async def step(self, number=1):
-        """The erasure after the leader's next look."""
+        """Run the leader's next erasure pass, and return the erasure."""
         self.wait(10)
         await self.erasing.step()
         check_invariants(self.state)

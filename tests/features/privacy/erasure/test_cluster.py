@@ -1,5 +1,8 @@
-"""Three voters, and `kill -9` of the leader at each step of an erasure: it is finished or not begun, and its receipt is
-true. Each kill comes as soon as its step is seen; whichever step it hits, the same must hold."""
+"""Tests an erasure on three voters, with `kill -9` of the leader at each of its stages.
+
+The erasure must either finish or never start, and its receipt must be accurate. Each kill is sent as soon as its stage
+is observed. It may hit a later stage, for which the same must hold.
+"""
 
 from __future__ import annotations
 

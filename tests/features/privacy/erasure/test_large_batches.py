@@ -1,4 +1,4 @@
-"""However big a batch is, a command reads some hundred of its rows; and no work grows with the square of it."""
+"""Tests that a command reads only a few hundred rows of a batch of any size, and that no work is quadratic."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ PEOPLE = [b"m" + n.to_bytes(3, "big") + bytes(7) for n in range(3 * ROWS_PER_BAT
 
 @pytest.fixture
 def reads(office, monkeypatch):
-    """The rows that were read from the beginning of each command on, up to the next."""
+    """Return a function that gives the largest number of key rows that one command has read."""
     found, get, propose = [set()], KeyRows.get, office.leader.propose
 
     async def counted(command, **more):

@@ -1,4 +1,4 @@
-"""An erasure from its request to its receipt, on a coordinator in this process."""
+"""Tests an erasure from its request to its receipt, on an in-process coordinator."""
 
 from __future__ import annotations
 
@@ -227,7 +227,7 @@ async def test_a_learner_is_not_mistaken_for_a_node_without_keys(office):
 
 
 def eraser_of(office):
-    """Of the leader. Whomever it asks has no keys."""
+    """Return an `Eraser` for the leader. Every peer that it calls reports that it has no keys."""
     node = SimpleNamespace(
         node_id="n1",
         coordinator=office.leader,

@@ -1,4 +1,4 @@
-"""Routes, client and commands on one real node."""
+"""Tests the erasure routes, client and commands on a real node."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def admin(tmp_path_factory):
 
 @pytest.fixture
 def data(admin, capsys, monkeypatch):
-    """`thaiyyal-node data …` in this process: what it prints."""
+    """Return a function that runs `thaiyyal-node data` in this process and returns its output."""
     monkeypatch.setenv("THAIYYAL_NODE", admin.node.address)
 
     def run(words, status=0):
@@ -88,7 +88,7 @@ def test_erase_now_ends_children_forks_and_batches_and_leaves_a_receipt(admin, d
     for text, status in (record["receipt"], 0), (record["receipt"].replace('"items":1', '"items":2'), 1):
         (tmp_path / "r").write_text(text)
         data(verify, status)
-    for encoding in "utf-8-sig", "utf-16":  # as `>` of PowerShell writes it
+    for encoding in "utf-8-sig", "utf-16":  # PowerShell's `>` writes these encodings.
         (tmp_path / "r").write_text(record["receipt"], encoding)
         data(verify)
 

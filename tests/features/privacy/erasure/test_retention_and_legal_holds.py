@@ -1,4 +1,4 @@
-"""Classes have their times; holds stop erasure, retention and purge, and let go."""
+"""Tests the retention periods of data classes, and that legal holds block erasure, retention and purges."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""For `--load`: bounds so small that a handful of executions fills several pages of everything."""
+"""A module for `--load` that lowers the limits, so that a few executions fill several pages of every result."""
 
 from __future__ import annotations
 

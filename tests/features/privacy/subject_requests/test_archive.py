@@ -1,4 +1,4 @@
-"""The parts of an export that need no node: JSON in pieces, the ZIP as a stream, and its way into a file."""
+"""Tests the parts of an export that need no node: chunked JSON, the streamed ZIP, and the download to a file."""
 
 from __future__ import annotations
 

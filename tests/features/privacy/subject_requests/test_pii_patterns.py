@@ -1,4 +1,4 @@
-"""What is taken for a subject, and for personal data."""
+"""Tests the detection of data subjects and personal data in text."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Find, export, reads and check on a real node, which also seals what is not marked."""
+"""Tests `data find`, `export`, `reads` and `check` on a real node that also encrypts unclassified values."""
 
 from __future__ import annotations
 
@@ -106,7 +106,7 @@ def client(running: NodeProcess) -> Iterator[SyncClient]:
 
 @pytest.fixture(scope="module")
 def ids(client: SyncClient) -> dict[str, str]:
-    """Of Ann's executions, by workflow."""
+    """The IDs of Ann's executions, by workflow."""
     scan = File(SCAN, name="../scan.html", type="text/html")
     rows = [{"n": n, "text": "x" * 50} for n in range(1000)]
     inputs = {"email": ANN, "iban": IBAN, "scan": scan, "rows": rows, "note": "<script>alert(1)</script>"}
@@ -134,7 +134,7 @@ def command(running: NodeProcess, client: SyncClient, capsys: pytest.CaptureFixt
 
 @pytest.fixture
 def clerk(running: NodeProcess, client: SyncClient) -> Iterator[Callable[[str], SyncClient]]:
-    """An admin who is forbidden something, by the rest of a rule."""
+    """Yield a function that applies a policy, given without its ID and condition, and returns the restricted admin."""
     with SyncClient(running.address, token=client.access.create_token("clerk", role="admin").text) as other:
 
         def under(rule: str) -> SyncClient:
@@ -142,12 +142,12 @@ def clerk(running: NodeProcess, client: SyncClient) -> Iterator[Callable[[str], 
             return other
 
         yield under
-    with SyncClient(running.address, token=client.access.recover().text) as unbound:  # nobody has to agree
+    with SyncClient(running.address, token=client.access.recover().text) as unbound:  # needs no approval
         unbound.access.put_rules("")
 
 
 def unpacked(path: Path) -> tuple[Any, dict[str, bytes]]:
-    """data.json, which fits the schema beside it; and all files."""
+    """Return an archive's data.json, validated against the included schema, and all its files."""
     with zipfile.ZipFile(path) as archive:
         files = {name: archive.read(name) for name in archive.namelist()}
     schema, data = json.loads(files["schema.json"]), json.loads(files["data.json"])
@@ -380,7 +380,7 @@ def test_an_export_waits_for_four_eyes_approval(
         for subject, more in ((BOB, {}), (ANN, {"shared": True}), (ANN, {"workflow_id": "claim"})):
             with pytest.raises(WaitsForAgreement):
                 other.people.export(subject, tmp_path / "a.zip", **more)
-        with pytest.raises(ApiError, match="audit:read"):  # before anybody is asked
+        with pytest.raises(ApiError, match="audit:read"):  # before a change request is created
             other.people.export_login("eve", tmp_path / "a.zip")
         other.people.export(ANN.upper(), tmp_path / "a.zip")
     assert client.people.reads(ANN)["reads"][0]["why"] == "case 11"

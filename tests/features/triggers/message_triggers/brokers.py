@@ -1,4 +1,4 @@
-"""Two servers in memory, as hosts read them: a topic with positions, and a queue that delivers again."""
+"""Two in-memory message brokers: a topic with positions, and a queue with redelivery."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ class FakeBrokers:
         self.queue: list[Message] = []
         self.acknowledged: list[Message] = []
         self.readings: list[Consumer] = []
-        self.acks_to_lose = 0  # the connection breaks before the server has them
-        self.answers_to_lose = 0  # or afterwards
-        self.warnings: list[str] = []  # The next reading reports these.
+        self.acks_to_lose = 0  # The connection breaks before the broker gets the acknowledgement.
+        self.answers_to_lose = 0  # The connection breaks after the broker gets the acknowledgement.
+        self.warnings: list[str] = []  # The next consumer reports these.
         self.contexts: list[TriggerContext] = []
 
     def append(self, *values: Any, partition: str = "0") -> None:
@@ -42,7 +42,9 @@ class FakeBrokers:
         self._wake()
 
     def kill(self, *, forgets: int = 0) -> None:
-        """It has lost its last acknowledgements, and does not know what it has delivered."""
+        """Crash the broker. It loses the last `forgets` acknowledgements, and flags all queued messages as
+        redelivered.
+        """
         for each in self.readings:
             each.is_broken = True
         for _ in self.acknowledged[:forgets]:

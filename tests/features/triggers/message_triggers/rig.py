@@ -1,4 +1,4 @@
-"""Real coordinators, offices and holders in virtual time, with a network that loses, delays and repeats."""
+"""Real coordinators, assigners and consumer managers in virtual time, on an unreliable network."""
 
 from __future__ import annotations
 
@@ -43,8 +43,11 @@ ACME = PackageDescription(
 
 
 class TriggerCluster:
-    """`trouble`: the share of requests that meet some. `deaf`: nodes that the leader does not reach, while they reach
-    it."""
+    """A cluster that runs message triggers.
+
+    `trouble` is the fraction of requests that are lost, delayed or duplicated. `deaf` holds the nodes that the leader
+    cannot reach, although they can reach it.
+    """
 
     def __init__(self, schedules: ScheduleCluster, group: asyncio.TaskGroup, seed: int) -> None:
         self.schedules, self.cluster = schedules, schedules.cluster
@@ -72,7 +75,7 @@ class TriggerCluster:
         return self.tasks[-1]
 
     def restart(self, id: str) -> None:
-        """Its holder is killed."""
+        """Kill and restart the node's consumer manager."""
         if id in self.holders:
             self.holders[id][1].cancel()
         means = ConsumerContext(
@@ -103,7 +106,7 @@ class TriggerCluster:
         return await self._sent(partial(self.holders[peer][0].handle_assignments, "leader", payload))
 
     async def _start(self, requests: list[Any]) -> list[Any]:
-        """Some in the middle may be refused before they are proposed."""
+        """Start executions. Any request of the batch may be rejected at random before it is proposed."""
         passes = [self.rng.random() >= self.trouble / 2 for _ in requests]
         answers = iter(await self.cluster.coordinator.start(list(compress(requests, passes))))
         return [next(answers) if each else Overloaded("full", limit="inbox") for each in passes]
@@ -126,7 +129,7 @@ class TriggerCluster:
             await request()
 
     async def put(self, kind: str, when: dict[str, Any] | None = None, **definition: Any) -> None:
-        """The schedule `s`, some seconds later."""
+        """Save the schedule `s`, and wait two seconds."""
         await self.schedules.put(when={f"acme.{kind}": {}, **(when or {})}, **definition)
         await asyncio.sleep(2.0)
 
@@ -143,12 +146,12 @@ class TriggerCluster:
         return PARTITIONS.of(self.cluster.coordinator.state)["default", "s", partition].ledger
 
     def executions(self) -> list[Any]:
-        """In the order of their starts."""
+        """Return all executions in start order."""
         found = [*self.schedules.ended, *self.cluster.coordinator.state.executions.values()]
         return sorted(found, key=lambda x: x.number)
 
     async def started(self, after_s: float = 3.0) -> list[Any]:
-        """The input `event` of each."""
+        """Wait, then return the `event` input of each execution."""
         await asyncio.sleep(after_s)
         return [codec.decode(x.context).get("event") for x in self.executions()]
 

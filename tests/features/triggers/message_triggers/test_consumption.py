@@ -1,4 +1,4 @@
-"""What becomes of messages, with a leader and its holders, in virtual time."""
+"""Tests how messages become executions, with a leader and consumer managers in virtual time."""
 
 from __future__ import annotations
 
@@ -343,12 +343,13 @@ async def test_a_redelivery_is_still_known_after_it_has_waited_for_its_batch(tmp
     ("when", "before", "lost", "starts"),
     [
         ({}, "xy", "acks_to_lose", 2),
+        # The consumer cannot distinguish this from one message whose acknowledgement was lost.
         (
             {},
             "xy",
             "answers_to_lose",
             1,
-        ),  # to the holder it is the same as one message whose acknowledgement was lost
+        ),
         ({}, "xx", "answers_to_lose", 2),
         ({}, "xx", "acks_to_lose", 3),
         ({"equal_messages": True}, "", "answers_to_lose", 2),

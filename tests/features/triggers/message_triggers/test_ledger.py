@@ -1,4 +1,4 @@
-"""The pure core at its bounds."""
+"""Tests the edge cases of the message ledger and of partition placement, without I/O."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def opened(row, *, batch=1):
 
 
 def started(row, ids):
-    """Of these, in a new reading that acknowledges them."""
+    """Deliver and acknowledge these IDs in a new consumer session, and return those that start an execution."""
     planner = opened(row)
     steps = planner.plan([message(id, id=id) for id in ids])
     for each in steps:

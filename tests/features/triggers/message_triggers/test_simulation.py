@@ -1,5 +1,8 @@
-"""One execution for each message, while requests and answers are lost, late and repeated, two nodes hold the same
-partition, and holders, leaders and the broker are killed."""
+"""Tests that each message starts exactly one execution under faults.
+
+Requests and responses are lost, delayed and duplicated, and two nodes consume the same partition. Consumer managers,
+leaders and the broker are killed.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,7 @@ async def inject_fault(w, kind):
             w.restart(node)
         case 1:
             w.cluster.elect(node)
-        case 2:  # its partitions go to others, and it is not told
+        case 2:  # The node's partitions are reassigned without its knowledge.
             w.deaf, w.lacking = {node}, {node}
         case 3:
             w.servers.kill(forgets=rng.randrange(30) if kind == "ids" else 0)
@@ -90,7 +93,8 @@ async def test_no_more_equal_messages_are_acknowledged_than_were_started(tmp_pat
     async with world(tmp_path, seed=seed, voters=3) as w:
         await w.put("queue", {"prefetch": 4, "equal_messages": True}, concurrency={"max": 50})
         w.trouble = 0.2
-        for turn in range(25):  # each has its own content, so that no repetition makes up for another's loss
+        # Each round has its own content, so a duplicate cannot hide a loss in another round.
+        for turn in range(25):
             w.servers.publish(*[str(turn)] * 8)
             await asyncio.sleep(w.rng.random() / 25)
             await inject_fault(w, "contents")

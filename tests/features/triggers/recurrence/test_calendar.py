@@ -1,4 +1,4 @@
-"""Calendars: what is closed, and to where a due time moves."""
+"""Tests which times a calendar closes, and where it moves a scheduled time."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ DAYS = 21
 
 
 def due(day: str, clock: str, on_closed: str, spread_s: float = 0, **calendar: Any) -> ScheduledTime:
-    """Of a rule that is due at this one time, in Berlin."""
+    """Return the scheduled time of a one-off rule in Berlin."""
     rule = parse_rule({"at": f"{day}T{clock}", "zone": "Europe/Berlin"})
     found = next_scheduled_time(
         rule, parse_calendar(calendar or OFFICE), on_closed, Watermark("2026-12-01T00:00"), spread_s
@@ -46,7 +46,7 @@ def due(day: str, clock: str, on_closed: str, spread_s: float = 0, **calendar: A
 
 
 def starts(cron: str, day: str, on_closed: str, count: int) -> list[str]:
-    """When it starts by its due times after the first minute of a day; `-` where it does not."""
+    """Return the start of each scheduled time after 00:00 on `day`, or `-` for a skipped one."""
     rule, calendar = parse_rule({"cron": cron, "zone": "Europe/Berlin"}), parse_calendar(OFFICE)
     mark, found, last = Watermark(f"{day}T00:00"), [], 0.0
     for _ in range(count):
@@ -105,7 +105,7 @@ def test_scheduled_times_that_move_to_the_same_start_are_merged(
 
 
 def test_a_new_schedule_does_not_start_on_the_open_day_that_has_passed() -> None:
-    """Made on a Friday at noon; due on Saturday, and moved to Friday morning."""
+    """The schedule is created on Friday at noon. Its Saturday run would move to Friday morning."""
     rule = parse_rule({"cron": "0 8 9 * *"})
     made = next_scheduled_time(
         rule, parse_calendar(OFFICE), "previous_open", Watermark("2027-01-08T12:00"), 0
@@ -207,7 +207,7 @@ def test_moves_match_a_minute_by_minute_search(
         return minute // 1440 % 7 in weekdays and not closed
 
     def search(minute: int, step: int) -> int:
-        """Day by day to one that is open at some hour, then minute by minute."""
+        """Search day by day for a day with an open hour, and then minute by minute."""
         while not any(
             is_open(hour) for hour in range(minute // 1440 * 1440, (minute // 1440 + 1) * 1440, 60)
         ):

@@ -34,7 +34,7 @@ MINUTE = timedelta(minutes=1)
 
 
 class Minute(NamedTuple):
-    """One that passes. `skipped`: the local minutes that clocks leave out right before it."""
+    """One elapsed minute. `skipped` holds the local minutes that a clock change skips just before it."""
 
     moment: int
     local: datetime
@@ -44,7 +44,7 @@ class Minute(NamedTuple):
 
 @cache
 def minutes(zone: str, day: str) -> list[Minute]:
-    """Those of two days before and after."""
+    """Return every minute from two days before to two days after `day`."""
     found: list[Minute] = []
     rules = zone_of(zone)
     middle = int(datetime.fromisoformat(f"{day}T12:00Z").timestamp())
@@ -60,7 +60,7 @@ def minutes(zone: str, day: str) -> list[Minute]:
 
 
 def field(last: int) -> st.SearchStrategy[tuple[str, frozenset[int]]]:
-    """A cron field with what it stands for."""
+    """Return a strategy for a cron field and the values that it matches."""
     number = st.integers(0, last)
     return st.one_of(
         st.just(("*", frozenset(range(last + 1)))),
@@ -123,7 +123,7 @@ def test_no_scheduled_time_is_lost_or_duplicated(
 def test_a_change_of_zone_rules_loses_and_doubles_no_day(
     zone: str, day: str, other: str, clock: time, days: int
 ) -> None:
-    """As a node has it that gets newer rules: the mark stays, and the clocks go otherwise from there on."""
+    """When a node gets newer zone rules, the watermark stays and the new rules apply from there."""
     first = datetime.fromisoformat(day) - timedelta(2)
     rule = parse_rule({"cron": f"{clock.minute} {clock.hour} * * *", "zone": zone})
     assert isinstance(rule, CronRule)

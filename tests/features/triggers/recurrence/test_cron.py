@@ -1,4 +1,4 @@
-"""Cron expressions: what is understood, and what people are told to write instead."""
+"""Tests which cron expressions are accepted, and what the errors suggest instead."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.transcripts import Transcribed, transcribed
 
 
 def due(cron: str, start: str = "2027-01-01T00:00", count: int = 3) -> list[str]:
-    """The first due times after `start`, in UTC."""
+    """Return the first scheduled times after `start`, in UTC."""
     rule, mark, found = parse_rule({"cron": cron}), Watermark(start), []
     for _ in range(count):
         after = rule.after(mark)
@@ -111,8 +111,8 @@ def test_an_invalid_expression_is_explained(cron: object, text: Transcribed) -> 
     [
         ("0 0 2 * * ?", '"0 2 * * *"'),
         ("0 0/15 9-17 ? * MON-FRI", '"0/15 9-17 * * MON-FRI"'),
-        ("0 0 2 * * 1-5", '"0 2 * * MON-FRI"'),  # Azure and node-cron, as without a question mark
-        ("0 0 2 ? * 2-6 *", '"0 2 * * MON-FRI"'),  # Quartz, as with a year
+        ("0 0 2 * * 1-5", '"0 2 * * MON-FRI"'),  # Azure and node-cron: no question mark
+        ("0 0 2 ? * 2-6 *", '"0 2 * * MON-FRI"'),  # Quartz: has a year
         ("cron(0 2 ? * 2-6 *)", '"0 2 * * MON-FRI"'),  # AWS
         ("0 2 ? * 2-6 *", '"0 2 * * MON-FRI"'),
         ("0 0 2 ? * L *", '"0 2 * * SAT"'),

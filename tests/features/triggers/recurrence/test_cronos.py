@@ -1,4 +1,4 @@
-"""Clock changes as Cronos, a cron library for .NET, has them in its own tests. They are read where they are."""
+"""Checks clock changes against the tests of Cronos, a .NET cron library, which are read from the shared folder."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class Case(NamedTuple):
 
 
 def cases(text: str) -> list[Case]:
-    """Those of HandleDST that five fields can say: none with seconds, and none with `H`."""
+    """Return the HandleDST cases that five fields can express, so none with seconds or `H`."""
     found = []
     for theory in text.split("[Theory]"):
         if "_HandleDST_" not in theory:
@@ -41,13 +41,13 @@ def cases(text: str) -> list[Case]:
             cron, since, due, *rest = [part.strip(' "') for part in data.replace('", ', '",\0').split(",\0")]
             fields = cron.split()
             if "H" not in cron and (len(fields) == 5 or fields[0] == "0"):
-                inclusive = rest != ["false"]  # where a theory does not say, its method does: true
+                inclusive = rest != ["false"]  # A theory without this argument uses true.
                 found.append(Case(" ".join(fields[-5:]), zone, instant(since), instant(due), inclusive))
     return found
 
 
 def instant(text: str) -> datetime:
-    """`2017-05-13 23:59:59.9999999 -03:00`; Python has a digit less."""
+    """Parse a time such as `2017-05-13 23:59:59.9999999 -03:00`, dropping the seventh fractional digit."""
     return datetime.fromisoformat(re.sub(r"(\.\d{6})\d", r"\1", text).replace(" -", "-").replace(" +", "+"))
 
 

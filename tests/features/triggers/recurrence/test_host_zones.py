@@ -1,4 +1,4 @@
-"""Nodes of one cluster run on hosts with other zone data, or none: due times are the same."""
+"""Tests that scheduled times are the same on hosts with different time zone data, or none."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ print(datetime(2027, 7, 1, tzinfo=ZoneInfo("Europe/Berlin")).utcoffset(), file=s
 
 
 def scheduled_times_with(zones: Path | str) -> tuple[str, str]:
-    """(400 due times, what the host says of Berlin's summer) where the host's data are in this directory."""
+    """Return 400 scheduled times and the host's summer offset for Berlin, with host zone data from `zones`."""
     environment = {**os.environ, "PYTHONTZPATH": str(zones), "TZ": "Asia/Tokyo"}
     done = subprocess.run(
         [sys.executable, "-c", RULE], env=environment, capture_output=True, text=True, check=True

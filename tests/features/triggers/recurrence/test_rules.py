@@ -1,4 +1,4 @@
-"""`every` and `at`, zones, and what is refused."""
+"""Tests `every` and `at` rules, time zones, and validation."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ NOW = datetime.fromisoformat("2027-01-10T12:34:56Z").timestamp()
 
 
 def due(when: dict[str, Any], start: str = "2027-01-01T00:00", count: int = 4) -> list[str]:
-    """Marks of the first due times after `start`."""
+    """Return the local watermarks of the first scheduled times after `start`."""
     rule, mark, found = parse_rule(when), Watermark(start), []
     while len(found) < count and (after := rule.after(mark)) is not None:
         mark = after[0]

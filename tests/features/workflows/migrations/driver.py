@@ -1,5 +1,8 @@
-"""The real state machine and the real runner code, one event at a time: a task is handed out, a report comes, a timer
-rings. Like a leader, it learns of work only by effects. `Machine` checks each command."""
+"""Drives the real state machine and runner code one event at a time.
+
+An event is a task dispatch, a task report or a timer firing. Like a leader, the driver learns of work only through
+effects. `Machine` checks each command.
+"""
 
 from __future__ import annotations
 
@@ -70,7 +73,7 @@ def compiled(payload: bytes):
 
 
 class MigrationDriver:
-    """`ran`: how often each (execution, step, path) has given a result."""
+    """Runs and migrates executions. `ran` counts the results of each (execution, step, path)."""
 
     def __init__(self, http, seed: int = 0) -> None:
         self.machine = Machine()
@@ -88,7 +91,7 @@ class MigrationDriver:
 
     def do(self, command):
         self.machine.now = self.now
-        self.machine.finished.clear()  # a retry ends once more
+        self.machine.finished.clear()  # A retried execution finishes again.
         fx = self.machine.do(command)
         self.ready += fx.ready
         for timer in fx.timers_cleared:
@@ -115,7 +118,7 @@ class MigrationDriver:
         return self.do(c.Signal(id, name, encoded, by=by, migrations=times_migrated(self.x(id))))
 
     async def step(self, *, timers=True) -> bool:
-        """One event. False: there is none."""
+        """Process one event. Return False if there is none."""
         at = self.rng.randrange(len(self.ready) + len(self.reports) or 1)
         if at < len(self.ready):
             await self._hand_out(self.ready.pop(at))
@@ -150,18 +153,21 @@ class MigrationDriver:
         return task_for(ready, None)
 
     async def run(self, *, timers=True) -> int:
-        """Until nothing happens any more. How many events there were."""
+        """Process events until none are left, and return their number."""
         count = 0
         while await self.step(timers=timers):
             count += 1
         return count
 
     async def rest(self) -> None:
-        """Until everything waits."""
+        """Process events, without firing timers, until everything is waiting."""
         await self.run(timers=False)
 
     async def migrate(self, to=2, id="x", *, resend_unknown=False) -> MigrationCounts:
-        """As the leader does it, while events go on. Its history has to stay, and old reports to count for nothing."""
+        """Migrate an execution as the leader does, while events continue.
+
+        Also assert that its history is preserved and that stale reports have no effect.
+        """
         x, rows, events = self.x(id), MIGRATIONS.of(self.state), self.events(id)
         name, target = f"mg-{len(rows)}", self.plan(to, x.workflow_id)
         said = {"from_version": None, "executions": None, "by": "ann", "reason": "", "up_to": x.number}

@@ -1,5 +1,8 @@
-"""Drawn workflows migrate between any two events of their run: a real server sees each write once, no step gives a
-second result, and where the versions agree the results are those of a run that stayed."""
+"""Migrates random workflows between every two events of an execution.
+
+A real server must see each write once, and no step may produce a second result. If the versions are compatible, the
+results must equal those of an unmigrated execution.
+"""
 
 from __future__ import annotations
 
@@ -82,7 +85,7 @@ def random_workflow(rng, sink):
 
 
 def compatible_version(rng, sink, old):
-    """Other numbers, other segments, more steps; those that both have do the same."""
+    """Return a version with different step numbers and segments and extra steps. Shared steps behave the same."""
     new, plan = copy.deepcopy(old), compiled(json.dumps(old).encode())[0].control
     root = {plan.step_ids[at] for segment in plan.segments if not segment.scope for at in segment.steps}
     sources = {edge["source"] for edge in old["edges"]}
@@ -127,7 +130,10 @@ def valid(make, *arguments):
 
 
 async def run_with_migrations(http, sink, seed, versions, *, first=1, moments=()):
-    """It migrates to the other version after so many events each. (play, events after that, migrations)"""
+    """Run an execution, and migrate it to the other version after each event count in `moments`.
+
+    Return the driver, the number of events after the last migration, and the migrations.
+    """
     sink.attempts.clear()
     play, migrations = MigrationDriver(http, seed), []
     play.state.limits = replace(play.state.limits, write_window=1 + seed % 2)

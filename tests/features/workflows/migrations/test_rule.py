@@ -1,4 +1,4 @@
-"""What a migration does to each kind of step, and what it refuses."""
+"""Tests how a migration treats each kind of step, and which migrations are rejected."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def chain(*steps, **more):
 
 
 def shifted(workflow):
-    """All its steps and segments have other numbers."""
+    """Return the workflow with all its steps and segments renumbered."""
     return {**workflow, "nodes": [value("A"), *workflow["nodes"]]}
 
 

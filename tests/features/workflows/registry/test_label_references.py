@@ -1,4 +1,4 @@
-"""Whatever names a workflow goes by its labels: steps, schedules, the original's routes, agreements."""
+"""Tests that steps, schedules, the original API and change requests resolve a workflow through its labels."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ async def register(node: ApprovalsNode, id: str, workflow: Any, **more: Any) -> 
 
 @pytest.fixture
 async def node(tmp_path: Path) -> AsyncIterator[ApprovalsNode]:
-    """Of `order`, 1 is live, 2 is staging, and 3 is the newest."""
+    """A node with three versions of `order`: 1 is live, 2 is staging, and 3 is the newest."""
     async with approvals_node(tmp_path) as node:
         for number in (1, 2, 3):
             await register(node, "order", giving(number), hold=number > 1)

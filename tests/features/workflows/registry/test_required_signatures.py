@@ -1,4 +1,4 @@
-"""Under a rule that asks for signers nothing becomes a version, or runs, that they have not signed."""
+"""Tests that under a policy that requires signers, only workflows that they signed can be registered or run."""
 
 from __future__ import annotations
 
@@ -143,7 +143,7 @@ async def test_a_key_counts_in_its_tenant_alone(node: ApprovalsNode, keys: Keys)
 async def test_no_route_bypasses_the_policy(node: ApprovalsNode, keys: Keys, resource: str) -> None:
     await register(node, {"workflow": workflow(0)})
     await rules(node, SIGNED.replace("resource", resource))
-    await register(node, signed(1, keys.ann))  # whose yes is remembered
+    await register(node, signed(1, keys.ann))  # This caches an allow decision.
     drawn = {"workflow": workflow(2), "workflow_id": "refund", "version": 2}
     await done(node, ART, "PUT", "/v1/drafts/mine-0001", drawn)
     renaming = {"workflow": workflow(1), "steps": {"a": "b"}}
@@ -254,7 +254,7 @@ async def test_an_old_signed_version_cannot_return_without_approval(node: Approv
     await register(node, signed(2, keys.ann))
     await rules(node, SIGNED + FOUR_EYES)
     await done(node, ART, "DELETE", "/v1/workflows/refund", status=202)
-    await register(node, {"workflow": workflow(1)}, 403)  # nobody is asked to agree to these
+    await register(node, {"workflow": workflow(1)}, 403)  # These create no change request.
     await register(node, {**old, "file": signed(3)["file"]}, 422)
     await register(node, {**old, "if_version": 7}, 409)
     waits = await register(node, old, 202)

@@ -1,4 +1,4 @@
-"""Keys and signatures as OpenSSH writes them, and files as they are after people and their tools have had them."""
+"""Tests OpenSSH keys and signatures, including files that editors and other tools have altered."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def test_an_altered_or_truncated_signature_does_not_verify(keys: dict[str, Key],
 
 @pytest.mark.parametrize("kind", ["sk-ssh-ed25519@openssh.com", "sk-ecdsa-sha2-nistp256@openssh.com"])
 def test_a_security_key_signature_verifies_as_it_does_for_ssh_keygen(tmp_path: Path, kind: str) -> None:
-    """The device is played here; `ssh-keygen` says that this is what one writes."""
+    """The device is simulated, and `ssh-keygen` confirms that its signature has the real format."""
     touch = b"\x01\0\0\0\x07"
     asked = hashlib.sha256(b"ssh:").digest() + touch + hashlib.sha256(SIGNED).digest()
     if "ed25519" in kind:

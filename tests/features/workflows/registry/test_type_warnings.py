@@ -1,4 +1,4 @@
-"""The API reports warnings about strings that are used as numbers."""
+"""Tests that the API warns about strings that are used as numbers."""
 
 from __future__ import annotations
 

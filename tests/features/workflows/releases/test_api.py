@@ -30,7 +30,7 @@ async def node(tmp_path):
 
 @pytest.fixture
 async def art(node):
-    """Has `order`, live at version 1, and a held version 2. Each gives its number."""
+    """An author's client. `order` has a live version 1 and a staged version 2, and each returns its number."""
     async with node.client("art", "authors") as client:
         await register(client, workflow_returning(1))
         await register(client, workflow_returning(2), hold=True)

@@ -1,4 +1,4 @@
-"""What counts come to."""
+"""Tests the verdicts that canary analysis derives from execution counts."""
 
 import pytest
 from msgspec.structs import replace
@@ -40,11 +40,11 @@ def test_the_interval_is_what_newcombe_published(count, of, low, high):
         (OutcomeTally(450, 50), OutcomeTally(22, 8), 1, "turn_back", transcribed("8", "30 (8")),
         (OutcomeTally(500), OutcomeTally(0, 0, 1, 1, 1), 1, "turn_back", transcribed("1", "1 terminated, 1")),
         (OutcomeTally(500), OutcomeTally(0, 2), 1, "", transcribed("2 of 30")),
-        # the wide interval of a few lets nothing pass
+        # The wide interval of a small sample does not let a bad version pass.
         (OutcomeTally(2), OutcomeTally(20, 10), 60, "", transcribed()),
         (OutcomeTally(), OutcomeTally(30), 60, "grow", transcribed("7")),
         (OutcomeTally(), OutcomeTally(0, 15), 1, "turn_back", transcribed()),
-        # successes take days, failures a moment
+        # Successes can take days, while failures are immediate.
         (OutcomeTally(980, 20), OutcomeTally(0, 3, under_way=150), 1, "", transcribed("3 of 30")),
         (OutcomeTally(0, 40, under_way=2000), OutcomeTally(0, 40), 60, "turn_back", transcribed()),
         (OutcomeTally(500), OutcomeTally(3), release_s_max, "expire", transcribed("30")),

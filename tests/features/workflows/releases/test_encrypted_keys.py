@@ -1,4 +1,4 @@
-"""Releases on a real node whose leader cannot read the key that they draw by."""
+"""Tests canary releases on a real node whose leader cannot read the key that splits the traffic."""
 
 import pytest
 
@@ -47,7 +47,7 @@ def test_a_start_stays_idempotent_when_classification_changes(tmp_path):
 
     with (
         embedded_cluster(tmp_path, options=("--slots", "1", *options(tmp_path))) as cluster,
-        cluster.add("w").client() as client,  # it hands starts on
+        cluster.add("w").client() as client,  # The worker forwards starts.
     ):
         client.register_workflow(workflow_returning(1), workflow_id="order")
         client.register_workflow(workflow_returning(2, **CLASSIFIED), workflow_id="order", hold=True)

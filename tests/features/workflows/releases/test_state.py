@@ -1,4 +1,4 @@
-"""Labels and releases where the log is applied."""
+"""Tests labels and releases in the replicated state."""
 
 import random
 from collections import Counter
@@ -30,7 +30,7 @@ def register(m, place, *, id="w", **how):
 
 
 def releasing(*shares):
-    """From version 1 to 2, which has one step."""
+    """Start a release from version 1 to the one-step version 2. Return the state machine and the workflow."""
     m = Machine(*PLANS)
     m.state.level = 10
     register(m, 1)

@@ -1,7 +1,8 @@
-"""What the check says of a workflow is what a real start of it then does, on nodes that were started differently.
+"""Tests that the cluster check predicts what a real start does, on nodes with different options.
 
-v0 leads and takes `default`, without --allow-http. w0 takes `net` and `both`: it may call public addresses, and has
-neither the master key nor openpyxl. w1 takes `near` and `both`: it may call this machine, and alone has `rare`.
+- v0 leads and serves the queue `default`, without `--allow-http`.
+- w0 serves `net` and `both`. It may call public addresses, and has neither the master key nor openpyxl.
+- w1 serves `near` and `both`. It may call localhost, and is the only node with the step type `rare`.
 """
 
 from __future__ import annotations
@@ -210,9 +211,8 @@ def test_the_module_check_is_the_same_whichever_node_gets_the_request(cluster: C
         assert obstacles(lacking, one_step("common")) == []
         assert lacking.run(one_step("common"), timeout_s=30).error is None
         assert having.validate(one_step("rare", "near"))["valid"]
-        assert obstacles(having, one_step("rare", "near")) == [
-            ("type", "module_missing")
-        ]  # the leader has to load it
+        # The leader must load the module too.
+        assert obstacles(having, one_step("rare", "near")) == [("type", "module_missing")]
         with pytest.raises(ApiError, match="rare"):
             having.start(one_step("rare", "near"))
 

@@ -1,4 +1,4 @@
-"""While members of an earlier release are there, the check says what a start is refused for."""
+"""Tests that the cluster check explains why a start is rejected while some members run an earlier release."""
 
 from __future__ import annotations
 

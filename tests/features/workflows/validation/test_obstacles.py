@@ -1,4 +1,4 @@
-"""What is said of clusters that are too many, or too odd, to be started for it. Nothing is sent anywhere."""
+"""Tests the obstacles for cluster configurations that are too many or too unusual to start. No request is sent."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ LOCALHOST_OPTIONS = ("allow_http", "allow_localhost")
 def obstacles_for(
     flow: Any, *means: WorkerCapabilities, names_nodes: bool = True, **more: Any
 ) -> list[tuple[str, str, str]]:
-    """(code, place, text and advice), with a node n0, n1 … for each of `means`; n0 leads."""
+    """Return (code, path, message and advice) for each obstacle.
+
+    The cluster has one node for each item of `means`, named n0, n1 and so on. n0 is the leader.
+    """
     takers = [CandidateWorker(f"n{at}", None, {}, at) for at in range(len(means))]
     usual = {"takers": takers, "means": list(means), "leader": takers[0], "level": 6, "levels": {"n0": 6}}
     calm = {"paused_queues": [], "secrets": {}, "encrypted_by": [], "is_full": False}

@@ -1,6 +1,7 @@
-"""What each template does at its servers. A function that is marked `@of("NAME")`, in any file here, is found.
+"""Scenarios that check each template's effect on its servers. Start with `data.py`.
 
-It gets the template as `Used`. Those of one template run in their order, and share its connections and databases.
+Any function in this package that is decorated with `@for_template("NAME")` is collected, and receives a
+`DeployedTemplate`. The scenarios of one template run in order, and share its connections and databases.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The templates with a language model.
+"""Scenarios for the templates that use a language model.
 
-That of llama.cpp has random weights: it shows that the requests are taken, and nothing of how good an answer is. Where
-an answer decides the way, a stand-in gives it.
+The llama.cpp model has random weights, so it shows only that requests are accepted. A mock supplies the response
+wherever it selects a branch.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The templates of an office. Accounting system and newsletter are stand-ins; every other server is real."""
+"""Scenarios for the business templates. The accounting system and newsletter are mocks; all other servers are real."""
 
 from __future__ import annotations
 

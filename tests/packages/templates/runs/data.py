@@ -1,4 +1,4 @@
-"""The templates that move tables."""
+"""Scenarios for the templates that move tabular data."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The templates that are examples too, at the services of examples/. tests/process/test_examples.py has more cases."""
+"""Scenarios for the templates that are also examples, using the services in examples/.
+
+tests/process/single_node/test_examples.py has more cases.
+"""
 
 from __future__ import annotations
 

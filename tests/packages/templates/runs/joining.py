@@ -1,4 +1,4 @@
-"""The templates that stand between two systems."""
+"""Scenarios for the templates that connect two systems."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The templates that look after servers. Slack, the website and the deployed service are stand-ins."""
+"""Scenarios for the operations templates. Slack, the website and the deployed service are mocks."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tests.packages.templates.runs import for_template
 
 
 def folder_in(parent, name):
-    """One that the account of the SSH server can write to."""
+    """Create a folder that the SSH server's account can write to."""
     (folder := parent / name).mkdir()
     folder.chmod(0o777)
     return folder

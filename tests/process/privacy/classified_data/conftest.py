@@ -1,4 +1,4 @@
-"""One node for all places that marked values get to. Each module has a tenant of its own."""
+"""One node for all tests of classified data. Each module has its own tenant, named after the last word of its name."""
 
 from __future__ import annotations
 
@@ -22,5 +22,5 @@ def admin(cluster, request):
 
 @pytest.fixture(scope="module")
 def support(admin):
-    """May do all that is tried here, but for reading classes."""
+    """Return a user who may do everything in these tests except read classified data."""
     return admin.with_role("author", "support")

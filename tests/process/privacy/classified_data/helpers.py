@@ -1,4 +1,4 @@
-"""Answers as they come, and what is recorded of them."""
+"""Helpers that return raw responses and the audit records of reads."""
 
 from __future__ import annotations
 
@@ -24,7 +24,9 @@ class RawResponse(NamedTuple):
 
 
 def send_request(person, request, body=None, *, until=b""):
-    """`until`: a stream is read up to the line that has this."""
+    """Send a request and return the raw response. With `until`, return the first line of the stream that
+    contains it.
+    """
     method, path = request.split()
     id, data = secrets.token_hex(8), body if isinstance(body, bytes | None) else json.dumps(body).encode()
     headers = {"Content-Type": "application/json", "X-Request-Id": id, **person.headers}
@@ -38,12 +40,12 @@ def send_request(person, request, body=None, *, until=b""):
 
 
 def audited_reads(admin):
-    """The ids of the requests that have left a record, once for each."""
+    """Return the request ID of each audited read."""
     return [each["request"] for each in admin.get("/v1/audit?action=readData&limit=500")["records"]]
 
 
 def erase(admin, subject):
-    """Until the keys are gone; the disks come later."""
+    """Erase a data subject and wait until its keys are gone. The disks are scrubbed later."""
     admin.post("/v1/data/erasures", subject=subject, why="asked for", shared=True)
     eventually(lambda: not admin.post("/v1/data/find", subject=subject)["items"], what="the erasure")
 

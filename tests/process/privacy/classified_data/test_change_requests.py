@@ -1,4 +1,4 @@
-"""Calls with marked values that wait for an agreement."""
+"""Tests change requests that contain classified values."""
 
 from __future__ import annotations
 

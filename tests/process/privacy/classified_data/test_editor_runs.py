@@ -1,4 +1,4 @@
-"""A trial is marked as its drawing is, and as the executions that it takes values from."""
+"""Tests that a test run inherits the classification of its workflow and of the executions whose values it uses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Links, hooks and uploads: what comes from outside is kept under its execution's keys, or not at all."""
+"""Tests that data from signed links, webhooks and uploads is stored under its execution's keys or not at all."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Kept values with a class."""
+"""Tests classified values in the key-value store."""
 
 from __future__ import annotations
 

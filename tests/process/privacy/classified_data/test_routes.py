@@ -1,5 +1,6 @@
-"""Every route of the table either gives values, and is tried here with and without the class, or says that it gives
-none."""
+"""Tests that every route is either declared to return no values, or tested with and without access to the
+data class.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +59,7 @@ WORKFLOWS = {
 
 
 class Scene:
-    """What somebody can ask about. Methods make a new one, for what changes it."""
+    """The resources that the routes act on. Methods create a new resource, for routes that modify it."""
 
     def __init__(self, person):
         self.person = person.but(X_Thaiyyal_Masks="all")
@@ -121,7 +122,7 @@ STARTS = {
     "originalExecute": lambda s: {"body": WORKFLOWS["brings"]},
     "originalExecuteSaved": lambda s: {"id": "brings"},
 }
-"""Who starts something and waits for it leaves no record of a read."""
+"""Routes that start an execution and wait for it. They are not audited as reads."""
 GIVE_VALUES = STARTS | {
     "getExecution": lambda s: s.failed | {"query": "?steps=1&inputs=1"},
     "listExecutions": lambda s: s.failed,
@@ -177,7 +178,8 @@ ELSEWHERE = {
     "tests/features/analytics/test_facts.py": "runSql exportAnalytics getAnalyticsFile",
     "tests/features/debugging/bundles": "getBundle",
     "tests/features/backup": "getBackup",
-    "tests/process/graphql/test_rest_parity.py, tests/features/graphql/test_classified_values.py": "postGraphql getGraphql",
+    "tests/process/graphql/test_rest_parity.py, "
+    "tests/features/graphql/test_classified_values.py": "postGraphql getGraphql",
 }
 GIVE_NONE = """
 tryMigration startMigration listMigrations getMigration stopMigration

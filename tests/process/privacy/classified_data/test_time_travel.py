@@ -1,5 +1,7 @@
-"""What is computed from a recording tells of a marked value only to who may see it: not as a value, not in a name or a
-text, and not by a yes or no."""
+"""Tests that time travel reveals classified data only to authorized users.
+
+Other users must not learn it from a value, a name, a message, or the result of a condition.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +31,7 @@ class Echo(BaseHTTPRequestHandler):
 
 
 def order(port):
-    """Marked values get into a key, an address, an item, a variable, a signal and an error."""
+    """Return a workflow that puts classified values into a key, a URL, an item, a variable, a signal and an error."""
     return flow(
         step("keyed", "expression", expression="groupBy([inputs.email], each => each)"),
         step("keep", "variable", var_op="set", var_name="who"),
@@ -62,7 +64,7 @@ class Scene:
         return send_request(person, f"POST {self.path}/{route}", body)
 
     def answers(self, person):
-        """By what was asked."""
+        """Return this user's responses, grouped by kind of request."""
         events = self.admin.but(X_Thaiyyal_Masks="all").get(f"{self.path}/history")["events"]
         steps = [f"{each['seq']}?step={each.get('step', '')}" for each in events]
         return {
@@ -81,7 +83,7 @@ class Scene:
         return [self.post(person, "fork", dry_run=True, **place, **more) for place in places]
 
     def guesses(self, person, iban):
-        """The answers to all that asks whether this is the one."""
+        """Return the responses to all requests that could confirm a guessed IBAN."""
         asked = [self.post(person, "evaluate", expression=f'inputs.iban == "{iban}"', first=True)]
         asked += [self.post(person, "origin", expression=f'inputs.iban == "{iban}" ? node.all : inputs.n')]
         asked += self.dry_runs(person, inputs=self.inputs | {"iban": iban})

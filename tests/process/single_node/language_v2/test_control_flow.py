@@ -1,4 +1,4 @@
-"""Level 2 through a real node: every feature of control, once. One node for the whole file."""
+"""Tests each control flow feature of language version 2 on one shared, real node."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.waiting import eventually
 from thaiyyal.client import ApiError, Execution, SyncClient
 
 Node = dict[str, Any]
-_TOLERANCE_S = 0.03  # between the cluster's clock and the machine's
+_TOLERANCE_S = 0.03  # Allowed skew between the cluster clock and the system clock.
 
 
 @pytest.fixture(scope="module")
@@ -64,7 +64,7 @@ def user(id: str, name: str, **args: Any) -> Node:
 
 
 def workflow(*nodes: Node, edges: str = "", **more: Any) -> dict[str, Any]:
-    """`edges`: "a > b, b.port > c"."""
+    """Build a workflow. `edges` has the form "a > b, b.port > c"."""
     parsed = []
     for edge in filter(None, (part.strip() for part in edges.split(","))):
         source, target = (end.strip() for end in edge.split(">"))
@@ -221,7 +221,7 @@ def test_every_policy_field_is_accepted(client: SyncClient) -> None:
         "schedule_to_start_s": 60,
         "heartbeat_s": 5,
         "queue": "default",
-        "labels": {"prefer:gpu": "no"},  # a required one would wait for a node that has it
+        "labels": {"prefer:gpu": "no"},  # A required label would wait for a matching node.
         "priority": 7,
         "effect": "pure",
         "on_exhausted": "dead_letter",
@@ -253,7 +253,7 @@ def test_for_each_runs_its_body_for_200_items_and_keeps_their_order(client: Sync
 
 
 def test_ten_thousand_items_share_one_definition(client: SyncClient, process: NodeProcess) -> None:
-    """With 50 kB of definition, copies would be 500 MB in the log alone."""
+    """One copy of the 50 kB definition per item would add 500 MB to the log alone."""
     payload = workflow(
         step("ballast", "text_input", text="x" * 50_000),
         step("each", "for_each", items="{{ inputs.items }}", max_concurrency=100),
@@ -582,12 +582,12 @@ def test_limits_hold_over_all_executions(
     client: SyncClient, limiter: Node, at_once: int, every_s: float
 ) -> None:
     payload, began = workflow(limiter, user("after", "now"), edges="limit > after"), time.time()
-    with ThreadPoolExecutor(7) as callers:  # one after the other, a slow machine may stay below the limit
+    with ThreadPoolExecutor(7) as callers:  # Sequential starts could stay below the limit on a slow machine.
         started = list(callers.map(client.start, [payload] * 7))
     ended = [client.wait(execution.id, timeout_s=20) for execution in started]
     for place, moment in enumerate(sorted(execution.final_output for execution in ended)):
         assert moment > began + place // at_once * every_s - _TOLERANCE_S
-    came = sorted(  # two runners may bring executions there in another order than that of their starts
+    came = sorted(  # With two runners, executions can reach the limiter out of start order.
         (event.time, event.detail["until"])
         for execution in ended
         for event in events_of_type(client, execution, "step_waiting")
@@ -604,7 +604,7 @@ def test_limits_hold_over_all_executions(
 
 
 class _Handler(BaseHTTPRequestHandler):
-    """Answers with what it was asked, under the status that the path names."""
+    """Echoes the request, with the status code that is given in the path."""
 
     def _answer(self) -> None:
         size = int(self.headers.get("Content-Length") or 0)
@@ -680,7 +680,7 @@ def test_a_configured_http_client_adds_its_base_url_and_headers(
 
 
 def test_retry_after_is_respected(client: SyncClient, sink: str) -> None:
-    eventually(lambda: client.cluster.view().feature_level >= 2)  # soon after the first start of a node
+    eventually(lambda: client.cluster.view().feature_level >= 2)  # Reached soon after a node's first start.
     retry = {"retry": {"max_attempts": 2, "initial_interval_s": 0.01, "max_interval_s": 900}}
     execution = client.start(workflow(step("get", "http", url=f"{sink}/429?wait", policy=retry)))
     refused = eventually(lambda: events_of_type(client, execution, "attempt_failed"))

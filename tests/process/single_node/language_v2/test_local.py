@@ -1,4 +1,4 @@
-"""`run --local` of level 2: the coordinator's rules in the process of the command."""
+"""Tests `run --local` with language version 2, which runs the coordinator's logic in the CLI process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Waits, children and what executions share outlive a node that is killed."""
+"""Tests that waits, child workflows and shared state survive `kill -9` of the node."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Processes on one virtual event loop: what a node schedules belongs to it, and goes with it.
+"""Simulates several processes on one virtual event loop. Each callback belongs to the process that scheduled it.
 
-Whatever runs in the context of a `Process` is a step of it. A killed process takes no more steps: nothing of it is
-cancelled or cleaned up, it just is not there any more. A stopped one takes none either, until it is continued; what
-came due meanwhile happens then, packets before timers or timers before packets, as an event loop may have it.
+A callback that runs in the context of a `Process` is a *step* of that process. A killed process takes no more steps,
+and nothing in it is cancelled or cleaned up. A stopped process takes no steps until it is resumed. Its overdue
+callbacks then run with either the packets or the timers first, because a real event loop may do either.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Process:
         self.was_stopped = False
         self.steps = 0
         self.die_at: int | None = None
-        """Killed before this step."""
+        """The number of the step before which the process is killed."""
         self.on_death: Callable[[], None] = _nothing
         self.on_fault = on_fault
         self.died = loop.create_future()
@@ -42,27 +42,27 @@ class Process:
         loop.processes.append(self)
 
     def spawn(self, work: Coroutine[Any, Any, Any], name: str = "") -> asyncio.Task[Any]:
-        """A task of this process."""
+        """Create a task that belongs to this process."""
         return self.loop.create_task(work, name=name or None, context=self.context)
 
     def deliver_at(self, when: float, callback: Callable[..., None], *args: Any) -> None:
-        """A packet for this process."""
+        """Schedule the delivery of a packet to this process."""
         step = _Step(self, callback, args, is_packet=True)
         step.handle = self.loop.plain_call_at(when, step, self.context)
 
     def kill(self) -> None:
-        """kill -9."""
+        """Simulate SIGKILL."""
         if self.alive:
             self.alive = False
             self._late.clear()
             self.died.set_result(None)
 
     def stop(self) -> None:
-        """SIGSTOP."""
+        """Simulate SIGSTOP."""
         self.stopped = self.was_stopped = True
 
     def go_on(self, *, packets_first: bool) -> None:
-        """SIGCONT."""
+        """Simulate SIGCONT."""
         self.stopped = False
         late, self._late = self._late, []
         late.sort(key=lambda step: step.is_packet != packets_first)
@@ -70,7 +70,7 @@ class Process:
             self.loop.plain_call_soon(step.late, self.context)
 
     def clear_away(self) -> None:
-        """At the end of the world: nothing of it shall speak when it is collected."""
+        """Close the tasks at the end of a simulation, so that garbage collection prints no warnings."""
         for task in self.tasks:
             task._log_destroy_pending = False  # type: ignore[attr-defined]
             with contextlib.suppress(BaseException):
@@ -115,19 +115,19 @@ class _Step:
             raise
 
     def late(self) -> None:
-        """After the process was continued; it may have been cancelled by what came before."""
+        """Run an overdue step after the process has resumed, unless an earlier step cancelled it."""
         if self.handle is None or not self.handle.cancelled():
             self()
 
 
 class ProcessLoop(VirtualLoop):
-    """Knows whose callbacks they are."""
+    """A virtual event loop that tracks which process owns each callback."""
 
     def __init__(self) -> None:
         super().__init__()
         self.processes: list[Process] = []
         self.jumped_s = 0.0
-        """How far the wall clocks of all have been set forward."""
+        """The total time by which all wall clocks have been moved forward."""
 
     def plain_call_at(self, when: float, step: Callable[[], Any], context: Context) -> asyncio.TimerHandle:
         return super().call_at(when, step, context=context)
@@ -148,7 +148,7 @@ class ProcessLoop(VirtualLoop):
     def call_soon_threadsafe(
         self, callback: Callable[..., Any], *args: Any, context: Context | None = None
     ) -> asyncio.Handle:
-        """There are no threads."""
+        """Delegate to `call_soon`, because the simulation has no threads."""
         return self.call_soon(callback, *args, context=context)
 
     def call_at(
@@ -175,11 +175,11 @@ _NOBODY = Context()
 
 
 def _nothing() -> None:
-    """Nobody minds."""
+    """Do nothing."""
 
 
 def run(main: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
-    """asyncio.run on a loop with processes."""
+    """Run `main` like `asyncio.run`, on a `ProcessLoop`."""
     loop = ProcessLoop()
     asyncio.set_event_loop(loop)
     try:

@@ -1,8 +1,10 @@
-"""Links as TCP gives them, in virtual time, under the faces of `node.peers.mesh.Mesh`.
+"""Simulates TCP peer connections in virtual time, with the interface of `node.links.mesh.Mesh`.
 
-A link delivers in order and loses nothing until it breaks; what a cut holds up arrives when the cut is healed, if the
-link still stands then. Each end finds out for itself that a link is gone: at once when the other process died, after
-some pings without an answer when the way is cut, later when its own process was stopped.
+A connection delivers in order and loses nothing until it breaks. Data that a partition blocks arrives when the
+partition heals, if the connection still exists.
+
+Each end detects a lost connection separately: at once if the other process died, after several unanswered pings in a
+partition, and later if its own process was stopped.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ Listen = Callable[[str, str, TrafficClass, bytes], None]
 
 
 class Link:
-    """One connection. An end is `open` until its kernel knows better."""
+    """One peer connection. An end stays `open` until its kernel learns that the connection is gone."""
 
     def __init__(self, one: SimMesh, other: SimMesh, cls: TrafficClass, now: float) -> None:
         self.cls = cls
@@ -32,10 +34,9 @@ class Link:
         self.peer_of = {one.node_id: other.node_id, other.node_id: one.node_id}
         self.open = dict.fromkeys(self.meshes, True)
         self.heard_at = dict.fromkeys(self.meshes, now)
-        self.free_at = dict.fromkeys(self.meshes, now)  # when an end can get its next packet
-        self.held: dict[str, list[Any]] = {
-            name: [] for name in self.meshes
-        }  # on the way to an end, behind a cut
+        self.free_at = dict.fromkeys(self.meshes, now)  # The earliest time of each end's next packet.
+        # Packets for each end that a partition blocks.
+        self.held: dict[str, list[Any]] = {name: [] for name in self.meshes}
         self.filling: dict[str, tuple[float, list[bytes]]] = {}
 
     @property
@@ -44,7 +45,7 @@ class Link:
 
 
 class SimNet:
-    """Owner of all links and of what is wrong with the network."""
+    """The simulated network, with all its connections and faults."""
 
     def __init__(self, rng: random.Random, voters: set[str], listen: Listen) -> None:
         self.rng = rng
@@ -55,14 +56,16 @@ class SimNet:
         self.calm = False
         self.slowness = 1.0
         self.way_s: Callable[[str, str], float] = lambda sender, to: 0.0
-        """What a packet takes besides, between regions."""
+        """Returns the additional one-way delay between two nodes in different regions."""
         self.catch: tuple[int, Callable[[Link, str], None]] | None = None
-        """What is done with the link that next carries a message with this tag on a task link, and its sender."""
+        """A one-time (tag, action) trap. The action gets the connection and sender of the next task message with the
+        tag.
+        """
         self.listen = listen
         self._connect_at: dict[tuple[str, str, TrafficClass], float] = {}
         self._loop = asyncio.get_running_loop()
         self._nobody = copy_context()
-        """Packets on their way are steps of no process."""
+        """The context of packets in flight, which belong to no process."""
 
     def start(self) -> None:
         self._at(self._loop.time() + TICK_S, self._tick)
@@ -73,7 +76,7 @@ class SimNet:
     # ---- faults
 
     def cut(self, sender: str, to: str) -> None:
-        """What is sent this way waits until it is healed."""
+        """Block traffic in one direction until the partition is healed."""
         self.cuts.add((sender, to))
 
     def isolate(self, node: str, *, outgoing: bool = True, incoming: bool = True) -> None:
@@ -91,7 +94,7 @@ class SimNet:
                 self._release(link, end)
 
     def heal_one(self, sender: str, to: str) -> None:
-        """What waits in this direction goes on."""
+        """Heal one direction, and deliver its blocked packets."""
         self.cuts.discard((sender, to))
         for link in self.links.values():
             if link.peer_of.get(to) == sender:
@@ -103,12 +106,12 @@ class SimNet:
             self._depart(link, link.peer_of[end], item)
 
     def reset(self, link: Link) -> None:
-        """The connection breaks, and loses what is on its way; both ends hear of it soon."""
+        """Break a connection and drop its packets in flight. Both ends are notified shortly afterwards."""
         for end in link.open:
             self._close_end(link, end, "connection reset", self._delay())
 
     def gone(self, node: str, *, silently: bool) -> None:
-        """A process ended. `silently`: its machine did, nobody is told."""
+        """Close the connections of a dead process. With `silently`, its machine died, so peers are not notified."""
         for link in list(self.links.values()):
             if link.open.get(node):
                 link.open[node] = False
@@ -119,7 +122,7 @@ class SimNet:
                         frames.clear()
                     self._depart(link, node, None)
 
-    # ---- links
+    # ---- connections
 
     def _pairs(self) -> list[tuple[str, str, TrafficClass]]:
         names = sorted(self.meshes)
@@ -207,7 +210,7 @@ class SimNet:
     # ---- packets
 
     def send(self, link: Link, sender: str, frame: bytes) -> None:
-        """From an end whose process believes the link to be up."""
+        """Send a frame from an end whose process considers the connection to be up."""
         to = link.peer_of[sender]
         if (
             self.catch is not None
@@ -229,7 +232,7 @@ class SimNet:
         self._depart(link, sender, frames)
 
     def _depart(self, link: Link, sender: str, item: list[bytes] | None) -> None:
-        """Frames, or the end of the stream."""
+        """Transmit a list of frames, or the end of the stream if `item` is None."""
         to = link.peer_of[sender]
         if (sender, to) in self.cuts or link.held[to]:
             link.held[to].append(item)
@@ -257,7 +260,7 @@ class SimNet:
 
 
 class SimMesh:
-    """One process's mesh; what `Calls`, `MeshTransport` and `MeshTaskLinks` need of one."""
+    """The mesh of one process, with the methods that `Calls`, `MeshTransport` and `MeshTaskLinks` need."""
 
     version = "sim"
 
@@ -287,7 +290,7 @@ class SimMesh:
         if link is None:
             return False
         if cls is TrafficClass.TASK and not self._net.calm and self._net.rng.random() < 0.003:
-            return False  # no room
+            return False  # The send buffer is full.
         if self.process.alive and link.open[self.node_id]:
             self._net.send(link, self.node_id, frame)
         return True
@@ -308,25 +311,25 @@ class SimMesh:
             raise Unavailable(f"no link to {peer}; nothing was sent") from None
 
     def role_of(self, peer: str, cls: TrafficClass) -> None:
-        """No certificates here."""
+        """Return None, because the simulation has no certificates."""
 
     def rejection_reason(self, peer: str, cls: TrafficClass) -> str:
-        """Everybody knows who is a member."""
+        """Return "", because every simulated node knows all members and rejects none."""
         return ""
 
     def peers_up(self, cls: TrafficClass) -> list[str]:
         return [peer for peer, of in self._links if of is cls]
 
     def want(self, peer: str, cls: TrafficClass, wanted: bool = True) -> None:
-        """Everybody is linked with everybody here."""
+        """Do nothing, because the network connects nodes automatically."""
 
     def set_address(self, peer: str, address: str) -> None:
-        """Nobody moves."""
+        """Do nothing, because addresses never change."""
 
     def address_of(self, peer: str) -> str | None:
         return peer
 
-    # ---- from the network, as steps of the process
+    # ---- network callbacks, which run as steps of the process
 
     def take_up(self, link: Link, peer: str) -> None:
         self._links[peer, link.cls] = link

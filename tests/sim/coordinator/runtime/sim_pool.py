@@ -1,4 +1,4 @@
-"""A node's runners: they take random virtual time, fail, die, go silent, and write down what they did to the world."""
+"""Simulated runners that take random virtual time, fail, die or hang, and report each run to the checks."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ if TYPE_CHECKING:
 
 encode = msgspec.msgpack.Encoder().encode
 STOP_S = 0.2
-"""It takes up to this long to stop a step."""
+"""The maximum time that stopping a step takes."""
 BEAT_S = 0.3
 
 
 class _Run:
-    """A task that is here."""
+    """A task that the pool has accepted."""
 
     def __init__(self, frame: TaskFrame) -> None:
         self.frame = frame
@@ -34,7 +34,7 @@ class _Run:
 
 
 class SimPool:
-    """Implements agent.Pool. Runners are processes of their own: they go on while the node's process stands still."""
+    """A simulated `agent.Pool`. Runners are separate processes, so they continue while the node is stopped."""
 
     def __init__(self, world: ClusterWorld, node: SimNode, process: Process, agent: WorkerAgent) -> None:
         self.credits_max = world.slots
@@ -45,7 +45,7 @@ class SimPool:
         self._runs: dict[TaskKey, _Run] = {}
 
     def die(self) -> None:
-        """With the node."""
+        """End all runs, because the node has died."""
         for key, run in self._runs.items():
             if run.started:
                 self._world.checks.run_ended(self._process, key, run.frame)
@@ -102,7 +102,7 @@ class SimPool:
             return
         world, rng = self._world, self._world.rng
         run.started = True
-        if (held := world.workflows.at_breakpoint(run.frame.task)) is not None:  # its step does not begin
+        if (held := world.workflows.at_breakpoint(run.frame.task)) is not None:  # The step does not start.
             world.later(rng.random() * 0.05, lambda: self._runs.get(key) is run and self._end(key, run, held))
             return
         world.checks.run_begins(self._node.name, self._process, key, run.frame)
@@ -118,7 +118,7 @@ class SimPool:
         heartbeat_s = world.workflows.heartbeat_s(run.frame.task)
         if heartbeat_s is not None:
             if not world.calm and rng.random() < 0.1:
-                run.silent = True  # it hangs, until it is stopped for it
+                run.silent = True  # It hangs until its heartbeat timeout stops it.
             seconds *= 3
             self._beat(key, run)
         if not run.silent:
@@ -156,7 +156,7 @@ class SimPool:
             self._end(key, run, stopped())
 
     def _end(self, key: TaskKey, run: _Run, how: SegmentResult | AttemptLoss) -> None:
-        """The runner is done; the node's process takes its word when it runs."""
+        """End a run. The node receives the outcome as soon as its process is running."""
         lost = how if isinstance(how, AttemptLoss) else None
         outcome = TaskOutcome(*key, None if lost is not None else encode(how), lost)
         if run.started:

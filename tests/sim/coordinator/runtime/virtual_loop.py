@@ -1,4 +1,4 @@
-"""An event loop whose time is virtual: it never sleeps, it moves on to the next deadline."""
+"""An event loop in virtual time. Instead of sleeping, it advances its clock to the next deadline."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 
 class _Selector(selectors.BaseSelector):
-    """Nothing is ever ready; waiting moves the clock."""
+    """A selector that never reports an event, and advances the clock instead of waiting."""
 
     def __init__(self) -> None:
         self.now = 0.0
@@ -35,7 +35,7 @@ class _Selector(selectors.BaseSelector):
 
 
 class VirtualLoop(asyncio.SelectorEventLoop):
-    """Deterministic as long as nothing in it uses threads or sockets."""
+    """An event loop that is deterministic as long as its tasks use no threads or sockets."""
 
     def __init__(self) -> None:
         self._virtual = _Selector()
@@ -46,7 +46,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
 
 
 def run(main: Any) -> Any:
-    """asyncio.run on a virtual loop."""
+    """Run `main` like `asyncio.run`, on a `VirtualLoop`."""
     loop = VirtualLoop()
     try:
         asyncio.set_event_loop(loop)

@@ -1,4 +1,4 @@
-"""What providers ask an address before they send anything there."""
+"""Tests the verification challenges that providers send to a webhook URL before their first delivery."""
 
 from __future__ import annotations
 
@@ -94,9 +94,8 @@ def test_the_cloudevents_validation_handshake_is_accepted() -> None:
     assert reply is not None
     assert reply.headers == b"Allow: POST\r\nWebHook-Allowed-Origin: *\r\nWebHook-Allowed-Rate: *\r\n"
     assert send_challenge("OPTIONS") is None
-    assert (
-        send_challenge("POST", headers=handshake, body={"id": 1}) is None
-    )  # each event that it sends names the origin too
+    # deliveries have these headers too
+    assert send_challenge("POST", headers=handshake, body={"id": 1}) is None
 
 
 @pytest.mark.parametrize("text", ["<script>alert(1)</script>", "a&b", 'x" y', "a\nb", "ü", "", "x" * 1001])

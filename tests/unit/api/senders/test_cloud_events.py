@@ -1,4 +1,4 @@
-"""CloudEvents as their specification has them, and as the npm package `cloudevents` 10.0 writes them."""
+"""Tests CloudEvents parsing against the specification and the output of the npm package `cloudevents` 10.0."""
 
 from __future__ import annotations
 
@@ -31,19 +31,19 @@ PAID = CloudEvent(id="A-1", source="/shop", type="shop.order.paid", time="2027-0
 
 
 def in_headers(body: bytes = b"", content_type: str = JSON, **more: str | None) -> CloudEvent:
-    """Binary mode."""
+    """Parse an event sent in binary mode."""
     attributes = {f"ce-{name}": value for name, value in {**ATTRIBUTES, **more}.items() if value is not None}
     [event] = read_events({**attributes, "content-type": content_type}, body)
     return event
 
 
 def in_json(content_type: str = STRUCTURED, **more: object) -> CloudEvent:
-    """Structured mode."""
+    """Parse an event sent in structured mode."""
     [event] = read_events({"content-type": content_type}, json.dumps({**ATTRIBUTES, **more}).encode())
     return event
 
 
-# --- what the npm package sends --------------------------------------------------------------------------------
+# --- Output of the npm package ------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -54,7 +54,7 @@ def in_json(content_type: str = STRUCTURED, **more: object) -> CloudEvent:
         (b"5", None, {"data": 5}, 5.0),
         (b"null", None, {"data": None}, None),
         (b"", None, {}, None),
-        (b"hello", None, {"data": "hello"}, "hello"),  # without quotes, though it says JSON
+        (b"hello", None, {"data": "hello"}, "hello"),  # unquoted, despite the JSON type
         ("Grüße".encode(), "text/plain", {"data": "Grüße"}, "Grüße"),
         (b'{"a": 1}', "text/plain", {"data": '{"a": 1}'}, '{"a": 1}'),
         (b"<a/>", "application/xml", {"data": "<a/>"}, "<a/>"),

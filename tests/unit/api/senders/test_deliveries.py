@@ -1,4 +1,4 @@
-"""What a workflow gets of what others post, in the forms in which they do."""
+"""Tests how webhook deliveries in real senders' formats become workflow input."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def test_a_workflow_gets_method_headers_query_and_body() -> None:
         (PUSH, None, PUSHED),
         (PUSH, FORM, PUSHED),  # `curl -d`
         (b"\xef\xbb\xbf" + PUSH, None, PUSHED),
-        (b"payload=" + quote(PUSH).encode(), FORM, PUSHED),  # GitHub, and what is clicked in Slack
+        (b"payload=" + quote(PUSH).encode(), FORM, PUSHED),  # GitHub, and Slack interactions
         (b"payload=hello", FORM, {"payload": "hello"}),
         (b"payload={}&user=7", FORM, {"payload": "{}", "user": "7"}),
         (
@@ -114,7 +114,7 @@ def test_a_form_or_query_with_too_many_fields_is_refused() -> None:
             deliver(body, FORM, query=query)
 
 
-# --- ids -----------------------------------------------------------------------------------------------------
+# --- Delivery IDs -------------------------------------------------------------------------------------------
 
 STRIPE = b'{"id": "evt_1NG8Du2eZvKYlo2CUI79vXWy", "object": "event"}'
 SLACK = b'{"type": "event_callback", "event_id": "Ev08MFMKH6"}'
@@ -128,7 +128,7 @@ SLACK = b'{"type": "event_callback", "event_id": "Ev08MFMKH6"}'
         ("slack", {"x-slack-signature": "v0=00"}, SLACK, "Ev08MFMKH6"),
         ("standard-webhooks", {"webhook-id": "msg_2", "webhook-signature": "v1,00"}, b"{}", "msg_2"),
         ("standard-webhooks", {"svix-id": "msg_3", "svix-signature": "v1,00"}, b"{}", "msg_3"),
-        (None, {"idempotency-key": "7"}, b"{}", "7"),  # GitLab, and own systems
+        (None, {"idempotency-key": "7"}, b"{}", "7"),  # GitLab and in-house systems
         (None, {"x-amz-sns-message-id": "22b80b92"}, b"{}", "22b80b92"),
         (None, {"i-twilio-idempotency-token": "47349914-b670"}, b"Body=Hi", "47349914-b670"),
         (
@@ -143,8 +143,8 @@ SLACK = b'{"type": "event_callback", "event_id": "Ev08MFMKH6"}'
         ),
         (None, {"ce-id": "A-1", "ce-source": "/shop"}, b"{}", "/shop A-1"),
         (None, {}, b'{"specversion": "1.0", "id": "A-1", "source": "/shop"}', "/shop A-1"),
-        (None, {"x-request-id": "7"}, b"{}", None),  # another one for each attempt
-        (None, {}, b'{"id": "7", "event_id": "8"}', None),  # of an order, perhaps
+        (None, {"x-request-id": "7"}, b"{}", None),  # differs between attempts
+        (None, {}, b'{"id": "7", "event_id": "8"}', None),  # could be an order ID
         ("stripe", {"stripe-signature": "t=1,v1=00"}, b'{"id": 7}', None),
         ("slack", {"x-slack-signature": "v0=0A"}, b"command=%2Fweather", "v0=0a"),
     ],

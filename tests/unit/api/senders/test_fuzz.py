@@ -1,4 +1,4 @@
-"""Whatever is posted is read or refused with a reason, and what a workflow gets of it can be stored."""
+"""Fuzzes webhook parsing: every request either yields a storable event or is rejected with a reason."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ PIECES = (
 VALUES = st.sampled_from((*KINDS, "1.0", "t=1,v1=00", "v0=00", "v1,AAAA", "sha256=", "1")) | st.binary(
     max_size=9
 ).map(
-    lambda raw: raw.decode("utf-8", "surrogateescape")  # as the server gives them
+    lambda raw: raw.decode("utf-8", "surrogateescape")  # as the server decodes them
 )
 HEADERS = st.lists(st.tuples(st.sampled_from(NAMES), VALUES), max_size=8).map(header_map)
 BODIES = st.lists(st.sampled_from(PIECES) | st.binary(max_size=4), max_size=12).map(b"".join)

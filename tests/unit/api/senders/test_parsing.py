@@ -1,4 +1,4 @@
-"""Headers, fields, forms and bodies as clients of many kinds send them."""
+"""Tests the parsing of headers, form fields and bodies from many kinds of clients."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ RUSSIAN = '<?xml version="1.0" encoding="koi8-r"?><a>да</a>'
         (b"\xef\xbb\xbfhello", "text/plain", "hello"),
         ("Größe".encode("latin-1"), "text/plain", "Größe"),
         ("привет".encode("cp1251"), "text/plain; charset=windows-1251", "привет"),
-        ("привет".encode(), "text/plain; charset=windows-1251", "привет"),  # it is UTF-8, whatever is said
+        ("привет".encode(), "text/plain; charset=windows-1251", "привет"),  # valid UTF-8 wins
         ("日本".encode("iso2022_jp"), "text/plain; charset=iso-2022-jp", "日本"),
         (RUSSIAN.encode("koi8-r"), "text/xml", RUSSIAN),
         (RUSSIAN.encode("koi8-r"), "", RUSSIAN),
@@ -127,7 +127,7 @@ def test_a_form_may_have_a_thousand_fields() -> None:
 
 
 def form(*parts: str) -> bytes:
-    """Heads and contents, each followed by the line break that belongs to the next boundary."""
+    """Build a multipart body from parts that each have their headers and content."""
     return "".join(f"------b7\r\n{part}\r\n" for part in parts).encode() + b"------b7--\r\n"
 
 
@@ -149,7 +149,7 @@ def test_forms_of_the_http_step_arrive_as_they_were_sent() -> None:
     [
         ('filename="t%C3%A4.csv"', "tä.csv"),  # aiohttp
         ('filename="tä%22.csv"', 'tä".csv'),  # curl and browsers
-        (r'filename="a\"b;c.csv"', 'a"b;c.csv'),  # older ones
+        (r'filename="a\"b;c.csv"', 'a"b;c.csv'),  # older clients
         (r'filename="C:\docs\a.csv"', "a.csv"),
         ("filename=a.csv", "a.csv"),
         ("filename*=utf-8''t%C3%A4.csv", "tä.csv"),

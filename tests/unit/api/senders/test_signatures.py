@@ -1,4 +1,4 @@
-"""Signed requests, with the values that the senders' own documentation and libraries give."""
+"""Tests webhook signatures with examples from the senders' own documentation and libraries."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Request(NamedTuple):
         body: bytes | None = None,
         late_s: float = 0.0,
     ) -> None:
-        """With some of it changed; a header that is None is left out."""
+        """Verify the request with the given overrides. A header that is set to None is omitted."""
         sent = {
             name: value for name, value in {**self.headers, **(headers or {})}.items() if value is not None
         }
@@ -100,9 +100,8 @@ def named(request: object) -> str | None:
 def test_the_example_of_each_sender_passes(request_: Request) -> None:
     check_scheme(request_.scheme, [request_.secret])
     request_.check()
-    request_.check(
-        secrets=["another", f"{request_.secret}\n"][request_ is STANDARD :]
-    )  # while one replaces the other
+    # as during secret rotation
+    request_.check(secrets=["another", f"{request_.secret}\n"][request_ is STANDARD :])
 
 
 @pytest.mark.parametrize("request_", SIGNED, ids=named)
@@ -223,9 +222,8 @@ def test_one_of_several_signatures_is_enough() -> None:
 def test_svix_has_its_own_names_for_the_headers_of_standard_webhooks() -> None:
     own = {name.replace("webhook", "svix"): value for name, value in STANDARD.headers.items()}
     STANDARD.check(headers={**dict.fromkeys(STANDARD.headers), **own})
-    with pytest.raises(
-        SignatureInvalid, check=transcribed("svix-id", "svix-signature")
-    ):  # nothing of one and something of the other
+    # the two header families cannot be mixed
+    with pytest.raises(SignatureInvalid, check=transcribed("svix-id", "svix-signature")):
         STANDARD.check(headers={**own, "webhook-signature": None, "svix-id": None})
 
 

@@ -1,4 +1,4 @@
-"""`autoscale` without processes: what it does for a number, and what it leaves alone."""
+"""Tests the scaling decisions of `autoscale` without starting processes."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def test_unresponsive_workers_are_drained_first_and_ties_go_to_the_newest():
 
 
 class Cluster:
-    """Answers as a client does."""
+    """A fake client that reports the given load and workers."""
 
     def __init__(self, load: float, workers: Sequence[Member]) -> None:
         self.load = load

@@ -1,4 +1,4 @@
-"""`doctor --chaos`: what it takes for lost, doubled and out of order, and the network that it cuts."""
+"""Tests how `doctor --chaos` detects lost, duplicated and reordered work, and how it partitions the network."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def test_each_kind_of_loss_is_named() -> None:
         RequestedExecution(0.0, 1.0, "twice", "completed"),
         RequestedExecution(0.0, 1.0, "nothing", "completed"),
         RequestedExecution(0.0, 0.0, "gone", ""),
-        RequestedExecution(0.0),  # nobody accepted it: it may have come to nothing
+        RequestedExecution(0.0),  # never accepted, so it need not run
     ]
     found = check_executions(starts, ["fine:effect", "doubt:effect", "twice:effect", "twice:effect"])
     assert (found.accepted, found.completed, found.in_doubt) == (5, 3, 1)
@@ -38,7 +38,7 @@ def test_each_kind_of_loss_is_named() -> None:
     ("operations", "words"),
     [
         ([(0, 1, 5, True), (2, 3, 5, False), (4, 5, 6, True)], ""),
-        ([(0, 9, 6, True), (1, 2, 5, False), (3, 4, 6, False)], ""),  # at once: any order will do
+        ([(0, 9, 6, True), (1, 2, 5, False), (3, 4, 6, False)], ""),  # concurrent
         ([(0, 1, 5, True), (2, 3, 4, False)], transcribed("4", "5")),
         ([(0, 1, 5, True), (2, 3, 5, True)], transcribed("5")),
         ([(0, 1, 5, False), (2, 3, 5, True)], transcribed("5")),
@@ -72,7 +72,7 @@ def free_port() -> int:
 
 
 async def test_a_partition_blocks_all_traffic_until_it_is_healed() -> None:
-    """Two nodes in this process: by TCP each connection is `a`'s, by UDP the port says who it is."""
+    """Both nodes are in this process. TCP connections are attributed to `a`, and UDP packets by their port."""
     ports = {"a": free_port(), "b": free_port()}
     network = ChaosNetwork([("a", ports["a"], os.getpid), ("b", ports["b"], lambda: None)])
     loop = asyncio.get_running_loop()
@@ -106,7 +106,7 @@ async def test_a_partition_blocks_all_traffic_until_it_is_healed() -> None:
             async with asyncio.timeout(0.1):
                 await reader.read(100)
         network.heal()
-        assert await reader.read(100) == b""  # ended, and what was written meanwhile is gone
+        assert await reader.read(100) == b""  # closed, and the blocked data is lost
         await loop.sock_sendto(a, b"again", (face, ports["b"]))
         data, _ = await loop.sock_recvfrom(b, 100)
         assert data == b"again"

@@ -1,4 +1,4 @@
-"""The operator's commands against an API over a small cluster in memory."""
+"""Tests the cluster administration commands against a small in-memory cluster."""
 
 from __future__ import annotations
 
@@ -133,7 +133,7 @@ async def test_a_missing_task_count_is_shown_as_unknown(members: tuple[Member, .
     assert (str(row[3]), row[4]) == ("unknown", "?/2")
 
 
-# --- what is survived -------------------------------------------------------------------------------------
+# --- Fault tolerance ----------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -191,7 +191,7 @@ async def test_status_describes_the_node_even_without_a_leader(served: Served, c
 
 
 async def test_status_waits_for_the_view_of_a_node_without_a_leader(served: Served, command: Command) -> None:
-    """The node looks for a leader for some seconds before it tells."""
+    """The node waits a few seconds for a leader before it responds."""
     delay_s = ControlSettings().view_patience_s + 0.2
     override_view(served, delay_s=delay_s, leader_id=None, next="no leader for 9 s: n1 sees 1 of 3 voters")
     status, out, _ = await command("status", "--node", served.address)
@@ -242,7 +242,7 @@ async def test_token_create_has_quiet_and_json_output(leader: Served, command: C
 async def test_a_local_join_command_uses_free_ports_and_its_own_directory(
     members: tuple[Member, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    used = {7416}  # by something else
+    used = {7416}  # by another program
     monkeypatch.setattr("cli.cluster.commands.token.port_is_free", lambda port, udp=False: port not in used)
     here = [
         replace(member, address=f"127.0.0.1:{7411 + number}", api_address=f"127.0.0.1:{7415 + 2 * number}")
@@ -281,7 +281,7 @@ async def test_tokens_are_listed_without_their_text_and_revoked(
     assert (status, "not_found" in err) == (4, True)
 
 
-# --- a node goes ------------------------------------------------------------------------------------------
+# --- Draining and removing nodes ----------------------------------------------------------------------------
 
 
 async def test_a_worker_is_paused_and_resumed(leader: Served, command: Command) -> None:

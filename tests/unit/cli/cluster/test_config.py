@@ -1,4 +1,4 @@
-"""Settings from flags, variables and a file: what goes before what, what is refused, what a running node takes."""
+"""Tests settings from flags, environment variables and a file: precedence, validation and reloading."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ from tests.unit.cli.conftest import Command
 
 @pytest.fixture
 def started(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[NodeSettings]:
-    """The settings of every node that would have run; no file is found where users and systems have theirs."""
+    """Capture the settings that `start` would run with, ignoring the real user and system configuration."""
     for name in [name for name in os.environ if name.startswith("THAIYYAL_")]:
         monkeypatch.delenv(name)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "own"))
     monkeypatch.setattr("cli.server.settings.SYSTEM_FILE", tmp_path / "system.toml")
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(logging.getLogger(), "handlers", [])  # `start` puts its own there
+    monkeypatch.setattr(logging.getLogger(), "handlers", [])  # `start` installs its own
     found: list[NodeSettings] = []
     monkeypatch.setattr(node.process.main, "run_peer", lambda settings, on_reload: found.append(settings))
     return found
@@ -56,7 +56,7 @@ async def test_a_file_supports_the_same_settings_as_flags(
         '[labels]\nzone = "b"\n[limit]\ntasks_queued_max = 9\n[setting]\nallowed_domains = ["a.example"]\n'
     )
     Path("etc/data/security").mkdir(parents=True)
-    Path("etc/data/security/cluster.json").touch()  # it has joined before: the token may be gone
+    Path("etc/data/security/cluster.json").touch()  # joined, so no token is needed
     result = await command("start", "--config", "etc/a.toml")
     assert result.status == 0, result.err
     [settings] = started
@@ -197,7 +197,7 @@ def test_a_misspelled_variable_gives_a_warning(caplog: pytest.LogCaptureFixture)
 def test_nodes_started_by_a_command_do_not_inherit_local_settings(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.delenv("THAIYYAL_SOAK", raising=False)  # of the long versions of tests
+    monkeypatch.delenv("THAIYYAL_SOAK", raising=False)  # set in soak runs
     monkeypatch.setenv("THAIYYAL_DATA_DIR", "/var/lib/thaiyyal")
     monkeypatch.setenv("THAIYYAL_MASTER_KEY", "kept")
     environment = node_environment("tok-1")

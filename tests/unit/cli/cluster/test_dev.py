@@ -1,4 +1,6 @@
-"""`dev`: ports, command lines, and what is kept for the next time. The processes: tests/process/test_dev.py."""
+"""Tests the ports, command lines and saved state of `dev`. tests/process/membership/test_dev.py tests its
+processes.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +16,7 @@ from cli.server.processes import log_line, log_tail
 from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
 
-BASE = 15000 + os.getpid() % 8000  # tests side by side do not ask for the same ports
+BASE = 15000 + os.getpid() % 8000  # avoids port conflicts between parallel tests
 
 
 def test_every_node_gets_ports_and_a_directory_of_its_own(tmp_path: Path) -> None:
@@ -80,7 +82,7 @@ async def test_a_node_exit_is_reported_with_the_restart_command(
     children[0].watch_task = asyncio.create_task(development._watch(children[0]))
     await development._stop_all()
     assert children[0].process.returncode == -15
-    assert "n1" not in capsys.readouterr().err  # its end was asked for
+    assert "n1" not in capsys.readouterr().err  # it was stopped on purpose
 
 
 def test_json_log_lines_are_formatted_as_text(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""`doctor`: its rules one by one, and the whole against an API over a small cluster in memory."""
+"""Tests each check of `doctor`, and the whole command against a small in-memory cluster."""
 
 from __future__ import annotations
 

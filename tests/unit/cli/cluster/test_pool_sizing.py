@@ -1,4 +1,4 @@
-"""`autoscale --pool` without nodes: which kind is asked for how many, and when."""
+"""Tests when `autoscale --pool` resizes each pool and by how much, without real nodes."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ THREE_GIB = {"cpu": 1000, "memory": 3 * GIB}
 
 
 class World:
-    """Two pools, spot the cheaper; nodes come at once, but for the kinds that are `out`."""
+    """Simulates two pools, of which spot is cheaper. Nodes arrive at once unless their pool is in `out`."""
 
     def __init__(self, spot: int = 0, standard: int = 0, least: int = 0) -> None:
         self.nodes = {"spot": [PoolNode(SPOT)] * spot, "standard": [PoolNode(STANDARD)] * standard}
@@ -153,7 +153,7 @@ def test_a_pool_has_the_price_that_its_nodes_are_billed_at(rows, labels):
 
 
 class Cloud:
-    """Answers as a client does, for pools of a real command."""
+    """A fake client for pools that are resized by a real shell command."""
 
     def __init__(
         self, tmp_path, *pools: str, labels: tuple[str, ...] = (), there: tuple[Any, ...] = ()

@@ -1,4 +1,4 @@
-"""--region, --home and --role witness: of `start`, and of the commands that print or run one."""
+"""Tests `--region`, `--home` and `--role witness` in `start` and in the commands that print or run it."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ pytestmark = pytest.mark.usefixtures("started")
 
 @pytest.fixture
 def last(request: pytest.FixtureRequest):
-    """Gives the settings of the newest start."""
+    """Return a function that gives the settings of the latest start."""
     settings: list[NodeSettings] = request.getfixturevalue("started")
     return lambda: settings[-1]
 

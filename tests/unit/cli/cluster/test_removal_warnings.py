@@ -1,4 +1,4 @@
-"""What `remove` says of regions before it asks."""
+"""Tests the warnings about region failures that `remove` prints before it asks for confirmation."""
 
 from __future__ import annotations
 

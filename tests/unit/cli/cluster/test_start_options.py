@@ -1,4 +1,4 @@
-"""Options of `start` about other nodes: what they mean together, and what is refused before anything is opened."""
+"""Tests how the cluster options of `start` combine, and that invalid ones are rejected before startup."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ TOKEN = JoinToken(ca_fingerprint=b"f" * 32, secret=b"s" * 20).text
 
 @pytest.fixture
 def started(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[NodeSettings]:
-    """The settings of every node that would have run."""
+    """Capture the settings that `start` would run a node with."""
     monkeypatch.delenv("THAIYYAL_TOKEN", raising=False)
     monkeypatch.setenv("THAIYYAL_CONFIG", os.devnull)
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(logging.getLogger(), "handlers", [])  # `start` puts its own there
+    monkeypatch.setattr(logging.getLogger(), "handlers", [])  # `start` installs its own
     found: list[NodeSettings] = []
     monkeypatch.setattr(node.process.main, "run_peer", lambda settings, on_reload: found.append(settings))
     return found
@@ -137,7 +137,7 @@ async def test_the_token_comes_from_a_file_or_the_environment_too(
     assert (await command("start", "--join", "127.0.0.1", "--token-file", "token")).status == 0
     monkeypatch.setenv("THAIYYAL_TOKEN", TOKEN)
     assert (await command("start", "--join", "127.0.0.1")).status == 0
-    assert (await command("start")).status == 0  # set for other starts: no harm here
+    assert (await command("start")).status == 0  # the token is ignored without --join
     assert [settings.cluster.token for settings in started] == [TOKEN, TOKEN, None]
 
 
@@ -171,7 +171,7 @@ async def test_a_member_restarted_without_join_advertises_the_same_address(
 async def test_a_temporary_dns_failure_is_not_a_configuration_error(
     command: Command, monkeypatch: pytest.MonkeyPatch, options: tuple[str, ...], number: int, status: int
 ) -> None:
-    """A service manager starts the node again after 5 and not after 2: a machine may boot before its DNS."""
+    """A service manager restarts the node after exit status 5 but not 2. DNS may not be ready at boot."""
 
     def fails(*arguments: Any, **named: Any) -> Any:
         raise socket.gaierror(number, "no answer")

@@ -1,4 +1,4 @@
-"""The pure parts of `debug`: what a line means, where a move leads, how answers are worded."""
+"""Tests the pure parts of `debug`: command parsing, navigation and formatting."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`debug FILE`, with no node anywhere; seals; and how the file of an export is written."""
+"""Tests offline `debug FILE`, debug bundle encryption, and how an exported file is written."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def incident(bundle, tmp_path, monkeypatch):
 
 @pytest.fixture
 def debug(command, monkeypatch):
-    """With these lines on its standard input. Whatever would ask a node fails."""
+    """Return a function that runs `debug` with `lines` as standard input. Any attempt to contact a node fails."""
     monkeypatch.setattr("cli.common.node_calls.open_client", None)
 
     def run(*arguments, lines=()):
@@ -232,7 +232,7 @@ def test_an_export_is_atomic_private_and_never_overwrites_a_file_created_meanwhi
     assert sorted(os.listdir()) == ["a.tnx", "b.tnx", "incident.tnx", "link.tnx"]
 
 
-# ---- seals
+# ---- Encryption
 
 
 def age(*arguments, given=b""):
@@ -240,7 +240,7 @@ def age(*arguments, given=b""):
 
 
 def key_of(name, encoding="utf-8"):
-    """Its public key."""
+    """Write a new age identity to the file `name`, and return its public key."""
     key = x25519.Identity.generate()
     Path(name).write_text(f"# public key: {key.to_public()}\r\n{key}\r\n", encoding)
     return str(key.to_public())

@@ -1,4 +1,4 @@
-"""What is typed and told about steps that are held at breakpoints."""
+"""Tests the commands and messages for steps that are paused at breakpoints."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `replay` makes of verdicts, and of its options."""
+"""Tests the summary and the options of `replay`."""
 
 from __future__ import annotations
 
@@ -146,7 +146,7 @@ def test_invalid_options_are_rejected(arguments: list[str], said: Transcribed) -
 
 
 class _Runner:
-    """In the place of a process: the first bundle takes as long as the others let it."""
+    """A fake replay process. The first bundle is slow, so the others run up to the prefetch limit."""
 
     isolation, is_alive = "namespace", True
 

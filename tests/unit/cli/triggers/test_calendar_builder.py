@@ -1,4 +1,4 @@
-"""What `calendars put` sends: weekdays, public holidays, .ics files and single days as dates."""
+"""Tests how `calendars put` turns weekdays, public holidays, .ics files and single days into dates."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ Saved = Callable[..., str]
 
 @pytest.fixture
 def saved(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Saved:
-    """A file with these events, each a text of lines; its name."""
+    """Return a function that writes events to an .ics file and returns the file name."""
     monkeypatch.chdir(tmp_path)
 
     def save(*events: str, head: str = "VERSION:2.0", name: str = "days.ics") -> str:
@@ -37,14 +37,14 @@ def saved(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Saved:
 
 
 def made(**options: Any) -> dict[str, Any]:
-    """The body, which a node takes."""
+    """Build the request body, and check that a node accepts it."""
     body = make_calendar(today=TODAY, **options).body
     parse_calendar(body)
     return body
 
 
 def closed(**options: Any) -> list[str]:
-    """`2027-12-24 Christmas Eve`, `2027-12-24T12:00/2027-12-24T18:00 party`."""
+    """Return the closed periods, such as `2027-12-24 Christmas Eve` or `2027-12-24T12:00/2027-12-24T18:00 party`."""
     entries = made(**options)["closed"]
     return [
         f"{entry.get('on') or '/'.join((entry['from'], entry['to']))} {entry.get('why', '')}".strip()

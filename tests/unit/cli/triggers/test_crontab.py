@@ -1,4 +1,4 @@
-"""What `schedules import` makes of crontab lines, and which it leaves."""
+"""Tests how `schedules import` converts crontab lines, and which lines it skips."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ Read = Callable[..., Crontab]
 
 @pytest.fixture
 def read(tmp_path: Path) -> Read:
-    """What becomes of lines, whose schedules a node takes."""
+    """Return a function that parses crontab lines and checks that a node accepts the resulting schedules."""
 
     def read_lines(*lines: str, zone: str = ZONE) -> Crontab:
         file = tmp_path / "crontab"
@@ -46,7 +46,7 @@ def reasons(crontab: Crontab) -> list[str]:
 
 
 def given(inputs: Any, time: str) -> Any:
-    """The inputs of the run that is due then."""
+    """Return the inputs of the run that is scheduled for `time`."""
     return codec.decode(render_inputs(codec.encode(dict(inputs)), {"time": time}) or b"")
 
 

@@ -1,4 +1,4 @@
-"""On which days events repeat: examples of RFC 5545, and the same as python-dateutil for rules of every kind."""
+"""Tests recurrence rules with examples from RFC 5545 and by comparison with python-dateutil."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ rrule: Any = pytest.importorskip("dateutil.rrule")
 
 Every = Literal["YEARLY", "MONTHLY", "WEEKLY", "DAILY"]
 FREQUENCIES: dict[Every, int] = {"YEARLY": 0, "MONTHLY": 1, "WEEKLY": 2, "DAILY": 3}
-# dateutil goes on to the year 9999 after the last day that there is: here that is near.
+# dateutil searches until the year 9999 when there are no more matches, so dates near that year keep it fast.
 FIRST, LAST = date(9980, 1, 1), date(9997, 12, 31)
 MONDAY, THURSDAY, FRIDAY = 0, 3, 4
 
@@ -30,7 +30,7 @@ def numbers(most: int) -> st.SearchStrategy[frozenset[int]]:
 def rules(draw: st.DrawFn) -> IcsRule:
     every = draw(st.sampled_from(list(FREQUENCIES)))
     is_year = every == "YEARLY"
-    # each, or the first, second …: dateutil reads a mixture as days that are both
+    # Use either plain or numbered weekdays. dateutil treats a mixture as an intersection.
     which = (
         st.sampled_from([-5, -1, 1, 2, 5])
         if every in ("YEARLY", "MONTHLY") and draw(st.booleans())
@@ -47,7 +47,7 @@ def rules(draw: st.DrawFn) -> IcsRule:
         weekdays=weekdays,
         positions=draw(numbers(4))
         if every in ("YEARLY", "MONTHLY")
-        else frozenset(),  # it counts in part of a week
+        else frozenset(),  # dateutil counts positions in partial weeks
         week_start=draw(st.integers(0, 6)),
     )
 
@@ -76,7 +76,7 @@ def test_rules_of_every_kind_give_the_days_that_dateutil_gives(
         **given_parts,
     )
     theirs = []
-    with suppress(ValueError):  # it steps into the year 10000
+    with suppress(ValueError):  # dateutil reaches the year 10000
         theirs.extend(each.date() for each in expected if each.date() >= since)
     assert list(occurrence_days(rule, start, since=since, last=LAST)) == theirs
 

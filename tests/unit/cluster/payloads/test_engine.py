@@ -1,4 +1,4 @@
-"""Where values are cut and put back: runners, the pool of a worker, names in answers, inputs that are declared."""
+"""Tests how large values are offloaded and restored in runners, worker pools, responses and declared inputs."""
 
 from __future__ import annotations
 
@@ -134,7 +134,7 @@ def test_large_inputs_of_a_child_execution_go_to_the_outbox_too(tmp_path: Path) 
     assert outbox_path(tmp_path / "outbox", reference.hash).read_bytes() == codec.encode("x" * 70_000)
 
 
-# ---- names and declared inputs -------------------------------------------------------------------------------------
+# ---- References and declared inputs ------------------------------------------------------------------------
 
 
 def test_responses_show_references_for_values_that_are_not_inlined() -> None:
@@ -171,7 +171,7 @@ def test_declared_inputs_are_type_checked_and_stay_references() -> None:
 
 
 class FakePool:
-    """Says what it was told."""
+    """A fake pool that records the submitted and cancelled tasks."""
 
     credits_max = 7
 
@@ -268,7 +268,7 @@ async def test_a_task_starts_once_its_payloads_are_fetched_and_counts_as_running
     bench = Bench(tmp_path)
     named = frame(context=NAMED.encoded())
     bench.pool.submit([named])
-    bench.pool.submit([named])  # again: it is here
+    bench.pool.submit([named])  # a duplicate is ignored
     await bench.settle()
     assert bench.pool.running() == [KEY]
     assert not bench.inner.tasks
@@ -341,14 +341,14 @@ async def test_a_write_that_is_still_fetching_is_dropped_unstarted_when_the_lead
 
 
 def write_to_outbox(bench: Bench, data: bytes) -> bytes:
-    """What a runner names that left this in the outbox."""
+    """Write a value to the outbox as a runner would, and return its encoded reference."""
     reference = manifest_of(pieces(data)).reference
     bench.service.outbox.path(reference.hash).write_bytes(data)
     return reference.encoded()
 
 
 def large_outcome(bench: Bench) -> TaskOutcome:
-    """The outcome of a runner that left a big result."""
+    """Return the outcome of a runner that wrote a large result to the outbox."""
     return TaskOutcome(*KEY, encode(result(s1=write_to_outbox(bench, BIG))))
 
 
@@ -386,7 +386,7 @@ async def test_two_tasks_with_the_same_result_both_succeed(tmp_path: Path) -> No
     first = large_outcome(bench)
     bench.pool.take([first])
     await bench.until_told(1)
-    second = msgspec.structs.replace(first, execution_id="y")  # its file was taken with the first one
+    second = msgspec.structs.replace(first, execution_id="y")  # the first one consumed the file
     bench.pool.take([second])
     await bench.until_told(2)
     assert bench.outcomes == [first, second]
@@ -419,7 +419,7 @@ async def test_a_result_that_cannot_be_stored_fails_its_step(
     assert found.error is not None
     assert (found.error.code, found.error.retryable) == ("result_not_stored", True)
     assert found.outputs == {}
-    assert list(tmp_path.iterdir()) == []  # nobody will store them any more
+    assert list(tmp_path.iterdir()) == []  # they will never be stored
 
 
 async def test_a_shared_outbox_file_stays_until_the_last_result_is_stored(tmp_path: Path) -> None:
@@ -451,7 +451,7 @@ ONE = chain(1)
 
 
 class Unreadable:
-    """The payloads and keys of a node that can read none of them."""
+    """A fake payload service and key store that cannot read or decrypt anything."""
 
     has_older_members = can_classify = False
 
@@ -483,7 +483,7 @@ ENCRYPTED = wrap_encrypted_body(b"\xa0\x7fTNS" + bytes(60))
 
 @contextlib.asynccontextmanager
 async def edge(directory: Path, output: bytes) -> AsyncIterator[tuple[Rig, PayloadEngine]]:
-    """Of a node that leads. Steps give `output`."""
+    """Run the `PayloadEngine` of a leader whose steps all return `output`."""
     async with running(directory, {"plan": ONE}, behave=lambda _: done(ONE, 0, output)) as rig:
         watch = LeaderWatch()
         watch.set("n1", 1)

@@ -1,4 +1,4 @@
-"""Files of big results: who needs them, and what becomes of those that nobody needs."""
+"""Tests the reference counting and cleanup of large result files in the outbox."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from node.cluster.payloads.outbox import ResultOutbox
 
 
 def leave(outbox: ResultOutbox, name: bytes, *, is_old: bool) -> Path:
-    """As a runner does, lately or long ago."""
+    """Write a recent or old file to the outbox, as a runner would."""
     path = outbox.path(name)
     path.write_bytes(b"a value")
     if is_old:

@@ -1,4 +1,4 @@
-"""The replicated part: pins, what may be named, who needs what, what is deleted, what a store keeps."""
+"""Tests the replicated payload table: pins, reference validation, retention, limits and persistence."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def pin(m: PayloadManifest, keep_s: float = 100.0) -> c.PinPayload:
 def put(
     machine: Machine, text: bytes = b"value", keep_s: float = 100.0, tenant: str = "default"
 ) -> PayloadReference:
-    """A payload that is stored."""
+    """Pin a payload, record it as stored, and return its reference."""
     m = manifest(text)._replace(tenant=tenant)
     machine.do(pin(m, keep_s), c.PayloadStored(m.reference.hash, keep_s))
     return m.reference
@@ -71,7 +71,7 @@ def test_a_payload_is_pinned_stored_and_dropped_after_it_expires() -> None:
     answer = machine.do(c.PayloadStored(m.reference.hash, 300.0), after=1.0).answers[0]
     assert answer == PayloadView(m.reference.hash, m.size, m.head, True, 1301.0)
     assert machine.state.payloads.uses == dict.fromkeys(m.chunks, 1)
-    answer = machine.do(pin(m, 10.0)).answers[0]  # again: it is there already, and its time is not cut short
+    answer = machine.do(pin(m, 10.0)).answers[0]  # pinning again does not shorten the retention
     assert answer == PayloadView(m.reference.hash, m.size, m.head, True, 1301.0)
     assert drop(machine, m.reference, after=299.0) == 0
     assert drop(machine, m.reference, after=1.0) == 1
@@ -180,7 +180,7 @@ def test_no_command_brings_a_payload_into_an_execution_of_another_tenant() -> No
         assert isinstance(answer, CommandRefused)
         assert answer.code == "payload_unknown"
     x = machine.state.executions["x"]
-    machine.report(x, 0, done(plan, 0, theirs.encoded()))  # a runner that was broken into
+    machine.report(x, 0, done(plan, 0, theirs.encoded()))  # a compromised runner
     assert x.error is not None
     assert x.error.code == "result_invalid"
     assert set(x.payloads or ()) <= {own.hash}
@@ -323,7 +323,7 @@ async def test_the_payload_table_survives_a_store_and_a_snapshot(tmp_path: Path)
 
 
 def test_a_malformed_reference_from_a_runner_does_not_crash_a_replica() -> None:
-    """A value of the cache comes from a runner and goes into an execution unread."""
+    """A cache value comes from a runner and enters an execution without being parsed."""
     plan = make_plan([Seg(effect="wait"), Seg(after=[0])])
     machine = Machine(plan)
     x = machine.start(plan)

@@ -1,4 +1,4 @@
-"""The object store on one disk."""
+"""Tests the on-disk object store of one node."""
 
 from __future__ import annotations
 
@@ -159,7 +159,7 @@ for number in range(1 << 30):
 
 
 def test_acknowledged_objects_survive_kill_9_and_none_is_partial(tmp_path: Path) -> None:
-    """kill -9 at three moments; power loss is what the order of syncs (above) is for."""
+    """The writer is killed at three points. Power loss is covered by the test of the sync order above."""
     for round_number in range(3):
         directory = tmp_path / str(round_number)
         process = subprocess.Popen(

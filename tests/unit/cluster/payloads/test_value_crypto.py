@@ -1,5 +1,7 @@
-"""What a tenant is shown of texts that may be sealed, or only look so: any step can write one. And what is sealed of
-kept values."""
+"""Tests the encryption of stored values, and the decryption of text for a tenant.
+
+Any step can write text that only looks encrypted, so such text must not break reads.
+"""
 
 from __future__ import annotations
 

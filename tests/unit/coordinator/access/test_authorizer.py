@@ -1,4 +1,4 @@
-"""What a replica decides by the rules and grants that it has, and for how long that counts."""
+"""Authorization from a replica's policies and temporary grants, and how long decisions are cached."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ REFUND = PolicyResource("Workflow", "refund")
 
 
 class Clock:
-    """Stands still until it is moved."""
+    """A clock that advances only when the test sets `now`."""
 
     def __init__(self) -> None:
         self.now = 1000.0
@@ -43,7 +43,7 @@ class Clock:
 
 
 class Replica:
-    """Tables, and who judges by them."""
+    """A replicated state and the authorizer that reads it."""
 
     def __init__(self) -> None:
         self.clock = Clock()
@@ -86,7 +86,7 @@ def test_policies_and_grants_apply_to_their_tenant_and_global_ones_to_every_tena
 
 @pytest.mark.parametrize("rules", ["", 'forbid (principal == User::"nobody", action, resource);'])
 def test_a_temporary_grant_applies_exactly_until_it_expires(replica: Replica, rules: str) -> None:
-    """With rules and without them."""
+    """This holds with and without policies."""
     replica.put(rules)
     assert replica.answer(Permission.OPERATE) == "no"
     replica.grant("g1", "operator", for_s=10.0)
@@ -266,7 +266,7 @@ def test_a_tenant_with_only_expired_grants_is_treated_as_having_none(replica: Re
 
 
 def with_rules(text: str) -> State:
-    """As a snapshot brings it, or a restart."""
+    """Return a state with these policies, loaded as from a snapshot or after a restart."""
     state = State()
     state.rights.texts.load([("acme", PolicyText(text, 1, 0.0, "jwt:ada"))])
     return state
@@ -301,7 +301,7 @@ def test_unreadable_workflows_are_not_found_and_other_denials_give_the_reason(re
     held = refusal(Permission.WRITE, "refund")
     assert isinstance(held, AgreementNeeded)
     assert tuple(held.rules) == ("door",)
-    replica.authorizer.check_workflow("payroll")  # the node's own work
+    replica.authorizer.check_workflow("payroll")  # internal work has no caller
 
 
 def test_a_secondary_action_needs_no_permit_but_must_not_be_forbidden(replica: Replica) -> None:
@@ -340,7 +340,7 @@ def test_the_newest_login_determines_the_roles_of_an_earlier_caller(replica: Rep
     rights.logins.record(LoginClaims("jwt:ann", {"acme": "admin"}, ("older",), 5.0))
     assert rights.refresh_caller(before) == before
     rights.logins.record(LoginClaims("jwt:ann", {"*": "guest"}, ("sales",), 20.0))
-    # a token that is good still
+    # an older token that is still valid
     rights.logins.record(LoginClaims("jwt:ann", {"acme": "viewer"}, ("support",), 10.0))
     assert rights.refresh_caller(before) == replace(
         ANN, role="guest", everywhere=True, groups=("sales",), issued_at=20.0

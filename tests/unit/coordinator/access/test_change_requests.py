@@ -1,4 +1,4 @@
-"""Calls that wait until others have agreed: how many there may be, and which make room."""
+"""Limits on pending change requests, and eviction of ended ones."""
 
 from __future__ import annotations
 

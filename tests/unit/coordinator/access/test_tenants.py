@@ -1,4 +1,4 @@
-"""Two tenants on one engine: every list, and every question by an id, as the other one asks it."""
+"""Tenant isolation: no list and no lookup by id shows one tenant the data of another."""
 
 from __future__ import annotations
 

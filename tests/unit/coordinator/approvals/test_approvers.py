@@ -1,4 +1,4 @@
-"""Who may decide, under which names; which steps of a definition wait for which signals."""
+"""Matching callers to approvers, and finding the signals that the steps of a definition wait for."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An execution knows whose logins have started it."""
+"""An execution records its initiators: the authenticated callers who started it."""
 
 from __future__ import annotations
 

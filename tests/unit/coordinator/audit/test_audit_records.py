@@ -1,4 +1,4 @@
-"""No effect without its record, no record without its effect; and what becomes of records on disk."""
+"""Audit records are written atomically with their effects, and are stored, expired and copied correctly."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ ANN = Caller("token:4f (ann)", "acme", "operator", "token", "10.0.0.7", "r-1")
 
 
 def summarize_records(rows: list[AuditRow]) -> list[tuple[str, str, str, str]]:
-    """(who, action, target, outcome) of records."""
+    """Return (who, action, target, outcome) for each record."""
     records = [record_of(row.record) for row in rows]
     return [(record.who, record.action, record.target, record.outcome) for record in records]
 
@@ -120,7 +120,7 @@ def test_replicas_build_the_same_hash_chain_from_the_same_log():
 
 
 class Node:
-    """Stores and the state that they are of."""
+    """A state machine and its stores."""
 
     def __init__(self, directory, **settings) -> None:
         self.settings = Settings(**settings)
@@ -129,7 +129,7 @@ class Node:
         self.index = 1
 
     async def start(self, count: int, *, after: float = 0.0) -> None:
-        """Executions, one batch each, then a flush."""
+        """Start `count` executions, one per batch, and then flush."""
         for _ in range(count):
             self.index += 1
             fx = self.machine.do(start(PLAN, f"x{self.index}"), by=ANN, after=after)
@@ -229,7 +229,7 @@ async def test_tampered_records_from_another_node_are_rejected(tmp_path, what):
         del rows[2]
     elif what == "other beginning":
         found = AuditRange(ChainPosition(0, b"1" * 32), found.rows)
-    else:  # a chain that fits itself
+    else:  # a forged chain that is internally consistent
         hash = START
         for position, row in enumerate(rows):
             record = row.record.replace(b"ann", b"bob")

@@ -1,4 +1,4 @@
-"""A node that will be gone at a known time: what goes to others, when, and what it costs."""
+"""Draining a node with a deadline: which tasks move to other nodes, when, and at what cost."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ ONE_LOSS = Limits(losses_max=1)
 
 
 async def running_on_w1(cluster, plan, *, others=True):
-    """(execution, attempt); afterwards the others take tasks again."""
+    """Start an execution on w1, and return (execution id, attempt key). With `others`, w2 then accepts tasks again."""
     await dispatch_only_to(cluster, "w1")
     id = await cluster.start(plan)
     await cluster.until(lambda: cluster.where(id) == ["w1"])

@@ -1,4 +1,7 @@
-"""The feature level: raised when all members speak it, never lowered; who does not speak it stops, unchanged."""
+"""The cluster feature level is raised when all members support it, and is never lowered.
+
+A node that does not support the level stops without changing its data.
+"""
 
 from __future__ import annotations
 
@@ -103,7 +106,7 @@ NEXT = Settings(feature_level=LEVEL + 1)
 
 
 async def raised(tmp_path, log: MemoryLog) -> None:
-    """A node of the next version, alone, raises the level."""
+    """Raise the feature level on a single node of the next version."""
     async with running(tmp_path, {}, log=log, settings=NEXT) as rig:
         assert not await rig.engine.raise_level(), "there is no member that speaks it yet"
         await rig.engine.member_up(
@@ -229,7 +232,7 @@ async def test_a_data_class_key_is_rejected_until_all_members_can_read_its_row(t
 
 
 class PutLater(c.Command, frozen=True, tag=9999):
-    """Brought by a level that not everybody speaks."""
+    """A command of a feature level that not every member supports."""
 
     feature_level = 2
 

@@ -1,4 +1,4 @@
-"""Workers of a cluster that rests speak once a second, and are as safe as ever when work comes."""
+"""Workers of an idle cluster send one heartbeat per second, and their leases stay safe when work arrives."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ async def test_a_write_starts_at_once_with_a_full_lease(tmp_path, beyond_beat_s)
         await dispatch_only_to(cluster, "w1")
         await enter_idle_mode(cluster, beyond_beat_s)
         worker = cluster.workers["w1"]
-        cluster.rests = False  # as with any entry
+        cluster.rests = False  # any log entry ends idle mode
         await cluster.start("write")
         await asyncio.sleep(0.01)
         assert (len(worker.pool.frames), beats_of(cluster, "w1")) == (1, 1)
@@ -65,7 +65,7 @@ async def test_a_write_starts_at_once_with_a_full_lease(tmp_path, beyond_beat_s)
 
 @virtual
 async def test_a_leader_pause_between_two_idle_checks_loses_no_worker(tmp_path):
-    """What the worker said meanwhile is read after the look that was due."""
+    """Heartbeats sent during the pause are read only after the overdue check."""
     async with cluster_of(tmp_path, PLANS, workers=("w1",)) as cluster:
         await enter_idle_mode(cluster, 0.5)
         remote = cluster.remote._sessions["w1"]

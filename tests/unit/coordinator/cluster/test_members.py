@@ -1,4 +1,4 @@
-"""Members, join tokens and named clients: who is let in, what is refused, what a store and a snapshot keep."""
+"""Members, join tokens and connections: admission, rejection, and persistence in stores and snapshots."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def answer(machine: Machine, *commands: c.Command, after: float = 0.0) -> object
 
 
 def refusal(machine: Machine, command: c.Command, after: float = 0.0) -> str:
-    """The code of a refusal that changed nothing."""
+    """Assert that the command is rejected without changing the state, and return the error code."""
     before = image(machine.state)[1:]
     found = answer(machine, command, after=after)
     assert isinstance(found, CommandRefused), found
@@ -133,7 +133,7 @@ def test_expired_tokens_are_evicted_for_new_ones_and_valid_tokens_are_not():
     assert set(machine.state.membership.tokens) == {b"a", b"c"}
 
 
-# ---- being a member
+# ---- membership changes
 
 
 def test_the_first_node_founds_the_cluster_and_others_need_a_token():
@@ -195,7 +195,7 @@ def test_the_oldest_removed_id_is_evicted_at_the_limit():
     assert set(machine.state.membership.removed) == {"a", "b"}
 
 
-# ---- named clients
+# ---- connections
 
 
 def test_connections_are_limited_in_count_and_bytes():

@@ -1,4 +1,4 @@
-"""How many batches are under way, and that each is read once."""
+"""The proposer limits the number of in-flight batches, and the leader decodes each batch once."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ PLANS = {"chain": chain(3)}
 
 
 async def peak_batches_in_flight(cluster, seconds: float) -> int:
-    """While a start comes each half millisecond."""
+    """Start an execution every 0.5 ms, and return the peak number of in-flight batches."""
     most, starts = 0, []
     for _ in range(int(seconds / 0.0005)):
         starts.append(asyncio.create_task(cluster.start("chain")))

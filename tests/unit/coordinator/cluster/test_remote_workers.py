@@ -1,4 +1,4 @@
-"""Dispatch to workers on other nodes: reports, credits, leases, outcomes that are kept until they count."""
+"""Dispatch to workers on other nodes: reports, credits, leases, and outcomes that are retained until committed."""
 
 from __future__ import annotations
 
@@ -359,7 +359,7 @@ async def test_a_worker_with_an_unknown_role_is_rejected_without_crashing_a_node
 
 @virtual
 async def test_a_worker_that_reports_twice_during_its_removal_is_rejected_without_a_crash(tmp_path):
-    faults: list[str] = []  # any of these ends a node
+    faults: list[str] = []  # any of these would crash a node
     asyncio.get_running_loop().set_exception_handler(lambda _, context: faults.append(context["message"]))
     async with cluster_of(tmp_path, PLANS, workers=("w1",)) as cluster:
         await dispatch_only_to(cluster, "w1")
@@ -565,7 +565,10 @@ async def test_a_stop_issued_while_disconnected_takes_effect_after_reconnecting(
 
 @virtual
 async def test_a_pause_of_the_leader_costs_no_worker_its_write(tmp_path):
-    """1.42 s, from right after an answer: the newest heartbeats lie in the socket, and the lease has 80 ms left."""
+    """Pause the leader for 1.42 s, starting right after it acknowledges a heartbeat.
+
+    The newest heartbeats are then waiting in the socket, and the lease has 80 ms left.
+    """
     loop = asyncio.get_running_loop()
     async with cluster_of(tmp_path, PLANS, workers=("w1",), behave=stay_running) as cluster:
         await dispatch_only_to(cluster, "w1")
@@ -582,7 +585,7 @@ async def test_a_pause_of_the_leader_costs_no_worker_its_write(tmp_path):
         remote._tick.cancel()
         await asyncio.sleep(resumes_at - loop.time())
         links.on_frames = deliver
-        remote._on_tick()  # timers that are due go before what the reading task has to say
+        remote._on_tick()  # due timers run before the reader task delivers its frames
         for peer, frames in held:
             deliver(peer, frames)
         await asyncio.sleep(0.5)

@@ -1,4 +1,6 @@
-"""Changes of leader: what runs is adopted, what certainly does not run goes again, what is in doubt is lost."""
+"""Leader changes: running attempts are adopted, unstarted ones are dispatched again, and in-doubt ones
+count as lost.
+"""
 
 from __future__ import annotations
 
@@ -411,7 +413,7 @@ async def test_an_unnoticed_worker_restart_puts_only_unreported_writes_in_doubt(
 
 @virtual
 async def test_a_restarted_workers_write_stays_in_doubt_through_a_second_takeover(tmp_path):
-    """The second leader falls before it has committed what the first report put in doubt."""
+    """The second leader is deposed before it commits the losses that the first report implied."""
     async with cluster_of(tmp_path, PLANS, voters=3, workers=("w1",), behave=stay_running) as cluster:
         await dispatch_only_to(cluster, "w1")
         id = await cluster.start("write")
@@ -429,7 +431,7 @@ async def test_a_restarted_workers_write_stays_in_doubt_through_a_second_takeove
 
 @virtual
 async def test_a_session_is_not_accepted_until_the_losses_of_the_previous_one_are_committed(tmp_path):
-    """The second leader still waits for another member when it falls."""
+    """The second leader is still waiting for another member when it is deposed."""
     async with cluster_of(tmp_path, PLANS, voters=3, workers=("w1", "w2"), behave=stay_running) as cluster:
         await dispatch_only_to(cluster, "w1")
         id = await cluster.start("write")
@@ -476,7 +478,7 @@ async def test_a_task_that_a_worker_returned_before_reconnecting_is_not_adopted(
         await asyncio.sleep(1)
         worker = cluster.workers["w1"]
         worker.pool.full = True
-        cluster.net.deaf.add(("w1", "v1"))  # that it takes no task is not heard
+        cluster.net.deaf.add(("w1", "v1"))  # the leader does not learn that the task was returned
         cluster.net.cut("w1", "v2")
         id = await cluster.start("read")
         await cluster.until(lambda: worker.agent.stats()["outcomes_owed"])
@@ -518,7 +520,7 @@ async def test_losses_are_committed_before_the_member_is_down(tmp_path):
         cluster.workers["w1"].stop()
         await cluster.until(lambda: "w1" in cluster.remote._members.losing or cluster.remote.lost_total)
         assert seen == []
-        cluster.refusals = 1  # the log has no room for the losses, and a moment later it has
+        cluster.refusals = 1  # the log rejects the losses once
         await cluster.until(lambda: "MemberDown" in seen)
         assert cluster.refusals == 0
         assert seen.index("Lost") < seen.index("MemberDown")
@@ -542,7 +544,7 @@ async def test_timers_fire_on_time_after_a_failover_to_a_node_whose_clock_is_two
             loop = asyncio.get_running_loop()
             id = await cluster.start("timer")
             due = loop.time() + 60.0
-            await asyncio.sleep(50)  # the log rests: only heartbeats tell the time
+            await asyncio.sleep(50)  # the log is idle, so only heartbeats carry the time
             cluster.elect("v2")
             assert (
                 abs(
@@ -579,7 +581,7 @@ async def test_a_reelected_leader_continues_its_cluster_time_despite_a_clock_ste
 async def test_a_voter_without_the_leaders_time_does_not_fall_back_to_the_last_entry(tmp_path):
     async with cluster_of(tmp_path, PLANS, voters=1) as cluster:
         await cluster.ended(await cluster.start("read"))
-        await asyncio.sleep(600)  # the log rests
+        await asyncio.sleep(600)  # the log is idle
         (tmp_path / "v2").mkdir()
         new = cluster.add_voter("v2").coordinator
         new.on_raft_event(RoleChanged(Role.FOLLOWER, cluster.term, "v1"))
@@ -655,7 +657,7 @@ async def test_applying_older_entries_does_not_undo_an_observed_time(tmp_path):
 @pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS))
 @virtual
 async def test_many_executions_survive_a_storm_of_elections_cuts_and_restarts(tmp_path, seed):
-    """Writes run at most max_attempts times, nothing is stuck, nothing is rescued (checked at the end by the rig)."""
+    """Writes run at most `max_attempts` times. The rig checks on exit that nothing is stuck or had to be rescued."""
 
     def behave(task) -> SegmentResult:
         plan = {plan.hash: plan for plan in PLANS.values()}[task.plan_hash]

@@ -1,4 +1,4 @@
-"""What attempts have used: in the history, in views, and summed by day, tenant and workflow."""
+"""Resource usage of attempts: in the history, in views, and summed by day, tenant and workflow."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def using(result: SegmentResult, wall_us: int, **more: int) -> SegmentResult:
 
 
 def fire(m: Machine) -> None:
-    """The timer that was set last is due."""
+    """Advance to the most recently set timer, and fire it."""
     timer = m.fx.timers[-1]
     key = timer.key
     m.do(c.TimerFired(key.id, key.segment, key.path, key.attempt), after=timer.due - m.now)

@@ -1,4 +1,4 @@
-"""Dead letters in the state machine: steps that failed for good and wait."""
+"""Dead letters in the state machine: steps that failed permanently and wait for an operator."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def policy(attempts: int = 1, on: str = "dead_letter", **more: object) -> StepPo
 
 
 def two_steps(**fields: object):
-    """A read step, and a write step behind it whose failures become dead letters."""
+    """Return a plan with a read step, followed by a write step whose failures become dead letters."""
     fields = {"attempts": 1} | fields
     return make_plan(
         [Seg(effect="read"), Seg(effect="write", after=[0], needs=[0], policy=policy(**fields))]  # type: ignore[arg-type]
@@ -41,7 +41,7 @@ def two_steps(**fields: object):
 
 
 def make_dead_letter(plan=None, **fields):
-    """(machine, execution, letter) of an execution whose second step is dead."""
+    """Return (machine, execution, dead letter) for an execution whose second step is dead-lettered."""
     plan = plan or two_steps(**fields)
     machine = Machine(plan)
     x = machine.start(plan)
@@ -359,7 +359,7 @@ def test_a_dead_letter_of_kind_pause_never_expires():
 
 
 def fail_one_parallel_step(plan):
-    """A step whose failure pauses, one beside it that has ended, and one that waits for both."""
+    """Fail the first step and complete the parallel one. Return (machine, execution, dead letter)."""
     machine = Machine(plan)
     x = machine.start(plan)
     machine.report(x, 0, failed("s0"))

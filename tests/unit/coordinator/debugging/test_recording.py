@@ -1,5 +1,4 @@
-"""Whatever happens to executions, and whatever they share: each state that one has had is computed from its
-recording."""
+"""Every past state of an execution can be rebuilt from its recording, under random events and with shared state."""
 
 import os
 import random
@@ -35,7 +34,7 @@ BREAKER = BreakerName("default", "s", "d").id
 
 
 class World:
-    """One state, with a witness."""
+    """A state machine, with a `StateRecorder` that captures each state for comparison."""
 
     def __init__(self, *plans, level=RECORDING_LEVEL):
         self.state, self.witness, self.now, self.ended = schema().state(), StateRecorder(), 1000.0, {}
@@ -71,7 +70,7 @@ def failed(code="step_failed"):
     return SegmentResult({}, (), None, {}, StepError(code, "no", None))
 
 
-# ---- anything
+# ---- random histories
 
 
 def random_plan(rng, name):
@@ -131,7 +130,7 @@ def random_report(rng, ready):
 
 
 def random_commands(rng, world, plans):
-    """Some that fit the state, most of the time."""
+    """Yield random commands, most of which are valid in the current state."""
     state = world.state
     ready, timers = outstanding(state)
     yield start(rng.choice(plans), f"x{rng.random()}", codec.encode({"n": 1.0}), rng.choice([0.0, 8.0]))
@@ -233,15 +232,18 @@ def test_each_state_is_computed_byte_for_byte_whatever_happens(first):
         m.LookupKind.CHILD_WRITES,
         m.LookupKind.CHILD_WITHOUT_EFFECTS,
     }  # tests/sim/coordinator/test_payments.py
-    elsewhere.add(m.LookupKind.CHILD_ACTIVE_TIME)  # tests/features/releases/test_active_time.py
+    elsewhere.add(m.LookupKind.CHILD_ACTIVE_TIME)  # tests/features/workflows/releases/test_active_time.py
     assert seen.keys() >= set(m.LookupKind) - elsewhere
 
 
-# ---- the witness
+# ---- detecting changed run rules
 
 
 def retried():
-    """Events: 3 scheduled, 4 its failure, 5 scheduled, 6 and 7 it runs, 8 the second step, 9 and 10, 11 the end."""
+    """Run a two-step execution whose first step is retried once.
+
+    Its events are: 3 scheduled, 4 failed, 5 scheduled again, 6 and 7 the retry, 8 to 10 the second step, 11 the end.
+    """
     plan = make_plan([Seg(policy=retrying(2, initial_interval_s=0.1)), Seg(after=[0])])
     world = World(plan)
     world.do(start(plan))
@@ -293,7 +295,7 @@ def test_a_rule_that_raises_ends_the_timeline(monkeypatch):
     assert (timeline.exact_until, timeline.last) == (5, 4)
 
 
-# ---- what is kept
+# ---- contents of a recording
 
 
 def timeline_from(world, parts):

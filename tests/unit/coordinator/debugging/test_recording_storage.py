@@ -1,4 +1,4 @@
-"""Recordings in history.db: what is kept of them, for how long, and what a voter gets that was given a snapshot."""
+"""Recordings in history.db: size limits, retention, and copying to a voter that installed a snapshot."""
 
 from __future__ import annotations
 
@@ -36,12 +36,12 @@ DAY_S = 86_400.0
 
 
 class Cluster:
-    """A log of one command an entry, and the moves that it has made."""
+    """A log with one command per entry, and the recorded events that it produced."""
 
     def __init__(self, directory):
         self.directory = directory
         self.machine = Machine()
-        self.moves = {}  # recording -> each of them, encoded
+        self.moves = {}  # recording number -> its encoded events
         self.voters = []
         self.do(c.RaiseLevel(RECORDING_LEVEL))
         self.do(put(PLAN))
@@ -74,7 +74,7 @@ class Cluster:
         self.do(c.RaiseLevel(RECORDING_LEVEL), after=seconds)
 
     def voter(self, name, **settings):
-        """Opened anew if it is there: what it has not flushed is lost, as after a kill."""
+        """Open a voter. Reopening an existing one loses its unflushed data, as a kill would."""
         self.voters.append(Voter(self, name, Settings(**settings)))
         return self.voters[-1]
 
@@ -84,7 +84,7 @@ class Voter:
         self.cluster, self.name, self.settings = cluster, name, settings
         self.stores = Stores(cluster.directory / name, settings, run_blocking=at_once, tables=schema().tables)
         self.replica = Replica(self.stores, ClusterClock(SystemClock()), settings, schema())
-        self.sizes = []  # of the pages that it has given
+        self.sizes = []  # sizes of the pages that it has served
 
     def apply(self, up_to=None):
         for data in self.cluster.machine.log[self.replica.applied_index : up_to]:
@@ -96,7 +96,7 @@ class Voter:
         return self
 
     def reseal(self, x):
-        """As the command of features/marks leaves it."""
+        """Simulate the effect of the command that re-encrypts an ended execution."""
         ended = replace(x, recording=0, moves=0), self.replica.state.definitions[x.plan]
         self.stores.add_ended([FinishedExecution(*ended, self.cluster.machine.now, x.recording)])
 
@@ -156,7 +156,7 @@ async def cluster(tmp_path):
         await voter.stores.close()
 
 
-# ---- keeping
+# ---- storage
 
 
 async def test_recorded_events_are_readable_before_during_and_after_their_flush(cluster):
@@ -282,7 +282,7 @@ async def test_keys_and_subjects_that_a_report_brings_are_not_recorded(cluster):
     assert [each in recorded for each in (b"inner", b"the seed", b"a subject")] == [True, False, False]
 
 
-# ---- what goes
+# ---- deletion
 
 
 async def test_a_recording_expires_a_week_after_its_execution_ends_even_under_legal_hold(cluster):
@@ -383,7 +383,7 @@ async def test_a_backup_has_no_recordings_and_live_executions_continue_without_t
     assert await (await restored.flush()).has_all(new)
 
 
-# ---- resealing
+# ---- re-encryption
 
 
 async def test_log_replay_does_not_restore_the_recording_of_a_reencrypted_execution(cluster):
@@ -417,7 +417,7 @@ async def test_a_voter_that_copies_a_reencrypted_record_retains_no_plaintext_eve
     cluster.wait(1)
     source.reseal(x)
     await away.install(source)
-    source.sql("DELETE FROM recordings")  # its mark does not last
+    source.sql("DELETE FROM recordings")  # its tombstone is not permanent
     cluster.voters.remove(source)
     await away.copy(source.page)
     cluster.wait(1)

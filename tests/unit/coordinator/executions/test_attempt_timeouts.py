@@ -37,7 +37,8 @@ async def test_an_attempt_that_was_taken_in_time_goes_on(tmp_path):
 
 async def test_the_schedule_to_start_timer_does_not_retain_an_ended_execution(tmp_path):
     plan = one_step(schedule_to_start_s=3600.0)
-    others = [x for x in gc.get_objects() if type(x) is Execution]  # of other tests, some with the same ids
+    # left by other tests, some with the same ids
+    others = [x for x in gc.get_objects() if type(x) is Execution]
     async with running(tmp_path, {"plan": plan}) as rig:
         ids = {(await rig.run()).id for _ in range(5)}
         await rig.engine.flush()

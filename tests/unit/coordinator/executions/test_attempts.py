@@ -506,7 +506,7 @@ def test_keys_are_bounded_per_tenant_and_refused_not_evicted():
 
 
 def test_delivery_keys_have_a_separate_limit_that_evicts_the_oldest():
-    """Senders rarely send again what was refused, and must not take the keys of a tenant's own programs."""
+    """Senders rarely resend a rejected delivery, and must not use up the key quota of a tenant's own clients."""
     plan = chain(1)
     m = Machine(plan)
     limits = replace(m.state.limits.schedules, sent_known_max=2)

@@ -1,4 +1,4 @@
-"""Operations through the engine: over the scheduler, over restarts, and what clients are told."""
+"""Operator actions through the coordinator: their effect on the scheduler, restarts, and responses to clients."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def never(task):
 
 
 async def settle():
-    """Until nothing more happens by itself."""
+    """Yield to the event loop often enough for pending callbacks to run."""
     for _ in range(50):
         await asyncio.sleep(0)
 
@@ -154,7 +154,7 @@ async def test_an_operation_repeated_after_the_end_returns_the_final_state(tmp_p
 
 
 def failing_once(segment):
-    """The task of this segment fails until `mended`."""
+    """Return (behave, state). The segment's task fails until the test sets the flag in `state`."""
     state = {"mended": False}
 
     def behave(task):
@@ -352,9 +352,8 @@ async def test_a_paused_queue_dispatches_nothing_while_other_queues_continue(tmp
         (held,) = await rig.engine.start([rig.request("gpu")])
         assert (await rig.run()).status == "completed"
         assert [task.plan_hash for task in rig.workers.seen] == [ONE.hash]
-        await engine_of(rig.engine).call_leader(
-            SetQueuePaused("gpu", by="bob")
-        )  # again: it is paused since the first time
+        # a second pause does not replace the first
+        await engine_of(rig.engine).call_leader(SetQueuePaused("gpu", by="bob"))
         [queue] = await engine_of(rig.engine).call_leader(ListQueues())
         assert (queue.waiting, queue.paused_by, queue.handed_out, queue.unfit) == (1, "ann", 0, 0)
         assert queue.waiting_since == held.created_at
@@ -366,7 +365,7 @@ async def test_a_paused_queue_dispatches_nothing_while_other_queues_continue(tmp
     async with running(tmp_path, {"plan": ONE, "gpu": GPU}, log=log) as rig:
         await settle()
         assert [view.paused_by for view in await engine_of(rig.engine).call_leader(ListQueues())] == ["ann"]
-        rig.request()  # its id is that of the first life
+        rig.request()  # skip the id that was used before the restart
         (second,) = await rig.engine.start([rig.request("gpu")])
         await settle()
         assert rig.workers.seen == []
@@ -415,7 +414,7 @@ async def test_the_actor_is_the_login_and_a_claimed_name_is_recorded_separately(
         engine = rig.engine
 
         async def actors_in_history(id):
-            """Who did what, by the history."""
+            """Return the operator actions in the history, with their actors."""
             return [
                 (
                     event.type,

@@ -1,6 +1,4 @@
-"""Which idempotency key a write has that is tried again by an operator
-(node/coordinator/run/retries/in_doubt_writes.py).
-"""
+"""The idempotency key of an in-doubt write that an operator retries."""
 
 from __future__ import annotations
 

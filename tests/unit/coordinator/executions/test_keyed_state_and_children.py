@@ -1,4 +1,4 @@
-"""What executions share: the cache and rate limits by key, and executions that start executions."""
+"""State that executions share: the keyed cache, keyed rate limits, and child executions."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ RETRIED = make_plan(
 
 
 def start_with_wait(m, kind, name, *, value=None, id="x", **fields):
-    """An execution whose step asks for this; what it was resumed with, None while it waits."""
+    """Start and return an execution whose step requests a wait of this kind."""
     x = m.start(WAIT, id)
     data = None if value is None else codec.encode(value)
     m.report(x, 0, waits(WAIT, 0, kind, name=name, data=data, **fields))
@@ -181,7 +181,7 @@ def test_a_rate_limiter_with_a_long_window_stores_a_bounded_number_of_slots():
     start_with_wait(m, "rate", "k", value={"count": 1.0, "window_s": 86_400.0})
     for number in range(10):
         m.do(after=1.0)
-        rate = {"count": 3.0, "window_s": 1.0}  # it was loosened
+        rate = {"count": 3.0, "window_s": 1.0}  # the limit was relaxed
         found = [start_with_wait(m, "rate", "k", value=rate, id=f"x{number}.{turn}") for turn in range(4)]
         assert [m.attempt(x, 0).stage for x in found] == [Stage.ACTIVE] * 3 + [Stage.TIMER]
         m.do(after=1.0)
@@ -266,7 +266,7 @@ async def test_keyed_state_survives_a_restart_and_a_snapshot(tmp_path):
     await stores.close()
 
 
-# --- other executions -------------------------------------------------------------------------------------
+# --- child executions ---------------------------------------------------------------------------------------
 
 
 def test_a_childs_output_resumes_the_step_that_started_it():
@@ -411,7 +411,7 @@ def test_a_child_without_steps_ends_at_once():
     assert executions_without_next_step(m.state) == 0
 
 
-# --- the time that a waiting step has ---------------------------------------------------------------------
+# --- timeouts of waiting steps ------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("kind", ["signal", "timer", "until", "child", "rate"])

@@ -1,4 +1,4 @@
-"""Loops that are longer than the history of their execution, and what of a loop counts when it is tried again."""
+"""Loops that do not fit into their execution's history, and the progress that a retried loop retains."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ ITEMS = [codec.encode({"item": float(n), "index": float(n)}) for n in range(1100
 
 
 def machine(items: list[bytes], *, journal_max: int = 200_000, **limits: int) -> tuple[Machine, Execution]:
-    """A loop over these items, two at once, beside another write."""
+    """Start a loop over `items`, two at a time, in parallel with another write."""
     m = Machine(PLAN)
     m.do(c.RaiseLevel(LEVEL), c.Configure(Limits(journal_max=journal_max, **limits)))
     x = m.start(PLAN)
@@ -42,7 +42,7 @@ def machine(items: list[bytes], *, journal_max: int = 200_000, **limits: int) ->
 
 
 def complete_item(m: Machine, x: Execution, item: int) -> None:
-    """Both steps of the body."""
+    """Complete both steps of the loop body for one item."""
     for segment in (1, 2):
         result = done(PLAN, segment, b"\x05")
         m.report(x, segment, replace_usage(result), path=(item,))
@@ -204,7 +204,7 @@ def test_a_retried_item_resumes_at_its_first_unfinished_step() -> None:
     m, x = machine(ITEMS[:4])
     m.report(x, 1, done(PLAN, 1), path=(0,))
     m.report(x, 2, failed("s2", code="http_status", retryable=False), path=(0,))
-    m.report(x, 1, done(PLAN, 1), path=(1,))  # it was on its way, and the step behind it does not begin
+    m.report(x, 1, done(PLAN, 1), path=(1,))  # already in flight; the next step does not start
     m.report(x, 3, done(PLAN, 3))
     x = retry_execution(m, x)
     assert sorted((r.scope.path, r.attempt.segment) for r in outstanding(m.state)[0]) == [
@@ -216,7 +216,7 @@ def test_a_retried_item_resumes_at_its_first_unfinished_step() -> None:
 
 @pytest.mark.parametrize("count", [4, 1000])
 def test_items_that_have_nothing_left_to_do_end_once(count: int) -> None:
-    """However many of them there are at once."""
+    """This holds for any number of concurrent items."""
     plan = make_plan([Seg(body=1), WRITE, Seg(scope=1, after=[(1, "if")]), Seg(effect="write")])
     m = Machine(plan)
     m.do(c.RaiseLevel(LEVEL), c.Configure(Limits(write_window=2000)))
@@ -292,7 +292,7 @@ def test_a_loop_with_oversized_results_fails_again_when_retried() -> None:
 
 
 def test_loop_state_written_by_an_older_version_does_not_make_replicas_diverge() -> None:
-    """It does not count the bytes of results: replicas that were upgraded at other moments must agree."""
+    """The older version does not count result bytes. Replicas that were upgraded at different times must agree."""
     replicas = [Machine(PLAN), Machine(PLAN)]
     for m in replicas:
         m.do(c.RaiseLevel(2), c.Configure(Limits(loop_results_bytes_max=2)))

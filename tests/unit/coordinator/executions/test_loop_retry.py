@@ -1,4 +1,4 @@
-"""A loop that failed goes on at the items that are missing, when it is tried again."""
+"""Retrying a failed loop runs only its unfinished items."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ ITEMS = [b"\x0a", b"\x0b", b"\x0c", b"\x0d"]
 
 
 def machine() -> tuple[Machine, Execution]:
-    """A loop over four items, two at once, beside another step."""
+    """Start a loop over four items, two at a time, in parallel with another step."""
     m = Machine(PLAN)
     m.do(c.RaiseLevel(2))
     x = m.start(PLAN)
@@ -34,7 +34,7 @@ def test_items_completed_before_or_after_the_failure_do_not_run_again() -> None:
     m.report(x, 2, done(PLAN, 2))
     m.report(x, 1, done(PLAN, 1, b"\x05"), path=(0,))
     m.report(x, 1, failed("s1"), path=(1,))
-    m.report(x, 1, done(PLAN, 1, b"\x07"), path=(2,))  # it was on its way
+    m.report(x, 1, done(PLAN, 1, b"\x07"), path=(2,))  # already in flight
     x = retry_execution(m, x)
     m.report(x, 0, spawns(PLAN, 0, ITEMS))
     assert items_of(x) == [1, 3]

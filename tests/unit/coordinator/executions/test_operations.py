@@ -1,4 +1,4 @@
-"""Pause, resume, terminate: what they change in the state, what they refuse, and that repetitions change nothing."""
+"""Pause, resume and terminate in the state machine: their effects, rejections and idempotence."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def test_pausing_releases_a_write_grant_once_the_leader_confirms_it_was_not_disp
     m.do(c.AttemptWithheld("x", 0, (), 1))
     assert stages(x) == [Stage.HELD]
     assert m.state.granted == {}
-    m.do(c.Completed("x", 0, (), 1, done(plan, 0)))  # nobody had it: fenced
+    m.do(c.Completed("x", 0, (), 1, done(plan, 0)))  # no worker had it, so it is fenced
     assert m.fx.dropped == 1
     resume(m)
     assert m.state.granted == {"default": 1}
@@ -112,7 +112,7 @@ def test_writes_above_the_window_are_paused_without_a_grant():
     assert fx.held == [("x", 0, (), 1)]
     assert stages(x) == [Stage.HELD]
     assert m.state.queued == {}
-    m.do(c.GrantWrites([("x", 0, (), 1)]))  # was on the way
+    m.do(c.GrantWrites([("x", 0, (), 1)]))  # already in flight
     assert stages(x) == [Stage.HELD]
     resume(m)
     assert stages(x) == [Stage.QUEUED]

@@ -34,7 +34,7 @@ def open_segments(x):
 
 
 def revive(m: Machine, x, key: str = "r1", step: int = -1, value: bytes = b""):
-    """Bring it back; the answer, or the execution that lives now."""
+    """Retry an ended execution. Return the revived execution, or the command's response if it was rejected."""
     m.finished.pop(x.id, None)
     answer = m.do(c.Revive(x.id, encode_execution(x), "ann", "fixed", key, step, value)).answers[0]
     return m.state.executions.get(x.id) or m.finished.get(x.id) or answer
@@ -71,11 +71,11 @@ def test_a_retry_runs_the_failed_step_again_and_keeps_what_was_done():
     assert (again.status, again.error, open_segments(again)) == ("", None, [1])
     assert again.outputs == {0: b"\x01"}
     attempt = m.attempt(again, 1)
-    assert (attempt.number, attempt.failures) == (SECOND, 0)  # attempts count anew
+    assert (attempt.number, attempt.failures) == (SECOND, 0)  # the failure count is reset
     program = m.state.definitions[again.plan].program
     key = task_for(ReadyAttempt(again, again, attempt, attempt.number, program), None).idempotency_key
     assert key == "x:s1:g1"
-    m.do(c.Completed("x", 1, (), 2, done(plan, 1)))  # the first life's
+    m.do(c.Completed("x", 1, (), 2, done(plan, 1)))  # a report from before the retry
     assert m.fx.dropped == 1
     m.report(again, 1, failed("s1"))
     assert m.attempt(again, 1).stage == Stage.BACKOFF  # there are two attempts again
@@ -313,7 +313,7 @@ def test_a_fork_inherits_the_results_from_before_its_step():
     y = answer.execution
     assert open_segments(y) == [2, 3]  # s3 had not ended: it runs here too
     assert (y.outputs, y.context, y.origin) == ({0: b"\x01", 1: b"\x01"}, x.context, "x")
-    assert open_segments(x) == [3, 2]  # the old one goes on
+    assert open_segments(x) == [3, 2]  # the source execution continues
     for segment in (2, 3):
         m.report(y, segment, done(plan, segment))
     assert y.status == "completed"
@@ -381,9 +381,8 @@ def test_a_repeated_fork_is_one_fork():
     y = fork(m, x, "s0", key="k").execution
     again = fork(m, x, "s0", key="k")
     assert (again.id, again.execution, again.deduplicated) == ("y", y, True)
-    other = fork(
-        m, x, "s0", id="z", key="k"
-    )  # the client repeats it under its key, and has another id by then
+    # the client retries with the same key and a new id
+    other = fork(m, x, "s0", id="z", key="k")
     assert (other.id, other.deduplicated) == ("y", True)
 
 

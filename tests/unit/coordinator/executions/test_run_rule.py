@@ -1,4 +1,4 @@
-"""Which segments run, in which order, and what an execution ends with."""
+"""The run rule: which segments run, in which order, and how an execution ends."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def open_segments(x):
 
 
 def loop_ended(results: bytes, *, failed: int, last_error: str | None, carry: bytes = b"\xc0") -> bytes:
-    """What a loop step is resumed with: [carry, results, failed count, last error]."""
+    """Encode the value that resumes a loop step: [carry, results, failed count, last error]."""
     return b"\x94" + carry + results + codec.encode(float(failed)) + codec.encode(last_error)
 
 

@@ -1,4 +1,4 @@
-"""Lists narrowed by text and time, over live executions and history."""
+"""Filtering live and ended executions by text and time."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ ONE = chain(1)
 
 
 async def everything(engine, **filters):
-    """(numbers of all items, pages) over all pages."""
+    """Read all pages, and return (execution numbers, page count)."""
     seen: list[int] = []
     cursor, pages = None, 0
     while True:

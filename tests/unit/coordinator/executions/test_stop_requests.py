@@ -1,4 +1,4 @@
-"""Attempts that are to stop: who is told, how, and again when the word was lost."""
+"""Stopping attempts: which workers are notified, how, and that lost stop requests are sent again."""
 
 from __future__ import annotations
 
@@ -25,7 +25,10 @@ NESTED = make_plan(
 
 
 def listen(pool: FakePool, *, stubborn: bool = False) -> list[bool]:
-    """How this pool was told to stop; `stubborn`: a step that does not end for that, as long as it is asked gently."""
+    """Return a list that records the `gently` flag of each stop request to the pool.
+
+    With `stubborn`, steps ignore graceful requests.
+    """
     stop_requests: list[bool] = []
     cancel = pool.cancel
 
@@ -39,7 +42,7 @@ def listen(pool: FakePool, *, stubborn: bool = False) -> list[bool]:
 
 
 async def hedged(cluster):
-    """An execution whose only step both w1 and w2 have."""
+    """Start an execution whose only step runs on both w1 and w2."""
     v1 = cluster.nodes["v1"]
     v1.pool.credits_max = 0
     v1.agent.set_pool(v1.pool)

@@ -1,4 +1,4 @@
-"""Each cause that keeps a step from going on is told, with what would change it."""
+"""`why` reports each cause that blocks a step, together with a remedy."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def never(task):
 
 
 async def settle():
-    """Until nothing more happens by itself."""
+    """Yield to the event loop often enough for pending callbacks to run."""
     for _ in range(50):
         await asyncio.sleep(0)
 
@@ -41,7 +41,7 @@ async def started(rig, plan="plan", **fields):
 
 
 async def only_reason(rig, id):
-    """The one reason of an execution with one open step."""
+    """Return the single reason of an execution with one open step."""
     (reason,) = [r for r in (await rig.engine.why(id)).reasons if r.code not in ("steps_before", "join")]
     return reason
 
@@ -324,7 +324,7 @@ async def test_an_ended_execution_has_no_reasons(tmp_path):
 
 
 async def test_every_stage_of_an_attempt_has_a_reason(tmp_path):
-    """A new stage without a reason of its own would be told as handed out."""
+    """A new stage without its own reason would be reported as being dispatched."""
     from node.coordinator.state.state import Stage
 
     assert {stage.name for stage in Stage} == {

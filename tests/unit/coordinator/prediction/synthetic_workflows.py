@@ -1,4 +1,4 @@
-"""Made-up workflows of the shapes that make an end hard to tell, and somebody who looks at them at random moments."""
+"""Synthetic workflows whose end is hard to predict, and predictions for them at random times."""
 
 import heapq
 import random
@@ -22,7 +22,7 @@ def about(chance, usual_s, spread=0.5):
 
 
 def in_sequence(*steps, at=0.0):
-    """Of pairs of a name and its seconds."""
+    """Return consecutive visits for (name, seconds) pairs."""
     visits = []
     for name, took_s in steps:
         visits.append(TimedStepVisit(name, at, at := at + took_s))
@@ -44,7 +44,7 @@ def heavy_tail(chance):
 
 
 def branches(chance):
-    """What was chosen early tells what follows late."""
+    """Generate a run in which an early branch determines the duration of a later step."""
     way, packing_s = ("abroad", 30) if chance.random() < 0.3 else ("home", 1)
     return ended(
         in_sequence((way, about(chance, 1)), ("pay", about(chance, 10)), ("pack", about(chance, packing_s)))
@@ -85,7 +85,7 @@ def sized(chance):
 
 
 def loop(chance):
-    """The service is slower for some executions than for others."""
+    """Generate a loop over a service that is slower for some executions than for others."""
     items, pace_s, free, ends = int(2 ** chance.uniform(3, 7)), about(chance, 1), [0.0] * AT_ONCE, []
     for _ in range(items):
         ends.append(free[0] + about(chance, pace_s))
@@ -109,7 +109,7 @@ def left_at(runs, made, at_s):
 
 
 def sample_predictions(world: Callable, seed, history, looks):
-    """For each look what was told, and what was left. A long execution is met more often than a short one."""
+    """Yield (prediction, actual remaining seconds) pairs. Executions are sampled in proportion to their duration."""
     chance = random.Random(seed)
     runs = sample_runs(world(chance).run for _ in range(history))
     later = [world(chance) for _ in range(looks * 5)]

@@ -1,4 +1,4 @@
-"""The benchmark of predictions reads the published formats, holds out what it predicts, and can fail."""
+"""Tests that the prediction benchmark reads the published formats, uses held-out data, and can fail."""
 
 import gzip
 import hashlib
@@ -15,7 +15,7 @@ from tests.transcripts import transcribed
 
 
 def wfformat(tasks):
-    """Version 1.5, of (name, bytes read, seconds)."""
+    """Build a WfFormat 1.5 document from (name, bytes read, seconds) tuples."""
     planned = [{"id": name, "name": name, "inputFiles": [f"{name}.in"]} for name, _, _ in tasks]
     files = [{"id": f"{name}.in", "sizeInBytes": size} for name, size, _ in tasks]
     ran = [{"id": name, "runtimeInSeconds": took_s} for name, _, took_s in tasks]

@@ -1,4 +1,4 @@
-"""The time that an execution has left."""
+"""Tests for predicting the remaining time of an execution."""
 
 import math
 import os

@@ -1,4 +1,4 @@
-"""Times and failures of steps."""
+"""Tests for the duration and failure statistics of steps."""
 
 import math
 import random

@@ -1,4 +1,4 @@
-"""Files with `class` and `subject` below feature level 8, and what has been stored of them when the level rises."""
+"""Definitions with `class` and `subject` below feature level 8, and their stored versions after the level rises."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ async def start(rig: Rig, **named: Any) -> None:
 
 
 def stored_classification(rig: Rig, id: str) -> WorkflowClassification | None:
-    """As signals and parents find them."""
+    """Return the workflow's classification as signals and parent executions look it up."""
     state = rig.engine.state
     return classification_of(
         state, "default", id, state.definitions[state.workflows[id].versions[-1].plan].plan
@@ -54,7 +54,7 @@ def stored_classification(rig: Rig, id: str) -> WorkflowClassification | None:
 
 
 async def register_as_old_leader(rig: Rig, id: str, raw: bytes) -> None:
-    """As a leader does that knows no marks."""
+    """Register a workflow as a leader without classification support would."""
     compiled = language_compiler()(raw)
     control = encode(astuple(compiled.control)[:-1])
     put = c.PutDefinition(compiled.plan, compiled.payload, control)

@@ -1,4 +1,6 @@
-"""After `scrub`, no file has a seed or a subject of a row that was erased: the real log, real files."""
+"""After `scrub`, no file contains the seed or subject of an erased row. These tests use the real log and
+real files.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +34,7 @@ def secrets_in(directory: Path) -> set[bytes]:
 
 
 async def with_erased_rows(rig: Rig, count: int) -> set[bytes]:
-    """Rows that were in the stores and in a snapshot, a tenth of them erased; the secrets of the others."""
+    """Write key rows to the stores and a snapshot, erase a tenth of them, and return the secrets of the rest."""
     names = iter(random.Random(1).sample(range(1 << 32), 2 * count))
     rows = {
         number.to_bytes(13): KeyRow("default", "1", b"KEY%08x....." % next(names), b"KEY%08x" % next(names))

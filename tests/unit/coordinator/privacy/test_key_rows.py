@@ -1,4 +1,4 @@
-"""Rows of keys read the same whenever they were flushed, and what is erased opens nothing."""
+"""Key rows read the same regardless of when they were flushed, and an erased row decrypts nothing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""What is held falls to no limit of the history, holds nothing else up, and goes when it is let go."""
+"""Executions under legal hold are exempt from retention until the hold is released, and do not delay the deletion of
+others.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Work by what it needs of a node, as the leader tells it to whoever scales."""
+"""Work grouped by node requirements, as the leader reports it to autoscalers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How many runners the work of a queue is worth."""
+"""Estimating the number of runners that a queue needs."""
 
 from __future__ import annotations
 
@@ -39,9 +39,9 @@ def test_a_rate_handles_the_counter_reset_of_a_recreated_queue():
         (0, 2.0, 2, 10.0, 0.0),
         (100, 2.0, 2, 10.0, 2.0),  # a task costs 0.2 s of a runner: 20 s of work
         (100_000, 2.0, 2, 20_000.0, 1.0),
-        (3, 2.0, 2, 0.1, 3.0),  # long ones: each needs one, no more
+        (3, 2.0, 2, 0.1, 3.0),  # long tasks need at most one runner each
         (100_000, 0.0, 4, 0.0, 4.0),  # nothing is known yet
-        (5, 0.0, 0, 0.0, 1.0),  # nobody is there
+        (5, 0.0, 0, 0.0, 1.0),  # no workers
     ],
 )
 def test_demand_is_the_number_of_runners_that_clear_the_backlog_in_ten_seconds(

@@ -1,4 +1,4 @@
-"""Leases in a cluster over regions: longer for the workers, and waited out by whoever leads."""
+"""Leases in a multi-region cluster: workers get longer leases, and every leader waits for them to expire."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ PLANS = {"write": make_plan([Seg(effect="write")], name="write")}
 
 @contextlib.asynccontextmanager
 async def multi_region_cluster(directory, regions=("eu", "us")):
-    """Voters v1 and v2 without a region, and the workers w1 and w2 in these."""
+    """Yield a cluster with voters v1 and v2 in no region, and workers w1 and w2 in `regions`."""
     async with cluster_of(directory, PLANS, voters=2, behave=stay_running) as cluster:
         for name, region in zip(("w1", "w2"), regions, strict=True):
             cluster.add_worker(name, labels=Site(region).labels())
@@ -135,7 +135,7 @@ async def test_a_silent_member_is_removed_only_after_it_has_stopped_its_writes(t
         silence(cluster, "w2")
         if leader == "v2":
             cluster.elect("v2")
-        await asyncio.sleep(3)  # gossip may hold it dead by now
+        await asyncio.sleep(3)  # gossip may consider it dead by now
         async with asyncio.timeout(2.5):
             await cluster.remote.expel("w2")
         assert cluster.workers["w2"].agent.writes_stopped_total == 1

@@ -1,4 +1,4 @@
-"""Batches on their way to another region: none waits for the commit of one before it."""
+"""Proposals that cross regions are pipelined: a batch does not wait for an earlier one to commit."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ ROUND_TRIP_S = 0.08
 
 
 class CrossRegionLog:
-    """Each entry is committed WAY_S after it was proposed."""
+    """A log that commits each entry `ROUND_TRIP_S` after it was proposed."""
 
     def __init__(self, way_s: float) -> None:
         self.loop = asyncio.get_running_loop()
@@ -60,7 +60,7 @@ class CrossRegionLog:
         self.took_s.append(self.loop.time() - self._asked_at[slot])
 
     def fail(self, slot, error) -> None:
-        """Of those that waited when the office ended."""
+        """Ignore the failures of commands that were pending when the term ended."""
 
 
 async def submit_burst(log: CrossRegionLog, count: int) -> None:

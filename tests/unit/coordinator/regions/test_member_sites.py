@@ -1,4 +1,6 @@
-"""Where members may stand: a region is kept, a witness stays one, and there is no eighth region."""
+"""Rules for member sites: a member keeps its region, a witness stays a witness, and there are at most seven
+regions.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +30,7 @@ def reports(id: str, site: Site = NO_SITE, **fields: object) -> c.MemberUp:
 
 
 def cluster(*sites: Site, level: int = REGIONS_LEVEL) -> Machine:
-    """Members n0, n1 …, and a token with one use left."""
+    """Return a machine with members n0, n1, … and a join token with one use left."""
     machine = Machine()
     machine.do(token(uses=len(sites) + 1), *(joins(f"n{at}", site) for at, site in enumerate(sites)))
     machine.do(c.RaiseLevel(level))

@@ -1,4 +1,4 @@
-"""What is refused when, and what goes on: starts first, then signals, hand-outs when the reserve is gone."""
+"""Admission control under overload: starts stop first, then signals, then dispatch when the reserve is used up."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.unit.coordinator.rig import running
 
 
 class FakeLoad:
-    """An inbox and a scheduler with these figures."""
+    """A fake inbox and scheduler that report the given load."""
 
     def __init__(self, *, commands: int = 0, size: int = 0, waiting: int = 0, running: int = 0) -> None:
         self.inbox_commands = commands
@@ -138,7 +138,7 @@ def test_running_tasks_count_against_the_reserve_but_one_task_may_always_run():
 
 
 async def test_a_full_engine_rejects_starts_and_finishes_accepted_executions(tmp_path):
-    """Values fill the memory beyond the reserve: what was accepted still ends, one task at a time."""
+    """Values fill the memory beyond the reserve. Accepted executions still finish, one task at a time."""
     plan = chain(2, effect="read")
     settings = Settings(state_bytes_max=20_000, reserve_bytes=2_000)
 

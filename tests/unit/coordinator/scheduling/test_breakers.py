@@ -1,4 +1,4 @@
-"""Circuit breakers: what opens them, what they hold, and that an attempt that is held is not tried."""
+"""Circuit breakers: when they open, which attempts they park, and that parked attempts do not run."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ ANN = Caller("local:ann", "default", "admin", "local")
 
 
 def http(plan, url="https://api.example/x"):
-    """The plan with steps of type http, and its payload."""
+    """Return a copy of the plan in which every step has type http, and its payload."""
     plan = msgspec.structs.replace(plan, step_types=tuple("http" for _ in plan.step_ids))
     nodes = [{"id": id, "type": "http", "data": {"url": url}} for id in plan.step_ids]
     return plan, json.dumps({"nodes": nodes}).encode()
@@ -74,14 +74,14 @@ QUICK = Settings(breaker_calls_min=4, breaker_open_s=0.2, breaker_probe_s=0.5)
 
 
 class Compiler:
-    """Every payload is the plan, with the text of its steps."""
+    """A compiler that returns `WRITE` and `PAYLOAD` for every input."""
 
     def __call__(self, raw, packages):
         return CompiledDefinition(WRITE.hash, PAYLOAD, WRITE, msgspec.msgpack.encode(WRITE), "w")
 
 
 class Sink:
-    """A service that does not answer while it is `down`."""
+    """A service that refuses connections while it is `down`."""
 
     def __init__(self):
         self.down = True
@@ -177,7 +177,7 @@ def test_a_forced_state_lasts_until_an_operator_clears_it():
     assert row_after_override(plain, NAME, "auto", 7.0, "", "") is plain
 
 
-# ---- what a call tells -----------------------------------------------------------------------------------------
+# ---- classifying call outcomes -----------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -250,7 +250,7 @@ def test_the_destination_is_derived_from_the_literal_part_of_the_definition(data
 
 
 async def open_breaker(rig, sink):
-    """Start executions until the breaker is open; their ids."""
+    """Start enough executions to open the breaker, and return their ids."""
     views = await rig.engine.start([rig.request() for _ in range(6)])
     await until(lambda: rig.engine.replica.state.breakers.rows)
     await settle()

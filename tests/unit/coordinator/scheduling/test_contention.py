@@ -1,4 +1,4 @@
-"""Room, quotas and shares where several rules meet: nobody is forgotten, kept out, or served beyond its part."""
+"""Capacity, quotas and fair shares in combination: no task is lost or starved, and no tenant exceeds its share."""
 
 from __future__ import annotations
 
@@ -135,7 +135,7 @@ def test_long_steps_that_ran_without_contention_are_not_charged_to_their_tenant(
 
 
 class Crashing(Node):
-    """The runners of the workflow `crashes` die when their time is over, or when they are to stop."""
+    """A node whose runners die when a task of the workflow `crashes` ends or is stopped."""
 
     def _end(self, key, is_stopped):
         if self._cluster.names[self._ends[key][1].task.plan_hash] != "crashes":
@@ -228,7 +228,7 @@ def test_the_cost_of_a_scheduling_pass_is_not_lanes_times_dispatches(tmp_path, m
 
 
 def check(waits):
-    """What is reserved and claimed is what is out, and no more than there is."""
+    """Assert that reservations and quota claims match the assigned tasks, and that no worker is over capacity."""
     out = {}
     for worker in waits.workers.values():
         has = {**worker.running, **{key: asked.ready for key, asked in worker.reserved.items()}}

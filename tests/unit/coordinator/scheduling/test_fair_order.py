@@ -1,4 +1,4 @@
-"""What a worker gets next: priorities, shares of flows, aging. Against a plain model where one can be said."""
+"""Dispatch order: priorities, fair shares of flows, and aging. Compared with a simple model where one exists."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def one_worker(capacity: int = 1, **options: object) -> Scheduler:
 
 
 def taken(made: Scheduler, now: float = 0.0) -> list[str]:
-    """Hand out once; what was handed out ends at once."""
+    """Run one dispatch pass, release its tasks at once, and return their execution ids."""
     found = []
     for worker, batch in made.assign(now)[0]:
         for ready in batch:
@@ -87,7 +87,9 @@ def test_a_task_that_a_worker_cannot_take_does_not_block_lower_priorities():
 )
 @pytest.mark.parametrize("lanes", [False, True])
 def test_flows_get_their_shares_within_five_percent_over_a_thousand_tasks(weights, lanes):
-    """All have a backlog; slots come free in any number. With `lanes` each flow waits in several lanes."""
+    """Every flow has a backlog, and a random number of slots frees up. With `lanes`, each flow waits in
+    several lanes.
+    """
     rng = random.Random(7)
     made = one_worker(0)
     flow_of = {}
@@ -109,7 +111,7 @@ def test_flows_get_their_shares_within_five_percent_over_a_thousand_tasks(weight
 
 
 def test_a_flow_that_sends_one_at_a_time_gets_no_more_than_its_share():
-    """It is empty again after each of its tasks; that must not bring it to the front each time."""
+    """The flow is empty after each of its tasks, which must not move it to the front each time."""
     made = one_worker()
     items = attempts(2000)
     for item in items[:1500]:
@@ -161,7 +163,10 @@ def test_fairness_is_within_a_priority_never_across():
 
 
 def test_the_lowest_priority_starts_within_its_bound_under_a_full_load_of_the_highest():
-    """One slot, a task each second, always a backlog of priority 9: after aging_s it takes four hand-outs at most."""
+    """The task starts within four dispatches after `aging_s`.
+
+    There is one slot, one task per second, and a constant backlog at priority 9.
+    """
     made = one_worker(aging_s=60.0, aging_every=4)
     low, *rest = attempts(500)
     made.push(low, "default", 0, flow="low")
@@ -204,7 +209,7 @@ def test_aged_tasks_get_their_turns_within_one_dispatch_pass_and_across_lanes():
 
 
 def test_aging_uses_ready_time_rather_than_arrival_order():
-    """After a change of leader attempts come in another order; what counts is how long they have waited."""
+    """After a leader change, attempts arrive in a different order. Only their waiting time counts."""
     made = one_worker(aging_s=10.0, aging_every=1)
     old, new, high = attempts(3)
     old.attempt.since = 900.0
@@ -289,7 +294,7 @@ def test_many_flows_that_come_and_go_are_not_remembered():
 
 
 def test_a_dispatch_costs_about_the_same_with_five_thousand_flows_waiting():
-    """From the first push to the last hand-out; some more for the heap of flows and their memory."""
+    """Measure from the first push to the last dispatch. The margin allows for the heap of flows and their memory."""
     items = attempts(5_000)
 
     def cost(flows: int) -> float:

@@ -1,4 +1,6 @@
-"""Hedging: who gets a second worker, whose result counts, and that a copy that fails takes nothing with it."""
+"""Hedging: which attempts get a second worker, which result counts, and that one failed copy does not
+affect the other.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +25,7 @@ WRITES = chain(1, effect="write", level=2, policy=StepPolicy(hedge=True))
 
 
 class TwoWorkers:
-    """A coordinator with two workers of which the first one has all that is not hedged."""
+    """A coordinator with two workers. The first gets every task, and the second only hedged copies."""
 
     def __init__(self, rig: Rig, other: FakeWorkers, plan: ControlPlan) -> None:
         self.rig = rig
@@ -32,7 +34,7 @@ class TwoWorkers:
         self.plan = plan
 
     async def stuck(self) -> tuple[asyncio.Task[object], Task]:
-        """Start one that the first worker keeps."""
+        """Start an execution whose task keeps running on the first worker."""
         self.first.behave = lambda task: None
         before = len(self.first.seen)
         run = asyncio.ensure_future(self.rig.run())
@@ -40,7 +42,7 @@ class TwoWorkers:
         return run, self.first.seen[-1]
 
     async def hedged(self) -> tuple[asyncio.Task[object], Task]:
-        """One that both have."""
+        """Start an execution, and wait until both workers have its task."""
         run, task = await self.stuck()
         await until(lambda: self.other.running)
         assert self.other.seen[-1] == task
@@ -58,7 +60,7 @@ class TwoWorkers:
 async def two_workers(
     directory: Path, plan: ControlPlan = HEDGED, *, quick: int = 20, **settings: float
 ) -> AsyncIterator[TwoWorkers]:
-    """`quick` attempts have ended at once."""
+    """Yield two workers after `quick` attempts have completed immediately."""
     settings = {"hedge_share": 1.0, "hedge_retry_s": 0.001} | settings
     async with running(directory, {"plan": plan}, settings=Settings(**settings)) as rig:  # type: ignore[arg-type]
         for _ in range(quick):

@@ -1,4 +1,4 @@
-"""How much a worker is given ahead: short tasks and I/O fill it, long ones keep their order at the leader."""
+"""The prefetch window: short tasks and I/O fill the worker, while long tasks stay queued in order at the leader."""
 
 from __future__ import annotations
 
@@ -24,11 +24,13 @@ def simulate_worker(
     credits_max: int = 640,
     is_io: bool = False,
 ) -> tuple[float, float]:
-    """A worker that runs `slots` at a time and always has what the window allows: (seconds for all, longest wait of
-    the last half)."""
+    """Simulate a worker that runs `slots` tasks at a time and always has a full prefetch window.
+
+    Return the total seconds, and the longest wait among the second half of the tasks.
+    """
     now = 0.0
     free = [0.0] * slots
-    in_flight: list[tuple[float, float]] = []  # (ends, handed at)
+    in_flight: list[tuple[float, float]] = []  # (end time, dispatch time)
     waits = []
     left = tasks
     while left or in_flight:
@@ -66,7 +68,7 @@ def test_waits_measured_under_a_smaller_window_do_not_grow_it_past_its_target(ta
 
 
 def test_short_tasks_keep_their_window_when_reports_are_processed_late():
-    """A busy leader sees every wait too long by its own delay; small batches would make it busier."""
+    """A busy leader overestimates every wait by its own delay. Small batches would make it busier."""
     window = PrefetchWindow(2, TARGET)
     simulate_worker(window, slots=2, task_s=0.0001, tasks=3000, lag_s=0.2)
     assert window.size >= 150
@@ -80,7 +82,7 @@ def test_io_bound_tasks_fill_the_worker():
 
 
 def test_io_is_not_throttled_when_reports_are_processed_late():
-    """What is long on its way there and back has not waited in a queue."""
+    """Round-trip time does not count as time spent in a queue."""
     window = PrefetchWindow(2, TARGET)
     simulate_worker(window, slots=512, task_s=0.5, tasks=5000, lag_s=0.2, is_io=True)
     assert window.size >= 512

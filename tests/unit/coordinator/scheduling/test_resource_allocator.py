@@ -1,4 +1,4 @@
-"""Steps with `resources` go where there is room, and small ones do not keep a big one out."""
+"""Steps with `resources` run on nodes with free capacity, and small steps do not starve a large one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Where the Python steps of a tenant go that has rules about connections."""
+"""Python steps of a tenant with an egress policy run only on workers that have a sandbox."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ async def without_sandbox(directory: Path) -> AsyncIterator[Rig]:
 
 
 def add(rig: Rig, id: str, *, has_walls: bool = True) -> FakeWorkers:
-    """A worker that keeps what it gets."""
+    """Attach a worker that never finishes its tasks."""
     workers = FakeWorkers(rig.engine, lambda task: None, id=id)
     rig.engine.leader.attach(id, workers, capacity=50)
     rig.engine.leader.scheduler.workers[id].capabilities = WorkerCapabilities(has_sandbox=has_walls)
@@ -116,7 +116,7 @@ async def test_a_hedged_copy_also_runs_in_a_sandbox(tmp_path):
         for _ in range(20):
             await rig.run("hedged")
         await put(rig, CONNECT)
-        first, second = add(rig, "w2"), add(rig, "w3")  # w1 has most room
+        first, second = add(rig, "w2"), add(rig, "w3")  # w1 has the most free capacity
         await start(rig, "hedged")
         await until(lambda: len(rig.workers.seen) + len(first.seen) + len(second.seen) == 22)
         assert (len(first.seen), len(second.seen)) == (1, 1)

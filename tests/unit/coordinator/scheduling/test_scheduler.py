@@ -1,4 +1,4 @@
-"""What is handed out next, and to whom; deadlines."""
+"""The scheduler's choice of the next attempt and its worker, and the timer wheel."""
 
 from __future__ import annotations
 
@@ -52,7 +52,9 @@ def test_the_worker_with_the_most_free_capacity_gets_the_next_attempt():
 
 
 def local_and_remote_workers(far: int = 1000, near: int = 100):
-    """A plan of one step, and two workers of which `near` is on the leader's node."""
+    """Return a one-step plan, a machine, and a scheduler with two workers. The worker `near` is on the
+    leader's node.
+    """
     plan = chain(1)
     made = scheduler(far=far, near=near)
     made.workers["near"].is_local = True
@@ -404,7 +406,7 @@ def test_simultaneous_deadlines_are_popped_in_batches():
 
 
 def test_a_hundred_thousand_deadlines_are_never_early_and_at_most_50_ms_late():
-    """As the leader takes them: it sleeps until `next_due`, and a tick takes at most `count_max`."""
+    """Pop deadlines as the leader does: sleep until `next_due`, then take at most `count_max`."""
     wheel = TimerWheel()
     due = {key(str(number)): 1000.0 + (number * 7919 % 100_003) / 100_003 * 60.0 for number in range(100_000)}
     for name, at in due.items():

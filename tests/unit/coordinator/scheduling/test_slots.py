@@ -1,4 +1,4 @@
-"""Concurrency and rate by key: never more than allowed, nothing leaks, whatever ends how."""
+"""Keyed concurrency and rate limits are never exceeded, and no slot leaks however a step ends."""
 
 from __future__ import annotations
 
@@ -222,7 +222,7 @@ def test_a_rate_limit_allows_a_burst_and_then_spaces_out_starts():
 
 
 def full_rate(*plans) -> Machine:
-    """Nobody more may wait for a rate."""
+    """Return a machine whose rate limiter accepts no more waiters."""
     other = make_plan([Seg(policy=StepPolicy(rate=RateLimit(0.01, "inputs.account")))], name="other")
     machine = Machine(other, *plans)
     machine.do(c.Configure(Limits(keyed=KeyedLimits(rate_ahead_max=1))))
@@ -377,7 +377,7 @@ async def test_the_leader_includes_the_computed_keys_in_the_start_command(tmp_pa
     ],
 )
 def test_children_whose_key_cannot_be_computed_share_one_fallback_key(monkeypatch, key):
-    """Where the log is applied nothing may fail, last long, or differ from one voter to the next."""
+    """Applying the log must not fail, take long, or differ between voters."""
     monkeypatch.setitem(FUNCTIONS, "faulty", FunctionSpec(0, 0, lambda: {}["nothing"], ""))
     monkeypatch.setitem(FUNCTIONS, "half", FunctionSpec(0, 0, lambda: "Ann \ud83d", ""))
     plan, parent = limited(1, key=key), make_plan([Seg(effect="wait")], name="parent")
@@ -394,7 +394,7 @@ def test_children_whose_key_cannot_be_computed_share_one_fallback_key(monkeypatc
     ("level", "keys"), [(1, ["2026-01-31T12:00:00Z", ""]), (2, ["", "2026-01-31T12:00:00Z"])]
 )
 def test_a_childs_key_matches_older_replicas_until_the_feature_level_rises(level, keys):
-    """Every replica computes it, and 0.1.0 reads CET as UTC and no `t`."""
+    """Every replica computes the key. Version 0.1.0 reads CET as UTC and rejects a lowercase `t`."""
     found = []
     for text in ("Sat, 31 Jan 2026 12:00:00 CET", "2026-01-31t12:00:00z"):
         plan, parent = limited(1, key=f"formatDate('{text}')"), make_plan([Seg(effect="wait")], name="parent")
@@ -418,7 +418,7 @@ def test_a_childs_key_matches_older_replicas_until_the_feature_level_rises(level
     ],
 )
 def test_a_childs_key_uses_nothing_that_another_replica_may_lack(key, before, after):
-    """0.1.0 refuses an expression with a new function as a whole, and rules of zones differ from node to node."""
+    """Version 0.1.0 rejects any expression with a newer function, and time zone rules differ between nodes."""
     assert compute_keys_or_shared([key], None, "t", "x", level=1) == [before]
     assert compute_keys_or_shared([key], None, "t", "x", level=2) == [after]
 
@@ -430,7 +430,7 @@ def test_a_childs_key_uses_the_format_of_release_0_2_0_until_the_feature_level_r
 
 
 async def test_flows_follow_the_keys_and_weights_of_the_fairness_policy(tmp_path):
-    """Two plans, weights 3 and 1, one worker slot at a time: the shares of the first hundred hand-outs."""
+    """Two plans with weights 3 and 1 share one worker slot. Compare their shares of the first 100 dispatches."""
     plans = {
         name: make_plan(
             [Seg(effect="read", policy=StepPolicy(fairness=Fairness("inputs.account", weight)))], name=name

@@ -1,4 +1,4 @@
-"""Tenants have their share of the time, and no more at once than their quota; what they occupy is counted."""
+"""Tenants get their fair share of run time and stay within their quota, and their usage is counted."""
 
 from __future__ import annotations
 

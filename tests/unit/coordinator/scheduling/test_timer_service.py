@@ -1,4 +1,4 @@
-"""Waits until a date go by wall time as the leader is told it, not by its own clock."""
+"""Waits until a date use the cluster's wall time, not the leader's own clock."""
 
 from __future__ import annotations
 

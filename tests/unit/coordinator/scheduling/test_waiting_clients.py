@@ -1,4 +1,4 @@
-"""Which clients may wait for a result while others do."""
+"""Admission control for clients that wait for a result."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ GPU = make_plan([Seg(effect="read", policy=StepPolicy(queue="gpu"))], name="gpu"
 PLANS = {"read": READ, "gpu": GPU}
 DEFAULT = frozenset({"default"})
 TREND_INTERVAL_S = 1.01 * TREND_S
-"""After which it shows whether those under way get fewer."""
+"""The time needed to see whether the number of waiting clients is falling."""
 
 
 class Cluster:
-    """Workers with room for 8 tasks; `waits_since`: of the oldest in the queue."""
+    """Fake workers with capacity for 8 tasks. `waits_since` is when the oldest task was queued."""
 
     def __init__(self) -> None:
         self.running = 0
@@ -47,7 +47,7 @@ class Rig:
         self.leave: list = []
 
     def come(self, count: int, queues: frozenset[str] = DEFAULT) -> int:
-        """So many clients at once; how many were let in."""
+        """Send `count` clients at once, and return how many were admitted."""
         let_in = 0
         for _ in range(count):
             try:
@@ -58,7 +58,7 @@ class Rig:
         return let_in
 
     def after(self, seconds: float, waits_s: float, count: int) -> int:
-        """The same later, when the oldest of the queue has waited for `waits_s`."""
+        """Advance by `seconds`, set the age of the oldest task to `waits_s`, and call `come`."""
         self.now += seconds
         self.cluster.waits_since = self.now - waits_s
         return self.come(count)
@@ -144,7 +144,7 @@ def test_clients_of_other_queues_are_not_affected():
 
 
 async def refused_of(cluster: Workers, count: int, **request: Any) -> list[Overloaded]:
-    """Clients that come one after the other and wait; what those are told that are not let in."""
+    """Send `count` waiting clients in sequence, and return the errors of the rejected ones."""
 
     async def waits(number: int) -> object:
         await asyncio.sleep(number * 0.01)

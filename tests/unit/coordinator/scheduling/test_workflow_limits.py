@@ -1,4 +1,4 @@
-"""`concurrency` and `rate` of a whole workflow: its executions wait before their first step, and nothing leaks."""
+"""Workflow-level `concurrency` and `rate`: executions wait before their first step, and no slot leaks."""
 
 from __future__ import annotations
 
@@ -89,7 +89,7 @@ def test_on_full_reject_rejects_starts_and_their_keys_can_be_reused():
 
 @pytest.mark.parametrize("level", [3, 4])
 def test_a_start_in_the_same_batch_as_a_completion_follows_the_feature_level(level: int):
-    """Nodes of the version before refuse it: a replica that took it would have an execution more than they."""
+    """Older nodes reject this start, so a replica that accepted it would diverge from them."""
     plan = limited(on_full="reject")
     m = Machine(plan)
     m.state.level = level

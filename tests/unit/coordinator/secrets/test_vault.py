@@ -1,4 +1,4 @@
-"""Sealed rows of tenants: data keys and secrets, in the state, the store and a snapshot."""
+"""Encrypted data keys and secrets of tenants, in the state, the store and a snapshot."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def test_only_one_of_two_concurrent_creations_succeeds():
 
 
 def test_a_data_key_is_never_overwritten_blindly():
-    """What is sealed under it would be lost."""
+    """The data encrypted with it would be lost."""
     machine = Machine()
     answer(machine, c.PutVaultRow("shop", "key", "k1", b"sealed", b""))
     refused = answer(machine, c.PutVaultRow("shop", "key", "k1", b"other"))

@@ -1,4 +1,4 @@
-"""Lines that features keep beside executions: they are copied, backed up and forgotten with them."""
+"""Records that features store alongside executions are copied, backed up and deleted with them."""
 
 from __future__ import annotations
 

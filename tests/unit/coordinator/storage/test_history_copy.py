@@ -1,4 +1,6 @@
-"""What ended before a snapshot came: the gap it leaves, how it is copied, and what a crash in between costs."""
+"""The history gap that installing a snapshot leaves, how it is filled from another node, and crashes during
+the copy.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +42,7 @@ WAIT = chain(1, effect="wait")
 
 
 class Source:
-    """Stores of a node that saw everything: executions 0, 1, 2 … that took a second each."""
+    """The stores of a node with the complete history. Each execution takes one second."""
 
     def __init__(self, directory: Path, **settings: object) -> None:
         self.settings = Settings(history_page_bytes_max=1, **settings)  # type: ignore[arg-type]
@@ -79,7 +81,7 @@ async def source(directory: Path, *ids: str, **settings: object) -> AsyncIterato
 
 @contextlib.contextmanager
 def open_target_stores(directory: Path, **settings: object) -> Iterator[Stores]:
-    """Stores of the node that copies. Left as a killed process leaves them: nothing is flushed."""
+    """Yield the stores of the copying node. They are closed without a flush, as if the process were killed."""
     stores = Stores(directory / "copy", Settings(**settings))  # type: ignore[arg-type]
     stores.load()
     try:
@@ -168,7 +170,7 @@ async def test_a_lost_history_file_is_a_gap(tmp_path):
 
 @pytest.mark.parametrize("before", ["live.install", "history.skip_to"])
 async def test_a_node_that_dies_while_a_snapshot_is_installed_knows_of_the_gap(tmp_path, monkeypatch, before):
-    """The mark is first: dying before or after live.db was replaced loses no gap."""
+    """The gap is recorded first, so it survives a crash before or after live.db is replaced."""
     async with source(tmp_path, "a", "b") as origin:
         index, data = origin.snapshot()
 
@@ -256,7 +258,7 @@ async def test_copying_resumes_after_a_crash_between_pages(tmp_path):
 
 
 async def test_a_page_and_the_copy_position_are_written_atomically(tmp_path):
-    """The node dies between the rows of a page and the mark: neither is there."""
+    """The node crashes between writing a page's rows and updating the position. Neither is stored."""
     async with source(tmp_path, "a", "b") as origin:
         index, data = origin.snapshot()
         with open_target_stores(tmp_path) as stores:
@@ -463,7 +465,7 @@ async def test_a_flush_that_a_snapshot_overtakes_is_given_up_and_loses_nothing(t
 
 
 async def test_no_flush_begins_while_a_snapshot_takes_effect(tmp_path, monkeypatch):
-    """live.db is the new one already, the state is still the old one: a flush would write it under an old index."""
+    """live.db has been replaced, but the state is still the old one. A flush would write it under an old index."""
     async with source(tmp_path, "a") as origin:
         index, data = origin.snapshot()
         stores = Stores(tmp_path / "copy", Settings())
@@ -523,7 +525,7 @@ async def test_a_flush_that_races_with_a_snapshot_never_mixes_two_states(tmp_pat
 
 
 class Follower:
-    """What raft says when another node leads."""
+    """The Raft event that says another node leads."""
 
     role = Role.FOLLOWER
     leader_id = "n1"
@@ -539,7 +541,7 @@ def behave(task):
 async def follower(
     directory: Path, prepare: Callable[[Coordinator], None] = lambda _: None
 ) -> AsyncIterator[Coordinator]:
-    """A replica that does not lead, serving."""
+    """Yield a running coordinator that is a follower."""
     engine = Coordinator(
         directory,
         schema=schema(),
@@ -675,7 +677,7 @@ async def test_a_malformed_record_from_another_node_is_rejected(tmp_path):
 
 
 def follow(rig: Rig, engine: Coordinator) -> None:
-    """Apply at the follower what the leader's log has."""
+    """Apply the leader's new log entries on the follower."""
     for index, (term, commands) in enumerate(rig.log.entries, start=1):
         if index > engine.replica.applied_index:
             engine.replica.apply(index, term, commands)
@@ -815,7 +817,7 @@ class Node:
         self.serving = asyncio.create_task(self.engine.serve())
 
     async def close(self) -> None:
-        """Nothing is flushed, as after a kill."""
+        """Close the node without flushing, as if it were killed."""
         self.serving.cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await self.serving
@@ -832,7 +834,7 @@ async def test_a_learner_restored_from_a_snapshot_and_killed_twice_catches_up_an
         await a.engine.wait_leading()
         rig = Rig(a.engine, MemoryLog(), FakeWorkers(a.engine, behave))
         before = [await rig.run() for _ in range(6)]
-        await a.engine.flush()  # returns at once while another flush is under way
+        await a.engine.flush()  # returns at once if another flush is running
         await until(lambda: a.engine.replica.durable_index() == a.engine.replica.applied_index)
         await a.raft.snapshot()
         assert a.raft.status().first_index > 1, "a learner has to be given the snapshot"

@@ -1,4 +1,4 @@
-"""Rows that are kept packed are a table like any other."""
+"""`PackedRows` stores its rows encoded, and behaves like any other table."""
 
 import msgspec
 import pytest

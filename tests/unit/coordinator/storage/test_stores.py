@@ -1,4 +1,4 @@
-"""live.db and history.db: what they hold, what they refuse, how they forget."""
+"""live.db and history.db: contents, snapshots, rejection of damaged files, and retention."""
 
 from __future__ import annotations
 
@@ -220,7 +220,7 @@ def test_cluster_time_after_a_restart_is_wall_time_but_never_earlier_than_what_w
 
 
 def test_a_reading_with_bounded_delay_overrides_the_time_from_earlier_leaders():
-    """Else timers that a leader sets whose time is behind come early when this replica takes over."""
+    """Otherwise, timers set by a leader whose clock lags would fire early when this replica takes over."""
     cluster = ClusterClock(FixedClock(0.0, 0.0))
     cluster.observe(9000.0)
     cluster.observe(8997.0)
@@ -232,7 +232,7 @@ def test_a_reading_with_bounded_delay_overrides_the_time_from_earlier_leaders():
 
 
 def test_a_busy_machine_does_not_make_cluster_time_late():
-    """Else it falls behind with each new leader, and a restart, which goes by wall time, makes timers early."""
+    """Otherwise it lags more with each new leader, and a restart, which uses wall time, fires timers early."""
     clock = FixedClock(0.0, 0.0)
     cluster = ClusterClock(clock)
     heard: list[float] = []

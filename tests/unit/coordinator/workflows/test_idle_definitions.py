@@ -1,4 +1,4 @@
-"""Definitions that came with a start and that nothing needs any more: kept for a while, and not without a bound."""
+"""Unused inline definitions are retained for a limited time and up to a limited count."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ async def test_idle_definitions_are_dropped_and_stored_again_when_needed(tmp_pat
         rig.engine.leader.drop_idle_definitions()
         await asyncio.sleep(0.01)
         rig.engine.leader.drop_idle_definitions()
-        start = asyncio.ensure_future(rig.run())  # while the drop is on its way
+        start = asyncio.ensure_future(rig.run())  # while the drop is in flight
         assert (await start).status == "completed"
         rig.engine.leader.drop_idle_definitions()
         await asyncio.sleep(0.01)

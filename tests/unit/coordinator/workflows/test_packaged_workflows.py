@@ -1,4 +1,4 @@
-"""Which versions a workflow gets and keeps, and what follows a repeatable write without an answer."""
+"""Pinning of package versions in workflows, and automatic retries of repeatable writes with an unknown outcome."""
 
 from __future__ import annotations
 

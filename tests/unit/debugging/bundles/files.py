@@ -1,4 +1,4 @@
-"""Bundles of executions that a witness has seen, and their ZIPs taken apart and put together as people do."""
+"""Helpers that build debug bundles from recorded executions, and unpack, edit and repack their ZIP files."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.unit.debugging.time_travel.scenario import Scenario, ScriptedHttp
 
 
 def bundle_of(witness, id="x", **more):
-    """With all other executions that it has seen."""
+    """Return a debug bundle for `id` that includes every execution that `witness` recorded."""
     sources = {
         x.id: RecordingSource(
             encode_execution(x), encode(definition.plan), definition.payload, parts_of(witness.moved[number])
@@ -33,7 +33,7 @@ def bundle_of(witness, id="x", **more):
 
 
 async def order(**inputs):
-    """Six steps: a loop, a request that is tried again, a wait."""
+    """Run a six-step workflow with a loop, a delay and a retried request."""
     http = ScriptedHttp(charge=[503, {"receipt": "r-7"}])
     retry = {"policy": {"retry": {"max_attempts": 2}}}
     workflow = flow(
@@ -53,7 +53,10 @@ async def order(**inputs):
 
 
 def eventful():
-    """A child, a loop, a retry, a dead letter that is edited, a pause, a signal, a function, bytes."""
+    """Return a debug bundle that covers many features.
+
+    It has a child workflow, a loop, a retry, an edited dead letter, a pause, a signal, a function and bytes.
+    """
     answers = [503, 503, 200]
     letter = {"policy": {"retry": {"max_attempts": 2}, "on_exhausted": "dead_letter"}}
     workflow = flow(
@@ -90,7 +93,7 @@ def unzipped(data):
 
 
 def zip_of(files, method=zipfile.ZIP_DEFLATED):
-    """`files`: contents by name, or pairs."""
+    """Return a ZIP archive of `files`, which is a dict of contents by name or a list of such pairs."""
     data = io.BytesIO()
     with zipfile.ZipFile(data, "w", method) as archive:
         for name, content in files.items() if isinstance(files, dict) else files:
@@ -99,7 +102,7 @@ def zip_of(files, method=zipfile.ZIP_DEFLATED):
 
 
 def changed(data, name, change):
-    """`change` gets the document of one file, and does what it likes to that."""
+    """Return the archive after `change` has modified the JSON document of the file `name` in place."""
     files = unzipped(data)
     document = json.loads(files[name])
     change(document)

@@ -1,4 +1,4 @@
-"""A bundle as a file: it loses nothing, people can read it, and it opens after they have had it in their hands."""
+"""Tests that the debug bundle file is lossless, is readable by people, and still opens after manual editing."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ WRITTEN = [
 @pytest.fixture(scope="module")
 def bundle():
     made = eventful()
-    # a tuple of it is a list afterwards
+    # a round trip turns tuples into lists
     return replace(made, language=unpack_bundle(pack_bundle(made)).language)
 
 

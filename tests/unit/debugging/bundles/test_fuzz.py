@@ -1,4 +1,4 @@
-"""Files that are damaged at random, and well-formed ones with nonsense inside: a reason, and never a traceback."""
+"""Fuzzes debug bundles with random damage and invalid content. A failure must give a reason, never a traceback."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ DEBUG_COMMANDS = (
 
 
 class InThisProcess:
-    """In the place of the process of a bundle."""
+    """An in-process replacement for the subprocess that evaluates a bundle."""
 
     def __init__(self, bundle, sources):
         self._reading = BundleRecordingReader(bundle, sources)
@@ -95,7 +95,7 @@ def corrupt_files(files, rng):
 
 
 def debug_output(bundle):
-    """What `debug` would print of it."""
+    """Return the lines that `debug` would print for the bundle."""
     recorded, lines = bundle_client.BundleClient(bundle), []
 
     async def step_through(recorded):

@@ -1,4 +1,4 @@
-"""Damaged, huge and hostile ZIPs: each is refused with its reason, before it has taken time or memory."""
+"""Tests that damaged, huge and malicious ZIP files are rejected with a reason before they use much time or memory."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def with_answer(answer):
 
 
 def in_directory(data, offset, field):
-    """Of the last file."""
+    """Overwrite a field in the last file's central directory entry."""
     at = data.rindex(b"PK\1\2") + offset
     return data[:at] + field + data[at + len(field) :]
 
@@ -74,7 +74,7 @@ def twice(data):
 
 
 def many_steps(data):
-    """One task of 10,000 steps, skipped again and again."""
+    """Add about 9,000 steps to one task, and 200 events that skip it."""
 
     def widen(recording):
         recording["plan"]["step_ids"] += [f"s{at}" for at in range(9000)]

@@ -1,4 +1,4 @@
-"""What stands for a value, and what an execution is like that has such in the place of its own."""
+"""Tests the placeholders that replace values in a redacted debug bundle."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ KEY = b"k" * 32
 
 
 def redact_bundle(bundle, *names, key=KEY):
-    """It goes as the real one does."""
+    """Redact all values except `names`, and assert that stepping through the result matches the original."""
     made = replace(bundle, sources=redact_sources(bundle.sources, bundle.id, names, key=key), values=names)
     assert step_through(made) == step_through(bundle)
     return made
@@ -319,7 +319,7 @@ def test_an_invalid_selector_is_rejected(text):
 
 
 class Cluster:
-    """Has the sources of a bundle, none of which is sealed."""
+    """A fake cluster that serves the unencrypted sources of a bundle."""
 
     def __init__(self, bundle, forbidden=()):
         self.bundle, self.forbidden, self.masked = bundle, forbidden, set()

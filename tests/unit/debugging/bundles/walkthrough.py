@@ -1,4 +1,4 @@
-"""Does with a bundle what a person does in `debug`, and notes what of that no stand-in may change."""
+"""Steps through a debug bundle as a user of `debug` would, and records the facts that redaction must preserve."""
 
 from __future__ import annotations
 
@@ -9,7 +9,10 @@ from node.features.debugging.bundles.format.reader import BundleRecordingReader
 
 
 def step_through(bundle, *, every=1, reading=None):
-    """Each execution is exact to its last event. `every`: so many events apart, moments are shown."""
+    """Assert that each timeline is exact up to its last event, and return the observations.
+
+    The state is inspected at intervals of `every` events.
+    """
     reading, seen = reading or BundleRecordingReader(bundle), []
     for id in bundle.sources:
         timeline = reading.timeline(id)

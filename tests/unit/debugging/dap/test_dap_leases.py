@@ -1,4 +1,4 @@
-"""How a session keeps its breakpoints alive, on a clock that the test moves."""
+"""Tests how a debug session renews its breakpoint leases, using a manual clock."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ CHARGE = ("charge", "")
 
 
 class Cluster:
-    """The calls of `client.breakpoints`, with breakpoints that end."""
+    """A fake `client.breakpoints` whose breakpoints expire."""
 
     def __init__(self) -> None:
         self.now, self.is_up, self.added = 0.0, True, 0

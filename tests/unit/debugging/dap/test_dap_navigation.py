@@ -1,4 +1,4 @@
-"""Moving through an execution in an editor. Bundles with stand-ins are not replayed, so these start no process."""
+"""Tests navigation through an execution in an editor. Redacted bundles are not replayed, so no process starts."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ from tests.transcripts import transcribed
 
 @contextmanager
 def stepping(folder: Path, bundle: Any, *filters: str, **said: Any) -> Iterator[Editor]:
-    """Before the first step."""
+    """Launch a debug session on the bundle, stopped before the first step."""
     (folder / "a.tnx").write_bytes(pack_bundle(replace(bundle, values=())))
     with editor() as e:
         e.begin("launch", {"bundle": str(folder / "a.tnx"), "stopOnEntry": True}, **said)

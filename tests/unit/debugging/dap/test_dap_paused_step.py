@@ -1,4 +1,4 @@
-"""The input of a live step, changed by somebody who sees masks."""
+"""Tests how a user who sees masked values edits the input of a paused live step."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from thaiyyal.api.debugging.breakpoints import PausedStep
 
 
 class Masking:
-    """The calls of a client that may not see `card`."""
+    """A fake client that is not allowed to see `card`."""
 
     async def at(self, *_: Any, **__: Any) -> Any:
         got = {"input": {"card": "[payment]", "total": 5}}

@@ -1,4 +1,4 @@
-"""Replays in an editor: changed variables, changed files, and Python functions. Each starts a process."""
+"""Tests replays in an editor with changed variables, changed files and Python functions. Each starts a process."""
 
 from __future__ import annotations
 
@@ -109,7 +109,7 @@ def test_a_changed_file_is_replayed_at_a_restart_and_a_wrong_one_is_refused_with
 
 
 def entered(e: Editor, inner: Editor, **said: Any) -> dict[str, Any]:
-    """The session of the function, up to its configuration."""
+    """Step into a function, attach `inner` as its child session, and return its `function` configuration."""
     e.ask("stepIn", threadId=e.thread)
     reverse_request = e.take(command="startDebugging", type="request")
     inner.begin("attach", reverse_request["arguments"]["configuration"], **said)

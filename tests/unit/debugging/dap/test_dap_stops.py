@@ -1,4 +1,4 @@
-"""The stops of simulated executions, with all the trouble that there is, and of their replays."""
+"""Tests the debugger stops of simulated executions with injected faults, and of their replays."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.rigs.dap_rig import computing, flow, step
 
 
 def check(reading: BundleRecordingReader, id: str) -> int:
-    """Returns how many results were computed again."""
+    """Check the stops of one execution, and return the number of results that were recomputed."""
     tour, count = StopNavigator(stops_of(reading, id)), 0
     assert len({stop.key for stop in tour.stops}) == len(tour.stops)
     for event in reading.timeline(id).events:

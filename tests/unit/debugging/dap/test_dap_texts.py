@@ -1,4 +1,4 @@
-"""The debug adapter's framing, the lines of steps, and values as variables."""
+"""Tests the debug adapter's message framing, its mapping of steps to lines, and its display of values."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Real executions in virtual time, and the origins of their values as a person would read them."""
+"""Runs real executions in virtual time, and renders the lineage of their values as text."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ from tests.features.workflows.migrations.driver import TENANT, MigrationDriver
 from tests.support.rigs.replay_checks import RecordedStateReader, StateRecorder
 
 INCOMPLETE = "cannot be"
-"""The phrase that marks an incomplete origin. One test expects it, so that a rewording is noticed."""
+"""The phrase that indicates incomplete lineage. One test expects it, so that a rewording is noticed."""
 
 
 class UncheckedMachine:
-    """In place of a `Machine`, which checks so much that thousands of rounds take minutes."""
+    """A fast replacement for `Machine`, whose checks take minutes for thousands of iterations."""
 
     def __init__(self, state, witness):
         self.state, self.witness, self.now, self.finished = state, witness, 0.0, {}
@@ -44,7 +44,7 @@ class UncheckedMachine:
 
 
 class CachingReader(RecordedStateReader):
-    """Computes each timeline and plan once, as the process does."""
+    """Computes each timeline and plan once, as the debugger process does."""
 
     def __init__(self, witness, compile):
         super().__init__(witness)
@@ -61,7 +61,10 @@ class CachingReader(RecordedStateReader):
 
 
 class LineageRig(MigrationDriver):
-    """`answer(method, url, key, body)` gives the status and the body of what is asked outside."""
+    """Runs workflows and queries their lineage.
+
+    `answer(method, url, key, body)` returns the status and body for each outgoing HTTP request.
+    """
 
     def __init__(self, answer=None, **lent):
         super().__init__(None)
@@ -103,7 +106,7 @@ class LineageRig(MigrationDriver):
         assert self.x().status == "completed", self.x().error
 
     def lines(self, expression, id="x", **where):
-        """Each of which has the value that its name has at its event."""
+        """Return the lineage lines, after checking that each line's name evaluates to its value at its event."""
         lines = self.reading.ask(LineageJob(id, expression, **where)).lines
         for line in lines:
             if line.value is not None:
@@ -116,7 +119,7 @@ class LineageRig(MigrationDriver):
         return lines
 
     def told(self, expression, id="x", **where):
-        """`value | name[round] | kind | text` of each line, those that it comes from below it."""
+        """Render each line as `value | name @iteration | kind | text`, with its sources indented below it."""
         lines, below = self.lines(expression, id, **where), defaultdict(list)
         for at, line in enumerate(lines):
             below[line.parent].append(at)

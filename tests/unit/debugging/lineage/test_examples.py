@@ -1,4 +1,4 @@
-"""Whatever a step of an example has given has an origin, of which each line is true."""
+"""Tests that every step result of the example workflows has a correct lineage."""
 
 import json
 from pathlib import Path
@@ -41,7 +41,7 @@ PYTHON = {
     name: StepType(name, (), "pure", lambda *_, made=made: made, needs_data=False)
     for name, made in (("resize_picture", MADE), ("pick_sentences", "A sentence."))
 }
-"""Stand-ins: what they compute is no matter here, and the real ones would stay registered for all tests."""
+"""Mock step types. Their results do not matter here, and the real ones would stay registered for all tests."""
 
 
 @pytest.mark.parametrize("name", NAMES)

@@ -1,4 +1,4 @@
-"""Where a value came from, of real executions. Each line is also held against `evaluate` (rig.py)."""
+"""Tests for value lineage on real executions. `rig.py` also checks each line against `evaluate`."""
 
 import msgspec
 import pytest
@@ -25,7 +25,7 @@ from tests.transcripts import transcribed
 from tests.unit.debugging.lineage.rig import INCOMPLETE, LineageRig
 
 SHOP = "http://127.0.0.1:9"
-"""Nothing is sent there: `Runs` answers."""
+"""No request is sent to this URL. `LineageRig` supplies the responses."""
 
 
 def baskets(method, url, key, body):

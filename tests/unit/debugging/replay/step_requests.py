@@ -1,4 +1,4 @@
-"""The question of one step, from its data."""
+"""Helpers that build the request of one step from its data, and compare two requests."""
 
 import json
 from datetime import UTC, datetime
@@ -32,6 +32,6 @@ def step_request(kind, data, *inputs, key="key-1", **more):
 
 
 def diff_requests(old, new):
-    """Whether the answer holds, and each difference."""
+    """Return whether the recorded response is still valid, and each difference."""
     found = compare_requests(old, new)
     return found.is_response_valid, [(field.place, field.was, field.would_be) for field in found.fields]

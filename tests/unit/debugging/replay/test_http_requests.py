@@ -1,4 +1,4 @@
-"""The question of an `http` step of level 2."""
+"""Tests for the request that replay derives from an `http` step of language version 2."""
 
 import json
 from dataclasses import replace
@@ -171,7 +171,7 @@ def test_building_a_v1_request_does_not_count_as_an_http_call():
     assert state.http_calls == 0
 
 
-# --- against what the real client sends ---------------------------------------------------------------------------
+# --- comparison with the real client ------------------------------------------------------------------------
 
 FILE = Bytes(b"\x00\xff\r\n--x\r\n\r\n", "image/png", "a b.png")
 SENT = [

@@ -1,4 +1,4 @@
-"""What a value only quotes of its workflow is no difference."""
+"""Tests that parts of a value that only quote the workflow definition do not count as differences."""
 
 import pytest
 

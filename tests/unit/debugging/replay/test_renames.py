@@ -1,4 +1,4 @@
-"""Which step of one definition is which of another."""
+"""Tests for matching the steps of one definition to those of another."""
 
 import json
 import random

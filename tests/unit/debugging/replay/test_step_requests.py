@@ -1,4 +1,4 @@
-"""The questions of functions, of packages' steps and of steps that wait."""
+"""Tests for the requests that replay derives from Python steps, package steps and waiting steps."""
 
 import pytest
 

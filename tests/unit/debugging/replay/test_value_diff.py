@@ -1,4 +1,4 @@
-"""Where two values differ."""
+"""Tests for finding the differences between two values."""
 
 import json
 import math

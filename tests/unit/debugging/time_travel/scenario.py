@@ -1,4 +1,4 @@
-"""Real workflows on the real state machine and runner code, with a witness: what a person then asks of them."""
+"""Runs and records workflows on the real state machine and runner code, for time travel queries."""
 
 from __future__ import annotations
 
@@ -26,8 +26,10 @@ from tests.support.rigs.replay_checks import RecordedStateReader, StateRecorder
 
 
 class ScriptedHttp:
-    """The services of a test: by the end of a URL what they answer, in turn; the last for ever. A number is a
-    status."""
+    """A mock HTTP client with a list of responses for each final URL segment.
+
+    Responses are returned in order, and the last one repeats. An integer is a status code.
+    """
 
     def __init__(self, **answers):
         self.answers = {name: list(each) for name, each in answers.items()}
@@ -43,7 +45,7 @@ class ScriptedHttp:
 
 
 class CachingReader(RecordedStateReader):
-    """Keeps timelines and plans, as the process of a node does; notes what is opened."""
+    """Caches timelines and plans like a node's debugger process, and records which values are decoded."""
 
     def __init__(self, witness):
         super().__init__(witness)
@@ -63,7 +65,10 @@ class CachingReader(RecordedStateReader):
 
 
 class Scenario(MigrationDriver):
-    """`live`: by the number of its events, the view that execution x had first with so many."""
+    """A recorded execution `x` that a test can drive and inspect.
+
+    `live` maps an event count to the first live view of `x` with that many events.
+    """
 
     def __init__(self, *versions, http=None, seed=0):
         super().__init__(http or ScriptedHttp(), seed)
@@ -93,7 +98,7 @@ class Scenario(MigrationDriver):
         return self.do(c.Revive("x", encode_execution(self.x()), "ann", "", ""))
 
     def fork(self, at, inputs=None):
-        """From here on the fork, y, is shown."""
+        """Fork `x` at event `at`. Later queries inspect the fork, `y`."""
         definition = self.state.definitions[self.x().plan]
         context = self.x().context if inputs is None else codec.encode(from_json(inputs))
         job = PrepareForkJob(
@@ -111,7 +116,7 @@ class Scenario(MigrationDriver):
         )
 
     def seq(self, type, step=None, path=None, nth=0):
-        """Of an event."""
+        """Return the sequence number of the `nth` matching event."""
         found = [
             e for e in self.events(self.shown) if (e.type, e.step) == (type, step) and path in (None, e.path)
         ]

@@ -1,4 +1,4 @@
-"""Drawn executions: at every event the moment agrees with the history, and with what a reader saw of the live one."""
+"""Tests on random executions that the state at every event matches the history and the live view."""
 
 from __future__ import annotations
 
@@ -39,20 +39,22 @@ def check_event(moment):
     assert (view.finished_at is not None) == (event.type in ENDS)
     assert moment.path == event.path
     steps = {(step.id, step.path): step for step in view.steps}
-    is_of_loop = event.detail.get("place", "").count("[") > len(event.path)  # under the name of a step in it
+    # a loop's event that names one of its steps
+    is_of_loop = event.detail.get("place", "").count("[") > len(event.path)
     if event.type == "step_dead_lettered":
         assert any(step.waits_for and event.detail["dead_letter"] in step.waits_for for step in view.steps)
     elif event.type in STATUSES_BY_EVENT and not is_of_loop:
         status = steps[event.step, event.path].status
-        is_over = event.detail.get("waits_for") == "loop" and status == "queued"  # all its rounds were kept
-        is_stopped = status == "cancelled" and view.error is not None  # by a limit, which no event tells
+        # all its iterations were reused
+        is_over = event.detail.get("waits_for") == "loop" and status == "queued"
+        is_stopped = status == "cancelled" and view.error is not None  # by a limit, which emits no event
         assert status in STATUSES_BY_EVENT[event.type] or is_over or is_stopped, event
     if event.type == "step_completed":
         assert event.step in view.node_results
 
 
 def normalize_status(view):
-    """Without a scheduler, a reader takes an execution for queued until its first report."""
+    """Treat `queued` as `running`. Without a scheduler, an execution appears queued until its first report."""
     return replace(view, status="running") if view.status == "queued" else view
 
 
@@ -100,7 +102,7 @@ async def test_a_fork_shows_inherited_results_as_its_source_did(seed):
 
 
 def check_step(scene, moment):
-    """The expression of a step gives its result once more; each name of what it got gives that."""
+    """Check that evaluating the step's expression and input names reproduces the recorded values."""
     event, values = moment.event, moment.step_values
     sight = ExecutionInspector(scene.reading, scene.shown)
     step = sight.step(sight.position(event.seq, None, None))
@@ -117,7 +119,7 @@ def test_each_state_matches_its_event_and_the_last_matches_the_execution(seed):
     witness = run_random_history(seed).witness
     reading = CachingReader(witness)
     for x, definition in witness.latest.values():
-        definition.payload = b""  # its steps have no data: as if that were not kept any more
+        definition.payload = b""  # its steps have no data, so act as if the payload had expired
         for at in range(1, reading.timeline(x.id).last + 1):
             check_event(reading.ask(StateAtEventJob(x.id, at)))
         if x.status:

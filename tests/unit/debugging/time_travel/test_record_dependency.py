@@ -1,4 +1,4 @@
-"""A recording leans on the record, which retries and migrations change."""
+"""Tests for recordings whose underlying execution record was changed by retries and migrations."""
 
 from node.coordinator.run import commands as c
 from node.coordinator.run.recordings.recorded_events import PriorRecord

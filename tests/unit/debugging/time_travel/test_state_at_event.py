@@ -1,4 +1,4 @@
-"""What a person finds at an event of an execution."""
+"""Tests for the state that time travel shows at an event of an execution."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def level1(*steps):
     return {"nodes": list(steps), "edges": flow(edges=" ".join(map("{}>{}".format, ids, ids[1:])))["edges"]}
 
 
-# ---- inside of one move
+# ---- within one recorded event
 
 
 async def test_at_the_fourth_of_ten_steps_of_one_task_four_results_are_there():
@@ -96,7 +96,7 @@ async def test_an_iteration_ends_at_its_last_step_and_the_next_starts_at_its_fir
     assert changed(scene.at(seq + 1)) == {"item.total": (27, 12)}
 
 
-# ---- rounds
+# ---- loop iterations
 
 
 async def test_a_result_is_compared_with_that_of_the_previous_iteration():
@@ -209,7 +209,7 @@ async def test_a_retried_execution_retains_completed_iterations():
     assert [scene.value("[node.a, node.send.n]", path=(n,)) for n in (0, 1)] == [[1, 1], [2, 2]]
 
 
-# ---- attempts, waits and what people have done
+# ---- attempts, waits and manual actions
 
 
 async def test_a_failed_attempt_shows_its_results_and_its_counter_change_is_undone():

@@ -22,7 +22,7 @@ def run_step(
     services: Services | None = None,
     step_id: str = "n",
 ) -> Value:
-    """The result of a step with this (decoded) data; fields left out are None."""
+    """Run a step with this decoded data and return its result. Omitted fields are None."""
     step_type = LEVEL1[type_name]
     decoded = {field.name: None for field in step_type.fields} | data
     if step_type.check is not None:

@@ -1,4 +1,4 @@
-"""Array steps: the corners that the recorded cases leave out."""
+"""Tests for edge cases of array steps that the recorded cases do not cover."""
 
 from __future__ import annotations
 

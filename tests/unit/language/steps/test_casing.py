@@ -1,4 +1,4 @@
-"""Letter case and white space as the original sees them."""
+"""Tests that letter case and whitespace are handled as in the original engine."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from node.language.steps import casing
         ("3rd place", "3Rd Place"),
         ("o'neil's", "O'neil's"),
         ("a.b c:d", "A.b C:d"),
-        ("a..b", "A..B"),  # two of them in a row end the word
+        ("a..b", "A..B"),  # two consecutive dots end the word
         ("hello_world e-mail a/b a,b", "Hello_world E-Mail A/B A,B"),
         ("ß ŉ ﬁne", "Ss ʼN Fine"),
         ("ǆ ǉungla", "ǅ ǈungla"),

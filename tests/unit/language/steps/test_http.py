@@ -1,4 +1,4 @@
-"""The http step; its client is stood in for."""
+"""Tests for the version 1 `http` step, with a mock client."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ ALLOWED = Settings(allow_http=True)
 
 
 class Client:
-    """Answers every request alike, and remembers it."""
+    """A mock client that records requests and always gives the same response."""
 
     def __init__(self, answer: HttpResponse | HttpFailed) -> None:
         self.answer = answer

@@ -1,4 +1,4 @@
-"""The first JSON value of a text, and Go's words for texts without one."""
+"""Tests for decoding the first JSON value of a text, with Go's error messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""retry and its relatives: markers that look at their first input."""
+"""Tests for `retry` and related version 1 steps, which only inspect their first input."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ ERROR = {"error": "connection refused"}
 
 @dataclass
 class SleepRecorder:
-    """Stands in for sleeping."""
+    """Records sleep durations instead of sleeping."""
 
     taken: list[float] = field(default_factory=list)
 
@@ -59,7 +59,7 @@ def test_no_attempts_at_all_is_an_error_that_nothing_hides(attempts: int) -> Non
         ({"backoff_strategy": "other"}, 4, 3000),
         ({"max_delay": "2s"}, 4, 5000),
         ({"multiplier": 0.0}, 4, 1000),
-        ({"multiplier": -2.0}, 4, 5000),  # a negative wait is none
+        ({"multiplier": -2.0}, 4, 5000),  # a negative wait counts as zero
         ({"multiplier": 1e200}, 4, 1000),  # beyond an int64 the wait becomes negative
         ({"initial_delay": "soon", "max_delay": "later"}, 2, 1000),
         ({"initial_delay": "0s"}, 10**9, 0),

@@ -1,4 +1,4 @@
-"""JSON Schema with gojsonschema's answers."""
+"""Tests that JSON Schema validation gives the same results as gojsonschema."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Addresses are read as RFC 3986 says, and sent as they are written."""
+"""Tests that URLs are resolved according to RFC 3986, and sent as written."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which URLs and addresses may be requested."""
+"""Tests for the rules that decide which URLs and IP addresses may be requested."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The root element of an XML text, and nothing that could reach outside of it."""
+"""Tests for reading the root element of an XML text without expanding entities."""
 
 from __future__ import annotations
 

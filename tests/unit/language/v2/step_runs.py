@@ -1,4 +1,4 @@
-"""Runs one level-2 step without a workflow around it: loaded, templates filled in."""
+"""Loads and runs a single version 2 step, with its templates filled in."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def run_step(
     state: RunState | None = None,
     services: Services | None = None,
 ) -> Any:
-    """The result as JSON."""
+    """Run the step, and return its result as JSON data or its `Suspend`."""
     step, given = plan_step(kind, data), [from_json(value) for value in inputs]
     assert step.step_type is not None
     result = step.step_type.run(
@@ -41,7 +41,7 @@ def run_step(
 def wait_of(
     kind: str, data: Mapping[str, Any], *inputs: Any, state: RunState | None = None
 ) -> Suspend | None:
-    """What the step waits for."""
+    """Return the wait that the step requests, if any."""
     step, given = plan_step(kind, data), [from_json(value) for value in inputs]
     assert step.step_type is not None
     assert step.step_type.wait is not None
@@ -49,7 +49,7 @@ def wait_of(
 
 
 def resumed(value: Any, **names: Any) -> RunState:
-    """A state in which a wait has ended with this value."""
+    """Return a state in which a wait has ended with this value."""
     state = RunState("execution")
     state.resumed = from_json(value)
     for name, given in names.items():

@@ -1,4 +1,4 @@
-"""What is refused, and what is odd, about an approval that asks for more than yes or no."""
+"""Tests for the errors and warnings of approvals with forms, choices, reminders and escalation."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.transcripts import Transcribed, transcribed
 
 
 def plan_of(data: dict[str, Any], *ways: str, tell: dict[str, Any] | None = None) -> Plan:
-    """`ways`: ports of the approval that lead to a step `tell`."""
+    """Plan an approval whose ports in `ways` lead to the step `tell`."""
     nodes = [{"id": "boss", "type": "approval", "data": data}]
     nodes += [{"id": "tell", "type": "set", "data": {"values": tell or {}}}] if ways else []
     edges = [{"source": "boss", "sourceHandle": way, "target": "tell"} for way in ways]

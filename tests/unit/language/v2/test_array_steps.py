@@ -1,4 +1,4 @@
-"""Steps of level 2 with expressions: results as at level 1, failures where that passes over."""
+"""Tests that version 2 expression steps give the results of version 1, and fail where version 1 ignores errors."""
 
 from __future__ import annotations
 

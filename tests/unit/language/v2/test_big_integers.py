@@ -1,4 +1,4 @@
-"""Whole numbers, which float64 cannot hold, keep their digits through everything that level 2 does with them."""
+"""Tests that version 2 preserves every digit of integers that float64 cannot represent."""
 
 from __future__ import annotations
 
@@ -207,7 +207,7 @@ def test_policy_keys_use_the_old_rounding_in_a_mixed_version_cluster() -> None:
         (2e15, "2000000000000000"),
         (1e21, "1e+21"),
         (2.5, "2.5"),
-        (1.2345678901234568e20, "1.2345678901234568e+20"),  # its digits go on: 123456789012345683968
+        (1.2345678901234568e20, "1.2345678901234568e+20"),  # exactly 123456789012345683968
     ],
 )
 def test_whole_numbers_are_written_in_digits_where_float64_holds_them(number: float, shown: str) -> None:
@@ -221,7 +221,7 @@ ORDER = 3544790567247868102
 
 
 def test_a_19_digit_id_passes_through_unchanged() -> None:
-    """From an input to a result, and from the answer of one service into the request to the next."""
+    """The ID goes from an input to a result, and from one service's response into the next request."""
     same = {"id": "a", "type": "set", "data": {"values": {"id": "{{ inputs.id }}"}}}
     typed = run_local(load({"language": 2, "nodes": [same]}), {"id": from_json(ORDER)})
     assert json.dumps(to_json(typed.final_output)) == f'{{"id": {ORDER}}}'

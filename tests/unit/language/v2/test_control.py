@@ -1,4 +1,4 @@
-"""Waits, guards, loops, fail and log: what they wait for, and what they make of how it ended."""
+"""Tests for wait, guard, loop, `fail` and `log` steps: the waits they request and how they handle the outcome."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def test_what_a_step_waits_for(kind: str, data: dict[str, Any], expected: Suspen
     ],
 )
 def test_an_invalid_wait_fails(kind: str, data: Any, inputs: Any, message: Transcribed) -> None:
-    # A loop needs a body to be planned: its functions are asked without one.
+    # A loop cannot be planned without a body, so its functions are called directly.
     with pytest.raises(StepFailed) as failed:
         (loop_wait if kind in ("for_each", "while_loop") else wait_of)(kind, data, *inputs)
     assert failed.value.text == message

@@ -1,4 +1,4 @@
-"""Dates in time zones, patterns, and what releases know of them."""
+"""Tests for time zones, date patterns, and the compatibility of date functions with earlier releases."""
 
 from __future__ import annotations
 
@@ -47,19 +47,19 @@ def shown(text: str) -> Any:
         ("[year(now(), zone), month(now(), zone), day(now(), zone), hour(now(), zone)]", [2026.0, 7.0, 2.0, 0.0]),
         ("[minute(now(), 'Asia/Kathmandu'), second(now(), zone)]", [15.0, 0.0]),
         ("[weekday(now()), weekday(now(), zone), weekday('2026-07-02', zone)]", [3.0, 4.0, 4.0]),
-        # days keep the hour, hours are hours
+        # adding days preserves the local time, and adding hours adds elapsed time
         ("dateAdd('2026-03-28T12:00', 1, 'day', zone)", "2026-03-29T12:00:00+02:00"),
         ("dateAdd('2026-03-28T12:00', 24, 'hours', zone)", "2026-03-29T13:00:00+02:00"),
         ("dateAdd('2026-03-28T12:00:00+01:00', 1, 'day')", "2026-03-29T12:00:00+01:00"),
         ("dateAdd('2026-10-26T12:00', -1, 'week', zone)", "2026-10-19T12:00:00+02:00"),
         ("dateAdd('2026-01-31T23:30:00Z', 1, 'month', zone)", "2026-03-01T00:30:00+01:00"),
-        # what the clock skips, and what it shows twice
+        # local times that daylight saving time skips or repeats
         ("parseDate('2026-03-29T02:30', zone)", "2026-03-29T03:30:00+02:00"),
         ("dateAdd('2026-03-28T02:30', 1, 'day', zone)", "2026-03-29T03:30:00+02:00"),
         ("parseDate('2026-10-25T02:30', zone)", "2026-10-25T02:30:00+02:00"),
         ("dateAdd('2026-10-24T02:30', 1, 'day', zone)", "2026-10-25T02:30:00+02:00"),
         ("dateAdd('2026-10-25T01:30:00Z', 0, 'day', zone)", "2026-10-25T02:30:00+01:00"),
-        # where units begin
+        # the start of each unit
         ("startOf(now(), 'day')", "2026-07-01T00:00:00+00:00"),
         ("startOf(now(), 'day', zone)", "2026-07-02T00:00:00+02:00"),
         ("startOf('2026-03-29T12:00', 'day', zone)", "2026-03-29T00:00:00+01:00"),
@@ -72,7 +72,7 @@ def shown(text: str) -> Any:
         ("startOf('2026-07-15T12:34:56.789Z', 'second')", "2026-07-15T12:34:56+00:00"),
         ("startOf('0001-01-01', 'week')", "0001-01-01T00:00:00+00:00"),
         ("startOf('2026-04-24T12:00', 'day', 'Africa/Cairo')", "2026-04-24T01:00:00+03:00"),  # no midnight
-        # months, years, and days in a zone: those that are over
+        # differences count only complete months, years, and days in a zone
         ("dateDiff('2026-03-31', '2026-01-31', 'month')", 2.0),
         ("dateDiff('2026-03-30', '2026-01-31', 'month')", 1.0),
         ("dateDiff('2026-02-28', '2026-01-31', 'months')", 1.0),
@@ -176,7 +176,7 @@ def test_an_offset_with_seconds_preserves_the_day_and_the_instant() -> None:
 
 @pytest.mark.parametrize("release", ["0.1.0", "0.2.0"])
 def test_the_function_table_records_which_calls_older_releases_reject(release: str) -> None:
-    """Keys of policies are computed by replicas of both versions: there it has to be known."""
+    """Replicas of both releases compute policy keys, so the differences must be known."""
     code = (
         "import json; from node.language.v2.expressions.functions import FUNCTIONS as F;"
         "print(json.dumps({name: [row.least, row.most] for name, row in F.items()}))"

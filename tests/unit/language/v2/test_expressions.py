@@ -1,4 +1,4 @@
-"""Expressions of level 2: what they give, and what they say when they cannot be read or evaluated."""
+"""Tests for version 2 expressions: their values, and their parse and evaluation errors."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def evaluate(text: str, **names: Any) -> Any:
 @pytest.mark.parametrize(
     ("text", "value"),
     [
-        # binding and operators
+        # precedence and operators
         ("1 + 2 * 3", 7.0),
         ("(1 + 2) * 3", 9.0),
         ("-2 ** 2", -4.0),
@@ -62,7 +62,7 @@ def evaluate(text: str, **names: Any) -> Any:
         ("!ok == false", True),
         ("not ok or ok", True),
         ("item.price - item.qty > 5", True),
-        # kinds
+        # types
         ('"5" == 5', False),
         ("true == 1", False),
         ("nul == null", True),
@@ -83,7 +83,7 @@ def evaluate(text: str, **names: Any) -> Any:
         ("nul ?? 5", 5.0),
         ("node.a.x + node['b-c']", 3.0),
         ("age", 30.0),
-        # a condition that begins with its sign looks at the current value, or what its `value` wraps
+        # a condition that starts with an operator tests the current value, or its `value` field
         ("> 5", True),
         ("== 7", True),
         # functions
@@ -117,7 +117,7 @@ def evaluate(text: str, **names: Any) -> Any:
         ('dateAdd("2026-01-31", 0.5, "year").formatDate()', "2026-07-31T00:00:00Z"),
         ("unique([{a: 1, b: [{c: 1, d: 2}]}, {b: [{d: 2, c: 1}], a: 1}]).length", 1.0),
         ("unique([0, -0, '0']).length", 2.0),
-        # texts
+        # strings
         ("'it''s' == \"it\"", None),
         ("\"\\u00e9\\n\" == 'é\n'", True),
         ('"a||b" == "a||b" ? "q?:" : "no"', "q?:"),
@@ -229,7 +229,7 @@ def test_an_error_names_the_place_and_the_text() -> None:
 def test_a_missing_name_falls_back_without_scanning_all_data(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """`factor ?? 1` may stand in a map over a million elements."""
+    """`factor ?? 1` may be used in a map over a million elements."""
 
     class Unread(list[Any]):
         def __iter__(self) -> Any:

@@ -1,4 +1,4 @@
-"""`fairness`, `concurrency` and `rate` in a policy: what is read, what is refused, and where."""
+"""Tests for parsing and validating the `fairness`, `concurrency` and `rate` policies."""
 
 from __future__ import annotations
 

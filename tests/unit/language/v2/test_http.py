@@ -1,4 +1,4 @@
-"""The http step of level 2, with a client that answers from a list."""
+"""Tests for the version 2 `http` step, with a mock client."""
 
 from __future__ import annotations
 

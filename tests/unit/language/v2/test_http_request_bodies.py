@@ -1,4 +1,4 @@
-"""What requests carry, by the rules of what it is written in."""
+"""Tests for encoding request bodies as forms, text, files and multipart data."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def test_a_file_is_sent_as_it_is_with_its_type_unless_the_step_names_one() -> No
 
 
 def parts_of(request: HttpRequest) -> list[tuple[str | None, str | None, str, bytes]]:
-    """Name, file name, type and content of each part, as Python's reader of MIME sees them."""
+    """Return the name, file name, type and content of each part, as parsed by Python's `email` package."""
     head = f"Content-Type: {request.headers['content-type']}\r\n\r\n".encode()
     read = message_from_bytes(head + (request.body or b""), policy=policy.HTTP)
     assert read.get_content_type() == "multipart/form-data"

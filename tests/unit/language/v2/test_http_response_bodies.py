@@ -1,4 +1,4 @@
-"""What answers say, by their content type."""
+"""Tests for decoding response bodies by content type."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The loader of level 2: every fault is a problem with its place."""
+"""Tests that the version 2 loader reports every problem with its path."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Left out and null are two things: each optional field of each step type, left out and with a template's null."""
+"""Tests each optional field of each step type when it is omitted, null, or a template that returns null."""
 
 from __future__ import annotations
 
@@ -80,18 +80,18 @@ ONE_OF: Mapping[str, Any] = {
 }
 INPUTS: Mapping[str, list[Any]] = {"text_operation": ["a", "b"], "parse": ['{"a":1}'], "operation": [1, 2]}
 OTHER_MEANING = {("reduce", "initial_value"), ("for_each", "items")}
-"""Where a template's null has a meaning, and not that of a field left out."""
+"""Fields for which a null from a template is valid and differs from omitting the field."""
 
 
 def given(kind: str, field: str) -> dict[str, Any]:
-    """Data that works without the field."""
+    """Return valid step data without the field."""
     data = {shape.name: REQUIRED[f"{kind}.{shape.name}"] for shape in SHAPES[kind].fields if shape.required}
     data |= next(({name: value} for name, value in ONE_OF.get(kind, {}).items() if name != field), {})
     return data
 
 
 def outcome(kind: str, data: dict[str, Any]) -> Any:
-    """What comes of the step, or what it waits for, or how it fails."""
+    """Run the step, and return its result, its wait or its error."""
     requests: list[HttpRequest] = []
 
     async def http(request: HttpRequest) -> HttpResponse:
@@ -125,7 +125,7 @@ def test_an_optional_field_that_is_omitted_null_or_a_null_template(kind: str, fi
     assert without[0] != "invalid_data" if type(without) is tuple else True, "the rest of the data is right"
     assert outcome(kind, {**data, field.name: None}) == without, "written out it is a field left out"
     if field.kind in ("expression", "cases", "context_values"):
-        return  # their texts are no templates
+        return  # these fields are not templates
     templated = {**data, field.name: "{{ null }}"}
     if field.fixed or len(templated.keys() & SHAPES[kind].either) > 1:
         with pytest.raises(LoadError, check=transcribed()):

@@ -1,4 +1,4 @@
-"""The planner of level 2: scopes, guards, references, shared state, segments."""
+"""Tests for the version 2 planner: scopes, guards, references, shared state and segments."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def node(step_id: str, kind: str = "log", *, policy: Any = None, **data: Any) ->
 
 
 def edges(*pairs: str) -> list[dict[str, str]]:
-    """`"a>b"`, or `"a.port>b"`."""
+    """Build edges from strings such as `a>b` or `a.port>b`."""
     found = []
     for pair in pairs:
         source, _, target = pair.partition(">")
@@ -469,7 +469,7 @@ def test_no_state_is_shared_when_nothing_writes_it() -> None:
     assert not any(segment.shared_state for segment in plan.segments)
 
 
-# --- what a step gets
+# --- step inputs
 
 
 ERROR = {"error": {"code": "x", "message": "y"}, "failed_step": "a"}

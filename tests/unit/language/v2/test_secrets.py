@@ -1,4 +1,4 @@
-"""`secrets.NAME`: who may read one, how it is known which, and what is said when it is not there."""
+"""Tests for `secrets.NAME`: which steps may use it, static detection, and errors for missing secrets."""
 
 from __future__ import annotations
 

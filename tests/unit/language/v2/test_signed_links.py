@@ -1,4 +1,4 @@
-"""`link(name)`: the address by which others send a signal, and where there is none."""
+"""Tests for `link(name)`, which returns a signed link that sends a signal."""
 
 from __future__ import annotations
 

@@ -70,7 +70,7 @@ def test_an_open_template_is_an_error_with_its_place() -> None:
 
 
 def test_scanning_stops_at_the_first_unterminated_template() -> None:
-    """Looking again from each brace on would take hours here."""
+    """Rescanning from each brace would take hours for this input."""
     for text in ("{" * 1_000_000, "{{ it's {{ inputs.n }}", '{{ "}}'):
         with pytest.raises(ExpressionError, check=transcribed()) as caught:
             compile_template(text)

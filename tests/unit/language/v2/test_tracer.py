@@ -1,4 +1,4 @@
-"""An expression that is evaluated once more says what it has read, for each part of its value."""
+"""Tests that tracing an expression reports the values read for each part of its result."""
 
 import pytest
 

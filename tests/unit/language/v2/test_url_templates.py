@@ -1,4 +1,4 @@
-"""What a template brings into an address stays one value there."""
+"""Tests that a value inserted into a URL template is encoded as a single component."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ ROOT = Path(__file__).parents[4]
 
 
 def requested_url(url: str, /, client: str | None = None, **inputs: Any) -> str:
-    """The address that is asked for with these inputs."""
+    """Return the URL that the step requests with these inputs."""
     server, state = Server(), RunState("execution", "key")
     state.inputs = {name: from_json(value) for name, value in inputs.items()}
     lent = services(server)

@@ -1,4 +1,4 @@
-"""Functions of level 1 on the terms of level 2."""
+"""Tests for version 1 step functions that behave differently in version 2."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the resolver behind a wall answers (RFC 1035), and what its addresses mean."""
+"""Tests for the sandbox's DNS resolver (RFC 1035) and its virtual addresses."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ KNOWN = {"api.bank.example": "127.64.0.1"}.get
 
 
 def outcome(packet: bytes) -> tuple[int, int]:
-    """(code, addresses)"""
+    """Return the response code and the number of addresses."""
     reply = reply_to(packet, KNOWN)
     assert reply is not None
     number, flags, _, answers = struct.unpack_from("!4H", reply)
@@ -28,7 +28,7 @@ def outcome(packet: bytes) -> tuple[int, int]:
 
 def test_a_known_name_resolves_and_the_query_is_echoed_with_its_spelling() -> None:
     query = dns_query("API.bank.Example")
-    reply = reply_to(query + b"\0\0\x29\x04\xd0" + bytes(6), KNOWN)  # with an option of EDNS
+    reply = reply_to(query + b"\0\0\x29\x04\xd0" + bytes(6), KNOWN)  # with an EDNS option
     assert reply is not None
     assert reply[12:] == query[12:] + b"\xc0\x0c\0\1\0\1\0\0\0\0\0\4" + socket.inet_aton("127.64.0.1")
     assert outcome(query) == (0, 1)

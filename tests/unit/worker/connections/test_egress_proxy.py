@@ -1,4 +1,4 @@
-"""Who gets through a passage, and to where: real sockets, real rules, names that lead where the test says."""
+"""Tests which connections the egress proxy allows, with real sockets and policies and a fake DNS."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from tests.transcripts import transcribed
 from tests.waiting import until
 
 BANK = permit('Domain::"bank.test:PORT"')
-PUBLIC = "203.0.113.7"  # for documents; it is judged and never connected to
+PUBLIC = "203.0.113.7"  # a documentation address: evaluated, never connected to
 
 
 @on_a_nodes_loop
@@ -228,7 +228,7 @@ async def test_a_connection_is_reset_when_the_rules_permit_it_no_more(
         assert rig.refusals == [f"bank.test:{rig.port}: {words}"]
 
 
-# ---- whose it is
+# ---- connection ownership
 
 
 @on_a_nodes_loop
@@ -288,7 +288,7 @@ async def test_a_connection_that_was_not_yet_seen_when_its_step_returned_is_not_
         assert await there.read() == b"last words"
 
 
-# ---- bounds
+# ---- limits
 
 
 @on_a_nodes_loop

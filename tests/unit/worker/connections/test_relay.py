@@ -1,4 +1,4 @@
-"""A connection through a passage behaves as a direct one, and ends with its attempt."""
+"""Tests that a connection through the egress proxy behaves like a direct one, and ends with its attempt."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ MIB = 1024 * 1024
 
 @contextlib.asynccontextmanager
 async def connected() -> AsyncIterator[tuple[EgressProxyRig, Streams, Streams]]:
-    """With the step's end of it, and the server's."""
+    """Yield the rig, the step's end of a connection, and the server's end."""
     async with running_egress_proxy(permit('Host::"bank.test:PORT"')) as rig:
         rig.visit("pay")
         yield rig, await rig.connect("bank.test"), await rig.arrived.get()
@@ -38,7 +38,7 @@ def reset(writer: asyncio.StreamWriter) -> None:
 
 
 async def fill(writer: asyncio.StreamWriter) -> int:
-    """Write until it is taken no more; how much that was."""
+    """Write until the socket applies backpressure, and return the number of bytes written."""
     written = 0
     while not writer.transport.get_write_buffer_size():
         assert written < 100 * MIB, "somebody keeps it all"
@@ -139,7 +139,10 @@ async def test_an_aborted_download_is_not_read_further(monkeypatch: pytest.Monke
 
 
 async def send_last_to_a_slow_server(rig: EgressProxyRig, step: Streams, server: Streams) -> int:
-    """The server has said all, and reads nothing. The step closes when the node holds some of what it has sent."""
+    """Close the step's end while the relay still buffers its data, and return the number of bytes sent.
+
+    The server has sent EOF and is not reading.
+    """
     [open_one] = rig.passage._open
     inner, outer = open_one._inner, open_one._outer
     server[1].write_eof()

@@ -1,4 +1,4 @@
-"""Requests of `http` steps under rules: the real client, the real door, a server on loopback."""
+"""Tests `http` steps under an egress policy, with the real client and access broker and a loopback server."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ OTHER = "127.0.0.5"
 
 
 class Rig(AccessBrokerRig):
-    """Its server listens on SERVER and OTHER, and says where it was reached and from which port."""
+    """Runs a server on `SERVER` and `OTHER` that responds with its own address and the client's port."""
 
     port = 0
 

@@ -1,4 +1,4 @@
-"""What a node finds that it has, what it offers of that, and why its limits are only watched."""
+"""Tests for the resources that a node detects and offers, and for cgroups that it cannot use to enforce limits."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ MACHINE = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
 
 
 def process_in(folder: Path, groups: str, mounts: dict[str, str], files: dict[str, str]) -> Path:
-    """As /proc/self. `mounts`: by the name of their folder, "ROOT TYPE OPTIONS"."""
+    """Create a fake /proc/self. `mounts` maps a folder name to "ROOT TYPE OPTIONS"."""
     lines = []
     for name, words in mounts.items():
         root, kind, options = words.split()

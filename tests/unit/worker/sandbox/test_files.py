@@ -1,4 +1,4 @@
-"""What is there to read and to write behind a wall, as it is decided before one is built."""
+"""Tests for choosing the readable and writable paths of a sandbox before it is built."""
 
 from __future__ import annotations
 

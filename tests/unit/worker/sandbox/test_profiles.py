@@ -1,4 +1,4 @@
-"""What a walled runner is given, and what is taken from it."""
+"""Tests for the profile that a sandboxed runner gets, and the sockets that the node accepts from it."""
 
 from __future__ import annotations
 

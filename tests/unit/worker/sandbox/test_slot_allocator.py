@@ -1,4 +1,4 @@
-"""Who gets a place for a walled runner, and who gives one up."""
+"""Tests for allocating and reclaiming the slots of sandboxed runners."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The tables of csv-spectrum, read from beside the checkout where they are, and the examples of RFC 4180."""
+"""Tests the CSV reader with the examples of RFC 4180, and with csv-spectrum if it is next to the checkout."""
 
 from __future__ import annotations
 

@@ -19,7 +19,7 @@ openpyxl = pytest.importorskip("openpyxl", reason="openpyxl is not here: pip ins
 
 
 def workbook(*rows: list[Any], **sheets: list[list[Any]]) -> Any:
-    """The JSON of a file as Excel writes it."""
+    """Return an Excel file with these rows and sheets, as a JSON value."""
     book = openpyxl.Workbook()
     for row in rows:
         book.active.append(row)
@@ -37,7 +37,7 @@ def parse(file: Any, **data: Any) -> Any:
 
 
 def written(value: Any, **data: Any) -> tuple[Any, list[list[Any]]]:
-    """The first sheet of what `format` writes, and its rows."""
+    """Run `format`, and return the first sheet and its rows."""
     file = from_json(run_step("format", {"output_type": "EXCEL", **data}, value))
     assert file.type == excel.FILE_TYPE
     sheet = openpyxl.load_workbook(io.BytesIO(file.data)).active

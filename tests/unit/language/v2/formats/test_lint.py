@@ -1,4 +1,4 @@
-"""What `validate` says of `parse` and `format`."""
+"""Tests for validation warnings about `parse` and `format`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tables as people save them."""
+"""Tests for reading real-world CSV files."""
 
 from __future__ import annotations
 

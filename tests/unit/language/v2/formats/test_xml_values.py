@@ -1,4 +1,4 @@
-"""XML as values and back."""
+"""Tests for converting between XML and workflow values."""
 
 from __future__ import annotations
 
