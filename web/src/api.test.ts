@@ -7,7 +7,7 @@ test("a token is found in all that people paste", () => {
     expect(extractToken(pasted)).toBe("tna1-a_b.c")
 })
 
-test("a change that others have to agree to is told from other answers", () => {
+test("a change request is distinguished from other responses", () => {
   const waiting = parseApprovalRequired({
     waits_for: ["1 of finance", "2 of legal"],
     request: "rq-17",

@@ -393,7 +393,7 @@ function renewInOneTab(login: StoredLogin): Promise<unknown> {
     const { signal } = over
     loginEvents.addEventListener("taken", resolve, { signal })
     const inTurn = async () => {
-      if (await renew(login)) await new Promise((heard) => setTimeout(heard, BROADCAST_DELAY_MS))
+      if (await renew(login)) await new Promise((endDelay) => setTimeout(endDelay, BROADCAST_DELAY_MS))
     }
     const name = `${LOGIN} ${login.refresh_token?.slice(-8)}`
     navigator.locks.request(name, { signal }, inTurn).then(resolve, reject)

@@ -21,7 +21,7 @@ test("a file is what the node takes for one, and an object that only looks simil
   expect(others.filter(isFile)).toEqual([])
 })
 
-test("a file is shown by its name, or one that fits its type, and as a picture by how it begins", () => {
+test("a file is shown with its name or a default for its type, and images are detected by their first bytes", () => {
   const summarize = (type: string, $bytes = "YWJjZA==", name?: string) => {
     const info = fileInfoOf({ $bytes, type, ...(name && { name }) })
     return [info.name, info.size, info.picture]
@@ -33,7 +33,7 @@ test("a file is shown by its name, or one that fits its type, and as a picture b
   expect(summarize("application/vnd.ms-excel", "YQ==", "März.xls")).toEqual(["März.xls", 1, undefined])
 })
 
-test("files are found wherever they stand, and told by name and size in a line", () => {
+test("files are found at any depth, and summarized by name and size", () => {
   const file = { $bytes: PNG, name: "logo.png" }
   const value = { a: [1, file], b: { c: file }, d: null }
   expect(findNested(value, isFile)).toEqual([file, file])
@@ -48,13 +48,13 @@ test("a file that is too big is refused with both sizes, also where they are nea
   checkSize(64 * 2 ** 20 - 1024)
 })
 
-test("long files are shown by their beginning, and are whole again when the text is read", () => {
+test("long files are abbreviated, and restored when the text is parsed", () => {
   const long = (letter: string) => ({ $bytes: "AAAA".repeat(50) + letter.repeat(400), type: "image/png" })
   const value: Json = { a: long("B"), b: [long("C"), long("B")], c: { $bytes: PNG } }
   const files = new FileAbbreviator()
   const text = JSON.stringify(files.shorten(value))
   expect(text.length).toBeLessThan(300)
   expect(files.restore(JSON.parse(text))).toEqual(value)
-  expect(files.faultIn(text)).toBe("")
-  expect(new FileAbbreviator().faultIn(text)).toContain("only the beginning")
+  expect(files.findError(text)).toBe("")
+  expect(new FileAbbreviator().findError(text)).toContain("only the beginning")
 })

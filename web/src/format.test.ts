@@ -20,7 +20,7 @@ test("a word for a shell is quoted wherever the shell would do something with it
   ])
 })
 
-test("an expected time is rounded outwards, and has seconds and days only where they say something", () => {
+test("an ETA is rounded outwards, and has seconds and days only where they matter", () => {
   const at = (day: number, ...time: [number, number, number]) => new Date(2026, 10, day, ...time)
   const formatRange = (earliest: Date, latest: Date) =>
     formatEtaRange({ earliest: earliest.toISOString(), latest: latest.toISOString() }, +at(12, 14, 0, 0))

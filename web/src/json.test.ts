@@ -25,12 +25,12 @@ test("ordinary JSON is what JSON.parse gives", () => {
   expect(fromJson(text)).toEqual(JSON.parse(text))
 })
 
-test("what is stored is sent again by its name alone, wherever it stands", () => {
+test("a stored value is resent by reference, at any depth", () => {
   const stored = { $payload: "5d3c", bytes: 9 }
   expect(isStored(stored)).toBe(true)
   expect(sendable({ a: [stored, 1], b: "c" })).toEqual({ a: [{ $payload: "5d3c" }, 1], b: "c" })
 })
 
-test("a text stands in a field as it is, anything else as JSON", () => {
+test("a field shows a string as it is, and other values as JSON", () => {
   expect([textOf("a"), textOf(5), textOf(null), textOf([1])]).toEqual(["a", "5", "", "[1]"])
 })

@@ -35,11 +35,11 @@ export const refetchAll = () => {
 }
 
 function updateSubscription() {
-  const wanted = listeners.size > 0 && document.visibilityState === "visible"
-  if (wanted && !following) {
+  const shouldConnect = listeners.size > 0 && document.visibilityState === "visible"
+  if (shouldConnect && !following) {
     following = new AbortController()
     void followChanges(following.signal)
-  } else if (!wanted && following) {
+  } else if (!shouldConnect && following) {
     following.abort()
     following = null
   }

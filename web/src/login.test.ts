@@ -1,7 +1,7 @@
 import { expect, test } from "vitest"
 import { parseRedirectParams, describeRefusal } from "./login"
 
-test("what the issuer has added is found where it is, and a page's own address is none of it", () => {
+test("the issuer's callback parameters are found, and a page's own URL is not mistaken for them", () => {
   const added = { code: "c/1", state: "s" }
   expect(parseRedirectParams({ hash: "#code=c%2F1&state=s", search: "" })).toEqual(added)
   expect(parseRedirectParams({ hash: "", search: "?code=c%2F1&state=s" })).toEqual(added)

@@ -152,8 +152,8 @@ export function SessionGate({ children }: { children: ReactNode }) {
     )
   const leave = () => {
     const unsent = countUnsentDrafts()
-    const question = `Logging out deletes draft changes that exist only in this browser (drafts: ${unsent}). Log out?`
-    if (!unsent || window.confirm(question)) logOut({ discardsDrafts: true })
+    const confirmation = `Logging out deletes draft changes that exist only in this browser (drafts: ${unsent}). Log out?`
+    if (!unsent || window.confirm(confirmation)) logOut({ discardsDrafts: true })
   }
   return (
     <SessionProvider who={who} leave={leave}>

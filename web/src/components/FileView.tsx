@@ -9,24 +9,24 @@ import { showToast } from "./basics"
 
 export function FileView({ file }: { file: FileValue }) {
   const { $bytes, type, name } = file
-  return <FileInfoView held={useMemo(() => fileInfoOf(file), [$bytes, type, name])} />
+  return <FileInfoView fileInfo={useMemo(() => fileInfoOf(file), [$bytes, type, name])} />
 }
 
-export function FileInfoView({ held }: { held: FileInfo }) {
+export function FileInfoView({ fileInfo }: { fileInfo: FileInfo }) {
   return (
     <span className="file">
-      <SaveButton name={held.name} onSave={() => download(held)} />
-      <small>{[held.type, bytes(held.size)].filter(Boolean).join(", ")}</small>
-      {held.picture && <Picture held={held} type={held.picture} />}
+      <SaveButton name={fileInfo.name} onSave={() => download(fileInfo)} />
+      <small>{[fileInfo.type, bytes(fileInfo.size)].filter(Boolean).join(", ")}</small>
+      {fileInfo.picture && <Picture fileInfo={fileInfo} type={fileInfo.picture} />}
     </span>
   )
 }
 
-function download(held: FileInfo) {
+function download(fileInfo: FileInfo) {
   try {
-    save(held)
+    save(fileInfo)
   } catch {
-    showToast(`${held.name} was not saved: its base64 is broken.`, { bad: true })
+    showToast(`${fileInfo.name} was not saved: its base64 is broken.`, { bad: true })
   }
 }
 
@@ -42,22 +42,22 @@ export function SaveButton({ name, onSave }: { name: string; onSave: () => void 
  * Previews an image in an `<img>`, which runs no scripts. An SVG's URL is revoked after loading, so it cannot be
  * opened as a page either.
  */
-function Picture({ held, type }: { held: FileInfo; type: string }) {
+function Picture({ fileInfo, type }: { fileInfo: FileInfo; type: string }) {
   const [url, setUrl] = useState<string>()
   useEffect(() => {
     try {
-      const made = URL.createObjectURL(new Blob([held.content()], { type }))
+      const made = URL.createObjectURL(new Blob([fileInfo.content()], { type }))
       setUrl(made)
       return () => URL.revokeObjectURL(made)
     } catch {
       return setUrl(undefined)
     }
-  }, [held, type])
+  }, [fileInfo, type])
   return (
     url && (
       <img
         src={url}
-        alt={held.name}
+        alt={fileInfo.name}
         onLoad={() => type === SVG && URL.revokeObjectURL(url)}
         onError={() => setUrl(undefined)}
       />

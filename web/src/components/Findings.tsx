@@ -5,11 +5,11 @@ import type { ValidationIssue, ValidationResult } from "./useValidation"
 
 const SHOWN_MAX = 20
 
-type FindingLists = Partial<Pick<ValidationResult, "faults" | "obstacles" | "warnings">>
+type FindingLists = Partial<Pick<ValidationResult, "errors" | "obstacles" | "warnings">>
 
 /** Return all findings, most severe first. */
-const allOf = ({ faults = [], obstacles = [], warnings = [] }: FindingLists = {}) => [
-  ...[...faults, ...obstacles].map((one) => ({ ...one, look: "bad" })),
+const allOf = ({ errors = [], obstacles = [], warnings = [] }: FindingLists = {}) => [
+  ...[...errors, ...obstacles].map((one) => ({ ...one, look: "bad" })),
   ...warnings.map((one) => ({ ...one, look: "wait" })),
 ]
 

@@ -38,7 +38,7 @@ export function JsonView({ value, open = 2, name = "value", trace }: JsonViewPro
             className="icon quiet"
             aria-label={`Origin of ${trace.name}`}
             title={`Origin of ${trace.name}`}
-            onClick={() => trace.onAsk(trace.name)}
+            onClick={() => trace.onTrace(trace.name)}
           >
             <Route size={13} />
           </button>
@@ -114,12 +114,12 @@ function LineageTrigger({
       title={`Origin of ${trace.name}`}
       onClick={({ currentTarget }) => {
         const selection = getSelection()
-        if (!selection?.toString() || !currentTarget.contains(selection.focusNode)) trace.onAsk(trace.name)
+        if (!selection?.toString() || !currentTarget.contains(selection.focusNode)) trace.onTrace(trace.name)
       }}
       onKeyDown={(event) => {
         if (event.key !== "Enter" && event.key !== " ") return
         event.preventDefault()
-        trace.onAsk(trace.name)
+        trace.onTrace(trace.name)
       }}
     >
       {children}
@@ -168,7 +168,7 @@ function StoredPayload({ name, size, trace }: { name: string; size: number; trac
   }, [url, reader])
   if (found)
     return "file" in found ? (
-      <FileInfoView held={found.file} />
+      <FileInfoView fileInfo={found.file} />
     ) : (
       <Value value={found.value} open={1} trace={trace} />
     )

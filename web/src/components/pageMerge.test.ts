@@ -4,7 +4,7 @@ import { type LoadedRows, mergeRefetchedPage } from "./pageMerge"
 const rows = (...ids: string[]) => ids.map((id) => ({ id }))
 const loaded = (...ids: string[]): LoadedRows<{ id: string }> => ({
   rows: rows(...ids),
-  marks: [],
+  checkpoints: [],
   next: "c",
 })
 const ids = ({ rows }: LoadedRows<{ id: string }>) => rows.map(({ id }) => id).join("")

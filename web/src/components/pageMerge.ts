@@ -3,12 +3,12 @@
 /**
  * The loaded part of a list.
  *
- * `marks` holds each page's first row and cursor, so that any page can be refetched. `next` is the cursor after the
+ * `checkpoints` holds each page's first row and cursor, so that any page can be refetched. `next` is the cursor after the
  * last row, or null at the end.
  */
 export interface LoadedRows<T extends { id: string }> {
   rows: T[]
-  marks: { id: string; cursor: string }[]
+  checkpoints: { id: string; cursor: string }[]
   next: string | null
 }
 
@@ -25,6 +25,7 @@ export function mergeRefetchedPage<T extends { id: string }>(
   const ids = new Set(fresh.map(({ id }) => id))
   const before = loaded.rows.slice(0, start).filter(({ id }) => !ids.has(id))
   const last = loaded.rows.findLastIndex(({ id }, index) => index >= start && ids.has(id))
-  if (cursor === null || last < 0) return { rows: [...before, ...fresh], marks: loaded.marks, next: cursor }
+  if (cursor === null || last < 0)
+    return { rows: [...before, ...fresh], checkpoints: loaded.checkpoints, next: cursor }
   return { ...loaded, rows: [...before, ...fresh, ...loaded.rows.slice(last + 1)] }
 }

@@ -48,7 +48,7 @@ export function useRows<T extends { id: string }>(
   rowsIn: RowExtractor<T>,
   { age_s, gap_ms = GAP_MS, by = get }: RowsOptions = {},
 ): Rows<T> {
-  const [known, setKnown] = useState<LoadedRows<T>>({ rows: [], marks: [], next: null })
+  const [known, setKnown] = useState<LoadedRows<T>>({ rows: [], checkpoints: [], next: null })
   const [error, setError] = useState<Problem>()
   const [isLoading, setLoading] = useState(true)
   const latest = useRef(known)
@@ -72,7 +72,7 @@ export function useRows<T extends { id: string }>(
     }
     const indexOfRow = (id: string) => latest.current.rows.findIndex((row) => row.id === id)
     const refetchVisible = async () => {
-      const pageStart = latest.current.marks.findLast(
+      const pageStart = latest.current.checkpoints.findLast(
         ({ id }) => indexOfRow(id) >= 0 && indexOfRow(id) <= view.current.first,
       )
       const page = await fetchPage(pageStart?.cursor ?? null)
@@ -99,13 +99,13 @@ export function useRows<T extends { id: string }>(
           next = latest.current.next
         ) {
           const page = await fetchPage(next, NEXT_PAGE_SIZE)
-          const { rows, marks, next: current } = latest.current
+          const { rows, checkpoints, next: current } = latest.current
           if (current !== next) continue // The preceding rows were refetched in the meantime.
           const [first] = page.rows
           const known = new Set(rows.map(({ id }) => id))
           put({
             rows: [...rows, ...page.rows.filter(({ id }) => !known.has(id))],
-            marks: first ? [...marks, { id: first.id, cursor: next }] : marks,
+            checkpoints: first ? [...checkpoints, { id: first.id, cursor: next }] : checkpoints,
             next: page.cursor,
           })
         }
@@ -133,7 +133,7 @@ export function useRows<T extends { id: string }>(
       }
       isBusy = false
     }
-    put({ rows: [], marks: [], next: null })
+    put({ rows: [], checkpoints: [], next: null })
     setLoading(true)
     more.current = () => void extend().catch(() => void run())
     again.current = () => void run()

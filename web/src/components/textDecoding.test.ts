@@ -19,7 +19,7 @@ test("a text is the same whatever Unicode it was saved as, with a byte-order mar
   }
 })
 
-test("what is no Unicode is read as Windows-1252, and says so", () => {
+test("text that is not Unicode is read as Windows-1252, with a warning", () => {
   const bytes = new Uint8Array([0xfc, 0x62, 0x65, 0x72])
   expect(decodeText(bytes)).toMatchObject({ text: "über", note: expect.stringContaining("Windows-1252") })
 })

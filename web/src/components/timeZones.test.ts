@@ -19,7 +19,7 @@ test("when clocks change, a time is skipped or comes twice", () => {
   expect(timestampsOf("2026-04-05T01:45", "Australia/Lord_Howe")).toHaveLength(2) // Clocks go back half an hour.
 })
 
-test("a moment is shown as the clocks of a zone show it", () => {
+test("a timestamp is shown in the local time of a zone", () => {
   expect(localTimeAt("2026-01-31T23:00:00Z", "Asia/Kolkata")).toBe("2026-02-01T04:30")
   expect(localTimeAt("2026-01-31T12:00:05+01:00", "UTC")).toBe("2026-01-31T11:00:05")
   expect(localTimeAt("2026-01-31T12:00:00", "UTC")).toBe("")

@@ -3,7 +3,7 @@ import { toValidationIssue } from "./useValidation"
 
 const definition = { nodes: [{ id: "a" }, { id: "b" }], edges: [{ source: "b", target: "c" }] }
 
-test("a problem is told at the step that it is of, and at its field", () => {
+test("a problem is reported at its step and field", () => {
   const at = (path: string) => toValidationIssue({ path, message: "no" }, definition)
   expect(at("nodes[1].data.url")).toEqual({ step: "b", field: "url", path: "data.url", message: "no" })
   expect(at("nodes[1].data.cases[1].when")).toMatchObject({ field: "cases", path: "data.cases[1].when" })

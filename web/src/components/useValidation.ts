@@ -20,7 +20,7 @@ export interface ValidationIssue {
 
 export interface ValidationResult {
   /** Errors that prevent saving. */
-  faults: ValidationIssue[]
+  errors: ValidationIssue[]
   /** The reasons that this cluster cannot run a valid definition right now. Each message ends with advice. */
   obstacles: ValidationIssue[]
   warnings: ValidationIssue[]
@@ -120,12 +120,12 @@ async function validate(text: string, cluster: boolean): Promise<IssueLists & { 
       ...(cluster && { cluster }),
     })
     const warnings = [...at(response.warnings), ...at(response.unchecked)]
-    return { faults: at(response.problems), obstacles: at(response.obstacles), warnings }
+    return { errors: at(response.problems), obstacles: at(response.obstacles), warnings }
   } catch (error) {
     const { message, places = [], isPassing } = error as Problem
     const unchecked = at([{ path: "", message: `Not checked yet: ${message}` }])
-    if (isPassing) return { faults: [], obstacles: [], warnings: unchecked, isPassing }
-    return { faults: at(places.length ? places : [{ path: "", message }]), obstacles: [], warnings: [] }
+    if (isPassing) return { errors: [], obstacles: [], warnings: unchecked, isPassing }
+    return { errors: at(places.length ? places : [{ path: "", message }]), obstacles: [], warnings: [] }
   }
 }
 
@@ -189,7 +189,7 @@ export function useValidation(
   return useMemo(
     () =>
       unfinished.length
-        ? { faults: unfinished, obstacles: [], warnings: [], isCurrent: true }
+        ? { errors: unfinished, obstacles: [], warnings: [], isCurrent: true }
         : found && { ...found.lists, isCurrent },
     [unfinished, found, isCurrent],
   )

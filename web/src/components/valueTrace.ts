@@ -7,7 +7,7 @@ export interface Trace {
   name: string
   /** The changes, keyed by `canonicalExpression`. `before` is absent for a new value. */
   changes: ReadonlyMap<string, { before?: Json }>
-  onAsk: (expression: string) => void
+  onTrace: (expression: string) => void
 }
 
 export const isName = (key: string) => /^[A-Za-z_][A-Za-z0-9_]*$/.test(key)

@@ -11,36 +11,39 @@ export const WORKFLOW_FILE_TYPES = ".json,.yaml,.yml,.py,application/json,applic
 interface ParsedWorkflow {
   definition: Definition
   /** Warnings about the source text that cannot be derived from the parsed definition. */
-  doubts: ValidationIssue[]
+  warnings: ValidationIssue[]
 }
 
 /** Read a file as a definition that the canvas can show. */
 export async function readWorkflowFile(file: File): Promise<ParsedWorkflow> {
   const { text, note } = decodeText(new Uint8Array(await file.arrayBuffer()))
-  const { definition, doubts } = await parseWorkflowText(text, file.name)
-  return { definition, doubts: note ? [{ step: "", field: "", path: "", message: note }, ...doubts] : doubts }
+  const { definition, warnings } = await parseWorkflowText(text, file.name)
+  return {
+    definition,
+    warnings: note ? [{ step: "", field: "", path: "", message: note }, ...warnings] : warnings,
+  }
 }
 
 /** Parse text as a definition that the canvas can show. `name` identifies the source in warnings. */
 export async function parseWorkflowText(text: string, name: string): Promise<ParsedWorkflow> {
-  const { definition, doubts } = await read(text, name)
+  const { definition, warnings } = await read(text, name)
   const deduplicated = withUniqueIds(definition)
-  return { ...deduplicated, doubts: [...deduplicated.doubts, ...doubts] }
+  return { ...deduplicated, warnings: [...deduplicated.warnings, ...warnings] }
 }
 
 /** Parse JSON or YAML, and throw if it is invalid. The node parses YAML, so that the result matches the CLI. */
 async function read(text: string, name: string): Promise<ParsedWorkflow> {
   if (/^\s*[{[]/.test(text)) return normalizeDefinition(fromJson(text))
-  const { workflow, problems, warnings } = await readYaml(text)
+  const { workflow, problems, warnings: yamlWarnings } = await readYaml(text)
   if (!workflow) throw new Error(problems[0].message)
-  const { definition, doubts } = normalizeDefinition(workflow)
+  const { definition, warnings } = normalizeDefinition(workflow)
   const same = await post<{ warnings: ProblemLocation[] }>("/v1/workflows:validate", { workflow })
   const known = new Set(same.warnings.map(({ path, message }) => `${path} ${message}`))
-  const own = warnings.filter(({ path, message }) => !known.has(`${path} ${message}`))
+  const own = yamlWarnings.filter(({ path, message }) => !known.has(`${path} ${message}`))
   return {
     definition,
-    doubts: [
-      ...doubts,
+    warnings: [
+      ...warnings,
       ...own.map(({ line, ...place }) =>
         toValidationIssue({ ...place, message: `in line ${line} of ${name}: ${place.message}` }, definition),
       ),
@@ -60,13 +63,13 @@ function normalizeKeyCase<T>(found: T, keys: string[]): T {
 }
 
 /** Convert scalars to strings, with a warning. `id: 1` and `sourceHandle: true` are easy mistakes to make. */
-function coerceToStrings<T>(found: T, keys: string[], where: string, doubts: ValidationIssue[]): T {
+function coerceToStrings<T>(found: T, keys: string[], where: string, warnings: ValidationIssue[]): T {
   return keys.reduce((one, key) => {
     const value = (one as Record<string, Json | undefined>)[key]
     if (value === undefined || value === null || typeof value === "string") return one
     if (typeof value === "object" && !isLongNumber(value)) throw new Error(`\`${where}.${key}\` is no text`)
     const message = `\`${where}.${key}\` has to be a text, and is "${textOf(value)}" here`
-    doubts.push({ step: "", field: "", path: "", message })
+    warnings.push({ step: "", field: "", path: "", message })
     return { ...one, [key]: textOf(value) }
   }, found)
 }
@@ -84,18 +87,18 @@ export function normalizeDefinition(found: unknown): ParsedWorkflow {
   const { nodes, edges } = definition
   if (!isList(nodes ?? [])) throw new Error("its `nodes` are no list of steps")
   if (!isList(edges ?? [])) throw new Error("its `edges` are no list of edges")
-  const doubts: ValidationIssue[] = nodes ? [] : [{ step: "", field: "", path: "", message: NO_STEPS }]
+  const warnings: ValidationIssue[] = nodes ? [] : [{ step: "", field: "", path: "", message: NO_STEPS }]
   return {
     definition: {
       ...definition,
       nodes: (nodes ?? []).map((node, at) =>
-        coerceToStrings(tidy(node, ["id", "type", "data"]), ["id", "type"], `nodes[${at}]`, doubts),
+        coerceToStrings(tidy(node, ["id", "type", "data"]), ["id", "type"], `nodes[${at}]`, warnings),
       ),
       edges: (edges ?? []).map((edge, at) =>
-        coerceToStrings(tidy(edge, EDGE_KEYS), EDGE_KEYS, `edges[${at}]`, doubts),
+        coerceToStrings(tidy(edge, EDGE_KEYS), EDGE_KEYS, `edges[${at}]`, warnings),
       ),
     },
-    doubts,
+    warnings,
   }
 }
 
@@ -103,7 +106,7 @@ export function normalizeDefinition(found: unknown): ParsedWorkflow {
 export function withUniqueIds(definition: Definition): ParsedWorkflow {
   const known = new Set(definition.nodes!.map(({ id }) => id))
   const seen = new Set<string>()
-  const doubts: ValidationIssue[] = []
+  const warnings: ValidationIssue[] = []
   const nodes = definition.nodes!.map((node) => {
     let { id } = node
     if (!id || seen.has(id)) {
@@ -112,12 +115,12 @@ export function withUniqueIds(definition: Definition): ParsedWorkflow {
       for (let number = 2; known.has(id); number++) id = `${base}_${number}`
       known.add(id)
       const why = node.id ? `another step is called ${node.id}, and edges lead to that one` : "it had no id"
-      doubts.push({ step: id, field: "", path: "", message: `is a new id: ${why}` })
+      warnings.push({ step: id, field: "", path: "", message: `is a new id: ${why}` })
     }
     seen.add(id)
     return id === node.id ? node : { ...node, id }
   })
-  return { definition: doubts.length ? { ...definition, nodes } : definition, doubts }
+  return { definition: warnings.length ? { ...definition, nodes } : definition, warnings }
 }
 
 let pendingFile: File | undefined

@@ -24,9 +24,9 @@ import { ConnectionTestResults, type ConnectionTestState } from "./ConnectionTes
 const ALLOW = "allow "
 
 interface ConnectionDialogProps {
-  /** The connection to edit. `tried` holds its test results. */
+  /** The connection to edit. `testResults` holds its test results. */
   connection?: Connection
-  tried?: ConnectionTestResult[]
+  testResults?: ConnectionTestResult[]
   /** The type of a new connection. If omitted, the user selects it in the dialog. */
   type?: string
   name?: string
@@ -42,7 +42,7 @@ export function ConnectionDialog(props: ConnectionDialogProps) {
   const [name, setName] = useState(base?.name ?? props.name ?? "")
   const [type, setType] = useState(base?.type ?? props.type ?? "")
   const [values, setValues] = useState(base?.fields ?? {})
-  const [faults, setFaults] = useState(() => fieldErrorsOfTest(base && props.tried))
+  const [fieldErrors, setFieldErrors] = useState(() => fieldErrorsOfTest(base && props.testResults))
   const [testing, setTesting] = useState<ConnectionTestState>({})
   const [responseCount, setResponseCount] = useState(0)
   const edits = useRef(0)
@@ -59,7 +59,7 @@ export function ConnectionDialog(props: ConnectionDialogProps) {
 
   const touch = (path: string) => {
     edits.current++
-    setFaults((before) => new Map([...before].filter(([one]) => one !== path && path !== "type")))
+    setFieldErrors((before) => new Map([...before].filter(([one]) => one !== path && path !== "type")))
     setTesting(({ isBusy }) => ({ isBusy }))
   }
   const set = (field: string, value: Json | undefined) => {
@@ -71,7 +71,7 @@ export function ConnectionDialog(props: ConnectionDialogProps) {
   const work = async (button: string) => {
     const body = { type, fields: changesOf(base?.fields ?? {}, values) }
     const edit = edits.current
-    setFaults(new Map())
+    setFieldErrors(new Map())
     setTesting({ isBusy: !!button })
     try {
       if (button !== "test") {
@@ -87,11 +87,11 @@ export function ConnectionDialog(props: ConnectionDialogProps) {
       }
       const nodes = await testConnection(name, button === "test" ? body : undefined)
       setTesting(edit === edits.current ? { nodes } : {}) // Discard the results if the form was edited during the test.
-      if (edit === edits.current) setFaults(fieldErrorsOfTest(nodes))
+      if (edit === edits.current) setFieldErrors(fieldErrorsOfTest(nodes))
     } catch (refusal) {
       const found = fieldErrorsOfProblem(refusal as Problem)
       setTesting({})
-      setFaults(found)
+      setFieldErrors(found)
       if (!found.size || ![...found.keys()].every(hasField)) throw refusal
     }
     setResponseCount(responseCount + 1)
@@ -112,7 +112,7 @@ export function ConnectionDialog(props: ConnectionDialogProps) {
                 setName(next.trim())
                 touch("name")
               }}
-              problem={faults.get("name")}
+              problem={fieldErrors.get("name")}
               hint="Steps name it so. Letters, digits and . _ -"
               required
               pattern="[A-Za-z0-9][A-Za-z0-9._\-]{0,99}"
@@ -149,7 +149,7 @@ export function ConnectionDialog(props: ConnectionDialogProps) {
             values={values}
             secrets={base?.secrets}
             onChange={set}
-            problemAt={(field) => faults.get(`fields.${field}`)}
+            problemAt={(field) => fieldErrors.get(`fields.${field}`)}
           />
         )}
         <ConnectionTestResults

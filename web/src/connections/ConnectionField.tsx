@@ -91,7 +91,7 @@ export function ConnectionField({
       {dialog && (
         <ConnectionDialog
           connection={dialog === "edit" ? chosen : undefined}
-          tried={test.testing.nodes}
+          testResults={test.testing.nodes}
           type={type}
           name={chosen ? "" : value}
           onSaved={(made) => {

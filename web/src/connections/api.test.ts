@@ -20,7 +20,7 @@ test("only what was changed is sent, and what was emptied as null", () => {
   })
 })
 
-test("nodes that say the same are one line, and failures come first", () => {
+test("nodes with the same result share a line, and failures come first", () => {
   const lines = groupTestResults([
     testResult("a", { ms: 9 }),
     testResult("b", { ok: false, text: "refused" }),
@@ -29,7 +29,7 @@ test("nodes that say the same are one line, and failures come first", () => {
   expect(lines).toMatchObject([{ nodes: ["b"] }, { nodes: ["a", "c"], ms: 9 }])
 })
 
-test("an address that only has to be allowed is no fault of its field", () => {
+test("an address that only needs to be allowed is not a field error", () => {
   const nodes = [testResult("a", { field: "host", allow: "db:1" }), testResult("b", { field: "password" })]
   expect([...fieldErrorsOfTest(nodes).keys()]).toEqual(["fields.password"])
 })

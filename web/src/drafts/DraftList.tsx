@@ -9,10 +9,17 @@ import { type DraftServices, draftHref, draftTitle } from "./userDrafts"
 import type { DraftSummary } from "./localDraftStore"
 import "./list.css"
 
-export function DraftList({ desk, drafts }: { desk: DraftServices; drafts: DraftSummary[] }) {
+export function DraftList({
+  draftServices,
+  drafts,
+}: {
+  draftServices: DraftServices
+  drafts: DraftSummary[]
+}) {
   const [draftToDiscard, setDraftToDiscard] = useState<DraftSummary>()
   const now = useNow(10_000)
-  const isLocalOnly = (id: string) => !!desk.shelf.head(id) && !desk.shelf.isSent(id)
+  const isLocalOnly = (id: string) =>
+    !!draftServices.localStore.head(id) && !draftServices.localStore.isSent(id)
   return (
     <>
       <ul className="drafts" aria-label="Your drafts">
@@ -41,9 +48,9 @@ export function DraftList({ desk, drafts }: { desk: DraftServices; drafts: Draft
         <DiscardDialog
           title={draftTitle(draftToDiscard)}
           onDiscard={() =>
-            void desk.courier.end(
+            void draftServices.sync.end(
               draftToDiscard.id,
-              desk.shelf.head(draftToDiscard.id) ? undefined : draftToDiscard.revision,
+              draftServices.localStore.head(draftToDiscard.id) ? undefined : draftToDiscard.revision,
             )
           }
           onClose={() => setDraftToDiscard(undefined)}

@@ -43,7 +43,7 @@ interface UploadState {
   since?: number
   notBefore: number
   refusals: number
-  trouble?: string
+  failure?: string
 }
 
 const sizeOf = (text: string) => new TextEncoder().encode(text).length
@@ -63,168 +63,171 @@ function buildUploadBody(copy: LocalDraft, replaces: string[]): string {
 export class DraftSync {
   /** Whether uploads are enabled. A user who may not write workflows has only local drafts. */
   isOn = false
-  private readonly turns = new Map<string, UploadState>()
+  private readonly uploads = new Map<string, UploadState>()
   private queue: Promise<unknown> = Promise.resolve()
 
   constructor(
-    private readonly shelf: LocalDraftStore,
+    private readonly localStore: LocalDraftStore,
     private readonly call: DraftApiCall,
   ) {}
 
   /** Return the reason why the draft could not be uploaded, if any. */
-  trouble = (id: string) => this.turns.get(id)?.trouble
+  failure = (id: string) => this.uploads.get(id)?.failure
 
   /** Schedule the upload of a changed draft. `size` is its approximate size in bytes. */
   changed(id: string, size: number) {
-    const [upload, now] = [this.turnOf(id), Date.now()]
+    const [upload, now] = [this.uploadStateOf(id), Date.now()]
     upload.since ??= now
     if (size > DRAFT_BYTES_MAX)
-      this.hurry(id) // reports the size error immediately
-    else this.plan(id, Math.min(DEBOUNCE_MS, upload.since + DEBOUNCE_MAX_MS - now))
+      this.uploadNow(id) // reports the size error immediately
+    else this.scheduleUpload(id, Math.min(DEBOUNCE_MS, upload.since + DEBOUNCE_MAX_MS - now))
   }
 
   /** Upload without the usual delay, because the user has left and may continue on another machine. */
-  hurry(id: string) {
-    const upload = this.turnOf(id)
+  uploadNow(id: string) {
+    const upload = this.uploadStateOf(id)
     if (!upload.refusals) upload.notBefore = 0
-    this.plan(id, 0)
+    this.scheduleUpload(id, 0)
   }
 
   /** Delete a draft that was saved or discarded. `revision` is a remote revision that the user has seen. */
   end(id: string, revision?: string): Promise<void> {
-    const { replaces } = this.shelf.sent(id)
-    this.shelf.end(id, [...new Set([...replaces, ...(revision ? [revision] : [])])].slice(-REVISIONS_MAX))
-    return this.inTurn(async () => {
-      await this.tellEnd(id)
-      for (const [other, upload] of this.turns) {
+    const { replaces } = this.localStore.sent(id)
+    this.localStore.end(
+      id,
+      [...new Set([...replaces, ...(revision ? [revision] : [])])].slice(-REVISIONS_MAX),
+    )
+    return this.enqueue(async () => {
+      await this.deleteRemote(id)
+      for (const [other, upload] of this.uploads) {
         if (!upload.refusals) continue
         upload.notBefore = 0 // the deletion has freed quota
-        this.plan(other, 0)
+        this.scheduleUpload(other, 0)
       }
     })
   }
 
   /** Reconcile the local drafts with the cluster's listing, which may be a few seconds old. */
-  agree({ drafts, discarded }: DraftListing): Promise<void> {
-    const { shelf } = this
-    return this.inTurn(async () => {
-      for (const id of shelf.ended()) await this.tellEnd(id)
-      for (const { id, revision } of shelf.heads()) {
+  reconcile({ drafts, discarded }: DraftListing): Promise<void> {
+    const { localStore } = this
+    return this.enqueue(async () => {
+      for (const id of localStore.ended()) await this.deleteRemote(id)
+      for (const { id, revision } of localStore.heads()) {
         const remote = drafts.find((one) => one.id === id)
-        const sent = shelf.sent(id)
+        const sent = localStore.sent(id)
         if (remote?.revision === revision) {
           if (sent.revision !== revision) this.confirm(remote)
-        } else if (!shelf.isSent(id)) {
-          if (!this.turnOf(id).timer) this.plan(id, 0)
+        } else if (!localStore.isSent(id)) {
+          if (!this.uploadStateOf(id).timer) this.scheduleUpload(id, 0)
         } else if (discarded.includes(id)) {
-          shelf.end(id, [])
-          shelf.remove(id)
+          localStore.end(id, [])
+          localStore.remove(id)
         } else if (!remote || remote.changed_at < sent.at!) await this.sendAgain(id)
-        else await this.take(id).catch(() => {}) // retried with the next listing
+        else await this.download(id).catch(() => {}) // retried with the next listing
       }
     })
   }
 
   /** Download a draft into the local store. Throws a `Problem` on failure. */
-  fetch = (id: string) => this.inTurn(() => this.take(id))
+  fetch = (id: string) => this.enqueue(() => this.download(id))
 
   /** List the user's drafts in the cluster. Throws a `Problem` on failure. */
   list = () => this.call<DraftListing>("GET", "/v1/drafts")
 
-  private turnOf(id: string): UploadState {
-    if (!this.turns.has(id)) this.turns.set(id, { notBefore: 0, refusals: 0 })
-    return this.turns.get(id)!
+  private uploadStateOf(id: string): UploadState {
+    if (!this.uploads.has(id)) this.uploads.set(id, { notBefore: 0, refusals: 0 })
+    return this.uploads.get(id)!
   }
 
-  private inTurn<T>(work: () => Promise<T>): Promise<T> {
+  private enqueue<T>(work: () => Promise<T>): Promise<T> {
     const done = this.queue.then(work)
     this.queue = done.catch(() => {})
     return done
   }
 
-  private plan(id: string, wait_ms: number) {
+  private scheduleUpload(id: string, wait_ms: number) {
     if (!this.isOn) return
-    const upload = this.turnOf(id)
+    const upload = this.uploadStateOf(id)
     clearTimeout(upload.timer)
     upload.timer = setTimeout(
       () => {
         upload.timer = upload.since = undefined
-        void this.inTurn(() => this.send(id))
+        void this.enqueue(() => this.send(id))
       },
       Math.max(wait_ms, upload.notBefore - Date.now()),
     )
   }
 
   private async send(id: string) {
-    const { shelf } = this
-    const [copy, upload] = [shelf.copy(id), this.turnOf(id)]
-    if (!copy || shelf.isSent(id)) return
+    const { localStore } = this
+    const [copy, upload] = [localStore.copy(id), this.uploadStateOf(id)]
+    if (!copy || localStore.isSent(id)) return
     const size = sizeOf(copy.workflow)
     if (size > DRAFT_BYTES_MAX) {
-      upload.trouble = `it has ${bytes(size)}, and the cluster keeps drafts of up to 1 MiB. Pinned values take most, as a rule.`
-      return shelf.tell(id)
+      upload.failure = `it has ${bytes(size)}, and the cluster keeps drafts of up to 1 MiB. Pinned values take most, as a rule.`
+      return localStore.notify(id)
     }
-    const sent = shelf.sent(id)
+    const sent = localStore.sent(id)
     const all = [...new Set([...sent.replaces, copy.head.revision])]
     const replaces = all.length > REVISIONS_MAX ? [all[0], ...all.slice(1 - REVISIONS_MAX)] : all
-    shelf.note(id, { ...sent, replaces }) // the upload may succeed even if its response is lost
+    localStore.note(id, { ...sent, replaces }) // the upload may succeed even if its response is lost
     const body = buildUploadBody(copy, replaces)
     upload.notBefore = Date.now() + body.length / BYTES_PER_MS
     try {
       this.confirm(await this.call<RemoteDraftSummary>("PUT", apiPath("drafts", id), body))
     } catch (error) {
       const problem = error as Problem
-      if (problem.status === 409 && (await this.isOvertaken(id, replaces))) {
-        if (shelf.head(id)) this.plan(shelf.move(id), 0)
+      if (problem.status === 409 && (await this.hasRemoteChange(id, replaces))) {
+        if (localStore.head(id)) this.scheduleUpload(localStore.move(id), 0)
         return
       }
       const isUnreachable = problem.isPassing && problem.status !== 429 && problem.status !== 507
-      upload.trouble = isUnreachable ? "it cannot be reached; this page tries again." : `${problem.message}.`
+      upload.failure = isUnreachable ? "it cannot be reached; this page tries again." : `${problem.message}.`
       upload.notBefore =
         Date.now() +
         (isUnreachable
           ? UNREACHABLE_RETRY_MS
           : Math.min(REJECTED_RETRY_MS * 2 ** upload.refusals++, REJECTED_RETRY_MAX_MS))
-      this.plan(id, 0)
-      shelf.tell(id)
+      this.scheduleUpload(id, 0)
+      localStore.notify(id)
     }
   }
 
   /** Return whether another machine has changed or deleted the draft. If not, the conflict has another cause. */
-  private async isOvertaken(id: string, replaces: string[]): Promise<boolean> {
+  private async hasRemoteChange(id: string, replaces: string[]): Promise<boolean> {
     const { drafts, discarded } = await this.list().catch((): DraftListing => ({ drafts: [], discarded: [] }))
     return discarded.includes(id) || drafts.some((one) => one.id === id && !replaces.includes(one.revision))
   }
 
   private confirm({ id, revision, changed_at }: RemoteDraftSummary) {
-    Object.assign(this.turnOf(id), { refusals: 0, trouble: undefined })
-    const { replaces, isEnded } = this.shelf.sent(id)
-    if (isEnded || !this.shelf.head(id)) return
+    Object.assign(this.uploadStateOf(id), { refusals: 0, failure: undefined })
+    const { replaces, isEnded } = this.localStore.sent(id)
+    if (isEnded || !this.localStore.head(id)) return
     const later = replaces.slice(replaces.indexOf(revision) + 1)
-    this.shelf.note(id, { revision, at: changed_at, replaces: [revision, ...later] })
+    this.localStore.note(id, { revision, at: changed_at, replaces: [revision, ...later] })
   }
 
   /** Upload a draft again if the cluster has lost a confirmed revision, for example in a restore. */
   private async sendAgain(id: string) {
     const listing = await this.list().catch(() => undefined)
-    if (!listing || listing.discarded.includes(id) || !this.shelf.isSent(id)) return
+    if (!listing || listing.discarded.includes(id) || !this.localStore.isSent(id)) return
     const remote = listing.drafts.find((one) => one.id === id)
-    if (remote && remote.changed_at >= this.shelf.sent(id).at!) return
-    this.shelf.note(id, { replaces: remote ? [remote.revision] : [] })
-    this.plan(id, 0)
+    if (remote && remote.changed_at >= this.localStore.sent(id).at!) return
+    this.localStore.note(id, { replaces: remote ? [remote.revision] : [] })
+    this.scheduleUpload(id, 0)
   }
 
-  private async take(id: string) {
-    const { shelf } = this
+  private async download(id: string) {
+    const { localStore } = this
     const { workflow, history, ...listed } = await this.call<RemoteDraft>("GET", apiPath("drafts", id))
-    const local = shelf.head(id)
-    if (!listed.mine || shelf.sent(id).isEnded) return
-    if (local && (local.revision === listed.revision || !shelf.isSent(id))) return
+    const local = localStore.head(id)
+    if (!listed.mine || localStore.sent(id).isEnded) return
+    if (local && (local.revision === listed.revision || !localStore.isSent(id))) return
     const { workflow_id, version, name, steps_total, changed_at, revision } = listed
     const [origin, hash] = [history?.origin, history?.hash].map((one) =>
       typeof one === "string" ? one : undefined,
     )
-    shelf.put(
+    localStore.put(
       {
         head: { id, workflow_id, version, name, steps_total, changed_at, revision, origin, hash },
         workflow: JSON.stringify(workflow),
@@ -236,14 +239,14 @@ export class DraftSync {
   }
 
   /** Delete the known revisions of a draft from the cluster. A newer revision from another machine is preserved. */
-  private async tellEnd(id: string) {
-    const { replaces, isEnded } = this.shelf.sent(id)
+  private async deleteRemote(id: string) {
+    const { replaces, isEnded } = this.localStore.sent(id)
     if (!isEnded) return
     try {
       if (replaces.length) await this.call("DELETE", `${apiPath("drafts", id)}?revisions=${replaces}`)
     } catch (error) {
       if (error instanceof Problem && error.isPassing) return // retried with the next listing
     }
-    this.shelf.remove(id)
+    this.localStore.remove(id)
   }
 }

@@ -125,13 +125,13 @@ export class LocalDraftStore {
     return () => void this.listeners.delete(listener)
   }
 
-  tell: DraftListener = (id, update) => [...this.listeners].forEach((listener) => listener(id, update))
+  notify: DraftListener = (id, update) => [...this.listeners].forEach((listener) => listener(id, update))
 
   /** Handle a `storage` event from another tab. */
-  hear(key: string | null, text: string | null) {
+  handleStorageEvent(key: string | null, text: string | null) {
     if (!key?.startsWith(this.prefix)) return
     const [kind, id] = key.slice(this.prefix.length).split(" ")
-    this.tell(id, { isEnded: kind === "sent" && tryOrDefault(() => JSON.parse(text!).isEnded, false) })
+    this.notify(id, { isEnded: kind === "sent" && tryOrDefault(() => JSON.parse(text!).isEnded, false) })
   }
 
   head(id: string): DraftSummary | undefined {
@@ -159,13 +159,13 @@ export class LocalDraftStore {
     const key = `copy ${copy.head.id}`
     const text = serializeDraft(trimHistory(copy, DRAFT_CHARS_MAX))
     let isStored = this.write(key, text)
-    while (!isStored && this.makeRoom(copy.head.id)) isStored = this.write(key, text)
+    while (!isStored && this.evictOldest(copy.head.id)) isStored = this.write(key, text)
     isStored ||= this.write(key, serializeDraft(trimHistory(copy, FALLBACK_CHARS_MAX)))
     const wasInMemory = this.memory.has(key)
     if (isStored) this.memory.delete(key)
     else this.memory.set(key, text)
     if (sent || wasInMemory) this.note(copy.head.id, sent ?? this.sent(copy.head.id))
-    else this.tell(copy.head.id)
+    else this.notify(copy.head.id)
   }
 
   /** Return whether the draft would survive a reload. */
@@ -194,7 +194,7 @@ export class LocalDraftStore {
     const [key, text] = [`sent ${id}`, JSON.stringify(sent)]
     if (this.isStored(id) && this.write(key, text)) this.memory.delete(key)
     else this.memory.set(key, text)
-    this.tell(id, { isEnded: sent.isEnded })
+    this.notify(id, { isEnded: sent.isEnded })
   }
 
   /** Delete a saved or discarded draft locally. `replaces` lists the revisions to delete from the cluster. */
@@ -209,7 +209,7 @@ export class LocalDraftStore {
   remove(id: string) {
     this.erase(`copy ${id}`)
     this.erase(`sent ${id}`)
-    this.tell(id)
+    this.notify(id)
   }
 
   /** Turn the local copy into a separate draft, and return its new ID. */
@@ -218,7 +218,7 @@ export class LocalDraftStore {
     this.erase(`copy ${id}`)
     this.erase(`sent ${id}`)
     this.put({ ...copy, head: { ...copy.head, id: movedTo } })
-    this.tell(id, { movedTo })
+    this.notify(id, { movedTo })
     return movedTo
   }
 
@@ -228,7 +228,7 @@ export class LocalDraftStore {
   }
 
   /** Evict the oldest draft that the cluster also has. Return whether there was one. */
-  private makeRoom(exceptId: string): boolean {
+  private evictOldest(exceptId: string): boolean {
     const evictable = this.heads().findLast(
       ({ id }) => id !== exceptId && this.isStored(id) && this.isSent(id),
     )

@@ -13,8 +13,8 @@ const REQUEST_TIMEOUT_MS = 60_000 // requests are queued, so a slow one blocks t
 const LIST_GAP_MS = 2000
 
 export interface DraftServices {
-  shelf: LocalDraftStore
-  courier: DraftSync
+  localStore: LocalDraftStore
+  sync: DraftSync
 }
 
 const ownerOf = ({ tenant, person, subject }: { tenant: string; person?: string; subject: string }) =>
@@ -51,48 +51,51 @@ const servicesByOwner = new Map<string, DraftServices>()
 function getDraftServices(owner: string): DraftServices {
   const known = servicesByOwner.get(owner)
   if (known) return known
-  const shelf = new LocalDraftStore(owner)
-  const services = { shelf, courier: new DraftSync(shelf, createDraftApiCall(owner)) }
+  const localStore = new LocalDraftStore(owner)
+  const services = { localStore, sync: new DraftSync(localStore, createDraftApiCall(owner)) }
   servicesByOwner.set(owner, services)
-  shelf.expire(Date.now())
-  addEventListener("storage", ({ key, newValue }) => shelf.hear(key, newValue))
-  addEventListener("beforeunload", (event) => hasMemoryOnlyDrafts(shelf) && event.preventDefault())
+  localStore.expire(Date.now())
+  addEventListener("storage", ({ key, newValue }) => localStore.handleStorageEvent(key, newValue))
+  addEventListener("beforeunload", (event) => hasMemoryOnlyDrafts(localStore) && event.preventDefault())
   return services
 }
 
 /** Return whether any draft exists only in this tab's memory, and would be lost on a reload. */
-export const hasMemoryOnlyDrafts = (shelf: LocalDraftStore) =>
-  shelf.heads().some(({ id }) => !shelf.isStored(id) && !shelf.isSent(id))
+export const hasMemoryOnlyDrafts = (localStore: LocalDraftStore) =>
+  localStore.heads().some(({ id }) => !localStore.isStored(id) && !localStore.isSent(id))
 
 export function useDraftServices(): DraftServices {
   const services = getDraftServices(ownerOf(useSession().who))
-  services.courier.isOn = usePermission("workflows:write")
+  services.sync.isOn = usePermission("workflows:write")
   return services
 }
 
 /** Return the local and remote drafts as one list, most recently changed first. */
-export function mergeDraftLists(shelf: LocalDraftStore, listing: DraftListing | undefined): DraftSummary[] {
-  const local = shelf.heads()
-  const known = new Set([...local.map(({ id }) => id), ...shelf.ended()])
+export function mergeDraftLists(
+  localStore: LocalDraftStore,
+  listing: DraftListing | undefined,
+): DraftSummary[] {
+  const local = localStore.heads()
+  const known = new Set([...local.map(({ id }) => id), ...localStore.ended()])
   const all = [...local, ...(listing?.drafts ?? []).filter(({ id }) => !known.has(id))]
   return all.sort((one, other) => Date.parse(other.changed_at) - Date.parse(one.changed_at))
 }
 
 /** Return a live list of the user's drafts, and synchronize the local copies with the cluster. */
-export function useDrafts({ shelf, courier }: DraftServices): DraftSummary[] {
-  const { data } = useQuery<DraftListing>(courier.isOn ? "/v1/drafts" : null, { gap_ms: LIST_GAP_MS })
+export function useDrafts({ localStore, sync }: DraftServices): DraftSummary[] {
+  const { data } = useQuery<DraftListing>(sync.isOn ? "/v1/drafts" : null, { gap_ms: LIST_GAP_MS })
   const [, redraw] = useReducer((count: number) => count + 1, 0)
   useEffect(
     () =>
-      shelf.listen((id, update) => {
+      localStore.listen((id, update) => {
         // Hide the deleted draft until the next listing arrives.
         if (data && update?.isEnded) data.drafts = data.drafts.filter((one) => one.id !== id)
         redraw()
       }),
-    [shelf, data],
+    [localStore, data],
   )
-  useEffect(() => void (data && courier.agree(data)), [courier, data])
-  return mergeDraftLists(shelf, data)
+  useEffect(() => void (data && sync.reconcile(data)), [sync, data])
+  return mergeDraftLists(localStore, data)
 }
 
 export const draftHref = ({ id, workflow_id }: DraftSummary) =>

@@ -7,7 +7,7 @@ import { EDGE_TYPES } from "./FlowEdge"
 import { UNCULLED_STEPS_MAX, FIT_VIEW_OPTIONS, useAutoFit } from "./useAutoFit"
 import {
   groupBySource,
-  drawnPortOf,
+  renderedPortOf,
   ERROR_PORT,
   languageVersionOf,
   portOf,
@@ -73,20 +73,20 @@ export function Canvas({ definition, look, edgeClass, edgeLabel, isInText, chose
     const all = [...boxes.values()]
     return (definition.edges ?? []).map((edge, index): Edge => {
       const { source, target } = edge
-      const port = drawnPortOf(edge, byId.get(source) ?? { id: source }, languageVersionOf(definition))
+      const port = renderedPortOf(edge, byId.get(source) ?? { id: source }, languageVersionOf(definition))
       const [from, to] = [boxes.get(source), boxes.get(target)]
       const data = from && to && { passing: findDetourY(from, to, all) }
       return { id: `${index}`, source, target, sourceHandle: port || null, className: "", data }
     })
   }, [definition, steps, base, hasEdgeLabels])
-  const drawnEdges = useRef<Edge[]>([])
+  const renderedEdges = useRef<Edge[]>([])
   const edges = plainEdges.map((edge, index) => {
     const className = edgeClass?.(definition.edges![index]) ?? ""
-    const before = drawnEdges.current[index]
+    const before = renderedEdges.current[index]
     const next = { ...edge, className, label: edgeLabel?.(definition.edges![index]) }
     return before && isShallowEqual(before, next) ? before : next
   })
-  drawnEdges.current = edges
+  renderedEdges.current = edges
   return (
     <ReactFlow
       {...autoFit}

@@ -53,7 +53,7 @@ export interface StepData extends StepRunDisplay, Record<string, unknown> {
   isErrorJoined?: boolean
   isCritical?: boolean
   /** Whether the step is paused at a breakpoint. */
-  isHeld?: boolean
+  isPaused?: boolean
   mark?: "added" | "removed" | "changed"
   /** The step's slowness relative to the others, from 0 to 4. */
   heat?: number
@@ -115,12 +115,12 @@ interface StepViewProps {
 }
 
 export function StepView({ id, data, selected, children }: StepViewProps) {
-  const Icon = data.isHeld ? Pause : iconOf(data.type)
+  const Icon = data.isPaused ? Pause : iconOf(data.type)
   const { ports, isEditable = false } = data
   const classes = ["step", data.status && `is-${data.status}`, data.mark && `mark-${data.mark}`]
   if (selected) classes.push("selected")
   if (data.isCritical) classes.push("critical")
-  if (data.isHeld) classes.push("held")
+  if (data.isPaused) classes.push("held")
   if (data.isStale) classes.push("stale")
   if (data.problem) classes.push("faulty")
   else if (data.warning) classes.push("doubtful")

@@ -6,7 +6,7 @@ const chain = (length: number) => ({
   edges: Array.from({ length: length - 1 }, (_, place) => ({ source: `${place}`, target: `${place + 1}` })),
 })
 
-test("no two steps stand in one place, few or many", () => {
+test("steps do not overlap in small or large graphs", () => {
   for (const length of [1, 40, 1000]) {
     const { nodes, edges } = chain(length)
     const places = new Set(
@@ -52,7 +52,7 @@ test("positions of the original editor hold, unless steps lie on each other", ()
   ).not.toEqual({ x: 0, y: 0 })
 })
 
-test("ports stand in the order of the steps that they lead to", () => {
+test("ports are ordered like their target steps", () => {
   const edges = [
     { source: "ask", target: "yes", sourceHandle: "approved" },
     { source: "ask", target: "no", sourceHandle: "rejected" },
@@ -120,7 +120,7 @@ test("the next step is joined at the first port that has no edge and can be take
   expect(next("http", [""])).toBe("")
 })
 
-test("the step behind the first edge stands above that behind the second", () => {
+test("the target of the first edge is above the target of the second", () => {
   const nodes = [{ id: "if", type: "condition" }, { id: "yes" }, { id: "no" }, { id: "end" }]
   const edges = ["if yes", "if no", "yes end", "no end"].map((line) => {
     const [source, target] = line.split(" ")

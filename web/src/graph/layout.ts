@@ -225,7 +225,7 @@ export const bodyPortOf = ({ type }: WorkflowNode, level: number) =>
   level !== 2 ? undefined : type === "for_each" ? "item" : type === "while_loop" ? "body" : undefined
 
 /** Return the port at which an edge is drawn. On a loop, the unnamed port is shown as `done`. */
-export const drawnPortOf = (edge: OutgoingEdge, source: WorkflowNode, level: number) =>
+export const renderedPortOf = (edge: OutgoingEdge, source: WorkflowNode, level: number) =>
   portOf(edge) || (bodyPortOf(source, level) ? "done" : DEFAULT_PORT)
 
 function ownPortsOf(node: WorkflowNode, level: number): string[] {
@@ -259,7 +259,7 @@ function ownPortsOf(node: WorkflowNode, level: number): string[] {
  * unnamed port comes first.
  */
 export function portsOf(node: WorkflowNode, outgoing: OutgoingEdge[], level: number): string[] {
-  const named = outgoing.map((edge) => drawnPortOf(edge, node, level))
+  const named = outgoing.map((edge) => renderedPortOf(edge, node, level))
   const own = ownPortsOf(node, level)
   const ports = new Set([
     ...(!own.length || named.includes(DEFAULT_PORT) ? [DEFAULT_PORT] : []),
@@ -285,7 +285,7 @@ export function portsInOrder(
   if (ports.length < 2) return ports
   const heights = new Map<string, number>()
   for (const edge of outgoing) {
-    const [port, at] = [drawnPortOf(edge, node, level), positionOf(edge.target)]
+    const [port, at] = [renderedPortOf(edge, node, level), positionOf(edge.target)]
     if (at && port !== DEFAULT_PORT) heights.set(port, Math.min(heights.get(port) ?? Infinity, at.y))
   }
   const used = ports.filter((port) => heights.has(port)).sort((a, b) => heights.get(a)! - heights.get(b)!)
@@ -294,7 +294,7 @@ export function portsInOrder(
 
 /** Return the port for a newly added successor: the first one that has no edge and can be taken. */
 export function nextPortOf(node: WorkflowNode, outgoing: OutgoingEdge[], level: number): string {
-  const used = new Set(outgoing.map((edge) => drawnPortOf(edge, node, level)))
+  const used = new Set(outgoing.map((edge) => renderedPortOf(edge, node, level)))
   const waits = node.type === "approval" || node.type === "wait_signal"
   const ports = portsOf(node, [], level).filter((port) => !waits || port !== "timeout" || node.data?.timeout)
   return ports.find((port) => !used.has(port)) ?? continuationPortOf(node, level)

@@ -61,8 +61,8 @@ export function ShowButton({ all }: { all?: string }) {
   const [isDialogOpen, setDialogOpen] = useState(false)
   useDataClasses(masks.length > 0)
   const classes = [...new Set(masks.filter(mayReveal).flatMap((mask) => mask.classes))].sort()
-  const isOwed = masks.some(({ why }) => why === "reason needed")
-  const isShown = isOpen && !(isOwed && !reason)
+  const isReasonRequired = masks.some(({ why }) => why === "reason needed")
+  const isShown = isOpen && !(isReasonRequired && !reason)
   if (!classes.length && !isOpen) return null
   const Icon = isShown ? EyeOff : Eye
   const openDialog = () => {
@@ -79,7 +79,12 @@ export function ShowButton({ all }: { all?: string }) {
         <Icon size={14} aria-hidden="true" /> {isShown ? "Hide" : all ? "Show values…" : "Show…"}
       </button>
       {isDialogOpen && (
-        <ShowDialog all={all} classes={classes} isOwed={isOwed} onClose={() => setDialogOpen(false)} />
+        <ShowDialog
+          all={all}
+          classes={classes}
+          isReasonRequired={isReasonRequired}
+          onClose={() => setDialogOpen(false)}
+        />
       )}
     </>
   )
@@ -88,12 +93,12 @@ export function ShowButton({ all }: { all?: string }) {
 function ShowDialog({
   all,
   classes,
-  isOwed,
+  isReasonRequired,
   onClose,
 }: {
   all: string | undefined
   classes: string[]
-  isOwed: boolean
+  isReasonRequired: boolean
   onClose: () => void
 }) {
   const { show } = use(RevealContext)
@@ -110,7 +115,12 @@ function ShowDialog({
           You see <ClassTags classes={classes} /> here until you leave the page. It is recorded that you did
           {all && `, for each of the ${all} in this list that has a mask`}.
         </p>
-        <ReasonField classes={classes} isOwed={isOwed} reason={reason} onText={setReason} />
+        <ReasonField
+          classes={classes}
+          isReasonRequired={isReasonRequired}
+          reason={reason}
+          onText={setReason}
+        />
         <footer>
           <button className="primary">Show</button>
         </footer>
@@ -122,15 +132,15 @@ function ShowDialog({
 interface ReasonProps {
   classes: string[]
   /** Whether the node requires a reason. */
-  isOwed?: boolean
+  isReasonRequired?: boolean
   reason: string
   onText: (reason: string) => void
 }
 
-export function ReasonField({ classes, isOwed = false, reason, onText }: ReasonProps) {
+export function ReasonField({ classes, isReasonRequired = false, reason, onText }: ReasonProps) {
   useDataClasses()
   const strict = classes.filter((name) => classNamed(name)?.needs_reason)
-  const need = strict.length ? `Needed for ${strict.join(", ")}` : isOwed ? "Needed" : ""
+  const need = strict.length ? `Needed for ${strict.join(", ")}` : isReasonRequired ? "Needed" : ""
   return (
     <TextField
       label="Reason"

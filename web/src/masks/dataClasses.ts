@@ -19,7 +19,7 @@ const FRESH_MS = 10_000
 /** Undefined until loaded. Users who can only respond to approvals are not permitted to load them. */
 let known: DataClass[] | undefined
 let hasLoadFailed = false
-let last = { at: 0, asked: Promise.resolve() }
+let last = { at: 0, request: Promise.resolve() }
 let version = 0
 const listeners = new Set<() => void>()
 
@@ -35,8 +35,8 @@ async function load() {
 }
 
 export function loadDataClasses({ isDue = false } = {}) {
-  if (isDue || Date.now() - last.at > FRESH_MS) last = { at: Date.now(), asked: load() }
-  return last.asked
+  if (isDue || Date.now() - last.at > FRESH_MS) last = { at: Date.now(), request: load() }
+  return last.request
 }
 
 function subscribe(listener: () => void) {

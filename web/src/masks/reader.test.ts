@@ -52,7 +52,7 @@ test("a line that takes the place of another does not get its text", async () =>
   }
 })
 
-test("rows that change places keep their own texts, and what only ticks is no new read", async () => {
+test("reordered rows retain their texts, and volatile values cause no new read", async () => {
   const reader = new MaskedDataReader("")
   const groups = (order: string[], text: (name: string) => string, second: number) =>
     order.map((fingerprint) => ({ fingerprint, message: `${text(fingerprint)}, in ${second}s` }))

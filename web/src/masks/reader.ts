@@ -37,7 +37,7 @@ export class MaskedDataReader {
 
   /** Fetch masked data, even after Show. */
   async masked<T>(path: string, signal?: AbortSignal): Promise<T> {
-    return (await this.answer(path, { signal })).value as T
+    return (await this.fetchMasked(path, { signal })).value as T
   }
 
   /**
@@ -47,7 +47,7 @@ export class MaskedDataReader {
    * new on every poll.
    */
   readonly get = async <T>(path: string, signal?: AbortSignal, volatilePattern?: RegExp): Promise<T> => {
-    const { value, masks } = await this.answer(path, { signal }, volatilePattern)
+    const { value, masks } = await this.fetchMasked(path, { signal }, volatilePattern)
     if (!this.isOpen || !masks.some(mayReveal)) return value as T
     const revealable = new Map<string, string>()
     mapResponse(value, (part, stablePath) => {
@@ -58,8 +58,9 @@ export class MaskedDataReader {
     const key = pathWithoutWait.replace(/&since=[^&]+/, "") // `since` keeps changing in a sliding time window.
     let opened: RevealedValues = this.opened.get(key) ?? new Map()
     if ([...revealable].some(([stablePath, masked]) => opened.get(stablePath)?.masked !== masked)) {
-      const whole = (await this.answer(pathWithoutWait, { signal, reason: this.reason }, volatilePattern))
-        .value
+      const whole = (
+        await this.fetchMasked(pathWithoutWait, { signal, reason: this.reason }, volatilePattern)
+      ).value
       opened = new Map()
       mapResponse(whole, (part, stablePath) => {
         if (!revealable.has(stablePath)) return undefined
@@ -76,10 +77,10 @@ export class MaskedDataReader {
 
   /** Send a query that has a body. These are not polled, so after Show the real values are requested directly. */
   async post<T>(path: string, body: unknown, signal?: AbortSignal): Promise<T> {
-    return (await this.answer(path, { ...jsonPostInit(body), signal, reason: this.reason })).value as T
+    return (await this.fetchMasked(path, { ...jsonPostInit(body), signal, reason: this.reason })).value as T
   }
 
-  private async answer(path: string, options: RequestOptions, volatilePattern?: RegExp) {
+  private async fetchMasked(path: string, options: RequestOptions, volatilePattern?: RegExp) {
     const whole = await (await apiFetch(path, options)).text()
     const text = volatilePattern && this.isOpen ? whole.replace(volatilePattern, "") : whole
     return { value: fromJson(text), masks: await this.note(text) }

@@ -7,10 +7,10 @@ vi.stubGlobal("addEventListener", () => {})
 const { PAGES } = await import(".")
 
 test("each page has a key and a place of its own", () => {
-  const clashes = PAGES.flatMap((one, index) =>
+  const conflicts = PAGES.flatMap((one, index) =>
     PAGES.slice(index + 1)
       .filter((other) => one.place === other.place || (one.key && one.key === other.key))
       .map((other) => `${one.name} and ${other.name}`),
   )
-  expect(clashes).toEqual([])
+  expect(conflicts).toEqual([])
 })

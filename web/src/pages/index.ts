@@ -1,8 +1,11 @@
 /**
  * The registry of console pages.
  *
- * Each folder with a `Page.tsx` is a page: `queues/` handles all URLs that start with `#/queues`. `Page.tsx` exports
- * `page` and, as its default, the component. The component's `id` is the part of the URL after the page name.
+ * Each folder with a `Page.tsx` is a page, at any depth. The folder's own name is the route, unless the page sets
+ * `route`: `triggers/schedules/` handles all URLs that start with `#/schedules`.
+ *
+ * `Page.tsx` exports `page` and, as its default, the component. The component's `id` is the part of the URL after the
+ * route.
  */
 
 import type { LucideIcon } from "lucide-react"

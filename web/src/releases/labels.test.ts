@@ -22,7 +22,7 @@ const known = {
   ],
 } as Labels
 
-test("a version is held only if it is newer than live, and never was that", () => {
+test("a version is staged only if it is newer than the live one and was never live", () => {
   const statuses = [2, 3, 4, 6, 8, 9].map((version) =>
     versionStatusOf(known, { version, turned_back: version === 6 } as Workflow),
   )

@@ -13,12 +13,12 @@ import "./templates.css"
 interface MissingDependenciesProps {
   template: Template
   lacks: MissingDependency[]
-  onMended: () => void
+  onFixed: () => void
   /** Renders the link for a missing sub-workflow. */
   toWorkflow: (name: string) => ReactNode
 }
 
-export function MissingDependencies({ template, lacks, onMended, toWorkflow }: MissingDependenciesProps) {
+export function MissingDependencies({ template, lacks, onFixed, toWorkflow }: MissingDependenciesProps) {
   const isAdmin = usePermission("cluster:admin")
   const [creating, setCreating] = useState<MissingDependency>()
   const namesOf = (wanted: MissingDependency["kind"]) =>
@@ -28,7 +28,7 @@ export function MissingDependencies({ template, lacks, onMended, toWorkflow }: M
   const files = Object.keys(template.python)
   const close = () => {
     setCreating(undefined)
-    onMended()
+    onFixed()
   }
   return (
     <>

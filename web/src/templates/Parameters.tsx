@@ -12,16 +12,16 @@ interface ParametersProps {
   parameters: Parameter[]
   answers: ParameterValues
   onChange: (answers: ParameterValues, name: string) => void
-  faults: ReadonlyMap<string, string>
+  fieldErrors: ReadonlyMap<string, string>
 }
 
-export function Parameters({ parameters, answers, onChange, faults }: ParametersProps) {
+export function Parameters({ parameters, answers, onChange, fieldErrors }: ParametersProps) {
   const field = (parameter: Parameter) => {
     const { name, required, connection } = parameter
     const title = parameter.title || name
     const value = Object.hasOwn(answers, name) ? answers[name] : undefined
     const common = {
-      problem: faults.get(name),
+      problem: fieldErrors.get(name),
       onChange: (next: Json | undefined) => onChange(withField(answers, name, next), name),
     }
     return connection && connection !== "*" ? (

@@ -15,24 +15,24 @@ export function useDryRun<T>(path: string, body: object) {
   const [refreshCount, setRefreshCount] = useState(0)
   const { packages, error } = usePackages()
   const pins = packages?.map(({ pin }) => pin).join() ?? (error && "")
-  const question = JSON.stringify([path, body, pins, refreshCount])
-  const [response, setResponse] = useState<{ question?: string; found?: T; problem?: Problem }>({})
+  const requestKey = JSON.stringify([path, body, pins, refreshCount])
+  const [response, setResponse] = useState<{ requestKey?: string; found?: T; problem?: Problem }>({})
   useEffect(() => {
     if (pins === undefined) return
     const stop = new AbortController()
     const load = () =>
       post<T>(path, { ...body, dry_run: true }, { signal: stop.signal }).then(
-        (found) => setResponse({ question, found }),
+        (found) => setResponse({ requestKey, found }),
         (problem: Problem) =>
-          stop.signal.aborted || setResponse(({ found }) => ({ question, found, problem })),
+          stop.signal.aborted || setResponse(({ found }) => ({ requestKey, found, problem })),
       )
-    const timer = setTimeout(load, response.question ? DEBOUNCE_MS : 0)
+    const timer = setTimeout(load, response.requestKey ? DEBOUNCE_MS : 0)
     return () => {
       clearTimeout(timer)
       stop.abort()
     }
-  }, [question])
-  const isCurrent = response.question === question
+  }, [requestKey])
+  const isCurrent = response.requestKey === requestKey
   return {
     found: response.found,
     problem: isCurrent ? response.problem : undefined,

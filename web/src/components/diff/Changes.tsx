@@ -7,16 +7,18 @@ import { type DiffLine, lineDifference } from "./lineDiff"
 
 const CHANGES_MAX = 500
 
-export const ClassificationChanges = ({ marks }: Pick<DefinitionDiff, "marks">) =>
-  marks.length > 0 && (
+export const ClassificationChanges = ({
+  classificationChanges,
+}: Pick<DefinitionDiff, "classificationChanges">) =>
+  classificationChanges.length > 0 && (
     <div
-      className={`note ${marks[0].letsGo ? "bad" : "wait"}`}
+      className={`note ${classificationChanges[0].letsGo ? "bad" : "wait"}`}
       role="group"
       aria-label="Changes of classes and subjects"
     >
       <strong>This changes what is masked, found and erased.</strong>
       <ul>
-        {marks.slice(0, CHANGES_MAX).map(({ what, before, after, letsGo }) => (
+        {classificationChanges.slice(0, CHANGES_MAX).map(({ what, before, after, letsGo }) => (
           <li key={what} className={letsGo ? "" : "wait"}>
             {before === after
               ? `${what} is none, and the step has changed`
@@ -25,14 +27,18 @@ export const ClassificationChanges = ({ marks }: Pick<DefinitionDiff, "marks">) 
           </li>
         ))}
       </ul>
-      <More left={marks.length - CHANGES_MAX} of="change" />
+      <More left={classificationChanges.length - CHANGES_MAX} of="change" />
     </div>
   )
 
-export function Changes({ of: { changes, marks } }: { of: Pick<DefinitionDiff, "changes" | "marks"> }) {
+export function Changes({
+  of: { changes, classificationChanges },
+}: {
+  of: Pick<DefinitionDiff, "changes" | "classificationChanges">
+}) {
   return (
     <>
-      <ClassificationChanges marks={marks} />
+      <ClassificationChanges classificationChanges={classificationChanges} />
       <table className="plain">
         <tbody>
           {changes.slice(0, CHANGES_MAX).map((change) => (
@@ -50,7 +56,7 @@ export function Changes({ of: { changes, marks } }: { of: Pick<DefinitionDiff, "
   )
 }
 
-const LINE_STYLES: Record<DiffLine["kind"], [sign: string, look: string, said: string]> = {
+const LINE_STYLES: Record<DiffLine["kind"], [sign: string, look: string, label: string]> = {
   same: [" ", "", ""],
   removed: ["-", "before", "removed: "],
   added: ["+", "after", "added: "],

@@ -18,7 +18,7 @@ test("a new step that lets go comes first", () => {
   ])
 })
 
-test("a step that lets go of something else is told, the order of classes is not", () => {
+test("a change to what a step declassifies is reported, but the order of classes is not", () => {
   expect(describeChanges({ nodes: [{ ...count, data: { expression: "input" } }] })).toEqual([
     "class of step count: none",
   ])
@@ -28,6 +28,6 @@ test("a step that lets go of something else is told, the order of classes is not
   expect(describeChanges({ inputs: { iban: { class: ["personal", "payment"] } } })).toEqual([])
 })
 
-test("going to language 1 takes all marks away", () => {
+test("switching to language version 1 removes all classifications", () => {
   expect(describeChanges({ language: 1 })).toHaveLength(2)
 })

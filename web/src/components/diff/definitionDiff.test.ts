@@ -15,7 +15,7 @@ test("a moved step has not changed", () => {
   expect(diffDefinitions(before, moved).steps.size).toBe(0)
 })
 
-test("what is gone stays in the picture, and each field is told", () => {
+test("removed items stay in the graph, and each changed field is listed", () => {
   const after: Definition = {
     nodes: [
       { id: "a", type: "http", data: { url: "y", timeout: "1s" } },

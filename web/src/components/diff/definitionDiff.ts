@@ -21,7 +21,7 @@ export interface DefinitionDiff {
   steps: Map<string, DiffStatus>
   edges: Map<string, DiffStatus>
   changes: FieldChange[]
-  marks: ClassificationChange[]
+  classificationChanges: ClassificationChange[]
 }
 
 const IGNORED = new Set(["nodes", "edges", "position", "width", "height", "selected", "measured", "dragging"])
@@ -103,19 +103,19 @@ export function diffDefinitions(before: Definition, after: Definition): Definiti
       ...(before.edges ?? []).filter((edge) => edges.get(edgeKey(edge)) === "removed"),
     ],
   }
-  return { union, steps, edges, changes, marks: diffClassification(before, after) }
+  return { union, steps, edges, changes, classificationChanges: diffClassification(before, after) }
 }
 
 /** Return a step's appearance in the combined graph. */
-export function diffStepStyle({ steps, marks }: DefinitionDiff, id: string) {
-  const own = marks.find(({ step }) => step === id)
+export function diffStepStyle({ steps, classificationChanges }: DefinitionDiff, id: string) {
+  const own = classificationChanges.find(({ step }) => step === id)
   return { mark: steps.get(id), classes: own && `${own.what.split(" ")[0]}: ${own.after || "not given"}` }
 }
 
 /** Summarize a diff in one line, such as "1 field changed, 2 edges added". */
 export function summarizeDiff({ changes, steps, edges }: DefinitionDiff): string {
-  const count = (marks: Map<string, DiffStatus>, status: DiffStatus, what: string) => {
-    const found = [...marks.values()].filter((mark) => mark === status).length
+  const count = (statuses: Map<string, DiffStatus>, status: DiffStatus, what: string) => {
+    const found = [...statuses.values()].filter((mark) => mark === status).length
     return found && `${pluralize(found, what)} ${status}`
   }
   const parts = [

@@ -10,7 +10,7 @@ test("a line that is put between others leaves them as they are", () => {
   expect(renderDiff("a\nb\nc\n", "a\nnew\nb\nc")).toEqual([" a", "+new", " b", " c"])
 })
 
-test("lines that are changed, removed and added are told apart", () => {
+test("changed, removed and added lines are distinguished", () => {
   expect(renderDiff("a\nb\nc\nd", "a\nB\nc\nd\ne")).toEqual([" a", "-b", "+B", " c", " d", "+e"])
 })
 

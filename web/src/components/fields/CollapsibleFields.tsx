@@ -6,12 +6,12 @@ import { Collapsible } from "../basics"
 interface CollapsibleFieldsProps {
   title: ReactNode
   /** Whether a field had a value when the form was opened. */
-  isSaid?: boolean
+  hasValues?: boolean
   isWrong: boolean
   children: ReactNode
 }
 
-export function CollapsibleFields({ title, isSaid, isWrong, children }: CollapsibleFieldsProps) {
+export function CollapsibleFields({ title, hasValues, isWrong, children }: CollapsibleFieldsProps) {
   const [errorCount, setErrorCount] = useState(0)
   const [wasWrong, setWasWrong] = useState(false)
   if (isWrong !== wasWrong) {
@@ -20,7 +20,7 @@ export function CollapsibleFields({ title, isSaid, isWrong, children }: Collapsi
   }
   return (
     // Each new error expands the group. Fixing the error neither collapses it nor moves the cursor.
-    <Collapsible key={errorCount} title={title} open={isSaid || errorCount > 0}>
+    <Collapsible key={errorCount} title={title} open={hasValues || errorCount > 0}>
       {children}
     </Collapsible>
   )

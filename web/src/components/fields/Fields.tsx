@@ -115,7 +115,7 @@ export function JsonField(props: JsonFieldProps) {
       hasFiles
       onStored={isDefinition ? undefined : (stored) => put("", stored)}
       takesBytes={!isStructure && languageVersion === 2}
-      problem={isText(text) ? others.problem : jsonErrorOf(text) || files.faultIn(text) || others.problem}
+      problem={isText(text) ? others.problem : jsonErrorOf(text) || files.findError(text) || others.problem}
       hint={isText(text) && !text.includes("{{") ? "taken as a text" : others.hint}
       warning={describeRounding(findRoundedInteger(text, languageVersion))}
     />
@@ -153,8 +153,8 @@ export function LinesField({ value, onChange, hint, ...others }: LinesFieldProps
     setLastValue(found)
     onChange(found)
   }
-  const told = [hint, "one in each line"].filter(Boolean).join("; ")
-  return <TextArea {...others} text={text} onText={put} rows={2} hint={told} />
+  const fullHint = [hint, "one in each line"].filter(Boolean).join("; ")
+  return <TextArea {...others} text={text} onText={put} rows={2} hint={fullHint} />
 }
 
 /** Parse a number without losing digits. Text that is not a number is returned unchanged. */

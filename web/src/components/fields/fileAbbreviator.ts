@@ -20,7 +20,7 @@ export class FileAbbreviator {
   }
 
   /** Return an error message if the text has a placeholder that this instance did not create, and otherwise "". */
-  faultIn(text: string): string {
+  findError(text: string): string {
     const lost = [...text.matchAll(/"\$bytes": *"([^"]*…[^"]*)"/g)].some(
       ([, short]) => !this.whole.has(short),
     )

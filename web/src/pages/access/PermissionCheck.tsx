@@ -46,17 +46,17 @@ export function PermissionCheck() {
   const urlParams: CheckParams = Object.fromEntries(
     FIELDS.flatMap((name) => (query.get(name) ? [[name, query.get(name)!]] : [])),
   )
-  const [asked, setAsked] = useState<CheckParams>({ permission: "workflows:write", ...urlParams })
-  const kinds = PERMISSIONS.find(([name]) => name === asked.permission)?.[2] ?? []
+  const [params, setParams] = useState<CheckParams>({ permission: "workflows:write", ...urlParams })
+  const kinds = PERMISSIONS.find(([name]) => name === params.permission)?.[2] ?? []
   const classes = useDataClasses(kinds.includes("class"))
-  const isStepAction = Object.hasOwn(STEP_ACTIONS, asked.permission!)
-  const isWriteAction = asked.permission === "workflows:write"
-  const isOperateAction = asked.permission === "executions:operate"
+  const isStepAction = Object.hasOwn(STEP_ACTIONS, params.permission!)
+  const isWriteAction = params.permission === "workflows:write"
+  const isOperateAction = params.permission === "executions:operate"
   const set = (name: keyof CheckParams) => (value: string) =>
-    setAsked((before) => ({ ...before, [name]: value }))
+    setParams((before) => ({ ...before, [name]: value }))
   /** Set one resource and clear the others, because a check applies to a single resource. */
   const setResource = (kind: ResourceKind) => (value: string) =>
-    setAsked((before) => ({ ...before, workflow: "", secret: "", queue: "", class: "", [kind]: value }))
+    setParams((before) => ({ ...before, workflow: "", secret: "", queue: "", class: "", [kind]: value }))
   const submit = (event: SubmitEvent) => {
     event.preventDefault()
     const userFields = ["who", "role", "groups", ...kinds, ...(isWriteAction ? ["signers"] : [])]
@@ -65,7 +65,7 @@ export function PermissionCheck() {
       ["permission", ...(isStepAction ? ["step", "thing"] : userFields)].includes(name)
     updateQueryParams(
       Object.fromEntries(
-        FIELDS.map((name) => [name, (isRelevant(name) && asked[name]?.trim()) || undefined]),
+        FIELDS.map((name) => [name, (isRelevant(name) && params[name]?.trim()) || undefined]),
       ),
     )
   }
@@ -75,7 +75,7 @@ export function PermissionCheck() {
         {isManager && !isStepAction && (
           <TextField
             label="May"
-            value={asked.who ?? ""}
+            value={params.who ?? ""}
             onText={set("who")}
             placeholder="I"
             hint="A login such as ann, the name of an API token, or token: and its id."
@@ -83,15 +83,15 @@ export function PermissionCheck() {
         )}
         <SelectField
           label={isStepAction ? "May" : isManager ? "do this" : "May I"}
-          value={asked.permission!}
+          value={params.permission!}
           onText={set("permission")}
           options={OPTIONS}
         />
         {isStepAction && (
           <StepCheckFields
-            action={asked.permission!}
-            step={asked.step ?? ""}
-            thing={asked.thing ?? ""}
+            action={params.permission!}
+            step={params.step ?? ""}
+            thing={params.thing ?? ""}
             set={set}
           />
         )}
@@ -99,7 +99,7 @@ export function PermissionCheck() {
           <TextField
             key={kind}
             label={`to this ${kind}`}
-            value={asked[kind] ?? ""}
+            value={params[kind] ?? ""}
             onText={setResource(kind)}
             {...(kind === "class" ? { options: classes, required: true } : { placeholder: "any" })}
           />
@@ -107,7 +107,7 @@ export function PermissionCheck() {
         {isWriteAction && (
           <TextField
             label="signed by"
-            value={asked.signers ?? ""}
+            value={params.signers ?? ""}
             onText={set("signers")}
             placeholder="nobody"
             hint="Names of signing keys, with commas between them."
@@ -116,22 +116,22 @@ export function PermissionCheck() {
         {isOperateAction && (
           <CheckField
             label="as a manual intervention"
-            value={asked.intervention === "1"}
+            value={params.intervention === "1"}
             onChange={(isOn) => set("intervention")(isOn ? "1" : "")}
             hint="For example an edited input, a supplied result, a skip or a migration."
           />
         )}
         {isManager && !isStepAction && (
-          <Collapsible title="Of somebody who logs in by an issuer" open={!!(asked.role || asked.groups)}>
+          <Collapsible title="Of somebody who logs in by an issuer" open={!!(params.role || params.groups)}>
             <SelectField
               label="Role"
-              value={asked.role ?? ""}
+              value={params.role ?? ""}
               onText={set("role")}
               options={[["", "none"], ...ROLE_OPTIONS]}
             />
             <TextField
               label="Groups"
-              value={asked.groups ?? ""}
+              value={params.groups ?? ""}
               onText={set("groups")}
               hint="With commas between them. The cluster knows them only while somebody is logged in."
             />
@@ -141,13 +141,13 @@ export function PermissionCheck() {
           <button className="primary">Ask</button>
         </footer>
       </form>
-      {urlParams.permission && <CheckResult asked={urlParams} />}
+      {urlParams.permission && <CheckResult params={urlParams} />}
     </div>
   )
 }
 
-function CheckResult({ asked }: { asked: CheckParams }) {
-  const { data, error } = useQuery<PermissionResult>(`/v1/access/why?${new URLSearchParams(asked)}`)
+function CheckResult({ params }: { params: CheckParams }) {
+  const { data, error } = useQuery<PermissionResult>(`/v1/access/why?${new URLSearchParams(params)}`)
   if (!data) return <ProblemNote problem={error} />
   return (
     <section className="card" role="status" aria-label="Answer">
@@ -155,8 +155,8 @@ function CheckResult({ asked }: { asked: CheckParams }) {
         <i aria-hidden="true" />
         {RESULT_LABELS[data.answer]}
       </span>
-      <p>{asked.step ? explainStepResult(data) : explainResult(data)}</p>
-      {!asked.step && (
+      <p>{params.step ? explainStepResult(data) : explainResult(data)}</p>
+      {!params.step && (
         <p className="hint">
           <span title={data.who}>{nameOf(data.who)}</span> has{" "}
           {data.role ? `the role ${data.role}` : "no role"}.

@@ -90,7 +90,7 @@ addEventListener("beforeunload", (event) => drafts.size > 0 && event.preventDefa
 function PolicyEditor({ scope, latest }: { scope: Scope; latest: PolicyDocument }) {
   const [draft, setDraft] = useState(drafts.get(scope))
   const [problems, setProblems] = useState<LineProblem[]>([])
-  const [trial, setTrial] = useState<PolicyDryRun>()
+  const [dryRun, setDryRun] = useState<PolicyDryRun>()
   const box = useRef<HTMLDivElement>(null)
   const text = draft?.text ?? latest.text
   const isStale = !!draft && draft.base.revision !== latest.revision
@@ -99,7 +99,7 @@ function PolicyEditor({ scope, latest }: { scope: Scope; latest: PolicyDocument 
     else drafts.delete(scope)
   }, [scope, draft])
   const write = (next: string) => {
-    setTrial(undefined)
+    setDryRun(undefined)
     const base = draft?.base ?? latest
     setDraft(next === base.text && !isStale ? undefined : { text: next, base })
   }
@@ -119,14 +119,14 @@ function PolicyEditor({ scope, latest }: { scope: Scope; latest: PolicyDocument 
             return undefined
           },
         )
-        setTrial({ ...calls, steps })
+        setDryRun({ ...calls, steps })
         return ""
       }
       const isEmpty = !text.replace(/\/\/.*/g, "").trim()
       if (isEmpty && latest.rules.length && !window.confirm(removalPrompt(latest))) return ""
       const saved = await send<PolicyDocument>("PUT", SCOPES[scope].path, body)
       discard()
-      setTrial(undefined)
+      setDryRun(undefined)
       return saved.rules.length
         ? `Saved: ${pluralize(saved.rules.length, "rule")}`
         : "There are no rules any more"
@@ -215,11 +215,13 @@ function PolicyEditor({ scope, latest }: { scope: Scope; latest: PolicyDocument 
           </>
         )}
       </footer>
-      {trial && <DryRunResult trial={trial} />}
-      {trial && (
-        <Notes notes={trial.notes.filter((note) => !trial.steps || !note.startsWith(SANDBOX_NOTE_PREFIX))} />
+      {dryRun && <DryRunResult dryRun={dryRun} />}
+      {dryRun && (
+        <Notes
+          notes={dryRun.notes.filter((note) => !dryRun.steps || !note.startsWith(SANDBOX_NOTE_PREFIX))}
+        />
       )}
-      {trial?.steps && <StepPolicyImpact trial={trial.steps} />}
+      {dryRun?.steps && <StepPolicyImpact dryRun={dryRun.steps} />}
     </Form>
   )
 }
@@ -253,9 +255,9 @@ const OUTCOME_LABELS = { yes: "permitted", no: "refused", held: "waits for other
 
 /** Lists the past calls that the draft rules would have decided differently. */
 function DryRunResult({
-  trial: { since, calls, without_groups: callersWithoutGroups, changes },
+  dryRun: { since, calls, without_groups: callersWithoutGroups, changes },
 }: {
-  trial: PolicyDryRun
+  dryRun: PolicyDryRun
 }) {
   const changed = changes.reduce((sum, one) => sum + one.count, 0)
   return (

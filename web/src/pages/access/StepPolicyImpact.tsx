@@ -38,13 +38,13 @@ function describeSandboxChange({
   return first && `${first}${pluralize(nodes, "node")} ${nodes === 1 ? "has" : "have"} them.`
 }
 
-export function StepPolicyImpact({ trial }: { trial: StepPolicyDryRun }) {
-  const { changes, unjudged } = trial
+export function StepPolicyImpact({ dryRun }: { dryRun: StepPolicyDryRun }) {
+  const { changes, unjudged } = dryRun
   const lost = changes.filter(({ after }) => after === "no").length
   const words = [
     lost > 0 && `Steps would lose ${count(lost)} of the things that they have used.`,
     unjudged > 0 && `Not judged: ${count(unjudged)} whose names are not kept.`,
-    describeSandboxChange(trial),
+    describeSandboxChange(dryRun),
   ].filter(Boolean)
   if (!words.length && !changes.length) return null
   return (

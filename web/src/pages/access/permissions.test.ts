@@ -25,11 +25,11 @@ test.each<[Partial<PermissionResult>, string]>([
     "Once others have agreed: 1 of finance and 2 of legal, as rule payouts says.",
   ],
   [{ problem: "no such attribute" }, "A rule cannot be evaluated, and then nobody may: no such attribute"],
-])("it says why: %o", (changes, expected) => {
+])("the result is explained: %o", (changes, expected) => {
   expect(explainResult({ ...result, ...changes })).toBe(expected)
 })
 
-test("problems of rules know their lines, others say what they are about", () => {
+test("rule errors have line numbers, and other errors name their subject", () => {
   const places = [
     { path: "line 12", message: "unexpected token" },
     { path: "", message: "too long" },

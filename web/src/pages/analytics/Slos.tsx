@@ -47,12 +47,12 @@ export function Slos() {
             <div className="cards">
               {items
                 .toSorted((one, other) => STATES.indexOf(stateOf(one)) - STATES.indexOf(stateOf(other)))
-                .map((goal) => (
+                .map((slo) => (
                   <SloCard
-                    key={goal.name}
-                    goal={goal}
-                    onEdit={() => setEdited(goal)}
-                    onDelete={() => setDeleting(goal.name)}
+                    key={slo.name}
+                    slo={slo}
+                    onEdit={() => setEdited(slo)}
+                    onDelete={() => setDeleting(slo.name)}
                   />
                 ))}
             </div>
@@ -87,14 +87,14 @@ export function Slos() {
   )
 }
 
-function SloCard({ goal, onEdit, onDelete }: { goal: Slo; onEdit: () => void; onDelete: () => void }) {
-  const { name, workflow, standing, breach } = goal
-  const state = stateOf(goal)
+function SloCard({ slo, onEdit, onDelete }: { slo: Slo; onEdit: () => void; onDelete: () => void }) {
+  const { name, workflow, standing, breach } = slo
+  const state = stateOf(slo)
   const misses = Object.entries(MISS_LABELS)
     .map(([reason, words]) => [standing[reason as keyof typeof MISS_LABELS], words] as const)
     .filter(([missed]) => missed)
   return (
-    <article className={`card goal ${goal.burning ? "is-failed" : ""}`} aria-label={name}>
+    <article className={`card goal ${slo.burning ? "is-failed" : ""}`} aria-label={name}>
       <header>
         <h2>{name}</h2>
         <StatusMark status={state} />
@@ -108,8 +108,8 @@ function SloCard({ goal, onEdit, onDelete }: { goal: Slo; onEdit: () => void; on
         </IfPermitted>
       </header>
       <p>
-        {percentOf(goal.share)} % of <a href={href(["analytics"], { tab: "time", workflow })}>{workflow}</a>{" "}
-        complete{goal.within_s ? ` within ${spanText(goal.within_s)}` : ""}, over {spanText(goal.over_s)}
+        {percentOf(slo.share)} % of <a href={href(["analytics"], { tab: "time", workflow })}>{workflow}</a>{" "}
+        complete{slo.within_s ? ` within ${spanText(slo.within_s)}` : ""}, over {spanText(slo.over_s)}
       </p>
       <dl className="facts in-short">
         <Fact name="Budget left">{standing.budget_left < 0 ? "spent" : shareText(standing.budget_left)}</Fact>
@@ -156,8 +156,8 @@ function SloCard({ goal, onEdit, onDelete }: { goal: Slo; onEdit: () => void; on
       )}
       <footer>
         <small>
-          A breach starts {goal.notify ?? "nothing"}. Changed {minuteText(goal.changed_at)} UTC by{" "}
-          {nameOf(goal.changed_by)}.
+          A breach starts {slo.notify ?? "nothing"}. Changed {minuteText(slo.changed_at)} UTC by{" "}
+          {nameOf(slo.changed_by)}.
         </small>
       </footer>
     </article>

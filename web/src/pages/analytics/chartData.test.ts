@@ -7,7 +7,7 @@ const rows = (types: string, ...rows: Json[][]) => ({
   rows,
 })
 
-test("a figure keeps all its whole digits", () => {
+test("a number retains all its integer digits", () => {
   expect([1234567, 0.123456789, 12345.678, null, "<b>"].map(formatMetric)).toEqual([
     "1,234,567",
     "0.123457",
@@ -24,7 +24,7 @@ test("bars are of a name and a number that is not negative", () => {
   expect(barsOf(rows("VARCHAR BIGINT[]", ["a", [1]]))).toBeUndefined()
 })
 
-test("times stand across by their distance, in whichever order they come", () => {
+test("times are spaced proportionally on the x-axis, regardless of their order", () => {
   const plot = plotOf(
     rows("DATE DOUBLE", ["2026-11-05", -2], ["2026-11-01", 6], ["2026-11-02", 1], [null, 9]),
   )!

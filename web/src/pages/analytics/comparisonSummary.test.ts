@@ -18,14 +18,14 @@ const compared = (more: object) =>
     ...more,
   }) as unknown as ComparisonResponse
 
-test("the headline says slower only where that can be told", () => {
+test("the headline reports a slowdown only if it is significant", () => {
   expect(headlineOf(compared({}))).toBe("Version 4 of order is slower: a mean of 5 s, against 2 s (+150 %).")
   expect(headlineOf(compared({ mean_s: SAME, b: { version: 3 } }))).toBe(
     "order: no difference can be told in the mean, 1.01 s, against 1 s.",
   )
 })
 
-test("causes are the steps whose change can be told and matters, the greatest first", () => {
+test("causes are the steps with a significant and relevant change, largest first", () => {
   const steps = [
     { ...STEP, step: "tiny", time_per_attempt_s: differs(0.01, 0.02), slower_s: 0.01, mix_s: 0 },
     { ...STEP, step: "noisy", slower_s: 0.5, mix_s: 0 },

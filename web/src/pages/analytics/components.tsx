@@ -52,7 +52,7 @@ export const DataGapWarning = ({ of: { gaps, withheld = [] } }: { of: DataComple
 /** Renders a query's result with its data gaps and freshness, or its loading or error state. */
 export function AnalyticsResult<T extends DataCompleteness>(props: {
   to: AnalyticsQueryState<T>
-  children: (answer: T) => ReactNode
+  children: (response: T) => ReactNode
 }) {
   const { data, error, isBusy } = props.to
   return (

@@ -15,7 +15,7 @@ test("neither a few nor nearly all are rounded to none or to all", () => {
   )
 })
 
-test("the terms of a goal come back from their fields as they were", () => {
+test("the terms of an SLO survive a round trip through their fields", () => {
   for (const seconds of [0.001, 0.07, 1.5, 60, 90, 5400, 2_419_200])
     expect(parseSpan(spanText(seconds))).toBe(seconds)
   for (const share of [0.01, 0.57, 0.999, 0.999999]) expect(parsePercent(`${percentOf(share)}`)).toBe(share)

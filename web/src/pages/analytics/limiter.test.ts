@@ -3,7 +3,7 @@ import { createLimiter } from "./limiter"
 
 const settled = () => new Promise((resolve) => setTimeout(resolve))
 
-test("two are under way, the others follow in their order, and one that is given up is never begun", async () => {
+test("two tasks run at once, the others follow in order, and an aborted one never starts", async () => {
   const runLimited = createLimiter(2)
   const ends = new Map<string, [() => void, (error: Error) => void]>()
   const submit = (name: string, stop = new AbortController()) =>

@@ -20,8 +20,8 @@ import {
 const NONE: ReadonlyMap<string, string> = new Map()
 
 /** Renders the form without a submit button, so that pressing Enter in a field cannot decide by accident. */
-export function ApprovalForm({ question, onDone }: { question: ApprovalDetails; onDone: () => void }) {
-  const [fields, choices] = [fieldsOf(question), choicesOf(question)]
+export function ApprovalForm({ approval, onDone }: { approval: ApprovalDetails; onDone: () => void }) {
+  const [fields, choices] = [fieldsOf(approval), choicesOf(approval)]
   const [values, setValues] = useState<Record<string, Json | undefined>>({})
   const [fieldErrors, setFieldErrors] = useState(NONE)
   const [problem, setProblem] = useState<Problem>()
@@ -30,7 +30,7 @@ export function ApprovalForm({ question, onDone }: { question: ApprovalDetails; 
   const keyOf = useIdempotencyKey()
 
   const send = async (choice: ApprovalChoice) => {
-    const { execution, signal, step, path } = question
+    const { execution, signal, step, path } = approval
     const payload = await uploadFilesIfLarge(buildResponse(values, choice))
     await post(apiPath("executions", execution, "signals", signal), {
       payload,
@@ -63,7 +63,7 @@ export function ApprovalForm({ question, onDone }: { question: ApprovalDetails; 
     } catch (error) {
       return showError(error as Problem)
     }
-    showToast(confirmationMessage(question, choice))
+    showToast(confirmationMessage(approval, choice))
     onDone()
   }
   return (

@@ -72,10 +72,10 @@ function ApprovalContent({ execution, step }: ApprovalPageProps) {
   return (
     <PayloadUrlContext value={storedAt}>
       <div className="page asking" key={path}>
-        <Heading question={data} />
+        <Heading approval={data} />
         <ProblemNote problem={error} />
-        <Facts question={data} />
-        {!isOpen && <Outcome question={data} />}
+        <Facts approval={data} />
+        {!isOpen && <Outcome approval={data} />}
         {typeof data.text === "string" && data.text && (
           <p className="prose">
             <Masked text={data.text} />
@@ -83,12 +83,12 @@ function ApprovalContent({ execution, step }: ApprovalPageProps) {
         )}
         {isStored(data.text) && <ReviewValues values={[{ name: "Text", value: data.text }]} />}
         <ReviewValues values={data.show} label="What it is about" />
-        <Discussion question={data} onChange={changed} />
-        {isOpen && <ApproverResponses question={data} />}
+        <Discussion approval={data} onChange={changed} />
+        {isOpen && <ApproverResponses approval={data} />}
         {!isOpen ? (
-          <NextApprovalLinks question={data} />
+          <NextApprovalLinks approval={data} />
         ) : data.may_answer ? (
-          <ApprovalForm question={data} onDone={handleSubmitted} />
+          <ApprovalForm approval={data} onDone={handleSubmitted} />
         ) : (
           <p className="note">You cannot answer it: {renderInlineCode(data.why_not ?? "others decide")}.</p>
         )}
@@ -98,8 +98,8 @@ function ApprovalContent({ execution, step }: ApprovalPageProps) {
 }
 
 /** The page heading. It takes the focus on load and when the form disappears, for keyboard and screen reader users. */
-function Heading({ question }: { question: ApprovalDetails }) {
-  const { status, may_answer: mayAnswer } = question
+function Heading({ approval }: { approval: ApprovalDetails }) {
+  const { status, may_answer: mayAnswer } = approval
   const heading = useRef<HTMLHeadingElement>(null)
   useEffect(() => heading.current?.focus(), [status, mayAnswer])
   return (
@@ -117,14 +117,14 @@ function Heading({ question }: { question: ApprovalDetails }) {
         <ShowButton />
       </div>
       <h1 ref={heading} tabIndex={-1}>
-        <Masked text={headingOf(question)} />
+        <Masked text={headingOf(approval)} />
       </h1>
     </header>
   )
 }
 
-function Facts({ question }: { question: ApprovalDetails }) {
-  const { execution, workflow_id: workflow, step, path, since, until, approvers, needed, status } = question
+function Facts({ approval }: { approval: ApprovalDetails }) {
+  const { execution, workflow_id: workflow, step, path, since, until, approvers, needed, status } = approval
   const now = useNow(5000)
   const who = needed > 1 ? `${needed} ${approvers.length ? `of ${approvers.join(", ")}` : "people"}` : ""
   return (
@@ -151,9 +151,9 @@ function Facts({ question }: { question: ApprovalDetails }) {
 }
 
 /** Lists the response of each approver. */
-function ApproverResponses({ question }: { question: ApprovalDetails }) {
-  const fields = fieldsOf(question)
-  return question.decisions.map(({ by, at: time, answer }, place) => (
+function ApproverResponses({ approval }: { approval: ApprovalDetails }) {
+  const fields = fieldsOf(approval)
+  return approval.decisions.map(({ by, at: time, answer }, place) => (
     <section key={place} className="card" aria-label={`Answer of ${nameOf(by)}`}>
       <header>
         <h2 title={by}>
@@ -178,16 +178,16 @@ const STATUS_NOTES = {
 }
 
 /** Shows the approvers' responses and the current status of the execution. */
-function Outcome({ question }: { question: ApprovalDetails }) {
-  const { data: execution } = useQuery<Execution>(apiPath("executions", question.execution), { gap_ms: 1000 })
+function Outcome({ approval }: { approval: ApprovalDetails }) {
+  const { data: execution } = useQuery<Execution>(apiPath("executions", approval.execution), { gap_ms: 1000 })
   return (
     <>
-      <ApproverResponses question={question} />
+      <ApproverResponses approval={approval} />
       <p className="line" role="status">
-        {STATUS_NOTES[question.status]}
+        {STATUS_NOTES[approval.status]}
         {execution && (
           <>
-            <a href={href(["executions", execution.id], { step: question.step })}>Its execution</a>
+            <a href={href(["executions", execution.id], { step: approval.step })}>Its execution</a>
             <StatusMark status={execution.status} />
             {execution.error && (
               <em>
@@ -202,8 +202,8 @@ function Outcome({ question }: { question: ApprovalDetails }) {
 }
 
 /** Links to the list, and to the other approval that has waited longest. */
-function NextApprovalLinks({ question }: { question: ApprovalDetails }) {
-  const own = approvalId({ ...question, execution_id: question.execution })
+function NextApprovalLinks({ approval }: { approval: ApprovalDetails }) {
+  const own = approvalId({ ...approval, execution_id: approval.execution })
   const next = usePendingApprovals()?.approvals.findLast((one) => approvalId(one) !== own)
   return (
     <footer className="choices">

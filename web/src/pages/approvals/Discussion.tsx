@@ -44,8 +44,8 @@ function describeEntry({ kind, by, to }: DiscussionEntry): string {
   return kind === "escalated" ? `It went to ${to}, too` : "A reminder went out"
 }
 
-export function Discussion({ question, onChange }: { question: ApprovalDetails; onChange: () => void }) {
-  const { talk, status, may_answer: mayAnswer, may_reply: mayReply } = question
+export function Discussion({ approval, onChange }: { approval: ApprovalDetails; onChange: () => void }) {
+  const { talk, status, may_answer: mayAnswer, may_reply: mayReply } = approval
   const [way, setWay] = useState<DiscussionAction>()
   const actions: DiscussionAction[] = [
     ...(mayReply ? (["reply"] as const) : []),
@@ -78,27 +78,27 @@ export function Discussion({ question, onChange }: { question: ApprovalDetails; 
         </div>
       )}
       {way && (
-        <DiscussionDialog question={question} way={way} onDone={onChange} onClose={() => setWay(undefined)} />
+        <DiscussionDialog approval={approval} way={way} onDone={onChange} onClose={() => setWay(undefined)} />
       )}
     </>
   )
 }
 
 interface DiscussionDialogProps {
-  question: ApprovalDetails
+  approval: ApprovalDetails
   way: DiscussionAction
   onDone: () => void
   onClose: () => void
 }
 
-function DiscussionDialog({ question, way, onDone, onClose }: DiscussionDialogProps) {
+function DiscussionDialog({ approval, way, onDone, onClose }: DiscussionDialogProps) {
   const { title, about, label, done } = ACTIONS[way]
   const [text, setText] = useState("")
   const [to, setTo] = useState("")
   const isDelegation = way === "hand-on"
   const length = [...text].length
   const send = async () => {
-    const { execution, step, path } = question
+    const { execution, step, path } = approval
     await post(apiPath("executions", execution, "questions", step, way), {
       text,
       path,
@@ -113,7 +113,7 @@ function DiscussionDialog({ question, way, onDone, onClose }: DiscussionDialogPr
         <Form work={send} onDone={onClose}>
           <p>
             {way === "reply"
-              ? (question.talk.findLast(({ kind }) => kind === "asked_back")?.text ?? about)
+              ? (approval.talk.findLast(({ kind }) => kind === "asked_back")?.text ?? about)
               : about}
           </p>
           {isDelegation && (

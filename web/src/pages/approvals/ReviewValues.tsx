@@ -147,7 +147,7 @@ function FetchedValue({ name, value, payload, depth }: ValueProps & { payload: s
   if (!found) return <em>loading</em>
   if (found === "failed") return <JsonView value={value} name={name} /> // this view has a retry button
   return "file" in found ? (
-    <FileInfoView held={found.file} />
+    <FileInfoView fileInfo={found.file} />
   ) : (
     <Value name={name} value={found.value} depth={depth} />
   )

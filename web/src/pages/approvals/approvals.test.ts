@@ -12,14 +12,14 @@ import {
 
 const plain = { form: [], choices: null }
 
-test("a question without choices is approved or rejected, and has a comment", () => {
+test("an approval without choices is approved or rejected, and has a comment", () => {
   const [reject, approve] = choicesOf(plain)
   expect(buildResponse({ comment: "no" }, reject)).toEqual({ approved: false, comment: "no" })
   expect(buildResponse({ comment: undefined }, approve)).toStrictEqual({ approved: true })
   expect(fieldsOf(plain).map(({ title }) => title)).toEqual(["Comment"])
 })
 
-test("a field says for which buttons it is needed", () => {
+test("a field shows which buttons require it", () => {
   const form = [{ name: "comment", description: "for the customer", required_when: ["store_credit", "no"] }]
   const fields = fieldsOf({ form, choices: ["yes", "store_credit", "no"] })
   expect(fields.map(({ description }) => description)).toEqual([
@@ -27,7 +27,7 @@ test("a field says for which buttons it is needed", () => {
   ])
 })
 
-test("only what is said of a field stands at one", () => {
+test("only field errors are shown at a field", () => {
   const places = [
     { path: "comment", message: "is required for rejected" },
     { path: "payload", message: "cannot be read" },
@@ -35,7 +35,7 @@ test("only what is said of a field stands at one", () => {
   expect([...errorsByField(fieldsOf(plain), places)]).toEqual([["comment", "This is required for rejected."]])
 })
 
-test("whoever is one of several is told that it is not decided yet", () => {
+test("one of several approvers is informed that the approval is still pending", () => {
   const approval = { needed: 3, decisions: [{}] } as unknown as ApprovalDetails
   const [reject, approve] = choicesOf(plain)
   const [voucher] = choicesOf({ choices: ["voucher"] })
@@ -44,7 +44,7 @@ test("whoever is one of several is told that it is not decided yet", () => {
   expect(confirmationMessage(approval, voucher)).toBe("You chose Voucher")
 })
 
-test("the time that is left is told in minutes, and items from one", () => {
+test("the remaining time is shown in minutes, and items are numbered from one", () => {
   const now = Date.parse("2026-12-24T12:00:00Z")
   expect(formatTimeLeft("2026-12-26T15:00:30Z", now)).toBe("in 2 d 3 h")
   expect(formatTimeLeft("2026-12-24T11:59:00Z", now)).toBe("any moment")

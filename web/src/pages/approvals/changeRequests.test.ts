@@ -42,7 +42,7 @@ const approval: PendingApproval = {
   missing: 1,
 }
 
-test("what waits for whoever looks stands first", () => {
+test("items that wait for the current user come first", () => {
   const mine = { ...request, id: "rq-0", may_agree: true }
   const answer = { decisions: [request, mine], approvals: [approval] }
   const rows = rowsOf(answer, "jwt:fay")
@@ -51,7 +51,7 @@ test("what waits for whoever looks stands first", () => {
   expect(countPending({ decisions: [{ ...mine, status: "done" }], approvals: [] }, "jwt:fay")).toBe(0)
 })
 
-test("only what was done at once, and waits, lacks its agreement", () => {
+test("only a change that was applied immediately and is still pending counts as unapproved", () => {
   const urgent = { ...request, urgent: "the shop is down" }
   expect([urgent, request, { ...urgent, status: "done" as const }].map(isUnapprovedUrgent)).toEqual([
     true,
@@ -64,7 +64,7 @@ test.each([
   ["registerWorkflow", "workflow payout", "register workflow payout"],
   ["cancelExecution", "workflow payout", "cancel execution: workflow payout"],
   ["putRules", "the tenant", "put rules"],
-])("%s of %s is told as %s", (operation, thing, title) => {
+])("%s of %s is described as %s", (operation, thing, title) => {
   expect(titleOf({ ...request, operation, thing })).toBe(title)
 })
 
@@ -95,7 +95,7 @@ test("a workflow is compared with the one that is there, rules with the text bef
   expect(previewChange({ ...request, request: sent("nodes: []"), before: old })).toEqual({ kind: "other" })
 })
 
-test("who agrees to a workflow is told who has signed it", () => {
+test("the approver of a workflow sees who signed it", () => {
   const body = { workflow: { nodes: [] }, signers: ["ann", "bob"] }
   const pending = { ...request, request: { method: "POST", path: "/v1/workflows", body } }
   expect(previewChange(pending)).toMatchObject({ kind: "workflow", signers: ["ann", "bob"] })
@@ -108,7 +108,7 @@ test("what is done is compared with nothing: what is there is the same", () => {
   expect(previewChange({ ...done, urgent: "the shop is down" })).toEqual({ kind: "other" })
 })
 
-test("what is to be sent again waits for whoever asked, and for nobody else", () => {
+test("a request that must be resent waits only for its requester", () => {
   const agreed: ChangeRequest = { ...request, status: "agreed", send_again: true }
   const answer = { decisions: [agreed, { ...agreed, send_again: false }], approvals: [] }
   expect([countPending(answer, "jwt:art"), countPending(answer, "cert:art")]).toEqual([1, 0])
@@ -117,7 +117,7 @@ test("what is to be sent again waits for whoever asked, and for nobody else", ()
   )
 })
 
-test("who agrees is told of a second rule that shows only then", () => {
+test("an approver is informed of a second rule that appears only on approval", () => {
   const asked = [...request.asked, { rule: "nights", needed: 2, who: "ops" }]
   expect(describeActionResult("agree", request, { ...request, asked, waits_for: ["2 of ops"] })).toBe(
     "Not done yet: rule nights holds it, too. It waits for 2 of ops",

@@ -113,20 +113,20 @@ export function Reports() {
   const { query } = useRoute()
   const [round, setRound] = useState(0)
   const [from, to] = lastQuarter()
-  const asked: ReportParams = {
+  const params: ReportParams = {
     standard: query.get("standard") ?? "soc2",
     from: query.get("from") ?? from,
     to: query.get("to") ?? to,
     tenant: query.get("tenant") ?? "",
     organization: query.get("organization") ?? "",
   }
-  const onAsk = (next: ReportParams) =>
-    query.has("standard") && pathOf(next) === pathOf(asked) ? setRound(round + 1) : updateQueryParams(next)
+  const onSubmit = (next: ReportParams) =>
+    query.has("standard") && pathOf(next) === pathOf(params) ? setRound(round + 1) : updateQueryParams(next)
   return (
     <>
-      <ReportForm key={pathOf(asked)} asked={asked} onAsk={onAsk} />
+      <ReportForm key={pathOf(params)} params={params} onSubmit={onSubmit} />
       {query.has("standard") ? (
-        <ReportView key={`${round} ${pathOf(asked)}`} asked={asked} />
+        <ReportView key={`${round} ${pathOf(params)}`} params={params} />
       ) : (
         <Empty title="Choose a standard and a period">
           A report has checks of the audit log and the state. Each check holds, has exceptions, has nothing to
@@ -137,19 +137,25 @@ export function Reports() {
   )
 }
 
-function ReportForm({ asked, onAsk }: { asked: ReportParams; onAsk: (asked: ReportParams) => void }) {
+function ReportForm({
+  params,
+  onSubmit,
+}: {
+  params: ReportParams
+  onSubmit: (params: ReportParams) => void
+}) {
   const { everywhere } = useSession().who
   const { data } = useQuery<{ standards: { id: string; title: string }[] }>("/v1/compliance/standards", {
     live: false,
   })
-  const [typed, setTyped] = useState(asked)
+  const [typed, setTyped] = useState(params)
   const field = (name: keyof ReportParams) => ({
     value: typed[name],
     onText: (text: string) => setTyped({ ...typed, [name]: text.trim() }),
   })
   const submit = (event: FormEvent) => {
     event.preventDefault()
-    onAsk(typed)
+    onSubmit(typed)
   }
   return (
     <form className="filters" onSubmit={submit}>
@@ -179,8 +185,8 @@ function ReportForm({ asked, onAsk }: { asked: ReportParams; onAsk: (asked: Repo
   )
 }
 
-function ReportView({ asked }: { asked: ReportParams }) {
-  const path = pathOf(asked)
+function ReportView({ params }: { params: ReportParams }) {
+  const path = pathOf(params)
   const [state, setState] = useState<{ progress: number; report?: Report; error?: Problem }>({ progress: 0 })
   useEffect(() => {
     const stop = new AbortController()
@@ -204,7 +210,7 @@ function ReportView({ asked }: { asked: ReportParams }) {
         <h2>
           {report.title}, {report.tenant ? `tenant ${report.tenant}` : "all tenants"}
         </h2>
-        <DownloadButton asked={asked} />
+        <DownloadButton params={params} />
       </header>
       <dl className="report-heading">
         <dt>Organization</dt>
@@ -244,11 +250,11 @@ function ReportView({ asked }: { asked: ReportParams }) {
   )
 }
 
-function DownloadButton({ asked }: { asked: ReportParams }) {
+function DownloadButton({ params }: { params: ReportParams }) {
   const [isBusy, setBusy] = useState(false)
   const download = async () => {
-    const files = await pollUntilReady<Record<string, string>>(pathOf(asked, "files"), "files", () => {})
-    save({ name: `${asked.standard}-${asked.from}-${asked.to}.zip`, content: () => zipOf(files) })
+    const files = await pollUntilReady<Record<string, string>>(pathOf(params, "files"), "files", () => {})
+    save({ name: `${params.standard}-${params.from}-${params.to}.zip`, content: () => zipOf(files) })
   }
   const click = async () => {
     setBusy(true)

@@ -6,7 +6,7 @@ const found = (numbers: number[], cursor: string | null): AuditSearchResult => (
   cursor,
 })
 
-test("what is new stands above what was found, and the search goes on where it was", () => {
+test("new records appear above earlier results, and the search continues from its position", () => {
   expect(mergeNewer(found([7, 3], "2"), found([9, 7], null))).toEqual(found([9, 7, 3], "2"))
   expect(mergeNewer(found([7, 3], "2"), found([9, 7], "7"))).toEqual(found([9, 7, 3], "2"))
   expect(mergeNewer(found([7, 3], "2"), found([], null))).toEqual(found([7, 3], "2"))

@@ -41,7 +41,7 @@ export default function ClusterPage() {
           key={member.id}
           member={member}
           isSilent={!!silent && member.region === silent.name}
-          isAsked={member.id === cluster?.answered_by}
+          servesPage={member.id === cluster?.answered_by}
           onDone={onDone}
         />
       ))}

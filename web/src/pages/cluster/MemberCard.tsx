@@ -11,13 +11,13 @@ const SOON_MS = 14 * 86400_000
 
 interface CardProps {
   member: Member
-  isAsked: boolean
+  servesPage: boolean
   /** Whether a drill has silenced the node's region. The node is not down, and returns automatically. */
   isSilent: boolean
   onDone: () => void
 }
 
-export function MemberCard({ member, isAsked, isSilent, onDone }: CardProps) {
+export function MemberCard({ member, servesPage, isSilent, onDone }: CardProps) {
   const status = isSilent ? "silent" : member.status
   const now = useNow(60_000)
   const canOperate = usePermission("cluster:operate")
@@ -46,7 +46,7 @@ export function MemberCard({ member, isAsked, isSilent, onDone }: CardProps) {
             paused {member.paused_by && `by ${member.paused_by}`}
           </span>
         )}
-        {isAsked && <span className="tag">serves this page</span>}
+        {servesPage && <span className="tag">serves this page</span>}
         {Object.entries(member.labels).map(([name, value]) => (
           <span key={name} className="tag">
             {name}={value}

@@ -21,9 +21,9 @@ const LINE_HINTS: Partial<Record<CostLine["what"], string>> = {
 export const seriesKey = ({ what, tenant, workflow_id }: CostLine) =>
   what === "used" ? JSON.stringify([tenant, workflow_id]) : what
 
-/** Return the CSS color class of a line. `drawn` lists the keys of the workflows that have their own color. */
-export const colorClassOf = (line: CostLine, drawn: string[]) =>
-  `cost-${line.what === "idle" ? "idle" : drawn.includes(seriesKey(line)) ? drawn.indexOf(seriesKey(line)) : "rest"}`
+/** Return the CSS color class of a line. `charted` lists the keys of the workflows that have their own color. */
+export const colorClassOf = (line: CostLine, charted: string[]) =>
+  `cost-${line.what === "idle" ? "idle" : charted.includes(seriesKey(line)) ? charted.indexOf(seriesKey(line)) : "rest"}`
 
 export function lineLabel(line: CostLine): string {
   switch (line.what) {
@@ -42,11 +42,11 @@ export function lineLabel(line: CostLine): string {
 
 export function CostTable({
   report,
-  drawn,
+  charted,
   isOfSeveral,
 }: {
   report: CostReport
-  drawn: string[]
+  charted: string[]
   isOfSeveral: boolean
 }) {
   const { query } = useRoute()
@@ -60,7 +60,7 @@ export function CostTable({
     <>
       <StatsTable label={`Cost by ${way}`} head={[`<${name}`, ...extraColumns, `${currency}`, "Share"]}>
         {lines.map((line, place) => {
-          const [share, tone] = [fractionOf(line.amount, total.amount), colorClassOf(line, drawn)]
+          const [share, tone] = [fractionOf(line.amount, total.amount), colorClassOf(line, charted)]
           return (
             <tr key={place}>
               <th scope="row" colSpan={line.what === "used" ? 1 : 1 + extraColumns.length}>

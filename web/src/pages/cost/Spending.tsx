@@ -48,7 +48,7 @@ export function Spending({ scope }: { scope: CostScope }) {
   const table = tablePath === overviewPath ? all : own
   if (all.data?.currency === null) return <NoPrices />
   const isOfSeveral = who.everywhere && !scope.tenant
-  const drawn = [...new Set(days.data?.lines.filter(({ what }) => what === "used").map(seriesKey))].sort()
+  const charted = [...new Set(days.data?.lines.filter(({ what }) => what === "used").map(seriesKey))].sort()
   const groupings = GROUPINGS.filter((one) => one !== "tenant" || isOfSeveral || one === grouping)
   return (
     <>
@@ -61,7 +61,7 @@ export function Spending({ scope }: { scope: CostScope }) {
           <MissingCostWarnings report={days.data} />
           {days.data.lines.length ? (
             <>
-              <Chart report={days.data} drawn={drawn} />
+              <Chart report={days.data} charted={charted} />
               <section className="card" aria-label="In figures">
                 <div className="filters choice">
                   <FilterSelect
@@ -83,7 +83,7 @@ export function Spending({ scope }: { scope: CostScope }) {
                   (grouping === "day" ? (
                     <DailyCostTable report={table.data} />
                   ) : (
-                    <CostTable report={table.data} drawn={drawn} isOfSeveral={isOfSeveral} />
+                    <CostTable report={table.data} charted={charted} isOfSeveral={isOfSeveral} />
                   ))}
                 {table.data?.tables && <Freshness of={table.data.tables} />}
               </section>
@@ -192,11 +192,11 @@ function MissingCostWarnings({ report: { unpriced, since, kept_since } }: { repo
   )
 }
 
-function Chart({ report, drawn }: { report: CostReport; drawn: string[] }) {
+function Chart({ report, charted }: { report: CostReport; charted: string[] }) {
   const [hasIdle, setHasIdle] = useState(true)
   const { lines, currency, total } = report
   const days = daysOf(report)
-  const layers = [...drawn, "rest", "idle"].flatMap(
+  const layers = [...charted, "rest", "idle"].flatMap(
     (key) => lines.find((line) => seriesKey(line) === key) ?? [],
   )
   const shown = layers.filter(({ what }) => hasIdle || what !== "idle")
@@ -231,13 +231,13 @@ function Chart({ report, drawn }: { report: CostReport; drawn: string[] }) {
         label={`The cost of each day from ${report.since} to ${report.until}; for its numbers, sum by day`}
         ends={[days[0], days.length > 1 ? days.at(-1)! : ""]}
         format={(value) => (value ?? 0).toLocaleString("en", { maximumSignificantDigits: 3 })}
-        tones={shown.map((line) => colorClassOf(line, drawn))}
+        tones={shown.map((line) => colorClassOf(line, charted))}
         columns={columns}
       />
       <ul className="keyed">
         {shown.map((line) => (
           <li key={seriesKey(line)}>
-            <i className={`swatch ${colorClassOf(line, drawn)}`} /> {seriesLabel(line)}
+            <i className={`swatch ${colorClassOf(line, charted)}`} /> {seriesLabel(line)}
           </li>
         ))}
       </ul>

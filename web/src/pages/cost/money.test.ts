@@ -1,7 +1,7 @@
 import { expect, test } from "vitest"
 import { isBudgetAmount, moneyText, fractionOf, sumText } from "./money"
 
-test("amounts keep every digit, also those that a float would lose", () => {
+test("amounts retain every digit, including those that a float would lose", () => {
   expect(moneyText("123456789012.123456789")).toBe("123,456,789,012.123456789")
   expect(sumText(["0.1", "0.2"], 9)).toBe("0.300000000")
   expect(moneyText("0.0040")).toBe("0.0040")

@@ -5,7 +5,7 @@ const { daysOf } = await import("./scope")
 
 const RETENTION = { kept_since: "2026-10-30", as_of: "2026-12-02T10:00:00Z" }
 
-test("a chart has the days that are kept and have begun", () => {
+test("a chart has the days that are retained and have started", () => {
   expect(daysOf({ ...RETENTION, since: "2026-12-01", until: "2026-12-31" })).toEqual([
     "2026-12-01",
     "2026-12-02",

@@ -20,7 +20,7 @@ import { type CanvasActions, useCanvasActions } from "./canvas/useCanvasActions"
 import { DraftStatus } from "./drafts/DraftStatus"
 import { SaveDialog } from "./drafts/SaveDialog"
 import { type EditorOptions, useDraftHistory } from "./drafts/useDraftHistory"
-import { definitionOf } from "./drawing"
+import { definitionOf } from "./editorGraph"
 import { type EditorState, EditorContext, useEditor } from "./editorContext"
 import { ImportReport } from "./importers/ImportReport"
 import { RunDialogs } from "./test-runs/RunDialogs"
@@ -46,23 +46,23 @@ export const Editor = (start: EditorOptions) => (
 
 function EditorContent(start: EditorOptions) {
   const draft = useDraftHistory(start)
-  const { story, setDrawing, change, undo, redo } = draft
-  const { base: workflow, present: drawing, doubts } = story
+  const { editHistory, setGraph, change, undo, redo } = draft
+  const { base: workflow, present: graph, warnings } = editHistory
   const [dialog, setDialog] = useState<"save">()
   const mayWrite = usePermission("workflows:write")
-  const { known, schema } = useCatalogue(drawing.rest)
-  const definition = useMemo(() => definitionOf(drawing), [drawing])
+  const { known, schema } = useCatalogue(graph.rest)
+  const definition = useMemo(() => definitionOf(graph), [graph])
   const checked = useValidation(definition, true)
   const verdict = useMemo(
-    () => checked && { ...checked, warnings: [...(doubts ?? []), ...checked.warnings] },
-    [checked, doubts],
+    () => checked && { ...checked, warnings: [...(warnings ?? []), ...checked.warnings] },
+    [checked, warnings],
   )
-  const level = drawing.rest.language === 2 ? 2 : 1
+  const level = graph.rest.language === 2 ? 2 : 1
   const types = useMemo(() => typesForLanguage(known?.step_types ?? [], level), [known, level])
 
   const choose = useCallback(
-    (id: string) => setDrawing((before) => withSelection(before, { steps: [id] })),
-    [setDrawing],
+    (id: string) => setGraph((before) => withSelection(before, { steps: [id] })),
+    [setGraph],
   )
   const schemas = schema?.$defs ?? NO_SCHEMAS
   const { query } = useRoute()
@@ -76,8 +76,8 @@ function EditorContent(start: EditorOptions) {
     workflow?.id,
   )
   const editing: EditorState = {
-    story,
-    drawing,
+    editHistory,
+    graph,
     definition,
     level,
     types,
@@ -87,14 +87,14 @@ function EditorContent(start: EditorOptions) {
     source: running.source,
     change,
     settle: draft.settle,
-    setDrawing,
+    setGraph,
     choose,
     undo,
     redo,
   }
   const steps = useCanvasActions(editing)
-  const faults = verdict?.faults ?? []
-  const canRun = !faults.length && drawing.steps.length > 0
+  const errors = verdict?.errors ?? []
+  const canRun = !errors.length && graph.steps.length > 0
 
   useEffect(() => {
     const onKey = (event: KeyboardEvent) => {
@@ -102,7 +102,7 @@ function EditorContent(start: EditorOptions) {
       event.preventDefault() // also inside a field, or the browser would offer to save the page
       if (document.querySelector("dialog[open]")) return
       if (canRun && mayWrite) setDialog("save")
-      else if (faults.length) showToast(`Not saved: ${faults[0].step} ${faults[0].message}`, { bad: true })
+      else if (errors.length) showToast(`Not saved: ${errors[0].step} ${errors[0].message}`, { bad: true })
     }
     addEventListener("keydown", onKey)
     return () => removeEventListener("keydown", onKey)
@@ -127,7 +127,7 @@ function EditorContent(start: EditorOptions) {
             </a>
             <h1>{workflow?.id ?? "New workflow"}</h1>
             <span className="tag">language {level}</span>
-            <DraftStatus keeper={draft.keeper} />
+            <DraftStatus draftSession={draft.draftSession} />
           </div>
           <div className="actions">
             <Toolbar steps={steps} />
@@ -169,24 +169,24 @@ function EditorContent(start: EditorOptions) {
 
 /** The properties panel for the selected steps, note or edge, or for the workflow if nothing is selected. */
 function SelectionPanel({ steps }: { steps: CanvasActions }) {
-  const { drawing } = useEditor()
+  const { graph } = useEditor()
   const { rename, removeSteps } = steps
-  const selection = selectionOf(drawing)
+  const selection = selectionOf(graph)
   if (selection.steps.length + selection.notes.length > 1)
     return <MultiSelectionForm onRemove={removeSteps} />
-  const step = drawing.steps.find(({ selected }) => selected)
+  const step = graph.steps.find(({ selected }) => selected)
   if (step)
     return (
       <StepForm
-        key={drawing.steps.indexOf(step)} // not the step ID, so that a rename does not lose the focus
+        key={graph.steps.indexOf(step)} // not the step ID, so that a rename does not lose the focus
         node={step.data.node}
         onRename={(id) => rename(step.id, id)}
         onRemove={removeSteps}
         edges={<StepEdges step={step.id} steps={steps} />}
       />
     )
-  const note = notesOf(drawing.rest).find(({ id }) => id === selection.notes[0])
+  const note = notesOf(graph.rest).find(({ id }) => id === selection.notes[0])
   if (note) return <NoteForm key={note.id} note={note} onRemove={removeSteps} />
-  const edge = drawing.edges.find(({ selected }) => selected)
+  const edge = graph.edges.find(({ selected }) => selected)
   return edge ? <EdgeForm key={edge.id} edge={edge} steps={steps} /> : <WorkflowForm />
 }

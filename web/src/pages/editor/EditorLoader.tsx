@@ -22,7 +22,7 @@ import "./page.css"
 
 export default function EditorLoader({ id }: { id?: string }) {
   const { query, visit, name } = useEditorUrl()
-  const { owner } = useDraftServices().shelf
+  const { owner } = useDraftServices().localStore
   return <EditorSession key={`${owner} ${visit}`} id={id} query={query} onDraft={name} />
 }
 
@@ -46,8 +46,8 @@ function EditorSession({ id, query, onDraft }: EditorSessionProps) {
   const beginning = useMemo((): InitialWorkflow | undefined => {
     if (executed.data && !id) {
       const { workflow } = executed.data
-      const drawn = testRun.data && sourceOfTestRun(workflow, testRun.data.tags)
-      return { name: `execution ${execution}`, definition: drawn ?? workflow }
+      const testRunSource = testRun.data && sourceOfTestRun(workflow, testRun.data.tags)
+      return { name: `execution ${execution}`, definition: testRunSource ?? workflow }
     }
     const definition = example ? exampleNamed(example) : undefined
     return definition && { name: `example ${example}`, definition }

@@ -4,7 +4,7 @@ import { type ReactNode, useState } from "react"
 import type { WorkflowNode } from "../../api"
 import { showToast } from "../../components/basics"
 import { StepFindings } from "../../components/Findings"
-import { withStep } from "./drawing"
+import { withStep } from "./editorGraph"
 import { useEditor } from "./editorContext"
 import { isShownAtField, StepFields } from "./fields/StepFields"
 import { ImportedSource } from "./importers/ImportedSource"
@@ -22,8 +22,8 @@ interface StepFormProps {
 }
 
 export function StepForm({ node, onRename, onRemove, edges }: StepFormProps) {
-  const { drawing, level, types, schemas, verdict, change } = useEditor()
-  const isTaken = (id: string) => drawing.steps.some((step) => step.id === id)
+  const { graph, level, types, schemas, verdict, change } = useEditor()
+  const isTaken = (id: string) => graph.steps.some((step) => step.id === id)
   const onChange = (next: WorkflowNode) => change(`step ${node.id}`, (before) => withStep(before, next))
   const [id, setId] = useState(node.id)
   const [previousId, setPreviousId] = useState(node.id)
@@ -31,7 +31,7 @@ export function StepForm({ node, onRename, onRemove, edges }: StepFormProps) {
     setPreviousId(node.id)
     setId(node.id)
   }
-  const hasInput = drawing.edges.some(({ target }) => target === node.id)
+  const hasInput = graph.edges.some(({ target }) => target === node.id)
   const schema = schemaOfStep(schemas, level, node, hasInput)
   const requestedId = id.trim()
   const isFree = requestedId === node.id || (!!requestedId && !isTaken(requestedId))
@@ -43,11 +43,11 @@ export function StepForm({ node, onRename, onRemove, edges }: StepFormProps) {
       )
     if (!isFree || !(await onRename(requestedId))) setId(node.id)
   }
-  const faults = [...(verdict?.faults ?? []), ...(verdict?.obstacles ?? [])].filter(
+  const errors = [...(verdict?.errors ?? []), ...(verdict?.obstacles ?? [])].filter(
     ({ step }) => step === node.id,
   )
   const generalFindings = {
-    faults: faults.filter((fault) => !isShownAtField(fault, schema, schemas.policy)),
+    errors: errors.filter((error) => !isShownAtField(error, schema, schemas.policy)),
     warnings: verdict?.warnings ?? [],
   }
   return (
@@ -87,7 +87,7 @@ export function StepForm({ node, onRename, onRemove, edges }: StepFormProps) {
           </select>
         </div>
       </div>
-      <StepFields node={node} schema={schema} faults={faults} onChange={onChange} />
+      <StepFields node={node} schema={schema} errors={errors} onChange={onChange} />
       {edges}
       <StepResult step={node.id} />
     </Panel>

@@ -6,14 +6,14 @@ import { useEditor } from "./editorContext"
 
 function summarizeValidation(verdict: ValidationResult | undefined): [look: string, text: string] {
   if (!verdict?.isCurrent) return ["is-pending", "Checking…"]
-  if (verdict.faults.length) return ["is-failed", "To be mended:"]
+  if (verdict.errors.length) return ["is-failed", "To be mended:"]
   if (verdict.obstacles.length) return ["is-waiting", "It would not run here at present:"]
   return ["is-completed", verdict.warnings.length ? "It runs, but look at this:" : "It runs"]
 }
 
 export function ValidationBar() {
-  const { verdict, choose, drawing } = useEditor()
-  const isEmpty = !drawing.steps.length && !verdict?.faults.length
+  const { verdict, choose, graph } = useEditor()
+  const isEmpty = !graph.steps.length && !verdict?.errors.length
   const [look, text] = isEmpty ? ["is-pending", "No steps yet"] : summarizeValidation(verdict)
   return (
     <div className="verdict" role="status" aria-busy={!verdict?.isCurrent} tabIndex={0}>

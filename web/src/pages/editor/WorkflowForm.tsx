@@ -20,8 +20,8 @@ import { PackageVersions } from "./steps/PackageVersions"
 const LANGUAGE_1_INPUT_KEYS = ["type", "required", "default", "description", "label"]
 
 export function WorkflowForm() {
-  const { drawing, level, verdict, change } = useEditor()
-  const { rest } = drawing
+  const { graph, level, verdict, change } = useEditor()
+  const { rest } = graph
   const renameReferences = useInputRename()
   const put = (name: string, next: (before: Definition) => Definition) =>
     change(name, (before) => ({ ...before, rest: next(before.rest) }))
@@ -33,17 +33,17 @@ export function WorkflowForm() {
     put(changeName, (before) => renamePinnedInput({ ...before, inputs }, move.name, move.next))
     if (move.next) void renameReferences(changeName, move.name, move.next)
   }
-  const workflowFaults = [...(verdict?.faults ?? []), ...(verdict?.obstacles ?? [])].filter(
+  const workflowErrors = [...(verdict?.errors ?? []), ...(verdict?.obstacles ?? [])].filter(
     ({ step }) => !step,
   )
-  const inputFaults = workflowFaults.filter(({ path }) => path.startsWith("inputs."))
+  const inputErrors = workflowErrors.filter(({ path }) => path.startsWith("inputs."))
   const unknown = inputsOf(rest)
     .flatMap(([, declaration]) => Object.keys(declaration))
     .find((key) => !LANGUAGE_1_INPUT_KEYS.includes(key))
   return (
     <Panel title="Workflow">
       <StepFindings
-        verdict={{ faults: workflowFaults.filter(({ path }) => !/^(inputs\.|policy\.\w+\.)/.test(path)) }}
+        verdict={{ errors: workflowErrors.filter(({ path }) => !/^(inputs\.|policy\.\w+\.)/.test(path)) }}
         step=""
       />
       <TextArea
@@ -70,7 +70,7 @@ export function WorkflowForm() {
       <DeclarationTable
         value={rest.inputs}
         onChange={declare}
-        problems={inputFaults.map(({ path, message }) => ({ path: path.slice("inputs.".length), message }))}
+        problems={inputErrors.map(({ path, message }) => ({ path: path.slice("inputs.".length), message }))}
       />
       <SelectField
         label="Language"
@@ -96,7 +96,7 @@ export function WorkflowForm() {
         <Collapsible title="How many run at once, how often, and where" open={!!rest.policy}>
           <PolicyForm
             isOfWorkflow
-            flaws={errorsAt(workflowFaults, "policy")}
+            fieldErrors={errorsAt(workflowErrors, "policy")}
             value={(rest.policy ?? {}) as Record<string, Json>}
             onChange={(policy) => set("policy", Object.keys(policy).length ? policy : undefined)}
           />

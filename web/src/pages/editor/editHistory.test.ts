@@ -1,20 +1,20 @@
 import { expect, test } from "vitest"
-import { drawingOf } from "./drawing"
+import { toEditorGraph } from "./editorGraph"
 import { createHistory, recordChange, redoChange, UNDO_STEPS_MAX, undoChange } from "./editHistory"
 
-const drawn = (...ids: string[]) => drawingOf({ nodes: ids.map((id) => ({ id })) })
+const graphWith = (...ids: string[]) => toEditorGraph({ nodes: ids.map((id) => ({ id })) })
 
 test("what was undone is done again", () => {
-  const back = undoChange(recordChange(createHistory(undefined), "", drawn("a")))
+  const back = undoChange(recordChange(createHistory(undefined), "", graphWith("a")))
   expect(back.present.steps).toEqual([])
   expect(redoChange(back).present.steps).toHaveLength(1)
 })
 
 test("changes under one name are one step back", () => {
   const typed = recordChange(
-    recordChange(createHistory(undefined), "step a", drawn("a")),
+    recordChange(createHistory(undefined), "step a", graphWith("a")),
     "step a",
-    drawn("a", "b"),
+    graphWith("a", "b"),
   )
   expect(undoChange(typed).present.steps).toEqual([])
 })
@@ -25,7 +25,7 @@ test("the way back has its end", () => {
   expect(history.past).toHaveLength(UNDO_STEPS_MAX)
 })
 
-test("a registered workflow of level 1 is drawn whatever the case of its keys", () => {
+test("a registered workflow in language version 1 opens with keys in any letter case", () => {
   const { present } = createHistory(undefined, {
     Nodes: [{ ID: "a" }, { Id: "b" }],
     EDGES: [{ Source: "a", Target: "b" }],

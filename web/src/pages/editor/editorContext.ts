@@ -3,7 +3,7 @@
 import { createContext, use } from "react"
 import type { Definition } from "../../api"
 import type { ValidationIssue, ValidationResult } from "../../components/useValidation"
-import type { Drawing } from "./drawing"
+import type { EditorGraph } from "./editorGraph"
 import type { FunctionDoc } from "./fields/completion"
 import type { Schema } from "./fields/SchemaForm"
 import type { StepType } from "./steps/catalogue"
@@ -20,8 +20,8 @@ export interface SampleSource {
 }
 
 export interface EditorState {
-  story: EditHistory
-  drawing: Drawing
+  editHistory: EditHistory
+  graph: EditorGraph
   definition: Definition
   level: 1 | 2
   /** The step types of the workflow's language version. */
@@ -32,11 +32,11 @@ export interface EditorState {
   verdict: ValidationResult | undefined
   source: SampleSource
   /** Applies an undoable change. Consecutive changes with the same `name` form one undo step. */
-  change: (name: string, next: (before: Drawing) => Drawing, doubts?: ValidationIssue[]) => void
+  change: (name: string, next: (before: EditorGraph) => EditorGraph, warnings?: ValidationIssue[]) => void
   /** Ends the current undo step, so that the next change starts a new one regardless of its name. */
   settle: () => void
   /** Applies a change without an undo step, such as a selection or an intermediate drag position. */
-  setDrawing: (next: (before: Drawing) => Drawing) => void
+  setGraph: (next: (before: EditorGraph) => EditorGraph) => void
   choose: (step: string) => void
   undo: () => void
   redo: () => void

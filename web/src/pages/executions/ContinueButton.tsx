@@ -12,19 +12,19 @@ import type { WaitReason } from "./Diagnosis"
 export const describeBreakpoint = ({ since, until }: WaitReason) =>
   `held at a breakpoint, since ${formatTime(since)}, until ${formatTime(until)}`
 
-/** Continues the step given by `held`, or all paused steps if it is omitted. */
-export function ContinueButton({ execution, held }: { execution: string; held?: WaitReason }) {
-  const body = { step: held?.step, path: held?.path, reason: "from the console" }
-  const done = held ? `${keyOf(held.step, held.path)} goes on` : "All go on"
+/** Continues the step given by `breakpoint`, or all paused steps if it is omitted. */
+export function ContinueButton({ execution, breakpoint }: { execution: string; breakpoint?: WaitReason }) {
+  const body = { step: breakpoint?.step, path: breakpoint?.path, reason: "from the console" }
+  const done = breakpoint ? `${keyOf(breakpoint.step, breakpoint.path)} goes on` : "All go on"
   return (
     <IfPermitted may="executions:operate">
       <button
-        className={held ? "" : "primary"}
+        className={breakpoint ? "" : "primary"}
         onClick={() =>
           void runWithToast(done, () => post(apiPath("executions", execution, "continue"), body))
         }
       >
-        <Play size={13} aria-hidden="true" /> {held ? "Continue" : "Continue all"}
+        <Play size={13} aria-hidden="true" /> {breakpoint ? "Continue" : "Continue all"}
       </button>
     </IfPermitted>
   )

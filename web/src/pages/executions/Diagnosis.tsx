@@ -251,7 +251,7 @@ function Remedy({
       )
     }
     case "breakpoint":
-      return <ContinueButton execution={execution} held={reason} />
+      return <ContinueButton execution={execution} breakpoint={reason} />
     case "breaker":
       return (
         <a className="button" href={href(["queues"])}>

@@ -116,9 +116,9 @@ export function ExecutionPage({ id }: { id: string }) {
   )
   // While loading, the graph and panel briefly show the previous state and its event number, so that they update
   // together.
-  const previousState = timeTravel.isAsking && !timeTravel.isSlow ? timeTravel.moment : undefined
+  const previousState = timeTravel.isLoading && !timeTravel.isSlow ? timeTravel.stateAtEvent : undefined
   const computed =
-    previousState ?? (position.at === undefined && timeTravel.isAsking ? undefined : timeTravel.moment)
+    previousState ?? (position.at === undefined && timeTravel.isLoading ? undefined : timeTravel.stateAtEvent)
   const seq = previousState?.at ?? position.at
   const past = seq !== undefined && (seq !== events.length || !isWhole || isLive)
   const step = chosen && (previousState?.step_values?.step ?? chosen)
@@ -285,7 +285,7 @@ export function ExecutionPage({ id }: { id: string }) {
                     took: one?.took,
                     attempt: one?.attempt,
                     note: isAtBreakpoint(waitsFor) ? "held at a breakpoint" : waitsFor,
-                    isHeld: isAtBreakpoint(waitsFor),
+                    isPaused: isAtBreakpoint(waitsFor),
                     runs: one && one.runs > 1 ? `${one.done}/${one.runs}` : undefined,
                     isCritical: critical.has(step),
                   }
@@ -299,7 +299,7 @@ export function ExecutionPage({ id }: { id: string }) {
             seq={position.at}
             onMove={goToEvent}
             isLive={isLive}
-            sight={timeTravel}
+            timeTravel={timeTravel}
             onOrigin={showOrigin}
           >
             {mayFork && isRecorded(timeTravel, event?.seq) && (
@@ -342,12 +342,12 @@ export function ExecutionPage({ id }: { id: string }) {
               {tab === "logs" && <Logs id={id} isLive={isLive} onChoose={choose} />}
               {tab === "origin" && lineageQuery && (
                 <Suspense>
-                  <Origin sought={lineageQuery} seq={position.at} />
+                  <Origin lineageQuery={lineageQuery} seq={position.at} />
                 </Suspense>
               )}
               {tab === "data" && past && computed && (
                 <div className={timeTravel.isSlow ? "outdated" : ""}>
-                  <ExecutionValues moment={computed} onOrigin={showOrigin} />
+                  <ExecutionValues stateAtEvent={computed} onOrigin={showOrigin} />
                 </div>
               )}
               {tab === "data" && !(past && computed) && (
@@ -382,8 +382,8 @@ export function ExecutionPage({ id }: { id: string }) {
             inputs={inputs ?? null}
             states={states}
             bodies={bodies}
-            sight={timeTravel}
-            moment={ofStep}
+            timeTravel={timeTravel}
+            stateAtEvent={ofStep}
             place={position}
             path={round}
             latest={isLive && position.at === undefined ? events.length || undefined : undefined}
@@ -404,7 +404,7 @@ export function ExecutionPage({ id }: { id: string }) {
           path={round}
           event={{
             seq: event.seq,
-            told: `${words(event.type)} ${keyOf(event.step ?? "", event.path)}`.trim(),
+            description: `${words(event.type)} ${keyOf(event.step ?? "", event.path)}`.trim(),
           }}
           onClose={() => setForking(false)}
         />

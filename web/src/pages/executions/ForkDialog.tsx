@@ -26,8 +26,8 @@ export interface ForkProps {
   step: string | undefined
   /** The loop iteration of `step`. */
   path?: number[]
-  /** The event to fork from, instead of a step. `told` is its description. */
-  event?: { seq: number; told: string }
+  /** The event to fork from, instead of a step. */
+  event?: { seq: number; description: string }
   onClose: () => void
 }
 
@@ -76,11 +76,11 @@ export default function ForkDialog({
     },
     [event, from, round?.join(), edited, before, results, version, isPaused],
   )
-  const lacking = validationError(edited, results)
+  const validationMessage = validationError(edited, results)
   const needsDryRun = !!(event || round) // Forking from a step in a loop means forking from the event before it.
-  const forecast = useForkDryRun(execution.id, lacking ? undefined : body)
+  const forecast = useForkDryRun(execution.id, validationMessage ? undefined : body)
   // A fork from a step does not depend on its dry run, so a failed dry run does not block it.
-  const isReady = needsDryRun ? !!forecast.own?.answer : !!(lacking || forecast.own)
+  const isReady = needsDryRun ? !!forecast.own?.response : !!(validationMessage || forecast.own)
   const keyFor = useIdempotencyKey()
   const fork = async () => {
     const sent = await body()
@@ -114,7 +114,7 @@ export default function ForkDialog({
         <p>
           A new execution takes over{" "}
           {event
-            ? `what was settled at this event (${event.told})`
+            ? `what was settled at this event (${event.description})`
             : "the results of everything that does not follow this step"}
           . This one stays as it is.
         </p>
@@ -137,7 +137,7 @@ export default function ForkDialog({
                   hint="Nothing runs until you resume it."
                 />
               </div>
-              <ForkPreview {...forecast} lacking={lacking} />
+              <ForkPreview {...forecast} validationMessage={validationMessage} />
             </div>
           ) : (
             <>
@@ -149,11 +149,11 @@ export default function ForkDialog({
                 options={steps.map((id) => [id, id === step ? keyOf(id, path) : id])}
               />
               {inputsField}
-              {needsDryRun && <ForkPreview {...forecast} lacking={lacking} />}
+              {needsDryRun && <ForkPreview {...forecast} validationMessage={validationMessage} />}
             </>
           )}
         </LanguageVersionContext>
-        <RepeatWarning forecast={forecast.own ? forecast.own.answer : forecast.earlier} />
+        <RepeatWarning forecast={forecast.own ? forecast.own.response : forecast.earlier} />
         {!needsDryRun && forecast.own?.problem && (
           <p className="note wait">
             The check for repeated writes has failed. A fork sends its writes under new idempotency keys.

@@ -31,9 +31,9 @@ interface StepPanelProps {
   inputs: Json
   states: StepStates
   bodies: LoopBodies
-  sight: TimeTravelResult
+  timeTravel: TimeTravelResult
   /** The state at the selected event, if it includes this step's values. */
-  moment: StateAtEvent | undefined
+  stateAtEvent: StateAtEvent | undefined
   place: TimeTravelPosition
   /** The selected loop iteration, or undefined for all iterations. */
   path: number[] | undefined
@@ -41,25 +41,14 @@ interface StepPanelProps {
   latest: number | undefined
   lastEvent: number
   onGo: (place: TimeTravelPosition) => void
-  onOrigin: (sought: LineageQuery) => void
+  onOrigin: (lineageQuery: LineageQuery) => void
   onClose: () => void
   onDone: () => void
 }
 
 export function StepPanel(props: StepPanelProps) {
-  const {
-    step,
-    execution,
-    definition,
-    inputs,
-    states,
-    sight,
-    moment: stateAtEvent,
-    place,
-    path,
-    latest,
-    onGo,
-  } = props
+  const { step, execution, definition, inputs, states, timeTravel, stateAtEvent, place, path, latest, onGo } =
+    props
   const { onClose, onDone } = props
   const [skipping, setSkipping] = useState<StepState>()
   const [isForking, setForking] = useState(false)
@@ -100,15 +89,15 @@ export function StepPanel(props: StepPanelProps) {
             <GitFork size={13} aria-hidden="true" /> Again from here…
           </button>
         )}
-        {breakpoint && <ContinueButton execution={execution.id} held={breakpoint} />}
+        {breakpoint && <ContinueButton execution={execution.id} breakpoint={breakpoint} />}
         {stuck && (
           <button onClick={() => setSkipping(stuck)}>
             <SkipForward size={13} aria-hidden="true" /> Skip…
           </button>
         )}
       </p>
-      {sight.near &&
-        !sight.isUnrecorded &&
+      {timeTravel.near &&
+        !timeTravel.isUnrecorded &&
         (stateAtEvent || place.at !== undefined || place.round) &&
         latest === undefined && (
           <IterationPicker
@@ -116,7 +105,7 @@ export function StepPanel(props: StepPanelProps) {
             path={place.round ?? path ?? []}
             bodies={props.bodies}
             states={states}
-            near={sight.near}
+            near={timeTravel.near}
             onGo={onGo}
           />
         )}
@@ -206,16 +195,16 @@ function InputsAndOutput({
   execution,
   definition,
   states,
-  sight,
-  moment,
+  timeTravel,
+  stateAtEvent,
   place,
   onOrigin,
 }: StepPanelProps) {
   const edges = definition?.edges?.filter(({ target }) => target === step)
   const sources = [...new Set(edges?.map(({ source }) => source))]
-  const values = moment?.step_values
+  const values = stateAtEvent?.step_values
   const isPresent =
-    !values && (sight.isUnrecorded || (place.at === undefined && !(place.round && sight.isAsking)))
+    !values && (timeTravel.isUnrecorded || (place.at === undefined && !(place.round && timeTravel.isLoading)))
   const results = isPresent ? execution.node_results : {}
   // A current result may not have existed yet at the selected event.
   const hasResult = (id: string) =>
@@ -234,15 +223,15 @@ function InputsAndOutput({
     : sources.filter(hasResult).map((source) => ({ title: `from ${source}`, value: results[source] }))
   const output = values ? values.gave : hasResult(step) ? results[step] : undefined
   const trace = (name?: string, seenBy?: string) =>
-    moment && name ? traceOf(moment, name, onOrigin, seenBy) : undefined
+    stateAtEvent && name ? traceOf(stateAtEvent, name, onOrigin, seenBy) : undefined
   const isInRounds = !values && [...states.values()].some(({ id, path }) => id === step && path.length)
   const placeholder =
     !values &&
-    (!isPresent || (isInRounds && sight.isAsking)) &&
-    (sight.isAsking ? "Computing…" : "Not known: the line below the slider says why.")
-  const isOutdated = sight.isSlow && !!values
+    (!isPresent || (isInRounds && timeTravel.isLoading)) &&
+    (timeTravel.isLoading ? "Computing…" : "Not known: the line below the slider says why.")
+  const isOutdated = timeTravel.isSlow && !!values
   return (
-    <div className={isOutdated ? "outdated" : ""} aria-busy={sight.isAsking}>
+    <div className={isOutdated ? "outdated" : ""} aria-busy={timeTravel.isLoading}>
       <Collapsible title="Output" open>
         {output !== undefined ? (
           <JsonView value={output} name="output" trace={trace(memberOf("node", step))} />

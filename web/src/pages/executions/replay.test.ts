@@ -36,7 +36,7 @@ const chain = () =>
     () => event(95, "execution_completed"),
   )
 
-test("every moment of a step is queued, waited or ran", () => {
+test("all of a step's time counts as queued, waiting or running", () => {
   const b = replay(chain()).get("b")!
   expect(b.spans.map(({ kind, from, to }) => [kind, from - START, to! - START])).toEqual([
     ["queue", 30, 40],
@@ -50,7 +50,7 @@ test("the slider shows the state after any event", () => {
   expect([at(3), at(4), at(5), at(7)]).toEqual([undefined, "queued", "waiting", "completed"])
 })
 
-test("an approval says who has agreed, also when they did before it waited, and begins anew in a retry", () => {
+test("an approval lists its approvers, including early ones, and resets on a retry", () => {
   const agrees = (by: string, missing: number) => () =>
     event(2, "decision_counted", "boss", { by, approved: true, missing })
   const scheduled = () => event(0, "step_scheduled", "boss", { steps: ["boss"] })

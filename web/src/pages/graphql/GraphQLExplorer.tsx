@@ -250,7 +250,7 @@ function ExplorerContent() {
           </div>
           <div className="schema" role="tabpanel" aria-label="Schema" hidden={tab !== "schema"}>
             {schema ? (
-              <SchemaBrowser schema={schema} asked={lookup} onDraft={loadDraft} />
+              <SchemaBrowser schema={schema} requestedLocation={lookup} onDraft={loadDraft} />
             ) : error ? (
               <ProblemNote problem={error} />
             ) : (

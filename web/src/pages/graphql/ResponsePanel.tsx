@@ -27,7 +27,7 @@ export function ResponsePanel({ run, goTo }: { run: Run | undefined; goTo: GoTo 
       </Empty>
     )
   const { request, messages, state } = run
-  const isRefused = state === "done" && messages.length === 1 && !messages[0].answer.data
+  const isRefused = state === "done" && messages.length === 1 && !messages[0].response.data
   return (
     <>
       <RunStats run={run} />
@@ -53,19 +53,19 @@ function stateOf({ state, request, messages: [newest], problem }: Run): [tone: s
   if (state === "live") return ["running", "live"]
   if (state === "broken") return ["waiting", "no connection, trying again"]
   if (state === "stopped") return ["cancelled", "stopped"]
-  if (problem || (newest && !newest.answer.data)) return ["failed", "failed"]
+  if (problem || (newest && !newest.response.data)) return ["failed", "failed"]
   if (request.kind === "subscription") return ["completed", "complete"]
-  return newest.answer.errors?.length ? ["waiting", "answered, with errors"] : ["completed", "answered"]
+  return newest.response.errors?.length ? ["waiting", "answered, with errors"] : ["completed", "answered"]
 }
 
 function RunStats({ run }: { run: Run }) {
   const [tone, text] = stateOf(run)
   const [newest] = run.messages
-  const cost = newest?.answer.extensions?.cost
+  const cost = newest?.response.extensions?.cost
   const figures = !newest
     ? []
     : run.request.kind !== "subscription"
-      ? [duration(newest.at - run.began), bytes(newest.characters)]
+      ? [duration(newest.at - run.startedAt), bytes(newest.characters)]
       : newest.number > run.messages.length
         ? [`the last ${count(run.messages.length)} of ${pluralize(newest.number, "message")}`]
         : [pluralize(newest.number, "message")]
@@ -103,7 +103,7 @@ const MessageRow = memo(
   ({ message, isNewest, goTo }: { message: Message; isNewest: boolean; goTo: GoTo }) => {
     const [chosen, setChosen] = useState<boolean>()
     const isOpen = chosen ?? isNewest
-    const { data, errors } = message.answer
+    const { data, errors } = message.response
     return (
       <li>
         <button className="quiet" aria-expanded={isOpen} onClick={() => setChosen(!isOpen)}>
@@ -125,12 +125,12 @@ const MessageRow = memo(
 )
 
 const Content = memo(({ message, name, goTo }: { message: Message; name: string; goTo: GoTo }) => {
-  const { data, errors = [] } = message.answer
+  const { data, errors = [] } = message.response
   // Group identical errors, because a forbidden field produces one for every row of a list.
-  const groups = new Map<string, { fault: ResponseError; times: number }>()
-  for (const fault of errors) {
-    const key = JSON.stringify([fault.message, fault.locations])
-    const group = groups.get(key) ?? { fault, times: 0 }
+  const groups = new Map<string, { error: ResponseError; times: number }>()
+  for (const error of errors) {
+    const key = JSON.stringify([error.message, error.locations])
+    const group = groups.get(key) ?? { error, times: 0 }
     groups.set(key, { ...group, times: group.times + 1 })
   }
   return (
@@ -144,16 +144,16 @@ const Content = memo(({ message, name, goTo }: { message: Message; name: string;
   )
 })
 
-function ErrorNote({ fault, times, goTo }: { fault: ResponseError; times: number; goTo: GoTo }) {
-  const { code = "", what_to_do: advice, request, request_id: id, problems = [] } = fault.extensions ?? {}
-  const [place] = fault.locations ?? []
-  const problem = new Problem(401, code, fault.message, advice)
+function ErrorNote({ error, times, goTo }: { error: ResponseError; times: number; goTo: GoTo }) {
+  const { code = "", what_to_do: advice, request, request_id: id, problems = [] } = error.extensions ?? {}
+  const [place] = error.locations ?? []
+  const problem = new Problem(401, code, error.message, advice)
   if (problem.wantsFreshLogin) return <ProblemNote problem={problem} />
-  const others = problems.filter(({ message }) => !fault.message.includes(message))
+  const others = problems.filter(({ message }) => !error.message.includes(message))
   return (
     <div className={request ? "note wait" : "note bad"} role="alert">
       <strong>
-        <Masked text={fault.message} />
+        <Masked text={error.message} />
       </strong>
       <p>
         {advice && renderInlineCode(advice)}{" "}
@@ -169,9 +169,9 @@ function ErrorNote({ fault, times, goTo }: { fault: ResponseError; times: number
           </button>
         )}
         {code && <code>{code}</code>}
-        {fault.path && (
+        {error.path && (
           <span>
-            at <code>{fault.path.join(".")}</code>
+            at <code>{error.path.join(".")}</code>
             {times > 1 && ` and ${pluralize(times - 1, "other place")}`}
           </span>
         )}

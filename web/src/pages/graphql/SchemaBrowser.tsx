@@ -27,11 +27,11 @@ export interface SchemaLocation {
 interface SchemaBrowserProps {
   schema: GraphQLSchema
   /** The location that was last looked up from the editor. */
-  asked: SchemaLocation | undefined
+  requestedLocation: SchemaLocation | undefined
   onDraft: (draft: DocumentDraft) => void
 }
 
-export const SchemaBrowser = memo(({ schema, asked, onDraft }: SchemaBrowserProps) => {
+export const SchemaBrowser = memo(({ schema, requestedLocation, onDraft }: SchemaBrowserProps) => {
   const roots = useMemo(() => rootsOf(schema), [schema])
   const [searchText, setSearchText] = useState("")
   const [root, setRoot] = useState([...roots.keys()][0])
@@ -45,7 +45,7 @@ export const SchemaBrowser = memo(({ schema, asked, onDraft }: SchemaBrowserProp
     [schema, type, searchText],
   )
 
-  useEffect(() => asked && setTrail([asked]), [asked])
+  useEffect(() => requestedLocation && setTrail([requestedLocation]), [requestedLocation])
   useEffect(() => {
     const highlighted = list.current?.querySelector<HTMLElement>("[aria-current]")
     const covered = list.current?.querySelector("header")?.offsetHeight ?? 0

@@ -11,7 +11,7 @@ const schema = buildSchema(`
   type Query { deadLetters(color: Color!, first: Int! = 5): Letters, box: Box, count: Int }
 `)
 
-test("a search finds where a document begins first, and descriptions last", () => {
+test("a search lists root fields first, and matches in descriptions last", () => {
   const found = (words: string) => searchSchema(schema, words).map(({ owner, name }) => `${owner}.${name}`)
   expect(found("dead letter")).toEqual(["Query.deadLetters", "Box.deadLetters", "Letter.reason"])
   expect(found("Letter.id")).toEqual(["Letter.id"])

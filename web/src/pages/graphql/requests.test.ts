@@ -9,7 +9,7 @@ const SUBSCRIPTION: GraphQLRequest = {
   body: { query: "subscription { changes { cursor } }" },
 }
 
-test("a document tells its operations, unless it is none", () => {
+test("the operations of a document are listed, unless it is invalid", () => {
   expect(parseOperations("{ a } fragment F on T { b } mutation M { c }")).toEqual([
     { name: "", kind: "query" },
     { name: "M", kind: "mutation" },
@@ -57,7 +57,7 @@ async function runSubscription(...responses: (Response | Error)[]) {
 const next = (id: string, data: string) => `id: ${id}\nevent: next\ndata: ${data}\n\n`
 const COMPLETE = "event: complete\ndata:\n\n"
 
-test("a subscription goes on behind its last whole message, whatever has broken it", async () => {
+test("a subscription resumes after its last complete message, whatever interrupted it", async () => {
   const silent = new ReadableStream({
     start: (to) => to.enqueue(new TextEncoder().encode(next("p2", "two"))),
   })
@@ -77,7 +77,7 @@ test("a subscription goes on behind its last whole message, whatever has broken 
   expect(end).toBe("complete")
 })
 
-test("a subscription that is forbidden is not asked for again", async () => {
+test("a forbidden subscription is not retried", async () => {
   const { end } = await runSubscription(new Response('{"code": "forbidden"}', { status: 403 }))
   expect(end).toMatchObject({ code: "forbidden" })
 })

@@ -5,7 +5,7 @@ vi.stubGlobal("sessionStorage", { getItem: () => null })
 const { bounded, CHARACTERS_MAX, MESSAGES_MAX } = await import("./useRun")
 
 const retained = (sizes: number[]) =>
-  bounded(sizes.map((characters, number) => ({ number, characters, at: 0, answer: {} }))).map(
+  bounded(sizes.map((characters, number) => ({ number, characters, at: 0, response: {} }))).map(
     ({ number }) => number,
   )
 

@@ -18,7 +18,7 @@ export interface Message {
   number: number
   at: number
   characters: number
-  answer: GraphQLResponse
+  response: GraphQLResponse
 }
 
 export interface Run {
@@ -26,7 +26,7 @@ export interface Run {
   request: GraphQLRequest
   /** The reason given for revealing classified values. Without one, they are masked. */
   reason: string | undefined
-  began: number
+  startedAt: number
   state: "asking" | "live" | "broken" | "stopped" | "done"
   /** Received messages, newest first. */
   messages: Message[]
@@ -52,7 +52,7 @@ const messageOf = (text: string, number: number): Message => ({
   number,
   at: Date.now(),
   characters: text.length,
-  answer: parseResponse(text),
+  response: parseResponse(text),
 })
 
 /** Return whether the outcome of a mutation is unknown. */
@@ -83,7 +83,7 @@ export function useRun() {
       const key = thisRun.isChanging ? pendingMutation.current?.key : undefined
       const responseText = await sendOperation(request, { signal, reason: reader.reason }, key)
       const message = messageOf(responseText, 1)
-      if (thisRun.isChanging && !isInDoubt(message.answer)) pendingMutation.current = undefined
+      if (thisRun.isChanging && !isInDoubt(message.response)) pendingMutation.current = undefined
       void reader.note(responseText)
       change(thisRun.id, () => ({ state: "done", messages: [message] }))
     } catch (error) {
@@ -98,7 +98,7 @@ export function useRun() {
     active.current.stop.abort()
     const [id, isChanging] = [active.current.id + 1, request.kind === "mutation"]
     active.current = { id, stop: new AbortController(), place: "", count: 0, isChanging }
-    setRun({ id, request, reason: reader.reason, began: Date.now(), state: "asking", messages: [] })
+    setRun({ id, request, reason: reader.reason, startedAt: Date.now(), state: "asking", messages: [] })
     if (request.kind !== "subscription") void sendOnce(request, active.current)
   }
 

@@ -30,11 +30,11 @@ const SHARED_SHOWN = 10
 
 export function EraseDialog({
   subject,
-  onAsked,
+  onRequested,
   onClose,
 }: {
   subject: string
-  onAsked: () => void
+  onRequested: () => void
   onClose: () => void
 }) {
   const [preview, setPreview] = useState<Preview>()
@@ -56,7 +56,7 @@ export function EraseDialog({
       throw error
     })
     const { id } = await response.json()
-    onAsked()
+    onRequested()
     go(["people"], { tab: "requests", erasure: id })
     return `Erasure ${id} is asked for`
   }
@@ -131,7 +131,7 @@ function ErasureImpact({
           <ul>
             {shared.slice(0, SHARED_SHOWN).map(({ execution, workflow_id, key }, place) => (
               <li key={place}>
-                {workflow_id} <DataReference id={execution ?? key ?? ""} isKept={!execution} />
+                {workflow_id} <DataReference id={execution ?? key ?? ""} isKeyValue={!execution} />
               </li>
             ))}
           </ul>

@@ -50,7 +50,7 @@ export default function PrivacyPage() {
         onChoose={(next) => go(["people"], { tab: next }, { replace: true })}
         label="Data about people"
       />
-      {tab === "find" && <SubjectSearch key={person} asker={person} />}
+      {tab === "find" && <SubjectSearch key={person} requester={person} />}
       {tab === "requests" && <SubjectRequests />}
       {tab === "holds" && <LegalHolds />}
       {tab === "classes" && <DataClasses />}

@@ -61,16 +61,16 @@ type Paged<T> = T & { cursor: string | null }
 const READS_AT_ONCE = 500
 
 /** The last search, which is restored when the user returns from another page, such as an execution. */
-let lastSearch = { asker: "", subject: "" }
+let lastSearch = { requester: "", subject: "" }
 
-export function SubjectSearch({ asker }: { asker: string }) {
+export function SubjectSearch({ requester }: { requester: string }) {
   const [submitted, setSubmitted] = useState({
-    subject: lastSearch.asker === asker ? lastSearch.subject : "",
+    subject: lastSearch.requester === requester ? lastSearch.subject : "",
     times: 0,
   })
   const [text, setText] = useState(submitted.subject)
   const find = (subject: string) => {
-    lastSearch = { asker, subject }
+    lastSearch = { requester, subject }
     setSubmitted({ subject, times: submitted.times + 1 })
   }
   return (
@@ -175,7 +175,7 @@ function SubjectDetails({ subject, onErased }: { subject: string; onErased: () =
         />
       )}
       {dialog === "hold" && <LegalHoldDialog subject={subject} onClose={close} />}
-      {dialog === "erase" && <EraseDialog subject={subject} onAsked={onErased} onClose={close} />}
+      {dialog === "erase" && <EraseDialog subject={subject} onRequested={onErased} onClose={close} />}
     </>
   )
 }
@@ -228,16 +228,16 @@ const notesOf = ({ kind, presence, dead_letters, shared, barred }: DataLocation)
     .join(", ")
 
 function LocationCell({ kind, id, workflow_id }: DataItem) {
-  const isKept = kind === "kept_value"
+  const isKeyValue = kind === "kept_value"
   return (
     <td>
       <span className="strong">
-        {isKept ? "kept value" : workflow_id || (kind === "call" ? "call" : "unnamed")}
+        {isKeyValue ? "kept value" : workflow_id || (kind === "call" ? "call" : "unnamed")}
       </span>{" "}
       {kind === "call" ? (
         <a href={href(["decisions", id])}>{id}</a>
       ) : (
-        <DataReference id={id} isKept={isKept} />
+        <DataReference id={id} isKeyValue={isKeyValue} />
       )}
     </td>
   )
@@ -348,7 +348,7 @@ function UnclassifiedSearch({ subject }: { subject: string }) {
                 <td className="figure">{count(one.count)}</td>
                 <td className="line">
                   {one.examples.map((id) => (
-                    <DataReference key={id} id={id} isKept={one.place === "kept"} />
+                    <DataReference key={id} id={id} isKeyValue={one.place === "kept"} />
                   ))}
                 </td>
               </tr>

@@ -46,8 +46,8 @@ export const DateLabel = ({ time, isExact = false }: { time: string | null; isEx
   )
 
 /** Shows a link to an execution, or a key of the key-value store. */
-export const DataReference = ({ id, isKept }: { id: string; isKept: boolean }) =>
-  isKept ? <code>{id}</code> : <ExecutionId id={id} href={href(["executions", id])} />
+export const DataReference = ({ id, isKeyValue }: { id: string; isKeyValue: boolean }) =>
+  isKeyValue ? <code>{id}</code> : <ExecutionId id={id} href={href(["executions", id])} />
 
 export function ScrollableTable({
   label,

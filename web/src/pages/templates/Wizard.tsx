@@ -77,7 +77,7 @@ export function Wizard({ template, inherited, onClose }: WizardProps) {
     parameters.some(
       (one) => one.connection && one.connection !== "*" && (answers[one.name] ?? one.default) === name,
     )
-  const faults = parameterErrors(dryRun.problem)
+  const fieldErrors = parameterErrors(dryRun.problem)
   const isBlocked = missing.length > 0 || verdicts.some(({ status }) => status === "failed")
   useEffect(() => {
     if (testRun) footer.current?.scrollIntoView({ block: "nearest" })
@@ -161,14 +161,19 @@ export function Wizard({ template, inherited, onClose }: WizardProps) {
           <MissingDependencies
             template={template}
             lacks={missing.filter((dependency) => !isAtField(dependency))}
-            onMended={dryRun.again}
+            onFixed={dryRun.again}
             toWorkflow={(name) => (
               <button type="button" className="link" onClick={() => setCalled(name)}>
                 Use the template {name}…
               </button>
             )}
           />
-          <Parameters parameters={parameters} answers={answers} onChange={setAnswers} faults={faults} />
+          <Parameters
+            parameters={parameters}
+            answers={answers}
+            onChange={setAnswers}
+            fieldErrors={fieldErrors}
+          />
           {parameters.length > 0 && (
             <p>
               <small>
@@ -190,7 +195,7 @@ export function Wizard({ template, inherited, onClose }: WizardProps) {
               }
             />
           )}
-          {!faults.size && <ProblemNote problem={dryRun.problem} />}
+          {!fieldErrors.size && <ProblemNote problem={dryRun.problem} />}
           <SampleResults verdicts={verdicts} />
           {isBlocked && (isStopped || isForced) && (
             <CheckField

@@ -18,7 +18,7 @@ const README = [
   ...["1. first", "", "| a | b |", "| --- | --- |", "| `x` | y \\| z |"],
 ]
 
-test.each(["\n", "\r\n"])("headings, code, lists and tables are told apart, with any end of lines", (end) => {
+test.each(["\n", "\r\n"])("headings, code, lists and tables are recognized with any line ending", (end) => {
   expect(parseBlocks(README.join(end))).toEqual([
     { kind: "heading", text: "Title" },
     { kind: "paragraph", text: "Two lines of text." },
@@ -33,7 +33,7 @@ test("code that is not closed goes to the end", () => {
   expect(parseBlocks("```\na")).toEqual([{ kind: "code", text: "a" }])
 })
 
-test("only an address of the web is a link, and a picture is no more than that", () => {
+test("only web URLs become links, and an image is only a link", () => {
   expect(parseSpans("[a](javascript:go) [b](#/access) ![c](https://example.com/c.png)")).toEqual([
     ...["a", " ", "b", " "].map((text) => ({ kind: "text", text })),
     { kind: "link", text: "c", target: "https://example.com/c.png" },

@@ -309,7 +309,10 @@ function RollbackClassificationChanges({ known, label }: { known: Labels; label:
   const { data: to } = useQuery<Workflow>(versionUrl(known.id, labelOf(known, label)?.before), {
     live: false,
   })
-  return from && to && <ClassificationChanges marks={diffClassification(from.workflow!, to.workflow!)} />
+  return (
+    from &&
+    to && <ClassificationChanges classificationChanges={diffClassification(from.workflow!, to.workflow!)} />
+  )
 }
 
 function ConfirmActionDialog(props: LabelActionDialogProps) {

@@ -42,13 +42,21 @@ export function VersionStatusTag({ known, version }: { known: Labels | undefined
   return status && <span className={`tag standing is-${status.replace(" ", "_")}`}>{status}</span>
 }
 
-export function LabelList({ known, shown, ask }: { known: Labels; shown: number; ask: OpenLabelAction }) {
+export function LabelList({
+  known,
+  shown,
+  openAction,
+}: {
+  known: Labels
+  shown: number
+  openAction: OpenLabelAction
+}) {
   return (
     <section aria-label="Labels">
       <header>
         <h2>Labels</h2>
         <IfPermitted may="workflows:write">
-          <button onClick={() => ask({ verb: "label", label: "", version: shown })}>New label…</button>
+          <button onClick={() => openAction({ verb: "label", label: "", version: shown })}>New label…</button>
         </IfPermitted>
       </header>
       {!labelOf(known) && (
@@ -69,7 +77,7 @@ export function LabelList({ known, shown, ask }: { known: Labels; shown: number;
                     <IfPermitted may="executions:operate">
                       <button
                         aria-label={`Roll back ${label}`}
-                        onClick={() => ask({ verb: "rollback", label })}
+                        onClick={() => openAction({ verb: "rollback", label })}
                       >
                         Roll back…
                       </button>
@@ -77,14 +85,17 @@ export function LabelList({ known, shown, ask }: { known: Labels; shown: number;
                   )}
                   {label !== LIVE && (
                     <IfPermitted may="workflows:write">
-                      <button aria-label={`Move ${label}`} onClick={() => ask({ verb: "label", label })}>
+                      <button
+                        aria-label={`Move ${label}`}
+                        onClick={() => openAction({ verb: "label", label })}
+                      >
                         Move…
                       </button>
                       <button
                         className="icon quiet"
                         aria-label={`Remove ${label}`}
                         title="Remove"
-                        onClick={() => ask({ verb: "unlabel", label })}
+                        onClick={() => openAction({ verb: "unlabel", label })}
                       >
                         <X size={14} />
                       </button>

@@ -70,12 +70,12 @@ export function MigrateDialog({ known, versions, use, onClose }: MigrateProps) {
     return { from, to: live ?? from, resend_unknown: false } // Any other version may be staged or rolled back.
   })
   const [reason, setReason] = useState("")
-  const [dryRun, setDryRun] = useState<{ asked: typeof request; found: Migration }>()
-  const found = dryRun?.asked === request ? dryRun.found : undefined
+  const [dryRun, setDryRun] = useState<{ requested: typeof request; found: Migration }>()
+  const found = dryRun?.requested === request ? dryRun.found : undefined
   const path = apiPath("workflows", known.id, "migrations")
   const work = async (button: string) => {
     if (button !== "move") {
-      setDryRun({ asked: request, found: await post<Migration>(`${path}:dry-run`, request) })
+      setDryRun({ requested: request, found: await post<Migration>(`${path}:dry-run`, request) })
       return ""
     }
     updateQueryParams({ migration: (await post<Migration>(path, { ...request, reason })).id })

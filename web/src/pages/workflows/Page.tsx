@@ -222,13 +222,13 @@ function VersionCell({ row }: { row: Workflow }) {
 }
 
 function OwnDrafts() {
-  const desk = useDraftServices()
-  const drafts = useDrafts(desk)
+  const draftServices = useDraftServices()
+  const drafts = useDrafts(draftServices)
   if (!drafts.length) return null
   return (
     <section className="own-drafts">
       <h2>Your drafts</h2>
-      <DraftList desk={desk} drafts={drafts} />
+      <DraftList draftServices={draftServices} drafts={drafts} />
     </section>
   )
 }

@@ -11,11 +11,11 @@ import type { OpenLabelAction } from "./LabelActionDialog"
 export function ReleaseCard({
   release,
   moves,
-  ask,
+  openAction,
 }: {
   release: Release
   moves: LabelMove[]
-  ask: OpenLabelAction
+  openAction: OpenLabelAction
 }) {
   const { label, status, steps, step, share, ended_at: ended } = release
   const outcome = release.outcome.replace(/^by (.+?)(?=: |$)/, (_, who) => `by ${nameOf(who)}`)
@@ -53,17 +53,17 @@ export function ReleaseCard({
           {!ended && (
             <>
               <IfPermitted may="workflows:write">
-                <button onClick={() => ask({ verb: "go-on", label })}>
+                <button onClick={() => openAction({ verb: "go-on", label })}>
                   <Play size={14} aria-hidden="true" /> Go on…
                 </button>
               </IfPermitted>
               <IfPermitted may="executions:operate">
                 {status === "running" && (
-                  <button onClick={() => ask({ verb: "hold", label })}>
+                  <button onClick={() => openAction({ verb: "hold", label })}>
                     <Pause size={14} aria-hidden="true" /> Hold…
                   </button>
                 )}
-                <button className="danger" onClick={() => ask({ verb: "rollback", label })}>
+                <button className="danger" onClick={() => openAction({ verb: "rollback", label })}>
                   <Undo2 size={14} aria-hidden="true" /> Roll back…
                 </button>
               </IfPermitted>

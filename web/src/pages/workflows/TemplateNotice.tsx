@@ -18,11 +18,11 @@ const UPDATE_REASON_PREFIX = "updated to "
 export default function TemplateNotice({
   id,
   known,
-  ask,
+  openAction,
 }: {
   id: string
   known: Labels | undefined
-  ask: OpenLabelAction
+  openAction: OpenLabelAction
 }) {
   const { data, error } = useQuery<TemplateOrigin>(apiPath("workflows", id, "template"), { gap_ms: 2000 })
   const [isUpdating, setUpdating] = useState(false)
@@ -54,7 +54,7 @@ export default function TemplateNotice({
       </p>
       {isUpdated && (
         <IfPermitted may="executions:operate">
-          <button className="link" onClick={() => ask({ verb: "rollback", label: LIVE })}>
+          <button className="link" onClick={() => openAction({ verb: "rollback", label: LIVE })}>
             Undo the update…
           </button>
         </IfPermitted>

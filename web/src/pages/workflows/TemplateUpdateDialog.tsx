@@ -82,7 +82,7 @@ export default function TemplateUpdateDialog({
   const body = { answers, choices: Object.fromEntries(choices), results }
   const dry = useDryRun<Update>(path, body)
   const { found } = dry
-  const faults = parameterErrors(dry.problem)
+  const fieldErrors = parameterErrors(dry.problem)
 
   /**
    * Maps each conflict to the choices that existed when it appeared.
@@ -105,7 +105,7 @@ export default function TemplateUpdateDialog({
   const neededNames = [
     ...(found?.added.map(({ name }) => name) ?? []),
     ...(found?.unanswered ?? []),
-    ...faults.keys(),
+    ...fieldErrors.keys(),
   ]
   const shownParameters = template?.parameters.filter(
     ({ name }) => neededNames.includes(name) || Object.hasOwn(answers, name),
@@ -154,7 +154,7 @@ export default function TemplateUpdateDialog({
           <Parameters
             parameters={shownParameters}
             answers={answers}
-            faults={faults}
+            fieldErrors={fieldErrors}
             onChange={(next) => {
               setAnswers(next)
               setChoices([]) // A parameter value may resolve a conflict.
@@ -180,7 +180,7 @@ export default function TemplateUpdateDialog({
           <MissingDependencies
             template={template}
             lacks={found.lacks}
-            onMended={dry.again}
+            onFixed={dry.again}
             toWorkflow={(name) => <a href={templateHref({ ...origin, name })}>Its template</a>}
           />
         )}
@@ -205,7 +205,7 @@ export default function TemplateUpdateDialog({
           </Collapsible>
         )}
         {needsForce && <CheckField label="Do it all the same" value={isForced} onChange={setForced} />}
-        {!faults.size && <ProblemNote problem={dry.problem} />}
+        {!fieldErrors.size && <ProblemNote problem={dry.problem} />}
         <footer>
           <button className="primary" disabled={!isReady || (needsForce && !isForced)}>
             Update
@@ -225,7 +225,7 @@ function SideChanges({ title, changes }: { title: string; changes: Change[] }) {
   return (
     <section className="draft-changed" aria-label={title} tabIndex={0}>
       <h3>{title}</h3>
-      {rows.length ? <Changes of={{ changes: rows, marks: [] }} /> : <small>nothing</small>}
+      {rows.length ? <Changes of={{ changes: rows, classificationChanges: [] }} /> : <small>nothing</small>}
     </section>
   )
 }

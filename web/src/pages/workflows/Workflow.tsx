@@ -161,7 +161,7 @@ export function WorkflowPage({ id }: { id: string }) {
       </header>
       {!!definition._template && (
         <Suspense>
-          <MadeFrom id={id} known={known} ask={setLabelAction} />
+          <MadeFrom id={id} known={known} openAction={setLabelAction} />
         </Suspense>
       )}
       <RecentStatistics id={id} />
@@ -175,7 +175,7 @@ export function WorkflowPage({ id }: { id: string }) {
               : release
           }
           moves={known.moves}
-          ask={setLabelAction}
+          openAction={setLabelAction}
         />
       )}
       {hasTabs && (
@@ -193,7 +193,7 @@ export function WorkflowPage({ id }: { id: string }) {
       )}
       {tab === "suggestions" ? (
         <Suspense>
-          <Suggestions id={id} asked={suggested} known={known} />
+          <Suggestions id={id} stateQuery={suggested} known={known} />
         </Suspense>
       ) : (
         <div
@@ -222,7 +222,7 @@ export function WorkflowPage({ id }: { id: string }) {
                 onChoose={(name) => updateQueryParams({ class: name })}
               />
             )}
-            {!changed && verdict && verdict.faults.length + verdict.warnings.length > 0 && (
+            {!changed && verdict && verdict.errors.length + verdict.warnings.length > 0 && (
               <div className="verdict" role="status" aria-label="What the node says about it">
                 <Findings verdict={verdict} onChoose={(next) => updateQueryParams({ step: next })} />
               </div>
@@ -257,7 +257,7 @@ export function WorkflowPage({ id }: { id: string }) {
               </>
             ) : (
               <>
-                {known && <LabelList known={known} shown={workflow.version} ask={setLabelAction} />}
+                {known && <LabelList known={known} shown={workflow.version} openAction={setLabelAction} />}
                 <VersionList newest={versions} known={known} shown={workflow} against={against} />
                 {usage && (
                   <VersionUsageList use={usage} onMove={hasOthers ? () => setDialog("migrate") : undefined} />

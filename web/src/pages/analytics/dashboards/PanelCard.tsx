@@ -40,7 +40,7 @@ export function PanelCard({ panel: { title, query, show }, sql, valueOf }: Panel
         <p className="hint">It needs a value for {missing.map((name) => `$${name}`).join(", ")}, above.</p>
       )}
       <AnalyticsResult to={request}>
-        {(answer) => <PanelContent title={title || "Panel"} show={show} of={answer} />}
+        {(response) => <PanelContent title={title || "Panel"} show={show} of={response} />}
       </AnalyticsResult>
     </article>
   )

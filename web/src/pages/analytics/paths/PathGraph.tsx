@@ -88,8 +88,8 @@ export function DirectlyFollowsGraph({
   const all = [...frequent, ...(own ?? []).filter((one) => !known.has(edgeKey(one)))]
   const shape = all.map(edgeKey).join()
   const { shown, steps, ends } = useMemo(() => {
-    const { definition, steps, drawn } = buildFollowsGraph(all)
-    const ends = new Map(definition.edges!.map((edge, place) => [edge, edgeKey(drawn[place])]))
+    const { definition, steps, visibleEdges } = buildFollowsGraph(all)
+    const ends = new Map(definition.edges!.map((edge, place) => [edge, edgeKey(visibleEdges[place])]))
     return {
       shown: scalePositions(definition, singleRowLayout(definition.nodes!, definition.edges!), Y_SCALE),
       steps,

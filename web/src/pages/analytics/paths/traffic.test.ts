@@ -32,7 +32,7 @@ test("parallel branches have all executions each", () => {
   expect(edgeCounts("a>b a>c b>d c>d a>d", { "a b c d": 4, "a c b d": 1 })).toBe("5 5 5 5 5")
 })
 
-test("what cannot be told apart is a bound", () => {
+test("an ambiguous count is given as a bound", () => {
   expect(edgeCounts("if.true>end if.false>end", { "if end": 5 })).toBe("≤5 ≤5")
 })
 

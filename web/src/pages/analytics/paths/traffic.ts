@@ -9,7 +9,7 @@ import type { Definition, WorkflowEdge, WorkflowNode } from "../../../api"
 import {
   bodyPortOf,
   groupBySource,
-  drawnPortOf,
+  renderedPortOf,
   ERROR_PORT,
   languageVersionOf,
   DEFAULT_PORT,
@@ -52,7 +52,7 @@ export function estimateTraffic(
   const [edges, level] = [definition.edges ?? [], languageVersionOf(definition)]
   const nodes = new Map((definition.nodes ?? []).map((node) => [node.id, node]))
   const nodeOf = (id: string) => nodes.get(id) ?? { id }
-  const portOf = (edge: WorkflowEdge) => drawnPortOf(edge, nodeOf(edge.source), level)
+  const portOf = (edge: WorkflowEdge) => renderedPortOf(edge, nodeOf(edge.source), level)
   const outgoing = groupBySource(edges)
   const incoming = groupBySource(edges.map((edge) => ({ source: edge.target, edge })))
   const isOnlyIncoming = (edge: WorkflowEdge) => incoming.get(edge.target)!.length === 1

@@ -49,12 +49,12 @@ export interface FollowsGraph {
   /** Step names by node ID, without the start and end nodes. IDs are generated, as a step may be named "start". */
   steps: Map<string, string>
   /** The pair that each edge of `definition` represents, in the same order. */
-  drawn: DirectlyFollows[]
+  visibleEdges: DirectlyFollows[]
 }
 
 /** Build the directly-follows graph. Self-loops are omitted, because the step would hide them. */
 export function buildFollowsGraph(follows: DirectlyFollows[]): FollowsGraph {
-  const drawn = follows.filter(({ source, target }) => source === null || source !== target)
+  const visibleEdges = follows.filter(({ source, target }) => source === null || source !== target)
   const names = [...new Set(follows.flatMap(({ source, target }) => [source, target]))].filter(
     (name) => name !== null,
   )
@@ -67,12 +67,12 @@ export function buildFollowsGraph(follows: DirectlyFollows[]): FollowsGraph {
         ...[...ids].map(([name, id]) => node(id, name, "step")),
         node("end", "End", "end"),
       ],
-      edges: drawn.map(({ source, target }) => ({
+      edges: visibleEdges.map(({ source, target }) => ({
         source: source === null ? "start" : ids.get(source)!,
         target: target === null ? "end" : ids.get(target)!,
       })),
     },
     steps: new Map([...ids].map(([name, id]) => [id, name])),
-    drawn,
+    visibleEdges,
   }
 }

@@ -173,7 +173,7 @@ export default function Sql() {
 
 interface RunOutcome {
   number: number
-  answer?: SqlResponse
+  response?: SqlResponse
   problem?: Problem
 }
 
@@ -199,7 +199,7 @@ function useRun() {
     setBusy(true)
     const params = buildParams(text, (name) => values.get(name) ?? "")
     runSql(text, params, signal).then(
-      (answer) => end({ answer }),
+      (response) => end({ response }),
       (problem: Problem) => end({ problem }),
     )
   }
@@ -221,16 +221,16 @@ function Outcome({ outcome, isBusy }: { outcome: RunOutcome | undefined; isBusy:
         <code>$name</code> is a parameter.
       </Empty>
     )
-  const { number, answer, problem } = outcome
+  const { number, response, problem } = outcome
   return (
     <div className="answered" aria-busy={isBusy}>
       <ProblemNote problem={problem} />
-      {answer && (
+      {response && (
         <>
-          <DataGapWarning of={answer} />
-          <ResultTable key={number} label="Rows" of={answer} />
+          <DataGapWarning of={response} />
+          <ResultTable key={number} label="Rows" of={response} />
           <p className="line" role="status">
-            <small>{pluralize(answer.rows.length, "row")}</small> <Freshness of={answer} />
+            <small>{pluralize(response.rows.length, "row")}</small> <Freshness of={response} />
           </p>
         </>
       )}

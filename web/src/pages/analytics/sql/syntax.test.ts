@@ -33,7 +33,7 @@ const complete = (sql: string, isExplicit = false) =>
     ?.options.map(({ label }) => label)
     .join()
 
-test("tables are offered behind FROM, and else the columns of those that are named", () => {
+test("tables are offered after FROM, and columns of the named tables elsewhere", () => {
   expect(complete("select * FROM st|")).toBe("steps")
   expect(complete("select st| from steps")).toBe("status,step")
   expect(complete("select st|")).toBe("status,started_by,step")
@@ -41,7 +41,7 @@ test("tables are offered behind FROM, and else the columns of those that are nam
   expect(complete("select | from executions", true)).toBe("status,started_by,origin")
 })
 
-test("nothing is offered where Enter is meant to begin a line", () => {
+test("nothing is offered where Enter should start a new line", () => {
   for (const sql of [
     "where a or|",
     "from steps|",

@@ -1,23 +1,23 @@
 /** The properties panel of the selected edge. */
 
 import { Plus } from "lucide-react"
-import { allPortsOf, bodyPortOf, drawnPortOf, DEFAULT_PORT } from "../../../graph/layout"
-import type { DrawnEdge } from "../drawing"
+import { allPortsOf, bodyPortOf, renderedPortOf, DEFAULT_PORT } from "../../../graph/layout"
+import type { EditorEdge } from "../editorGraph"
 import { useEditor } from "../editorContext"
 import { Panel } from "../Panel"
 import { outgoingEdges } from "./graphEdits"
 import { pointBelow } from "./Popover"
 import type { CanvasActions } from "./useCanvasActions"
 
-export function EdgeForm({ edge, steps }: { edge: DrawnEdge; steps: CanvasActions }) {
-  const { drawing, level, change } = useEditor()
+export function EdgeForm({ edge, steps }: { edge: EditorEdge; steps: CanvasActions }) {
+  const { graph, level, change } = useEditor()
   const onChange = (port: string) =>
     change("", (before) => ({
       ...before,
       edges: before.edges.map((one) => (one.id === edge.id ? { ...one, sourceHandle: port || null } : one)),
     }))
-  const source = drawing.steps.find(({ id }) => id === edge.source)?.data.node ?? { id: edge.source }
-  const ports = allPortsOf(source, outgoingEdges(drawing, edge.source), level).filter(
+  const source = graph.steps.find(({ id }) => id === edge.source)?.data.node ?? { id: edge.source }
+  const ports = allPortsOf(source, outgoingEdges(graph, edge.source), level).filter(
     (port) => port !== DEFAULT_PORT,
   )
   return (
@@ -26,7 +26,7 @@ export function EdgeForm({ edge, steps }: { edge: DrawnEdge; steps: CanvasAction
         <label htmlFor="port">Taken when {edge.source} leaves by</label>
         <select
           id="port"
-          value={drawnPortOf(edge, source, level)}
+          value={renderedPortOf(edge, source, level)}
           onChange={({ target }) => onChange(target.value)}
         >
           {!bodyPortOf(source, level) && <option value="">any port, when it has succeeded</option>}

@@ -27,15 +27,15 @@ interface EditorCanvasProps {
 const NO_ELEMENTS: FlowElements = { nodes: [], edges: [] }
 
 export function EditorCanvas({ editing, steps, look }: EditorCanvasProps) {
-  const { drawing, types, verdict } = editing
+  const { graph, types, verdict } = editing
   const { canvas, offered } = steps
   const { screenToFlowPosition } = useReactFlow()
   const [isCompact, setCompact] = useState(false) // on a phone, gives most of the screen to the panel
   const issues = useMemo(() => stepMarkersOf(verdict), [verdict])
   const last = useRef(NO_ELEMENTS)
-  const drawn = useRef(drawing)
-  const displayed = rendersIdentically(drawing, drawn.current) ? drawn.current : drawing
-  useEffect(() => void (drawn.current = displayed), [displayed])
+  const graphRef = useRef(graph)
+  const displayed = rendersIdentically(graph, graphRef.current) ? graphRef.current : graph
+  useEffect(() => void (graphRef.current = displayed), [displayed])
   const elements = useMemo(
     () => buildFlowElements(displayed, look, issues, last.current),
     [displayed, look, issues],

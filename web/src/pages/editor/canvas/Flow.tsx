@@ -26,7 +26,7 @@ import {
   WIDTH,
 } from "../../../graph/layout"
 import { showToast } from "../../../components/basics"
-import type { Drawing } from "../drawing"
+import type { EditorGraph } from "../editorGraph"
 import type { EditorState } from "../editorContext"
 import { invalidTargets, withEdge, outgoingEdges, type Port, insertIntoEdge } from "./graphEdits"
 import { moveItemsTo, type ItemPositions } from "./arrangement"
@@ -76,24 +76,23 @@ function pointOf(event: MouseEvent | TouchEvent): Point {
 }
 
 function applySelectionChanges(
-  drawing: Drawing,
+  graph: EditorGraph,
   changes: { kind: keyof CanvasSelection; id: string; selected: boolean }[],
-): Drawing {
-  const { steps, edges, notes } = selectionOf(drawing)
+): EditorGraph {
+  const { steps, edges, notes } = selectionOf(graph)
   const sets = { steps: new Set(steps), edges: new Set(edges), notes: new Set(notes) }
   for (const { kind, id, selected } of changes) selected ? sets[kind].add(id) : sets[kind].delete(id)
-  return withSelection(drawing, { steps: [...sets.steps], edges: [...sets.edges], notes: [...sets.notes] })
+  return withSelection(graph, { steps: [...sets.steps], edges: [...sets.edges], notes: [...sets.notes] })
 }
 
-function commitDrag(drawing: Drawing, draggedBoxes: DraggedBoxes): Drawing {
+function commitDrag(graph: EditorGraph, draggedBoxes: DraggedBoxes): EditorGraph {
   const positions: ItemPositions = { steps: new Map(), notes: new Map() }
   for (const [shownId, { x, y, width, height }] of draggedBoxes) {
     const { kind, id } = itemFromNodeId(shownId)
     if (x !== undefined && y !== undefined) positions[kind].set(id, { x, y })
-    if (width && height)
-      drawing = withNote(drawing, id, { width: Math.round(width), height: Math.round(height) })
+    if (width && height) graph = withNote(graph, id, { width: Math.round(width), height: Math.round(height) })
   }
-  return moveItemsTo(drawing, positions)
+  return moveItemsTo(graph, positions)
 }
 
 export const Flow = memo(function Flow({ nodes, edges, latest, isByHand }: FlowProps) {
@@ -114,7 +113,7 @@ export const Flow = memo(function Flow({ nodes, edges, latest, isByHand }: FlowP
     })
   }, [])
   const { fold, ...handlers } = useMemo(() => {
-    const { setDrawing, change } = latest.current.editing
+    const { setGraph, change } = latest.current.editing
     const updateDrag = (next: DraggedBoxes) => setDraggedBoxes((draggedBoxesRef.current = next))
     const drop = (into?: string) => {
       const all = draggedBoxesRef.current
@@ -128,13 +127,13 @@ export const Flow = memo(function Flow({ nodes, edges, latest, isByHand }: FlowP
     /** Return the edge that a drop would insert the step into. Only a single unconnected step can be inserted. */
     const findDropEdge = (event: MouseEvent | TouchEvent, dragged: FlowNode[]) => {
       const [{ id, type }] = dragged
-      const { edges } = latest.current.editing.drawing
+      const { edges } = latest.current.editing.graph
       const isUnconnected =
         dragged.length === 1 && type === "step" && !edges.some((e) => e.source === id || e.target === id)
       return highlightEdgeAt(isUnconnected ? pointOf(event) : undefined)
     }
     const connect = (from: Port, target: string) => {
-      if (!invalidTargets(latest.current.editing.drawing, from).has(target))
+      if (!invalidTargets(latest.current.editing.graph, from).has(target))
         change("", (before) => withEdge(before, from, target))
       else if (from.step !== target) showToast(`${from.step} comes after ${target}, or leads there already.`)
     }
@@ -155,7 +154,7 @@ export const Flow = memo(function Flow({ nodes, edges, latest, isByHand }: FlowP
       )
       if (!selectionChanges.length || latest.current.steps.isGathering) return
       isByHand.current = true
-      setDrawing((before) => applySelectionChanges(before, selectionChanges))
+      setGraph((before) => applySelectionChanges(before, selectionChanges))
     }
     const props: ReactFlowProps<FlowNode> = {
       onNodesChange: (changes) => onNodeChanges([...changes]),
@@ -164,15 +163,15 @@ export const Flow = memo(function Flow({ nodes, edges, latest, isByHand }: FlowP
         const selectionChanges = [...changes].flatMap((one) =>
           one.type === "select" ? { ...one, kind } : [],
         )
-        if (selectionChanges.length) setDrawing((before) => applySelectionChanges(before, selectionChanges))
+        if (selectionChanges.length) setGraph((before) => applySelectionChanges(before, selectionChanges))
       },
       onNodeClick: ({ ctrlKey, metaKey, shiftKey }, node) => {
         const { kind, id } = itemFromNodeId(node.id)
-        const { steps, notes } = selectionOf(latest.current.editing.drawing)
+        const { steps, notes } = selectionOf(latest.current.editing.graph)
         if (latest.current.steps.isGathering)
-          setDrawing((before) => applySelectionChanges(before, [{ kind, id, selected: !node.selected }]))
+          setGraph((before) => applySelectionChanges(before, [{ kind, id, selected: !node.selected }]))
         else if (steps.length + notes.length > 1 && !ctrlKey && !metaKey && !shiftKey)
-          setDrawing((before) => withSelection(before, { [kind]: [id] })) // select only the clicked one
+          setGraph((before) => withSelection(before, { [kind]: [id] })) // select only the clicked one
         else return
         isByHand.current = true
       },
@@ -194,15 +193,15 @@ export const Flow = memo(function Flow({ nodes, edges, latest, isByHand }: FlowP
         const other = under.closest<HTMLElement>(".react-flow__node-step")?.dataset.id
         const { x, y } = screenToFlowPosition(at)
         if (fromHandle.type === "source") {
-          const behind = { step: fromHandle.nodeId, port: fromHandle.id ?? DEFAULT_PORT }
-          if (other === undefined) steps.offer({ behind, at: { x, y: y - HEIGHT / 2 } }, at)
-          else connect(behind, other)
+          const after = { step: fromHandle.nodeId, port: fromHandle.id ?? DEFAULT_PORT }
+          if (other === undefined) steps.offer({ after, at: { x, y: y - HEIGHT / 2 } }, at)
+          else connect(after, other)
         } else if (other === undefined)
           steps.offer({ before: fromHandle.nodeId, at: { x: x - WIDTH, y: y - HEIGHT / 2 } }, at)
         else {
-          const { drawing } = editing
-          const { node } = drawing.steps.find(({ id }) => id === other)!.data
-          const port = nextPortOf(node, outgoingEdges(drawing, other), languageVersionOf(drawing.rest))
+          const { graph } = editing
+          const { node } = graph.steps.find(({ id }) => id === other)!.data
+          const port = nextPortOf(node, outgoingEdges(graph, other), languageVersionOf(graph.rest))
           connect({ step: other, port }, fromHandle.nodeId)
         }
       },
@@ -210,7 +209,7 @@ export const Flow = memo(function Flow({ nodes, edges, latest, isByHand }: FlowP
       onMoveEnd: () => void latest.current.steps.canvas.current?.removeAttribute("data-moving"),
     }
     const fold = (loop: string, isFolded: boolean) =>
-      setDrawing((before) => withFold(withSelection(before, { steps: [loop] }), loop, isFolded))
+      setGraph((before) => withFold(withSelection(before, { steps: [loop] }), loop, isFolded))
     return { ...props, fold }
   }, [])
   const isCulled = nodes.length >= CULLING_STEPS_MIN && draggedBoxes.size < 2 // dragging several nodes may bring culled ones into view

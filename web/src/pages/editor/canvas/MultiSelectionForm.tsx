@@ -22,8 +22,8 @@ const ARRANGE_ACTIONS = [
 ] as const
 
 export function MultiSelectionForm({ onRemove }: { onRemove: () => void }) {
-  const { drawing, change, choose } = useEditor()
-  const { steps, notes } = selectionOf(drawing)
+  const { graph, change, choose } = useEditor()
+  const { steps, notes } = selectionOf(graph)
   return (
     <Panel title={describeSelection(steps.length, notes.length)} onRemove={onRemove}>
       <div className="sides">

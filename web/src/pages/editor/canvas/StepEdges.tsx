@@ -2,9 +2,9 @@
 
 import { BetweenVerticalStart, Link2, Plus, X } from "lucide-react"
 import { useState } from "react"
-import { allPortsOf, drawnPortOf, DEFAULT_PORT, type Point } from "../../../graph/layout"
+import { allPortsOf, renderedPortOf, DEFAULT_PORT, type Point } from "../../../graph/layout"
 import { More } from "../../../components/basics"
-import { labelOf } from "../drawing"
+import { labelOf } from "../editorGraph"
 import { useEditor } from "../editorContext"
 import { invalidTargets, withEdge, outgoingEdges, type Port } from "./graphEdits"
 import { focusCanvas } from "./focus"
@@ -14,11 +14,11 @@ import type { CanvasActions } from "./useCanvasActions"
 const LISTED_MAX = 30
 
 export function StepEdges({ step, steps }: { step: string; steps: CanvasActions }) {
-  const { drawing, level, change, choose } = useEditor()
+  const { graph, level, change, choose } = useEditor()
   const [connecting, setConnecting] = useState<{ port: string; at: Point }>()
-  const { node } = drawing.steps.find(({ id }) => id === step)!.data
-  const outgoing = outgoingEdges(drawing, step)
-  const sources = [...new Set(drawing.edges.flatMap(({ source, target }) => (target === step ? source : [])))]
+  const { node } = graph.steps.find(({ id }) => id === step)!.data
+  const outgoing = outgoingEdges(graph, step)
+  const sources = [...new Set(graph.edges.flatMap(({ source, target }) => (target === step ? source : [])))]
   const link = (id: string) => (
     <button
       className="link"
@@ -35,7 +35,7 @@ export function StepEdges({ step, steps }: { step: string; steps: CanvasActions 
     <section className="leads" aria-label="Leads to">
       <h3>Leads to</h3>
       {ports.map((port) => {
-        const edges = outgoing.filter((edge) => drawnPortOf(edge, node, level) === port)
+        const edges = outgoing.filter((edge) => renderedPortOf(edge, node, level) === port)
         const name = port === DEFAULT_PORT ? step : port
         return (
           <div key={port} className="way">
@@ -74,7 +74,7 @@ export function StepEdges({ step, steps }: { step: string; steps: CanvasActions 
               className="quiet"
               aria-label={`Add a step behind ${name}`}
               onClick={({ currentTarget }) =>
-                steps.offer({ behind: { step, port } }, pointBelow(currentTarget))
+                steps.offer({ after: { step, port } }, pointBelow(currentTarget))
               }
             >
               <Plus size={13} aria-hidden="true" /> Add
@@ -110,10 +110,10 @@ export function StepEdges({ step, steps }: { step: string; steps: CanvasActions 
 }
 
 function TargetPicker({ from, onDone }: { from: Port; onDone: () => void }) {
-  const { drawing, change } = useEditor()
+  const { graph, change } = useEditor()
   const [text, setText] = useState("")
-  const [invalid, query] = [invalidTargets(drawing, from), text.trim().toLowerCase()]
-  const candidates = drawing.steps.map(({ data }) => data.node).filter(({ id }) => !invalid.has(id))
+  const [invalid, query] = [invalidTargets(graph, from), text.trim().toLowerCase()]
+  const candidates = graph.steps.map(({ data }) => data.node).filter(({ id }) => !invalid.has(id))
   const found = candidates
     .filter((node) => `${node.id} ${labelOf(node)}`.toLowerCase().includes(query))
     .sort((a, b) => Number(b.id.toLowerCase() === query) - Number(a.id.toLowerCase() === query))

@@ -28,11 +28,11 @@ import { useClipboard } from "./useClipboard"
 import type { CanvasActions } from "./useCanvasActions"
 
 export function Toolbar({ steps }: { steps: CanvasActions }) {
-  const { story, drawing, definition, setDrawing, undo, redo } = useEditor()
+  const { editHistory, graph, definition, setGraph, undo, redo } = useEditor()
   const file = useRef<HTMLInputElement>(null)
   const { copyBy, pasteBy } = useClipboard({
     taken: () => {
-      const fragment = extractFragment(drawing)
+      const fragment = extractFragment(graph)
       const what = describeSelection(fragment.nodes!.length, notesOf(fragment).length)
       const pins = Object.keys(pinnedValues(fragment, "results")).length
       return what ? { text: JSON.stringify(fragment, null, 2), what, pins } : undefined
@@ -40,7 +40,7 @@ export function Toolbar({ steps }: { steps: CanvasActions }) {
     remove: steps.removeSteps,
     paste: (text) => void steps.paste(text),
   })
-  const title = `${story.base?.id ?? definition.name ?? "workflow"}`
+  const title = `${editHistory.base?.id ?? definition.name ?? "workflow"}`
   const download = (text: string, type: string, extension: string) => {
     const link = document.createElement("a")
     link.href = URL.createObjectURL(new Blob([text], { type }))
@@ -48,7 +48,7 @@ export function Toolbar({ steps }: { steps: CanvasActions }) {
     link.click()
     URL.revokeObjectURL(link.href)
   }
-  const isOff = !drawing.steps.some(({ selected }) => selected) && !drawing.chosenNotes?.length
+  const isOff = !graph.steps.some(({ selected }) => selected) && !graph.selectedNotes?.length
   const groups: MenuItem[][] = [
     [
       { title: "Copy", icon: Copy, keys: "Ctrl C", isOff, run: (button) => void copyBy(button) },
@@ -61,7 +61,7 @@ export function Toolbar({ steps }: { steps: CanvasActions }) {
         title: "Choose all",
         icon: SquareDashed,
         keys: "Ctrl A",
-        run: () => setDrawing((before) => withSelection(before, fullSelection(before))),
+        run: () => setGraph((before) => withSelection(before, fullSelection(before))),
       },
       {
         title: "Choose several",
@@ -70,7 +70,7 @@ export function Toolbar({ steps }: { steps: CanvasActions }) {
         run: () => steps.setGathering(!steps.isGathering),
       },
       { title: "Add a note", icon: StickyNote, run: steps.addNote },
-      { title: "Tidy up", icon: LayoutGrid, isOff: !drawing.steps.length, run: steps.tidy },
+      { title: "Tidy up", icon: LayoutGrid, isOff: !graph.steps.length, run: steps.tidy },
     ],
     [
       { title: "Open a file…", icon: FolderOpen, run: () => file.current?.click() },
@@ -82,7 +82,7 @@ export function Toolbar({ steps }: { steps: CanvasActions }) {
       {
         title: "Download as a picture",
         icon: Image,
-        run: () => download(exportSvg(drawing, title), "image/svg+xml", "svg"),
+        run: () => download(exportSvg(graph, title), "image/svg+xml", "svg"),
       },
     ],
   ]

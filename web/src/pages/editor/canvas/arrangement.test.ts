@@ -1,5 +1,5 @@
 import { expect, test } from "vitest"
-import { definitionOf, type Drawing, drawingOf, withStep } from "../drawing"
+import { definitionOf, type EditorGraph, toEditorGraph, withStep } from "../editorGraph"
 import { withoutSelection } from "./graphEdits"
 import { alignSelection, distributeSelection, moveSelectionBy } from "./arrangement"
 import { adjacentItem, withSelection, fullSelection } from "./selection"
@@ -12,12 +12,12 @@ import { rendersIdentically, buildFlowElements } from "./flowElements"
 import { viewportShowing } from "./useAutoPan"
 
 const at = (id: string, x: number, y: number, type = "set") => ({ id, type, position: { x, y } })
-const positions = ({ steps }: Drawing) => steps.map(({ position: { x, y } }) => [x, y])
-const all = (drawing: Drawing) => withSelection(drawing, fullSelection(drawing))
+const positions = ({ steps }: EditorGraph) => steps.map(({ position: { x, y } }) => [x, y])
+const all = (graph: EditorGraph) => withSelection(graph, fullSelection(graph))
 const note = { id: "note", text: "Ask Ann", position: { x: 0, y: 400 }, width: 200, height: 80 }
 
 const looped = () =>
-  drawingOf({
+  toEditorGraph({
     language: 2,
     nodes: [at("each", 0, 0, "for_each"), at("one", 300, 0), at("two", 600, 0), at("after", 300, 100)],
     edges: [
@@ -28,11 +28,11 @@ const looped = () =>
     _notes: [note, "of another tool"],
   })
 
-test("aligned steps stand in a line, and none on another", () => {
-  const drawing = all(drawingOf({ nodes: [at("a", 0, 10), at("b", 30, 200), at("c", 900, 10)] }))
-  expect(positions(alignSelection(drawing, "x")).join(" ")).toBe("0,10 252,10 900,10")
-  expect(positions(alignSelection(drawing, "y")).join(" ")).toBe("0,10 0,200 0,84")
-  expect(positions(distributeSelection(drawing, "x")).join(" ")).toBe("0,10 450,200 900,10")
+test("aligned steps form a line without overlapping", () => {
+  const graph = all(toEditorGraph({ nodes: [at("a", 0, 10), at("b", 30, 200), at("c", 900, 10)] }))
+  expect(positions(alignSelection(graph, "x")).join(" ")).toBe("0,10 252,10 900,10")
+  expect(positions(alignSelection(graph, "y")).join(" ")).toBe("0,10 0,200 0,84")
+  expect(positions(distributeSelection(graph, "x")).join(" ")).toBe("0,10 450,200 900,10")
 })
 
 test("folding changes nothing of the definition, and the body goes with its loop", () => {
@@ -54,38 +54,38 @@ test("a folded loop shows what is wrong in its body", () => {
   expect(nodes.find(({ id }) => id === "each")!.data).toMatchObject({ problem: "two: values is missing" })
 })
 
-test("a key that is typed has no other step and no edge drawn again", () => {
+test("typing does not rerender other steps or edges", () => {
   const show = (
-    drawing: Drawing,
+    graph: EditorGraph,
     before = { nodes: [], edges: [] } as ReturnType<typeof buildFlowElements>,
-  ) => buildFlowElements(drawing, () => ({ status: "completed" }), new Map(), before)
-  const drawing = looped()
-  const before = show(drawing)
-  const next = show(withStep(drawing, { id: "two", type: "log" }), before)
+  ) => buildFlowElements(graph, () => ({ status: "completed" }), new Map(), before)
+  const graph = looped()
+  const before = show(graph)
+  const next = show(withStep(graph, { id: "two", type: "log" }), before)
   expect(next.nodes.filter((node) => !before.nodes.includes(node)).map(({ id }) => id)).toEqual(["two"])
   expect(next.edges).toBe(before.edges)
 })
 
 test("the canvas is looked at anew for a label, a port or a place, and not for other fields", () => {
-  const drawing = drawingOf({ language: 2, nodes: [at("ask", 0, 0, "approval")], edges: [] })
+  const graph = toEditorGraph({ language: 2, nodes: [at("ask", 0, 0, "approval")], edges: [] })
   const withData = (data: Record<string, string | string[]>) =>
-    withStep(drawing, { id: "ask", type: "approval", data })
-  expect(rendersIdentically(withData({ title: "Pay?" }), drawing)).toBe(true)
+    withStep(graph, { id: "ask", type: "approval", data })
+  expect(rendersIdentically(withData({ title: "Pay?" }), graph)).toBe(true)
   const others = [
     withData({ label: "Ask" }),
     withData({ choices: ["a", "b"] }),
     withData({ remind: "1h" }),
-    withStep(drawing, { id: "ask", type: "wait_signal" }),
-    moveSelectionBy(all(drawing), { x: 20, y: 0 }),
-    all(drawing),
-    withFold(drawing, "ask", true),
+    withStep(graph, { id: "ask", type: "wait_signal" }),
+    moveSelectionBy(all(graph), { x: 20, y: 0 }),
+    all(graph),
+    withFold(graph, "ask", true),
   ]
-  expect(others.filter((other) => rendersIdentically(other, drawing))).toEqual([])
+  expect(others.filter((other) => rendersIdentically(other, graph))).toEqual([])
 })
 
-test("notes are copied, changed and removed, and what else stands among them stays", () => {
-  const drawing = withSelection(looped(), { notes: ["note"] })
-  const pasted = withFragment(drawing, extractFragment(drawing), { x: -50, y: -50, width: 900, height: 900 })
+test("notes are copied, changed and removed, and other entries in their list are preserved", () => {
+  const graph = withSelection(looped(), { notes: ["note"] })
+  const pasted = withFragment(graph, extractFragment(graph), { x: -50, y: -50, width: 900, height: 900 })
   expect(notesOf(pasted.rest).map(({ id, position }) => [id, position.y])).toEqual([
     ["note", 400],
     ["note_2", 502],
@@ -94,15 +94,15 @@ test("notes are copied, changed and removed, and what else stands among them sta
   expect(left.rest._notes).toEqual([{ ...note, text: "" }, "of another tool"])
 })
 
-test("arrows follow the edges, and down comes to all that is drawn", () => {
-  const drawing = looped()
-  expect(adjacentItem(drawing, { kind: "steps", id: "each" }, "ArrowRight")?.id).toBe("one")
-  expect(adjacentItem(drawing, { kind: "steps", id: "after" }, "ArrowLeft")?.id).toBe("each")
+test("arrow keys follow the edges, and Down reaches everything on the canvas", () => {
+  const graph = looped()
+  expect(adjacentItem(graph, { kind: "steps", id: "each" }, "ArrowRight")?.id).toBe("one")
+  expect(adjacentItem(graph, { kind: "steps", id: "after" }, "ArrowLeft")?.id).toBe("each")
   const visited = []
   for (
-    let here = adjacentItem(drawing, undefined, "ArrowDown");
+    let here = adjacentItem(graph, undefined, "ArrowDown");
     here;
-    here = adjacentItem(drawing, here, "ArrowDown")
+    here = adjacentItem(graph, here, "ArrowDown")
   )
     visited.push(here.id)
   expect(visited).toEqual(["each", "note", "one", "after", "two"])
@@ -120,17 +120,17 @@ test("the view moves no more than it must, and comes near enough to read", () =>
 
 test("in a picture texts stay texts", () => {
   const text = '</text><script>"&\u0000'
-  const drawing = withNote(withStep(looped(), { id: "one", type: text, data: { label: text } }), "note", {
+  const graph = withNote(withStep(looped(), { id: "one", type: text, data: { label: text } }), "note", {
     text,
   })
-  const picture = exportSvg(drawing, text)
+  const picture = exportSvg(graph, text)
   expect(picture).not.toMatch(/<script|\u0000/)
   expect(picture.match(/&#60;script&#62;/g)).toHaveLength(4)
   expect(picture.match(/marker-end/g)).toHaveLength(3)
 })
 
 test("what is far out of view is left out, but for an edge that crosses the view and the step that Tab comes to", () => {
-  const drawing = drawingOf({
+  const graph = toEditorGraph({
     nodes: [
       at("first", -9000, 0),
       at("left", -5000, 0),
@@ -146,7 +146,7 @@ test("what is far out of view is left out, but for an edge that crosses the view
   const view = { x: 0, y: 0, width: 800, height: 600 }
   const area = renderAreaFor(view, undefined)
   const { nodes, edges } = cullElements(
-    buildFlowElements(drawing, () => undefined, new Map(), { nodes: [], edges: [] }),
+    buildFlowElements(graph, () => undefined, new Map(), { nodes: [], edges: [] }),
     area,
   )
   expect(nodes.filter(({ className }) => !className).map(({ id }) => id)).toEqual(["first", "here"])

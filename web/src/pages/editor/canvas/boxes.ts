@@ -1,10 +1,10 @@
 /** The bounding boxes of steps and notes on the canvas. */
 
 import { type Box, groupBySource, heightOf, languageVersionOf, portsOf, WIDTH } from "../../../graph/layout"
-import type { Drawing } from "../drawing"
+import type { EditorGraph } from "../editorGraph"
 import { type Note, notesOf } from "./notes"
 
-export function stepBoxes({ steps, edges, rest }: Drawing): Map<string, Box> {
+export function stepBoxes({ steps, edges, rest }: EditorGraph): Map<string, Box> {
   const outgoing = groupBySource(edges)
   return new Map(
     steps.map(({ id, position: { x, y }, data }) => {
@@ -16,7 +16,7 @@ export function stepBoxes({ steps, edges, rest }: Drawing): Map<string, Box> {
 
 export const boxOfNote = ({ position: { x, y }, width, height }: Note): Box => ({ x, y, width, height })
 
-export const occupiedBoxes = (drawing: Drawing) => [
-  ...stepBoxes(drawing).values(),
-  ...notesOf(drawing.rest).map(boxOfNote),
+export const occupiedBoxes = (graph: EditorGraph) => [
+  ...stepBoxes(graph).values(),
+  ...notesOf(graph.rest).map(boxOfNote),
 ]

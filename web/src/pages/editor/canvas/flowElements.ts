@@ -1,11 +1,11 @@
-/** Converts a `Drawing` to React Flow nodes and edges. Unchanged objects are reused, so they do not render again. */
+/** Converts an `EditorGraph` to React Flow nodes and edges. Unchanged objects are reused, so they do not rerender. */
 
 import type { Edge } from "@xyflow/react"
 import { edgeStatusClass } from "../../../graph/FlowEdge"
 import {
   bodyPortOf,
   groupBySource,
-  drawnPortOf,
+  renderedPortOf,
   ERROR_PORT,
   languageVersionOf,
   portsInOrder,
@@ -18,7 +18,7 @@ import {
   type StepData,
   type StepNodeType,
 } from "../../../graph/StepNode"
-import { type Drawing, type DrawnStep, labelOf } from "../drawing"
+import { type EditorGraph, type EditorStep, labelOf } from "../editorGraph"
 import { foldedBodies, hiddenSteps } from "./loopFolding"
 import type { NoteNodeType } from "./nodes"
 import { type Note, notesOf } from "./notes"
@@ -36,12 +36,12 @@ export const NOTE_ID_PREFIX = " note "
 type StepIssues = Map<string, Partial<StepData>>
 
 /** Return whether two states differ only in settings that the canvas does not show, as after most keystrokes. */
-export function rendersIdentically(one: Drawing, other: Drawing): boolean {
+export function rendersIdentically(one: EditorGraph, other: EditorGraph): boolean {
   const isRestAlike =
-    one.edges === other.edges && one.rest === other.rest && one.chosenNotes === other.chosenNotes
+    one.edges === other.edges && one.rest === other.rest && one.selectedNotes === other.selectedNotes
   if (!isRestAlike || one.steps.length !== other.steps.length) return false
   const level = languageVersionOf(one.rest)
-  const appearanceOf = ({ data: { node }, ...others }: DrawnStep) =>
+  const appearanceOf = ({ data: { node }, ...others }: EditorStep) =>
     JSON.stringify([others, node.type, labelOf(node), portsOf(node, [], level)])
   return one.steps.every(
     (step, index) => step === other.steps[index] || appearanceOf(step) === appearanceOf(other.steps[index]),
@@ -49,23 +49,19 @@ export function rendersIdentically(one: Drawing, other: Drawing): boolean {
 }
 
 export function buildFlowElements(
-  drawing: Drawing,
+  graph: EditorGraph,
   look: (step: string) => StepRunDisplay | undefined,
   issues: StepIssues,
   before: FlowElements,
 ): FlowElements {
-  const level = languageVersionOf(drawing.rest)
-  const [outgoing, folds, hidden] = [
-    groupBySource(drawing.edges),
-    foldedBodies(drawing),
-    hiddenSteps(drawing),
-  ]
-  const byId = new Map(drawing.steps.map((step) => [step.id, step]))
-  const looks = new Map(drawing.steps.map(({ id }) => [id, look(id)]))
+  const level = languageVersionOf(graph.rest)
+  const [outgoing, folds, hidden] = [groupBySource(graph.edges), foldedBodies(graph), hiddenSteps(graph)]
+  const byId = new Map(graph.steps.map((step) => [step.id, step]))
+  const looks = new Map(graph.steps.map(({ id }) => [id, look(id)]))
   const previousNodes = new Map(before.nodes.map((node) => [node.id, node]))
-  const visible = drawing.steps.filter(({ id }) => !hidden.has(id))
+  const visible = graph.steps.filter(({ id }) => !hidden.has(id))
   const first =
-    visible.find(({ selected }) => selected) ?? (drawing.chosenNotes?.length ? undefined : visible[0])
+    visible.find(({ selected }) => selected) ?? (graph.selectedNotes?.length ? undefined : visible[0])
 
   const steps = visible.map(({ id, position, selected = false, data: { node } }): FlowNode => {
     const last = previousNodes.get(id) as StepNodeType | undefined
@@ -113,10 +109,10 @@ export function buildFlowElements(
     }
   })
 
-  const notes = notesOf(drawing.rest).map((note: Note, index): FlowNode => {
+  const notes = notesOf(graph.rest).map((note: Note, index): FlowNode => {
     const { id, position, width, height } = note
     const last = previousNodes.get(NOTE_ID_PREFIX + id) as NoteNodeType | undefined
-    const selected = !!drawing.chosenNotes?.includes(id)
+    const selected = !!graph.selectedNotes?.includes(id)
     const focusable = selected || (!visible.length && !index)
     if (last?.data.note === note && last.selected === selected && last.focusable === focusable) return last
     return {
@@ -138,11 +134,11 @@ export function buildFlowElements(
   })
 
   const previousEdges = new Map(before.edges.map((edge) => [edge.id, edge]))
-  const edges = drawing.edges.flatMap((edge) => {
+  const edges = graph.edges.flatMap((edge) => {
     const { id, source, target, selected = false } = edge
     const from = byId.get(source)
     if (!from || hidden.has(source) || hidden.has(target)) return []
-    const sourceHandle = drawnPortOf(edge, from.data.node, level) || null
+    const sourceHandle = renderedPortOf(edge, from.data.node, level) || null
     const className = edgeStatusClass(edge.sourceHandle, looks.get(source), looks.get(target))
     const [next, last] = [{ id, source, target, sourceHandle, selected, className }, previousEdges.get(id)]
     return last && isShallowEqual(last, next) ? last : next

@@ -1,10 +1,10 @@
 import { expect, test } from "vitest"
 import type { Definition } from "../../../api"
-import { definitionOf, drawingOf } from "../drawing"
+import { definitionOf, toEditorGraph } from "../editorGraph"
 import { looksLikeWorkflow, resolveIdConflicts, extractFragment, withFragment } from "./fragments"
 
 const VIEW = { x: -100, y: -100, width: 1000, height: 1000 }
-const drawing = drawingOf({
+const graph = toEditorGraph({
   language: 2,
   name: "orders",
   nodes: ["a", "b", "c"].map((id, place) => ({ id, type: "log", position: { x: place * 252, y: 0 } })),
@@ -14,8 +14,8 @@ const drawing = drawingOf({
   ],
 })
 const choose = (...ids: string[]) => ({
-  ...drawing,
-  steps: drawing.steps.map((step) => ({ ...step, selected: ids.includes(step.id) })),
+  ...graph,
+  steps: graph.steps.map((step) => ({ ...step, selected: ids.includes(step.id) })),
 })
 
 test("a copy has the chosen steps, the edges between them, and the language that they are written in", () => {
@@ -27,10 +27,10 @@ test("a copy has the chosen steps, the edges between them, and the language that
 
 test("steps whose ids are taken get free ones, of which each is given once", () => {
   const nodes = [{ id: "a" }, { id: "a_2" }, { id: "x" }, { id: "b" }]
-  expect(resolveIdConflicts(drawing, { nodes })).toEqual({ a: "a_3", b: "b_2" })
+  expect(resolveIdConflicts(graph, { nodes })).toEqual({ a: "a_3", b: "b_2" })
 })
 
-test("pasted steps stand where nothing else does, as they stood to each other, and are chosen", () => {
+test("pasted steps are placed in free space, retain their relative positions, and are selected", () => {
   const nodes = [
     { id: "d", position: { x: 0, y: 0 } },
     { id: "e", position: { x: 252, y: 30 } },
@@ -40,28 +40,28 @@ test("pasted steps stand where nothing else does, as they stood to each other, a
   expect([e.x - d.x, e.y - d.y]).toEqual([252, 30])
   expect(d.y).toBeGreaterThanOrEqual(60)
   expect(steps.filter(({ selected }) => selected).map(({ id }) => id)).toEqual(["d", "e"])
-  const far = withFragment(drawing, { nodes, edges: [] }, { ...VIEW, x: 5000 }).steps[3].position
+  const far = withFragment(graph, { nodes, edges: [] }, { ...VIEW, x: 5000 }).steps[3].position
   expect(far.x).toBeGreaterThan(5000)
 })
 
-test("a workflow that is pasted where nothing is drawn brings its inputs, and leaves a title that was there", () => {
+test("pasting a workflow on an empty canvas adds its inputs, and preserves an existing title", () => {
   const whole = { name: "other", inputs: { n: { type: "number" } }, nodes: [{ id: "a" }], edges: [] }
-  const into = (definition: Definition) => definitionOf(withFragment(drawingOf(definition), whole, VIEW))
+  const into = (definition: Definition) => definitionOf(withFragment(toEditorGraph(definition), whole, VIEW))
   expect(into({ language: 2 })).toMatchObject({ name: "other", inputs: whole.inputs, language: undefined })
   expect(into({ name: "mine" })).toMatchObject({ name: "mine" })
-  expect(definitionOf(withFragment(drawing, { ...whole, nodes: [{ id: "z" }] }, VIEW)).inputs).toBeUndefined()
+  expect(definitionOf(withFragment(graph, { ...whole, nodes: [{ id: "z" }] }, VIEW)).inputs).toBeUndefined()
 })
 
-test("steps take their pinned results along, and no others; none finds one that was left behind", () => {
+test("steps are copied with only their own pinned results, and never inherit an orphaned one", () => {
   const rest = { _samples: { inputs: { n: 1 }, results: { a: 1, b: 2, gone: 3 } } }
   expect(extractFragment({ ...choose("b", "c"), rest })._samples).toEqual({ results: { b: 2 } })
   const fragment = {
     nodes: [{ id: "d" }, { id: "gone" }],
     _samples: { inputs: { n: 9 }, results: { a: 8, d: null } },
   }
-  const pasted = withFragment({ ...drawing, rest }, fragment, VIEW).rest._samples
+  const pasted = withFragment({ ...graph, rest }, fragment, VIEW).rest._samples
   expect(pasted).toEqual({ inputs: { n: 1 }, results: { a: 1, b: 2, d: null } })
-  expect(withFragment(drawingOf({}), fragment, VIEW).rest._samples).toEqual({
+  expect(withFragment(toEditorGraph({}), fragment, VIEW).rest._samples).toEqual({
     inputs: { n: 9 },
     results: { d: null },
   })

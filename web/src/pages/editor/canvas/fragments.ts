@@ -2,7 +2,7 @@
 
 import type { Definition } from "../../../api"
 import { boundingBox, type Box, findFreePosition } from "../../../graph/layout"
-import { definitionOf, type Drawing, drawingOf, drawnEdge, freeId, idsOf } from "../drawing"
+import { definitionOf, type EditorGraph, toEditorGraph, toEditorEdge, freeId, idsOf } from "../editorGraph"
 import { isDeepEqual } from "../drafts/merge"
 import { pinnedValues, withPinned } from "../test-runs/samples"
 import { stepBoxes, occupiedBoxes } from "./boxes"
@@ -14,10 +14,10 @@ const pinsOf = (definition: Definition, includes: (step: string) => boolean) =>
   Object.fromEntries(Object.entries(pinnedValues(definition, "results")).filter(([step]) => includes(step)))
 
 /** Return the selected steps and notes as a workflow, with their pinned results and the edges between them. */
-export function extractFragment(drawing: Drawing): Definition {
-  const ids = selectedStepsWithBodies(drawing)
-  const { language, nodes, edges } = definitionOf(drawing)
-  const notes = notesOf(drawing.rest).filter(({ id }) => drawing.chosenNotes?.includes(id))
+export function extractFragment(graph: EditorGraph): Definition {
+  const ids = selectedStepsWithBodies(graph)
+  const { language, nodes, edges } = definitionOf(graph)
+  const notes = notesOf(graph.rest).filter(({ id }) => graph.selectedNotes?.includes(id))
   const fragment = {
     ...(language ? { language } : {}),
     nodes: nodes!.filter(({ id }) => ids.has(id)),
@@ -27,7 +27,7 @@ export function extractFragment(drawing: Drawing): Definition {
   return withPinned(
     fragment,
     "results",
-    pinsOf(drawing.rest, (step) => ids.has(step)),
+    pinsOf(graph.rest, (step) => ids.has(step)),
   )
 }
 
@@ -36,9 +36,9 @@ export const looksLikeWorkflow = (text: string) =>
   /^\s*\{[^]*"nodes"\s*:/.test(text) || /^nodes\s*:/m.test(text)
 
 /** Return new IDs for the steps of a fragment whose IDs are already in use. */
-export function resolveIdConflicts(drawing: Drawing, fragment: Definition): StepRenames {
+export function resolveIdConflicts(graph: EditorGraph, fragment: Definition): StepRenames {
   const ids = fragment.nodes!.map(({ id }) => id)
-  const before = idsOf(drawing)
+  const before = idsOf(graph)
   const taken = new Set([...before, ...ids])
   const names: StepRenames = {}
   for (const id of ids.filter((one) => before.has(one))) {
@@ -54,43 +54,43 @@ export function resolveIdConflicts(drawing: Drawing, fragment: Definition): Step
  * The items retain their relative positions, and go to the first free space in or below `view`. If the canvas has no
  * steps, the fragment also supplies the language version, inputs and title.
  */
-export function withFragment(drawing: Drawing, fragment: Definition, view: Box): Drawing {
-  const drawn = drawingOf(fragment)
+export function withFragment(graph: EditorGraph, fragment: Definition, view: Box): EditorGraph {
+  const fragmentGraph = toEditorGraph(fragment)
   const notes = notesOf(fragment)
-  if (!drawn.steps.length && !notes.length) return drawing
+  if (!fragmentGraph.steps.length && !notes.length) return graph
   const all = boundingBox([
-    ...stepBoxes(drawn).values(),
+    ...stepBoxes(fragmentGraph).values(),
     ...notes.map((note) => ({ ...note, ...note.position })),
   ])
   const middle = { x: all.x + all.width / 2, y: all.y + all.height / 2 }
   const isIn = (start: number, length: number, at: number) => at > start && at < start + length
   const isInView = isIn(view.x, view.width, middle.x) && isIn(view.y, view.height, middle.y)
   const centred = { x: view.x + (view.width - all.width) / 2, y: view.y + (view.height - all.height) / 2 }
-  const place = findFreePosition(isInView ? all : { ...all, ...centred }, occupiedBoxes(drawing))
+  const place = findFreePosition(isInView ? all : { ...all, ...centred }, occupiedBoxes(graph))
   const offset = { x: Math.round(place.x - all.x), y: Math.round(place.y - all.y) }
   const moved = <T extends { position: { x: number; y: number } }>(one: T) => ({
     ...one,
     position: { x: one.position.x + offset.x, y: one.position.y + offset.y },
   })
-  const edgeIds = new Set(drawing.edges.flatMap(({ data }) => data.edge.id ?? []))
+  const edgeIds = new Set(graph.edges.flatMap(({ data }) => data.edge.id ?? []))
   const edges = (fragment.edges ?? []).map((edge) => {
-    if (typeof edge.id !== "string") return drawnEdge(edge)
+    if (typeof edge.id !== "string") return toEditorEdge(edge)
     const id = freeId(edgeIds, edge.id) // the original Thaiyyal editor shows only one edge per ID
     edgeIds.add(id)
-    return drawnEdge({ ...edge, id })
+    return toEditorEdge({ ...edge, id })
   })
-  const { _notes, language, ...others } = drawn.rest
-  const isFirst = !drawing.steps.length && drawn.steps.length > 0
-  const ids = idsOf(drawn)
+  const { _notes, language, ...others } = fragmentGraph.rest
+  const isFirst = !graph.steps.length && fragmentGraph.steps.length > 0
+  const ids = idsOf(fragmentGraph)
   const results = {
-    ...pinsOf(drawing.rest, (step) => !ids.has(step)),
+    ...pinsOf(graph.rest, (step) => !ids.has(step)),
     ...pinsOf(fragment, (step) => ids.has(step)),
   }
-  const whole = isFirst ? { ...others, ...drawing.rest, language } : drawing.rest
+  const whole = isFirst ? { ...others, ...graph.rest, language } : graph.rest
   const rest = isDeepEqual(results, pinnedValues(whole, "results"))
     ? whole
     : withPinned(whole, "results", results)
-  const steps = [...drawing.steps, ...drawn.steps.map(moved)]
-  const next = withNewNotes({ rest, steps, edges: [...drawing.edges, ...edges] }, notes.map(moved))
-  return withSelection(next, { steps: [...ids], notes: next.chosenNotes })
+  const steps = [...graph.steps, ...fragmentGraph.steps.map(moved)]
+  const next = withNewNotes({ rest, steps, edges: [...graph.edges, ...edges] }, notes.map(moved))
+  return withSelection(next, { steps: [...ids], notes: next.selectedNotes })
 }

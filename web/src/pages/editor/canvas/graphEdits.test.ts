@@ -1,21 +1,21 @@
 import { expect, test } from "vitest"
 import type { Definition } from "../../../api"
-import { definitionOf, type Drawing, drawingOf } from "../drawing"
+import { definitionOf, type EditorGraph, toEditorGraph } from "../editorGraph"
 import { invalidTargets, type InsertionPoint, withNewStep, withoutSelection } from "./graphEdits"
 import { stepBoxes } from "./boxes"
 import { withSelection } from "./selection"
 import { withRenamedSteps } from "./stepRenames"
 
-const add = (drawing: Drawing, type: string, after?: string, where: InsertionPoint = {}) =>
-  withNewStep(after ? withSelection(drawing, { steps: [after] }) : drawing, type, {}, where, { x: 0, y: 0 })
+const add = (graph: EditorGraph, type: string, after?: string, where: InsertionPoint = {}) =>
+  withNewStep(after ? withSelection(graph, { steps: [after] }) : graph, type, {}, where, { x: 0, y: 0 })
 
-const lines = (drawing: Drawing) =>
-  drawing.edges.map(({ source, sourceHandle, target }) =>
+const lines = (graph: EditorGraph) =>
+  graph.edges.map(({ source, sourceHandle, target }) =>
     [source, sourceHandle, target].filter(Boolean).join(" "),
   )
 
-function overlaps(drawing: Drawing) {
-  const boxes = [...stepBoxes(drawing).values()]
+function overlaps(graph: EditorGraph) {
+  const boxes = [...stepBoxes(graph).values()]
   return boxes.some((a) =>
     boxes.some(
       (b) =>
@@ -27,23 +27,23 @@ function overlaps(drawing: Drawing) {
 const at = (id: string, x: number, y = 0) => ({ id, type: "number", position: { x, y } })
 
 test("new steps follow the chosen one by its free ports, and none lies on another", () => {
-  let drawing = add(drawingOf({ language: 2 }), "condition")
-  drawing = add(add(drawing, "approval"), "for_each", "condition")
-  drawing = add(add(drawing, "log"), "set", "for_each")
-  drawing = add(drawing, "http", "approval")
-  expect(lines(drawing)).toEqual([
+  let graph = add(toEditorGraph({ language: 2 }), "condition")
+  graph = add(add(graph, "approval"), "for_each", "condition")
+  graph = add(add(graph, "log"), "set", "for_each")
+  graph = add(graph, "http", "approval")
+  expect(lines(graph)).toEqual([
     "condition true approval",
     "condition false for_each",
     "for_each item log",
     "for_each done set",
     "approval approved http",
   ])
-  expect(overlaps(drawing)).toBe(false)
-  expect(drawing.steps.filter(({ selected }) => selected).map(({ id }) => id)).toEqual(["http"])
+  expect(overlaps(graph)).toBe(false)
+  expect(graph.steps.filter(({ selected }) => selected).map(({ id }) => id)).toEqual(["http"])
 })
 
-test("a step that is put into an edge keeps the order of the inputs behind it, and the others make room", () => {
-  const before = drawingOf({
+test("inserting a step into an edge preserves the downstream input order, and moves other steps aside", () => {
+  const before = toEditorGraph({
     language: 2,
     nodes: [at("a", 0), at("b", 0, 80), at("minus", 252), at("last", 504)],
     edges: [
@@ -52,11 +52,11 @@ test("a step that is put into an edge keeps the order of the inputs behind it, a
       { source: "minus", target: "last" },
     ],
   })
-  const drawing = add(withSelection(before, { edges: [before.edges[0].id] }), "for_each")
-  expect(lines(drawing)).toEqual(["a x for_each", "for_each done minus", "b minus", "minus last"])
-  expect(overlaps(drawing)).toBe(false)
-  expect(drawing.steps.map(({ position }) => position.y)).toEqual([0, 80, 0, 0, 0])
-  const [a, , minus, last, loop] = drawing.steps.map(({ position }) => position.x)
+  const graph = add(withSelection(before, { edges: [before.edges[0].id] }), "for_each")
+  expect(lines(graph)).toEqual(["a x for_each", "for_each done minus", "b minus", "minus last"])
+  expect(overlaps(graph)).toBe(false)
+  expect(graph.steps.map(({ position }) => position.y)).toEqual([0, 80, 0, 0, 0])
+  const [a, , minus, last, loop] = graph.steps.map(({ position }) => position.x)
   expect([a < loop, loop < minus, last - minus]).toEqual([true, true, 252])
 })
 
@@ -65,7 +65,7 @@ test("at level 1 what is new is written as the Thaiyyal editor writes it, and no
     nodes: [{ id: "1", type: "condition", position: { x: 0.25, y: 1.5 }, width: 150 }],
     edges: [],
   }
-  const { nodes, edges } = definitionOf(add(drawingOf(file), "renderer", "1"))
+  const { nodes, edges } = definitionOf(add(toEditorGraph(file), "renderer", "1"))
   expect(nodes![0]).toEqual(file.nodes![0])
   expect(nodes![1]).toMatchObject({ id: "renderer", data: { label: "renderer" } })
   expect(edges).toEqual([
@@ -80,19 +80,19 @@ test("at level 1 what is new is written as the Thaiyyal editor writes it, and no
 })
 
 test("a port leads neither back nor twice to one step", () => {
-  const drawing = add(add(add(drawingOf({ language: 2 }), "set"), "condition"), "log")
-  expect([...invalidTargets(drawing, { step: "condition", port: "true" })].sort()).toEqual([
+  const graph = add(add(add(toEditorGraph({ language: 2 }), "set"), "condition"), "log")
+  expect([...invalidTargets(graph, { step: "condition", port: "true" })].sort()).toEqual([
     "condition",
     "log",
     "set",
   ])
-  expect(invalidTargets(drawing, { step: "condition", port: "false" }).has("log")).toBe(false)
+  expect(invalidTargets(graph, { step: "condition", port: "false" }).has("log")).toBe(false)
 })
 
 test("pinned results are renamed and removed with their steps", () => {
   const _samples = { inputs: { n: 1 }, results: { a: 1, b: 2 } }
-  const drawing = drawingOf({ nodes: [at("a", 0), at("b", 300)], _samples })
-  const renamed = withRenamedSteps(drawing, { nodes: [at("c", 0), at("b", 300)] }, { a: "c" })
+  const graph = toEditorGraph({ nodes: [at("a", 0), at("b", 300)], _samples })
+  const renamed = withRenamedSteps(graph, { nodes: [at("c", 0), at("b", 300)] }, { a: "c" })
   expect(renamed.rest._samples).toEqual({ inputs: { n: 1 }, results: { c: 1, b: 2 } })
   const without = (...steps: string[]) => withoutSelection(withSelection(renamed, { steps })).rest._samples
   expect(without("b")).toEqual({ inputs: { n: 1 }, results: { c: 1 } })

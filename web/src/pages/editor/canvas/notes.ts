@@ -2,7 +2,7 @@
 
 import type { Definition } from "../../../api"
 import { isPoint, type Point } from "../../../graph/layout"
-import { type Drawing, freeId } from "../drawing"
+import { type EditorGraph, freeId } from "../editorGraph"
 
 export const NOTES_MAX = 200
 export const NOTE_CHARS_MAX = 4000
@@ -36,31 +36,31 @@ export function notesOf(rest: Definition): Note[] {
     .slice(0, NOTES_MAX)
 }
 
-function withEntries(drawing: Drawing, entries: unknown[]): Drawing {
-  const { _notes, ...rest } = drawing.rest
-  return { ...drawing, rest: entries.length ? { ...drawing.rest, _notes: entries } : rest }
+function withEntries(graph: EditorGraph, entries: unknown[]): EditorGraph {
+  const { _notes, ...rest } = graph.rest
+  return { ...graph, rest: entries.length ? { ...graph.rest, _notes: entries } : rest }
 }
 
 /** Replace each note with the result of `next`, or remove it if that is undefined. */
-export function withNotes(drawing: Drawing, next: (note: Note) => Note | undefined): Drawing {
-  const [before, notes] = [entriesOf(drawing.rest), new Set<unknown>(notesOf(drawing.rest))]
+export function withNotes(graph: EditorGraph, next: (note: Note) => Note | undefined): EditorGraph {
+  const [before, notes] = [entriesOf(graph.rest), new Set<unknown>(notesOf(graph.rest))]
   const entries = before.flatMap((entry) => (notes.has(entry) ? (next(entry as Note) ?? []) : [entry]))
   const isSame = entries.length === before.length && entries.every((entry, index) => entry === before[index])
-  return isSame ? drawing : withEntries(drawing, entries)
+  return isSame ? graph : withEntries(graph, entries)
 }
 
-export const withNote = (drawing: Drawing, id: string, changes: Partial<Note>) =>
-  withNotes(drawing, (note) => (note.id === id ? { ...note, ...changes } : note))
+export const withNote = (graph: EditorGraph, id: string, changes: Partial<Note>) =>
+  withNotes(graph, (note) => (note.id === id ? { ...note, ...changes } : note))
 
 /** Add notes under unused IDs, and select them. */
-export function withNewNotes(drawing: Drawing, notes: Note[]): Drawing {
-  if (!notes.length) return { ...drawing, chosenNotes: [] }
-  const ids = new Set(notesOf(drawing.rest).map(({ id }) => id))
+export function withNewNotes(graph: EditorGraph, notes: Note[]): EditorGraph {
+  if (!notes.length) return { ...graph, selectedNotes: [] }
+  const ids = new Set(notesOf(graph.rest).map(({ id }) => id))
   const added = notes.map((note) => {
     const id = freeId(ids, note.id)
     ids.add(id)
     return { ...note, id }
   })
-  const next = withEntries(drawing, [...entriesOf(drawing.rest), ...added])
-  return { ...next, chosenNotes: added.map(({ id }) => id) }
+  const next = withEntries(graph, [...entriesOf(graph.rest), ...added])
+  return { ...next, selectedNotes: added.map(({ id }) => id) }
 }

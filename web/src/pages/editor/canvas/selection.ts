@@ -1,7 +1,7 @@
 /** The canvas selection, and the order of keyboard navigation. */
 
 import { pluralize } from "../../../format"
-import type { Drawing } from "../drawing"
+import type { EditorGraph } from "../editorGraph"
 import { foldedBodies, hiddenSteps, revealStep } from "./loopFolding"
 import { notesOf } from "./notes"
 
@@ -15,18 +15,20 @@ export const selectionOf = ({
   steps,
   edges,
   rest,
-  chosenNotes = [],
-}: Drawing): Required<CanvasSelection> => ({
+  selectedNotes = [],
+}: EditorGraph): Required<CanvasSelection> => ({
   steps: steps.filter(({ selected }) => selected).map(({ id }) => id),
   edges: edges.filter(({ selected }) => selected).map(({ id }) => id),
-  notes: chosenNotes.length ? notesOf(rest).flatMap(({ id }) => (chosenNotes.includes(id) ? id : [])) : [],
+  notes: selectedNotes.length
+    ? notesOf(rest).flatMap(({ id }) => (selectedNotes.includes(id) ? id : []))
+    : [],
 })
 
 /** Replace the selection. Unchanged items retain their object identity, so they are not rendered again. */
 export function withSelection(
-  drawing: Drawing,
+  graph: EditorGraph,
   { steps = [], edges = [], notes = [] }: CanvasSelection,
-): Drawing {
+): EditorGraph {
   const applySelection = <T extends { id: string; selected?: boolean }>(all: T[], ids: string[]) => {
     const selectedIds = new Set(ids)
     const isRight = ({ id, selected }: T) => !!selected === selectedIds.has(id)
@@ -35,26 +37,26 @@ export function withSelection(
       : all.map((one) => (isRight(one) ? one : { ...one, selected: !one.selected }))
   }
   const next = {
-    ...drawing,
-    steps: applySelection(drawing.steps, steps),
-    edges: applySelection(drawing.edges, edges),
-    chosenNotes: notes,
+    ...graph,
+    steps: applySelection(graph.steps, steps),
+    edges: applySelection(graph.edges, edges),
+    selectedNotes: notes,
   }
   return steps.length === 1 ? revealStep(next, steps[0]) : next
 }
 
 /** Return the selected steps plus the bodies of collapsed loops, which are moved, copied and removed with them. */
-export function selectedStepsWithBodies(drawing: Drawing): Set<string> {
-  const ids = new Set(selectionOf(drawing).steps)
-  for (const [loop, body] of foldedBodies(drawing)) if (ids.has(loop)) for (const id of body) ids.add(id)
+export function selectedStepsWithBodies(graph: EditorGraph): Set<string> {
+  const ids = new Set(selectionOf(graph).steps)
+  for (const [loop, body] of foldedBodies(graph)) if (ids.has(loop)) for (const id of body) ids.add(id)
   return ids
 }
 
-export function fullSelection(drawing: Drawing): CanvasSelection {
-  const hidden = hiddenSteps(drawing)
+export function fullSelection(graph: EditorGraph): CanvasSelection {
+  const hidden = hiddenSteps(graph)
   return {
-    steps: drawing.steps.map(({ id }) => id).filter((id) => !hidden.has(id)),
-    notes: notesOf(drawing.rest).map(({ id }) => id),
+    steps: graph.steps.map(({ id }) => id).filter((id) => !hidden.has(id)),
+    notes: notesOf(graph.rest).map(({ id }) => id),
   }
 }
 
@@ -71,23 +73,23 @@ export type ArrowKey = "ArrowLeft" | "ArrowRight" | "ArrowUp" | "ArrowDown"
  * Right and left follow the edges. Down and up visit all visible items, column by column.
  */
 export function adjacentItem(
-  drawing: Drawing,
+  graph: EditorGraph,
   from: CanvasItem | undefined,
   arrow: ArrowKey,
 ): CanvasItem | undefined {
-  const hidden = hiddenSteps(drawing)
+  const hidden = hiddenSteps(graph)
   const all = [
-    ...drawing.steps.flatMap(({ id, position }) =>
+    ...graph.steps.flatMap(({ id, position }) =>
       hidden.has(id) ? [] : { kind: "steps" as const, id, position },
     ),
-    ...notesOf(drawing.rest).map(({ id, position }) => ({ kind: "notes" as const, id, position })),
+    ...notesOf(graph.rest).map(({ id, position }) => ({ kind: "notes" as const, id, position })),
   ].sort((a, b) => a.position.x - b.position.x || a.position.y - b.position.y)
   const index = all.findIndex(({ kind, id }) => kind === from?.kind && id === from.id)
   if (!from || index < 0) return all[0]
   if (arrow === "ArrowDown" || arrow === "ArrowUp") return all[index + (arrow === "ArrowDown" ? 1 : -1)]
   const [here, there] =
     arrow === "ArrowRight" ? (["source", "target"] as const) : (["target", "source"] as const)
-  const connected = new Set(drawing.edges.filter((edge) => edge[here] === from.id).map((edge) => edge[there]))
+  const connected = new Set(graph.edges.filter((edge) => edge[here] === from.id).map((edge) => edge[there]))
   const distance = ({ position }: (typeof all)[number]) => Math.abs(position.y - all[index].position.y)
   return all
     .filter(({ kind, id }) => kind === "steps" && connected.has(id))

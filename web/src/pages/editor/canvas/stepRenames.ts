@@ -1,7 +1,7 @@
 /** Renames steps, including references in expressions. The server does the parsing, as it does for a run. */
 
 import { type Definition, type ProblemLocation, post, type WorkflowNode } from "../../../api"
-import { type Drawing, remapPinnedResults } from "../drawing"
+import { type EditorGraph, remapPinnedResults } from "../editorGraph"
 import { type ValidationIssue, toValidationIssue } from "../../../components/useValidation"
 
 export type StepRenames = Record<string, string>
@@ -9,7 +9,7 @@ export type StepRenames = Record<string, string>
 interface RenameResult {
   definition: Definition
   /** Warnings about expressions that may still contain an old ID. */
-  doubts: ValidationIssue[]
+  warnings: ValidationIssue[]
 }
 
 /** Rename several steps at once. `names` maps old IDs to new ones. Throws if the server rejects the request. */
@@ -21,11 +21,11 @@ export async function renameSteps(definition: Definition, names: StepRenames): P
       steps: names,
     },
   )
-  return { definition: workflow, doubts: left.map((place) => toValidationIssue(place, workflow)) }
+  return { definition: workflow, warnings: left.map((place) => toValidationIssue(place, workflow)) }
 }
 
 /** Return whether two canvas states have the same steps, ignoring their positions. */
-export const hasSameSteps = (one: Drawing, other: Drawing) =>
+export const hasSameSteps = (one: EditorGraph, other: EditorGraph) =>
   one.steps.length === other.steps.length &&
   one.steps.every(({ data }, place) => data.node === other.steps[place].data.node)
 
@@ -37,15 +37,15 @@ export function withRenamedLabel(node: WorkflowNode, names: StepRenames): Workfl
 }
 
 /** Apply the definition that `renameSteps` returned to the canvas, and update the edges and pinned results. */
-export function withRenamedSteps(drawing: Drawing, { nodes }: Definition, names: StepRenames): Drawing {
+export function withRenamedSteps(graph: EditorGraph, { nodes }: Definition, names: StepRenames): EditorGraph {
   const nameOf = (id: string) => (Object.hasOwn(names, id) ? names[id] : id)
-  const edges = drawing.edges.map((edge) => {
+  const edges = graph.edges.map((edge) => {
     const [source, target] = [nameOf(edge.source), nameOf(edge.target)]
     return source === edge.source && target === edge.target ? edge : { ...edge, source, target }
   })
-  const steps = drawing.steps.map((step, place) => {
+  const steps = graph.steps.map((step, place) => {
     const node = withRenamedLabel(nodes![place], names)
     return { ...step, id: node.id, data: { node } }
   })
-  return { ...drawing, steps, edges, rest: remapPinnedResults(drawing.rest, nameOf) }
+  return { ...graph, steps, edges, rest: remapPinnedResults(graph.rest, nameOf) }
 }

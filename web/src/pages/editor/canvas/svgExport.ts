@@ -5,7 +5,7 @@ import { edgePath } from "../../../graph/FlowEdge"
 import {
   boundingBox,
   groupBySource,
-  drawnPortOf,
+  renderedPortOf,
   ERROR_PORT,
   gapAfter,
   heightOf,
@@ -15,7 +15,7 @@ import {
   portsInOrder,
   WIDTH,
 } from "../../../graph/layout"
-import { type Drawing, labelOf } from "../drawing"
+import { type EditorGraph, labelOf } from "../editorGraph"
 import { boxOfNote } from "./boxes"
 import { foldedBodies, hiddenSteps } from "./loopFolding"
 import { type Note, notesOf } from "./notes"
@@ -53,28 +53,24 @@ function svgNote({ text, position: { x, y }, width, height }: Note): string {
   ].join("")
 }
 
-export function exportSvg(drawing: Drawing, title: string): string {
-  const level = languageVersionOf(drawing.rest)
-  const [outgoing, folds, hidden] = [
-    groupBySource(drawing.edges),
-    foldedBodies(drawing),
-    hiddenSteps(drawing),
-  ]
-  const positions = new Map(drawing.steps.map(({ id, position }) => [id, position]))
+export function exportSvg(graph: EditorGraph, title: string): string {
+  const level = languageVersionOf(graph.rest)
+  const [outgoing, folds, hidden] = [groupBySource(graph.edges), foldedBodies(graph), hiddenSteps(graph)]
+  const positions = new Map(graph.steps.map(({ id, position }) => [id, position]))
   const steps = new Map(
-    drawing.steps
+    graph.steps
       .filter(({ id }) => !hidden.has(id))
       .map(({ id, position: { x, y }, data: { node } }) => {
         const ports = portsInOrder(node, outgoing.get(id) ?? [], level, (other) => positions.get(other))
         return [id, { node, ports, x, y, height: heightOf(ports), width: WIDTH + gapAfter(ports) }]
       }),
   )
-  const notes = notesOf(drawing.rest)
+  const notes = notesOf(graph.rest)
   const failing = new Set<string>()
-  const edges = drawing.edges.flatMap((edge) => {
+  const edges = graph.edges.flatMap((edge) => {
     const [source, target] = [steps.get(edge.source), steps.get(edge.target)]
     if (!source || !target) return []
-    const port = drawnPortOf(edge, source.node, level)
+    const port = renderedPortOf(edge, source.node, level)
     const at = portPosition(port, source.ports)
     if (!source.ports.includes(port)) failing.add(edge.source)
     const path = edgePath({

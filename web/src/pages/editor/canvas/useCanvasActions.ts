@@ -8,7 +8,7 @@ import { showToast } from "../../../components/basics"
 import { takePendingFile, readWorkflowFile, parseWorkflowText } from "../../../components/workflowFiles"
 import { tryDecodeText } from "../../../components/textDecoding"
 import type { ValidationIssue } from "../../../components/useValidation"
-import { definitionOf, drawingOf, withPositions } from "../drawing"
+import { definitionOf, toEditorGraph, withPositions } from "../editorGraph"
 import type { EditorState } from "../editorContext"
 import { importFile, isForeign } from "../importers/foreignFormats"
 import { useImport } from "../importers/useImport"
@@ -27,11 +27,11 @@ export type CanvasActions = ReturnType<typeof useCanvasActions>
 
 const TOO_MANY_NOTES = `A drawing has ${NOTES_MAX} notes at most: remove one, or write into one that is there.`
 
-export function useCanvasActions({ drawing, definition, level, types, change }: EditorState) {
+export function useCanvasActions({ graph, definition, level, types, change }: EditorState) {
   const { screenToFlowPosition } = useReactFlow()
   const canvas = useRef<HTMLDivElement>(null)
-  const present = useRef(drawing)
-  present.current = drawing
+  const present = useRef(graph)
+  present.current = graph
   /** The open palette popover: its window position, and where the picked step will be inserted. */
   const [offered, setOffered] = useState<{ where: InsertionPoint; at: Point }>()
   /** Multi-select mode for touch screens, which have no Ctrl key. Each tap toggles one item. */
@@ -67,7 +67,7 @@ export function useCanvasActions({ drawing, definition, level, types, change }: 
     setOffered({ where, at: at ?? pointBelow(selectedNode ?? canvas.current!.querySelector(".adding")!) })
   }
   const addNote = () => {
-    if (notesOf(drawing.rest).length >= NOTES_MAX) return showToast(TOO_MANY_NOTES, { bad: true })
+    if (notesOf(graph.rest).length >= NOTES_MAX) return showToast(TOO_MANY_NOTES, { bad: true })
     const { x, y } = middle()
     change("", (before) => {
       const preferred = {
@@ -77,7 +77,7 @@ export function useCanvasActions({ drawing, definition, level, types, change }: 
       }
       const position = findFreePosition(preferred, occupiedBoxes(before))
       const next = withNewNotes(before, [{ id: "note", text: "", position, ...DEFAULT_NOTE_SIZE }])
-      return withSelection(next, { notes: next.chosenNotes })
+      return withSelection(next, { notes: next.selectedNotes })
     })
     focusFirstField()
   }
@@ -89,9 +89,9 @@ export function useCanvasActions({ drawing, definition, level, types, change }: 
     try {
       for (;;) {
         const sent = present.current
-        const { definition: next, doubts } = await renameSteps(definitionOf(sent), names)
+        const { definition: next, warnings } = await renameSteps(definitionOf(sent), names)
         if (!hasSameSteps(present.current, sent)) continue // edited during the request, so retry
-        change("", (before) => withRenamedSteps(before, next, names), doubts)
+        change("", (before) => withRenamedSteps(before, next, names), warnings)
         return true
       }
     } catch (error) {
@@ -101,7 +101,7 @@ export function useCanvasActions({ drawing, definition, level, types, change }: 
     }
   }
   /** Insert a fragment, renaming the steps whose IDs are in use. Throws if the server rejects the new IDs. */
-  const insert = async (fragment: Definition, doubts: ValidationIssue[]) => {
+  const insert = async (fragment: Definition, warnings: ValidationIssue[]) => {
     if (notesOf(present.current.rest).length + notesOf(fragment).length > NOTES_MAX)
       throw new Error(TOO_MANY_NOTES)
     for (;;) {
@@ -112,10 +112,10 @@ export function useCanvasActions({ drawing, definition, level, types, change }: 
         ...next.definition,
         nodes: next.definition.nodes!.map((node) => withRenamedLabel(node, names)),
       }
-      doubts = [...doubts, ...next.doubts]
+      warnings = [...warnings, ...next.warnings]
     }
     const [isFirst, view] = [!present.current.steps.length, visibleArea()]
-    change("", (before) => withFragment(before, fragment, view), doubts)
+    change("", (before) => withFragment(before, fragment, view), warnings)
     if (isFirst) showAll()
     else if (fragment.nodes!.length && (fragment.language ?? 1) !== level)
       showToast(
@@ -128,21 +128,21 @@ export function useCanvasActions({ drawing, definition, level, types, change }: 
       return
     }
     try {
-      const { definition, doubts } = await parseWorkflowText(text, "the pasted text")
-      await insert(definition, doubts)
+      const { definition, warnings } = await parseWorkflowText(text, "the pasted text")
+      await insert(definition, warnings)
     } catch (error) {
       showToast(`Nothing was pasted: ${(error as Error).message}`, { bad: true })
     }
   }
   const duplicate = () => {
-    const fragment = extractFragment(drawing)
+    const fragment = extractFragment(graph)
     if (!fragment.nodes!.length && !fragment._notes) return
     insert(fragment, []).catch((error: Error) =>
       showToast(`Nothing was duplicated: ${error.message}`, { bad: true }),
     )
   }
   const tidy = () => {
-    const { nodes, edges } = definitionOf(drawing)
+    const { nodes, edges } = definitionOf(graph)
     const positions = autoLayout(nodes!, edges!, level)
     change("", (before) => withPositions(before, positions))
     showAll()
@@ -150,8 +150,8 @@ export function useCanvasActions({ drawing, definition, level, types, change }: 
   /** Convert a file from another engine, and return its main workflow. */
   const convertFile = async (file: File) => {
     const found = await importFile(file)
-    lastImport.keep({ ...found, name: file.name })
-    return { definition: normalizeForCanvas(Object.values(found.workflows)[0]), doubts: [] }
+    lastImport.setImport({ ...found, name: file.name })
+    return { definition: normalizeForCanvas(Object.values(found.workflows)[0]), warnings: [] }
   }
   const open = async (chosenFile: File) => {
     try {
@@ -159,8 +159,8 @@ export function useCanvasActions({ drawing, definition, level, types, change }: 
       const opened = await (text && isForeign(text, chosenFile.name) ? convertFile : readWorkflowFile)(
         chosenFile,
       )
-      const drawn = drawingOf(opened.definition)
-      change("", () => drawn, opened.doubts)
+      const openedGraph = toEditorGraph(opened.definition)
+      change("", () => openedGraph, opened.warnings)
       showAll()
     } catch (error) {
       showToast(`${chosenFile.name} was not opened: ${(error as Error).message}`, { bad: true })

@@ -30,7 +30,7 @@ export const itemFromNodeId = (id: string): CanvasItem =>
 
 /** Register the page-wide shortcuts, which do not apply in fields. Return the key handler for a focused step. */
 export function useCanvasShortcuts(
-  { drawing, change, setDrawing, undo, redo }: EditorState,
+  { graph, change, setGraph, undo, redo }: EditorState,
   steps: CanvasActions,
 ) {
   const onKey = useEffectEvent((event: KeyboardEvent) => {
@@ -43,7 +43,7 @@ export function useCanvasShortcuts(
     const isOnCanvas = !!target.closest(".react-flow")
     if (key === "Ctrl z") event.shiftKey ? redo() : undo()
     else if (key === "Ctrl y") redo()
-    else if (key === "Ctrl a") setDrawing((before) => withSelection(before, fullSelection(before)))
+    else if (key === "Ctrl a") setGraph((before) => withSelection(before, fullSelection(before)))
     else if (key === "Ctrl d") steps.duplicate()
     else if (target.closest("select")) return
     else if ((key === "delete" || key === "backspace") && !target.closest(".panel")) steps.removeSteps()
@@ -64,20 +64,20 @@ export function useCanvasShortcuts(
     const target = event.target as HTMLElement
     if (!target.matches(".react-flow__node") || event.altKey) return
     const focused = itemFromNodeId(target.dataset.id!)
-    const selection = selectionOf(drawing)
+    const selection = selectionOf(graph)
     const isSelected = selection[focused.kind].includes(focused.id)
     const hasCtrl = event.ctrlKey || event.metaKey
     const selectOnly = ({ kind, id }: CanvasItem) =>
-      setDrawing((before) => withSelection(before, { [kind]: [id] }))
+      setGraph((before) => withSelection(before, { [kind]: [id] }))
     if (event.key in ARROW_OFFSETS && hasCtrl) {
       const [x, y] = ARROW_OFFSETS[event.key]
       if (!isSelected) selectOnly(focused)
       change(`move ${moves.current}`, (before) => moveSelectionBy(before, { x, y }))
     } else if (event.key in ARROW_OFFSETS) {
       moves.current++
-      const next = isSelected ? adjacentItem(drawing, focused, event.key as ArrowKey) : focused
+      const next = isSelected ? adjacentItem(graph, focused, event.key as ArrowKey) : focused
       if (next && event.shiftKey)
-        setDrawing((before) =>
+        setGraph((before) =>
           withSelection(before, { ...selection, [next.kind]: [...selection[next.kind], next.id] }),
         )
       else if (next) selectOnly(next)
@@ -85,7 +85,7 @@ export function useCanvasShortcuts(
     } else if ((event.key === "Enter" || event.key === " ") && !hasCtrl) {
       if (!isSelected) selectOnly(focused)
       if (event.key === "Enter") focusFirstField()
-    } else if (event.key === "Escape") setDrawing((before) => withSelection(before, {}))
+    } else if (event.key === "Escape") setGraph((before) => withSelection(before, {}))
     else return
     event.preventDefault()
   }

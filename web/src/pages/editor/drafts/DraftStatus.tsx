@@ -28,11 +28,15 @@ interface StorageStatus {
   brief: string
   sentence: string
   /** A warning that is shown without opening the dialog. */
-  trouble?: string
+  failure?: string
 }
 
-function describeStorage({ id, desk: { shelf, courier } }: DraftSession): StorageStatus {
-  const [isLocal, isUploaded, uploadError] = [shelf.isStored(id), shelf.isSent(id), courier.trouble(id)]
+function describeStorage({ id, draftServices: { localStore, sync } }: DraftSession): StorageStatus {
+  const [isLocal, isUploaded, uploadError] = [
+    localStore.isStored(id),
+    localStore.isSent(id),
+    sync.failure(id),
+  ]
   const localWarning = "This browser does not keep the draft: its storage is full, or forbidden."
   const clusterWarning = uploadError && `The cluster does not have the draft: ${uploadError}`
   if (isUploaded)
@@ -40,42 +44,49 @@ function describeStorage({ id, desk: { shelf, courier } }: DraftSession): Storag
       icon: Cloud,
       brief: "kept at the cluster",
       sentence: `The draft is kept at the cluster${isLocal ? " and in this browser" : ""}: you find it on every machine.`,
-      trouble: isLocal ? undefined : `${localWarning} The cluster gets each change after some seconds.`,
+      failure: isLocal ? undefined : `${localWarning} The cluster gets each change after some seconds.`,
     }
   if (isLocal)
     return {
       icon: HardDrive,
       brief: "kept in this browser",
-      sentence: `The draft is kept in this browser${courier.isOn && !uploadError ? ", and at the cluster in a moment" : ""}.`,
-      trouble: clusterWarning,
+      sentence: `The draft is kept in this browser${sync.isOn && !uploadError ? ", and at the cluster in a moment" : ""}.`,
+      failure: clusterWarning,
     }
   return {
     icon: TriangleAlert,
     brief: "in this tab alone",
     sentence: "The last changes are in this tab alone.",
-    trouble:
-      courier.isOn && !uploadError
+    failure:
+      sync.isOn && !uploadError
         ? `${localWarning} The cluster gets each change after some seconds.`
         : `${localWarning} ${clusterWarning ?? ""} Download it before you close this tab.`,
   }
 }
 
 /** Memoized, so that it does not render again on every canvas change. */
-export const DraftStatus = memo(function DraftNote({ keeper }: { keeper: DraftSession }) {
-  useSyncExternalStore(keeper.subscribe, () => `${keeper.id} ${keeper.isDraft} ${keeper.surprise}`)
-  const { desk, isDraft, surprise, story } = keeper
-  const id = story.base?.id
+export const DraftStatus = memo(function DraftNote({ draftSession }: { draftSession: DraftSession }) {
+  useSyncExternalStore(
+    draftSession.subscribe,
+    () => `${draftSession.id} ${draftSession.isDraft} ${draftSession.externalChange}`,
+  )
+  const { draftServices, isDraft, externalChange, editHistory } = draftSession
+  const id = editHistory.base?.id
   const [dialog, setDialog] = useState<"drafts" | "others" | "discard">()
   const close = () => setDialog(undefined)
-  const mine = useDrafts(desk).filter((one) => one.id !== keeper.id && one.workflow_id === (id ?? null))
+  const mine = useDrafts(draftServices).filter(
+    (one) => one.id !== draftSession.id && one.workflow_id === (id ?? null),
+  )
   const { data } = useQuery<DraftListing>(
-    id && desk.courier.isOn ? `/v1/drafts?${new URLSearchParams({ workflow: id })}` : null,
+    id && draftServices.sync.isOn ? `/v1/drafts?${new URLSearchParams({ workflow: id })}` : null,
     { gap_ms: OTHERS_GAP_MS },
   )
   const others = data?.drafts.filter((one) => !one.mine) ?? []
   const names = [...new Set(others.map(({ by }) => nameOf(by)))]
-  const where = isDraft ? describeStorage(keeper) : undefined
-  const trouble = [surprise && EXTERNAL_CHANGE_MESSAGES[surprise], where?.trouble].filter(Boolean).join(" ")
+  const where = isDraft ? describeStorage(draftSession) : undefined
+  const failure = [externalChange && EXTERNAL_CHANGE_MESSAGES[externalChange], where?.failure]
+    .filter(Boolean)
+    .join(" ")
   return (
     <>
       {where && (
@@ -102,17 +113,17 @@ export const DraftStatus = memo(function DraftNote({ keeper }: { keeper: DraftSe
         </button>
       )}
       <small className="draft-trouble wait" aria-live="polite">
-        {trouble}
+        {failure}
       </small>
       {dialog === "drafts" && (
         <Dialog title={id ? `Your drafts of ${id}` : "Your drafts of new workflows"} onClose={close}>
           {where && (
             <p>
-              {where.sentence} {where.trouble} It stays until you save or discard it, or for 30 days after its
+              {where.sentence} {where.failure} It stays until you save or discard it, or for 30 days after its
               last change.
             </p>
           )}
-          {mine.length > 0 && <DraftList desk={desk} drafts={mine} />}
+          {mine.length > 0 && <DraftList draftServices={draftServices} drafts={mine} />}
           {isDraft && (
             <footer>
               <a className="button" href={href(id ? ["editor", id] : ["editor"], { draft: NEW_DRAFT })}>
@@ -124,7 +135,11 @@ export const DraftStatus = memo(function DraftNote({ keeper }: { keeper: DraftSe
       )}
       {dialog === "others" && id && <OtherDraftsDialog id={id} drafts={others} onClose={close} />}
       {dialog === "discard" && (
-        <DiscardDialog title={id ?? "this new workflow"} onDiscard={() => keeper.end()} onClose={close} />
+        <DiscardDialog
+          title={id ?? "this new workflow"}
+          onDiscard={() => draftSession.end()}
+          onClose={close}
+        />
       )}
     </>
   )

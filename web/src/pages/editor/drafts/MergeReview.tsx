@@ -26,7 +26,7 @@ interface MergeInputs {
   newest: Workflow
   base: Definition
   /** Whether the workflow was deleted and created again. If so, `base` is empty, and everything counts as new. */
-  isRemade: boolean
+  isRecreated: boolean
   /** The draft, with its new steps renamed according to `names`. */
   mine: Definition
   names: Record<string, string>
@@ -42,7 +42,7 @@ async function loadMergeInputs(
   const base = common ?? {}
   const names = renamesForMerge(base, definition, theirs)
   const mine = Object.keys(names).length ? (await renameSteps(definition, names)).definition : definition
-  return { newest: { ...newest, workflow: theirs }, base, isRemade: !common, mine, names }
+  return { newest: { ...newest, workflow: theirs }, base, isRecreated: !common, mine, names }
 }
 
 /** Return the common ancestor of both sides, or undefined if the workflow was deleted and created again. */
@@ -123,12 +123,12 @@ export function useMerge(history: EditHistory, definition: Definition, newest: W
     () => sides && mergeDefinitions(sides.base, sides.mine, sides.newest.workflow!, chosen),
     [sides, chosen],
   )
-  const open = merge?.clashes.filter(({ key }) => !chosen[key]) ?? []
+  const open = merge?.conflicts.filter(({ key }) => !chosen[key]) ?? []
   const choose = (key: string, side: MergeSide) => setChosen((before) => ({ ...before, [key]: side }))
   /** `done` is the merged workflow once all conflicts are resolved. */
   return {
     sides,
-    isRedrawn: newest?.version === history.base?.version && !sides?.isRemade,
+    isRedrawn: newest?.version === history.base?.version && !sides?.isRecreated,
     problem: found.problem,
     merge,
     chosen,
@@ -149,7 +149,7 @@ export function MergeReview({ of, newest }: { of: ReturnType<typeof useMerge>; n
           `${theirs} was redrawn since you began.`
         ) : (
           <>
-            {sides?.isRemade
+            {sides?.isRecreated
               ? `${newest.id} was deleted and made again since you began: its version ${newest.version}`
               : `${theirs} is newer than the one that you have changed: it`}{" "}
             was saved at {formatTime(newest.created_at)}
@@ -157,10 +157,10 @@ export function MergeReview({ of, newest }: { of: ReturnType<typeof useMerge>; n
           </>
         )}{" "}
         {merge &&
-          (merge.clashes.length
-            ? `Both are merged, but for ${pluralize(merge.clashes.length, "place")} where you choose.`
-            : !sides?.isRemade && "Your changes and theirs do not touch: both are saved.")}
-        {sides?.isRemade &&
+          (merge.conflicts.length
+            ? `Both are merged, but for ${pluralize(merge.conflicts.length, "place")} where you choose.`
+            : !sides?.isRecreated && "Your changes and theirs do not touch: both are saved.")}
+        {sides?.isRecreated &&
           " The merge has all steps of both, and those that differ twice: look at it first."}
       </p>
       <ProblemNote problem={problem} />
@@ -177,23 +177,23 @@ export function MergeReview({ of, newest }: { of: ReturnType<typeof useMerge>; n
           ))}
         </>
       )}
-      {merge?.clashes
-        .filter((clash) => !later.has(clash))
-        .map((clash) => (
-          <fieldset key={clash.key} className="draft-clash">
+      {merge?.conflicts
+        .filter((conflict) => !later.has(conflict))
+        .map((conflict) => (
+          <fieldset key={conflict.key} className="draft-clash">
             <legend>
-              {clash.step || "workflow"} <span className="mono">{clash.field}</span>
+              {conflict.step || "workflow"} <span className="mono">{conflict.field}</span>
             </legend>
             {(["theirs", "mine"] as const).map((side) => (
               <label key={side}>
                 <input
                   type="radio"
-                  name={clash.key}
-                  checked={chosen[clash.key] === side}
-                  onChange={() => choose(clash.key, side)}
+                  name={conflict.key}
+                  checked={chosen[conflict.key] === side}
+                  onChange={() => choose(conflict.key, side)}
                 />
                 <span>{side === "mine" ? "Yours" : theirs}:</span>{" "}
-                <ConflictOption clash={clash} side={side} />
+                <ConflictOption conflict={conflict} side={side} />
               </label>
             ))}
           </fieldset>
@@ -202,7 +202,11 @@ export function MergeReview({ of, newest }: { of: ReturnType<typeof useMerge>; n
   )
 }
 
-function ConflictOption({ clash, side }: { clash: MergeConflict; side: MergeSide }) {
-  if (!clash.field) return clash[side] ? "keep the step" : "remove the step"
-  return clash[side] === undefined ? "remove it" : <code>{brief(clash[side] as Json, 2000) || '""'}</code>
+function ConflictOption({ conflict, side }: { conflict: MergeConflict; side: MergeSide }) {
+  if (!conflict.field) return conflict[side] ? "keep the step" : "remove the step"
+  return conflict[side] === undefined ? (
+    "remove it"
+  ) : (
+    <code>{brief(conflict[side] as Json, 2000) || '""'}</code>
+  )
 }

@@ -44,7 +44,7 @@ interface SaveProps {
 }
 
 export function SaveDialog({ draft, definition, onClose }: SaveProps) {
-  const { base } = draft.story
+  const { base } = draft.editHistory
   const { rows } = useAllRows("/v1/workflows", WORKFLOWS)
   const suggestedId = base?.id ?? definition.workflow_id ?? ""
   /** The ID is not trusted here, because the user who starts an execution can give its workflow any ID. */
@@ -52,28 +52,31 @@ export function SaveDialog({ draft, definition, onClose }: SaveProps) {
   const [typed, setId] = useState<string>()
   const id = typed ?? (isIdTaken ? "" : suggestedId)
   const [description, setDescription] = useState("")
-  const [keepsPins, setKeepsPins] = useState(true)
+  const [includesPins, setIncludesPins] = useState(true)
   const isSameWorkflow = base?.id === id
-  const [takesAside, setTakesAside] = useState<boolean>()
+  const [mergesStaged, setMergesStaged] = useState<boolean>()
   const [chosenMode, setMode] = useState<ReleaseMode>()
   const { data, error, reload } = useQuery<RemoteVersions>(isSameWorkflow ? apiPath("workflows", id) : null, {
     by: fetchRemoteVersions,
   })
   const isDeleted = error?.status === 404
   const remote = isDeleted ? undefined : data
-  const plan = remote && base && planSave(base, remote, takesAside)
+  const plan = remote && base && planSave(base, remote, mergesStaged)
   const newer = plan?.theirs
-  const merging = useMerge(draft.story, definition, newer)
+  const merging = useMerge(draft.editHistory, definition, newer)
   const current = isSameWorkflow ? remote?.current : rows.find((one) => one.id === id)
-  const before = plan?.behind ?? current
+  const before = plan?.predecessor ?? current
   const parentVersion = before?.version ?? 0
-  const drawn = merging.merge?.definition ?? definition
-  const pins = drawn._samples
+  const definitionToSave = merging.merge?.definition ?? definition
+  const pins = definitionToSave._samples
   const labels = useQuery<Labels>(current ? apiPath("workflows", id, "labels") : null, { live: false })
   /** Until all cluster members support labels, even a layout change creates a version, which is live immediately. */
   const hasLabels = labels.error?.status !== 409
   const same = [remote?.current, remote?.newest].find(
-    (one) => hasLabels && one && areEquivalent(one.workflow!, keepsPins ? drawn : withoutPins(drawn)),
+    (one) =>
+      hasLabels &&
+      one &&
+      areEquivalent(one.workflow!, includesPins ? definitionToSave : withoutPins(definitionToSave)),
   )
   const live = current?.live_version
   const releasing = current?.releasing_version
@@ -89,7 +92,7 @@ export function SaveDialog({ draft, definition, onClose }: SaveProps) {
           : ["live", "hold"]
   const preferredMode = chosenMode ?? (plan?.isAhead || live === null ? "hold" : "live")
   const mode = modes.includes(preferredMode) ? preferredMode : modes.at(-1)!
-  const callers = useCompatibility(id, live && !isLayoutOnly ? drawn : undefined, LIVE)
+  const callers = useCompatibility(id, live && !isLayoutOnly ? definitionToSave : undefined, LIVE)
   const [forced, setForced] = useState<typeof callers.found>()
   const isForced = countBrokenCallers(callers.found) > 0 && forced === callers.found
   const isKnown = !isSameWorkflow || !!data || !!error
@@ -108,7 +111,7 @@ export function SaveDialog({ draft, definition, onClose }: SaveProps) {
         id,
         name: toSave.name ?? base?.name ?? "",
         description,
-        workflow: keepsPins ? toSave : withoutPins(toSave),
+        workflow: includesPins ? toSave : withoutPins(toSave),
         if_version: (before ?? own)?.version ?? 0,
         if_hash: (before ?? own)?.hash || undefined,
         hold: mode !== "live" || undefined,
@@ -121,7 +124,7 @@ export function SaveDialog({ draft, definition, onClose }: SaveProps) {
     } catch (error) {
       if ((error as Problem).code === "callers_break") callers.reload()
       if ((error as Problem).status !== 409 || !isSameWorkflow) throw error
-      const found = planSave(base!, await fetchRemoteVersions(apiPath("workflows", id)), takesAside)
+      const found = planSave(base!, await fetchRemoteVersions(apiPath("workflows", id)), mergesStaged)
       reload()
       if (!found.theirs || (before && isSameVersion(found.theirs, before))) throw error
       return "" // another user saved first, so the dialog now shows the merge
@@ -162,17 +165,17 @@ export function SaveDialog({ draft, definition, onClose }: SaveProps) {
             Version {parentVersion} was turned back, and this drawing goes on from it.
           </p>
         )}
-        {plan?.aside && (
+        {plan?.staged && (
           <CheckField
-            label={`Merge it with version ${plan.aside.version}`}
-            value={plan.takesAside}
-            onChange={setTakesAside}
+            label={`Merge it with version ${plan.staged.version}`}
+            value={plan.mergesStaged}
+            onChange={setMergesStaged}
             hint={
               <>
                 That one is newer, and{" "}
-                {plan.aside.version === releasing ? "is being released" : "is not live"}
-                {plan.aside.description && ` (“${brief(plan.aside.description, 200)}”)`}.{" "}
-                {!plan.takesAside && "Yours is saved without what it has changed."}
+                {plan.staged.version === releasing ? "is being released" : "is not live"}
+                {plan.staged.description && ` (“${brief(plan.staged.description, 200)}”)`}.{" "}
+                {!plan.mergesStaged && "Yours is saved without what it has changed."}
               </>
             }
           />
@@ -182,10 +185,10 @@ export function SaveDialog({ draft, definition, onClose }: SaveProps) {
         {!!pins && Object.keys(pins).length > 0 && (
           <CheckField
             label={`Save the pinned values with it (${bytes(JSON.stringify(pins).length)})`}
-            value={keepsPins}
-            onChange={setKeepsPins}
+            value={includesPins}
+            onChange={setIncludesPins}
             hint={
-              keepsPins
+              includesPins
                 ? "Whoever may read the workflow sees them, and they are not sealed: leave out what is real data."
                 : "They are left out, and end with the draft."
             }

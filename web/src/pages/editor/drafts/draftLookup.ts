@@ -51,12 +51,12 @@ export interface DraftCriteria {
  * Without an ID, drafts from other machines are considered only for a registered workflow.
  */
 function selectDraft(
-  { shelf }: DraftServices,
+  { localStore }: DraftServices,
   listing: DraftListing | undefined,
   criteria: DraftCriteria,
 ): DraftSummary | undefined {
   const { draft, workflow_id = null, version, origin } = criteria
-  return (draft || workflow_id ? mergeDraftLists(shelf, listing) : shelf.heads()).find(
+  return (draft || workflow_id ? mergeDraftLists(localStore, listing) : localStore.heads()).find(
     (one) =>
       one.workflow_id === workflow_id &&
       (draft
@@ -68,22 +68,22 @@ function selectDraft(
 }
 
 async function loadDraft(services: DraftServices, criteria: DraftCriteria): Promise<LocalDraft | undefined> {
-  const { shelf, courier } = services
+  const { localStore, sync } = services
   if (
     criteria.draft === NEW_DRAFT ||
     (!criteria.draft && !criteria.workflow_id && !selectDraft(services, undefined, criteria))
   )
     return
   let listing: DraftListing | undefined
-  if (courier.isOn) {
-    const reconciled = courier.list().then((found) => courier.agree((listing = found)))
-    const isRemoteOnly = criteria.draft && !shelf.head(criteria.draft)
+  if (sync.isOn) {
+    const reconciled = sync.list().then((found) => sync.reconcile((listing = found)))
+    const isRemoteOnly = criteria.draft && !localStore.head(criteria.draft)
     const timeout = new Promise((resolve) => setTimeout(resolve, CLUSTER_WAIT_MS))
     await (isRemoteOnly ? reconciled : Promise.race([reconciled.catch(() => {}), timeout]))
   }
   const head = selectDraft(services, listing, criteria)
-  if (head && !shelf.head(head.id)) await courier.fetch(head.id)
-  const copy = head && shelf.copy(head.id)
+  if (head && !localStore.head(head.id)) await sync.fetch(head.id)
+  const copy = head && localStore.copy(head.id)
   try {
     if (copy) normalizeDefinition(JSON.parse(copy.workflow)) // API clients can store invalid drafts
   } catch (error) {

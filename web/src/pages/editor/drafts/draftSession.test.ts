@@ -2,7 +2,7 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest"
 import { Problem } from "../../../api"
 import { type DraftApiCall, DraftSync } from "../../../drafts/draftSync"
 import { LocalDraftStore } from "../../../drafts/localDraftStore"
-import { drawnStep } from "../drawing"
+import { toEditorStep } from "../editorGraph"
 import { createHistory, recordChange, redoChange, undoChange } from "../editHistory"
 import { DraftSession } from "./draftSession"
 
@@ -15,10 +15,10 @@ const advanceTime = (ms: number) => vi.advanceTimersByTimeAsync(ms)
 class FakeCluster {
   rows = new Map<string, { revision: string; [field: string]: unknown } | null>()
   puts = 0
-  trouble?: "away" | "answers are lost" | "full"
+  failure?: "away" | "responses are lost" | "full"
 
   call = (async (method, path, body) => {
-    if (this.trouble === "away") throw new Problem(0, "unreachable", "")
+    if (this.failure === "away") throw new Problem(0, "unreachable", "")
     const [, id, revisions] = /^\/v1\/drafts\/?(\w*)(?:\?revisions=(.*))?$/.exec(path)!
     const rows = [...this.rows]
     if (!id)
@@ -30,16 +30,16 @@ class FakeCluster {
     if (method === "GET") return known
     const sent = body ? JSON.parse(body) : { replaces: revisions.split(",") }
     if (body) this.puts++
-    if (body && this.trouble === "full") throw new Problem(429, "overloaded", "you have 100 drafts")
+    if (body && this.failure === "full") throw new Problem(429, "overloaded", "you have 100 drafts")
     if (known !== undefined && !sent.replaces.includes(known?.revision))
       throw new Problem(409, "conflict", "")
     this.rows.set(id, body ? { ...sent, id, mine: true, changed_at: new Date().toISOString() } : null)
-    if (this.trouble === "answers are lost") throw new Problem(0, "unreachable", "")
+    if (this.failure === "responses are lost") throw new Problem(0, "unreachable", "")
     return this.rows.get(id)
   }) as DraftApiCall
 
   /** The step IDs of each draft. */
-  get drawn() {
+  get draftStepIds() {
     const drafts = [...this.rows.values()].flatMap((row) =>
       row ? [row.workflow as { nodes: { id: string }[] }] : [],
     )
@@ -49,11 +49,11 @@ class FakeCluster {
 
 class FakeBrowser {
   private readonly items = new Map<string, string>()
-  private readonly shelves: LocalDraftStore[] = []
+  private readonly localStores: LocalDraftStore[] = []
 
   constructor(
     private readonly cluster: FakeCluster,
-    public room = 5_000_000,
+    public capacity = 5_000_000,
   ) {}
 
   get used() {
@@ -71,33 +71,34 @@ class FakeBrowser {
       getItem: (key: string) => items.get(key) ?? null,
       removeItem: (key: string) => items.delete(key),
       setItem: (key: string, text: string) => {
-        if (this.used - (items.get(key)?.length ?? 0) + text.length > this.room) throw new Error("full")
+        if (this.used - (items.get(key)?.length ?? 0) + text.length > this.capacity) throw new Error("full")
         items.set(key, text)
-        for (const other of this.shelves) if (other !== shelf) setTimeout(() => other.hear(key, text), 1)
+        for (const other of this.localStores)
+          if (other !== localStore) setTimeout(() => other.handleStorageEvent(key, text), 1)
       },
     } as unknown as Storage
-    const shelf: LocalDraftStore = new LocalDraftStore(owner, () => storage)
-    this.shelves.push(shelf)
-    const courier = Object.assign(new DraftSync(shelf, this.cluster.call), { isOn: true })
-    if (id && !shelf.head(id) && this.cluster.rows.get(id)) await courier.fetch(id)
+    const localStore: LocalDraftStore = new LocalDraftStore(owner, () => storage)
+    this.localStores.push(localStore)
+    const sync = Object.assign(new DraftSync(localStore, this.cluster.call), { isOn: true })
+    if (id && !localStore.head(id) && this.cluster.rows.get(id)) await sync.fetch(id)
     const start = {
-      copy: id ? shelf.copy(id) : undefined,
+      copy: id ? localStore.copy(id) : undefined,
       first: () => createHistory(undefined),
       latest: undefined,
     }
-    const session = new DraftSession({ shelf, courier }, start)
-    shelf.listen(session.hear)
+    const session = new DraftSession({ localStore, sync }, start)
+    localStore.listen(session.handleDraftChange)
     return session
   }
 }
 
 const addStep = (session: DraftSession, id: string, text = "") =>
   session.update((history) => {
-    const step = drawnStep({ id, data: { text } }, { x: 0, y: 0 })
+    const step = toEditorStep({ id, data: { text } }, { x: 0, y: 0 })
     return recordChange(history, "", { ...history.present, steps: [...history.present.steps, step] })
   })
-const stepIds = ({ story: history }: DraftSession) => history.present.steps.map(({ id }) => id).join("")
-const reconcile = async ({ desk: { courier } }: DraftSession) => courier.agree(await courier.list())
+const stepIds = ({ editHistory: history }: DraftSession) => history.present.steps.map(({ id }) => id).join("")
+const reconcile = async ({ draftServices: { sync } }: DraftSession) => sync.reconcile(await sync.list())
 
 async function setUpDraft(ids: string) {
   const cluster = new FakeCluster()
@@ -114,16 +115,16 @@ test("the way back and forth is there after a reload and on another machine, and
   await advanceTime(3000)
   for (const where of [browser, new FakeBrowser(cluster)]) {
     const again = await where.open(tab.id)
-    expect(again.story.present.steps.map(({ position }) => position.x)).toEqual([0, 0])
+    expect(again.editHistory.present.steps.map(({ position }) => position.x)).toEqual([0, 0])
     const seen = [redoChange, undoChange, undoChange, undoChange].map(
       (action) => (again.update(action), stepIds(again)),
     )
     expect(seen).toEqual(["abc", "ab", "a", ""])
   }
-  expect((await browser.open(undefined, "bob")).desk.shelf.heads()).toEqual([])
+  expect((await browser.open(undefined, "bob")).draftServices.localStore.heads()).toEqual([])
 })
 
-test("who draws for a minute sends a few times, and who only chooses steps not at all", async () => {
+test("a minute of editing causes a few uploads, and selecting steps causes none", async () => {
   const { cluster, tab } = await setUpDraft("")
   const choose = () => tab.update((history) => ({ ...history, present: { ...history.present } }))
   choose()
@@ -140,11 +141,11 @@ test("who draws for a minute sends a few times, and who only chooses steps not a
   expect(cluster.puts).toBe(puts)
 })
 
-test("a hundred steps back of a big drawing take little more than the drawing", async () => {
+test("a hundred undo entries take little more space than the large workflow itself", async () => {
   const { browser, tab } = await setUpDraft("")
   for (let count = 0; count < 500; count++) addStep(tab, `s${count}`)
   tab.store()
-  const copy = tab.desk.shelf.copy(tab.id)!
+  const copy = tab.draftServices.localStore.copy(tab.id)!
   expect(copy.past).toHaveLength(100)
   expect(browser.used).toBeLessThan(copy.workflow.length * 1.3)
 })
@@ -158,8 +159,8 @@ test("a tab follows another, and two that change a draft at once make two", asyn
   addStep(tab, "x")
   addStep(other, "y")
   await advanceTime(3000)
-  expect([stepIds(tab), stepIds(other), other.surprise]).toEqual(["abx", "aby", "split"])
-  expect(cluster.drawn).toEqual(["abx", "aby"])
+  expect([stepIds(tab), stepIds(other), other.externalChange]).toEqual(["abx", "aby", "split"])
+  expect(cluster.draftStepIds).toEqual(["abx", "aby"])
 })
 
 test("a machine follows another, and two that have changed a draft make two", async () => {
@@ -169,43 +170,43 @@ test("a machine follows another, and two that have changed a draft make two", as
   await advanceTime(3000)
   await reconcile(tab)
   expect(stepIds(tab)).toBe("ab")
-  cluster.trouble = "away"
+  cluster.failure = "away"
   addStep(tab, "x")
   addStep(other, "y")
   await advanceTime(60_000)
-  cluster.trouble = undefined
+  cluster.failure = undefined
   await advanceTime(10_000)
-  expect(cluster.drawn).toEqual(["abx", "aby"])
+  expect(cluster.draftStepIds).toEqual(["abx", "aby"])
   expect(tab.id).not.toBe(other.id)
 })
 
-test("answers that are lost make no second draft", async () => {
+test("lost responses do not create a second draft", async () => {
   const { cluster, tab } = await setUpDraft("a")
-  cluster.trouble = "answers are lost"
+  cluster.failure = "responses are lost"
   for (const id of "bc") await (addStep(tab, id), advanceTime(5000))
-  cluster.trouble = undefined
+  cluster.failure = undefined
   addStep(tab, "d")
   await advanceTime(10_000)
-  expect(cluster.drawn).toEqual(["abcd"])
+  expect(cluster.draftStepIds).toEqual(["abcd"])
 })
 
-test("a discard reaches the cluster later, and other machines, but not what they have drawn since", async () => {
+test("a discard reaches the cluster and other machines later, but preserves their newer edits", async () => {
   const { cluster, tab } = await setUpDraft("a")
   const [idle, busy] = [
     await new FakeBrowser(cluster).open(tab.id),
     await new FakeBrowser(cluster).open(tab.id),
   ]
-  cluster.trouble = "away"
+  cluster.failure = "away"
   tab.end()
   await advanceTime(1000)
-  cluster.trouble = undefined
+  cluster.failure = undefined
   await reconcile(tab)
-  expect([stepIds(tab), cluster.drawn]).toEqual(["", []])
+  expect([stepIds(tab), cluster.draftStepIds]).toEqual(["", []])
   await reconcile(idle)
-  expect([idle.desk.shelf.heads(), idle.surprise]).toEqual([[], "ended"])
+  expect([idle.draftServices.localStore.heads(), idle.externalChange]).toEqual([[], "ended"])
   addStep(busy, "b")
   await advanceTime(10_000)
-  expect(cluster.drawn).toEqual(["ab"])
+  expect(cluster.draftStepIds).toEqual(["ab"])
 })
 
 test("a cluster that was restored gets again what it had confirmed", async () => {
@@ -216,37 +217,41 @@ test("a cluster that was restored gets again what it had confirmed", async () =>
     cluster.rows = backup
     await reconcile(tab)
     await advanceTime(3000)
-    expect(cluster.drawn).toEqual([stepIds(tab)])
+    expect(cluster.draftStepIds).toEqual([stepIds(tab)])
   }
   expect(stepIds(tab)).toBe("ab1b0")
 })
 
-test("a full storage drops only what the cluster has, and then says so", async () => {
+test("a full storage evicts only uploaded drafts, and then reports that it is full", async () => {
   const { cluster, browser, tab } = await setUpDraft("")
-  browser.room = 25_000
+  browser.capacity = 25_000
   addStep(tab, "a", "x".repeat(10_000))
   await advanceTime(3000)
-  cluster.trouble = "away"
+  cluster.failure = "away"
   const others = [await browser.open(), await browser.open(), await browser.open()]
   for (const other of others) (addStep(other, "b", "x".repeat(10_000)), other.store())
-  expect(others.map(({ id, desk }) => desk.shelf.isStored(id))).toEqual([true, true, false])
-  expect(tab.desk.shelf.head(tab.id)).toBeUndefined()
-  cluster.trouble = undefined
+  expect(others.map(({ id, draftServices }) => draftServices.localStore.isStored(id))).toEqual([
+    true,
+    true,
+    false,
+  ])
+  expect(tab.draftServices.localStore.head(tab.id)).toBeUndefined()
+  cluster.failure = undefined
   addStep(tab, "c")
   await advanceTime(10_000)
-  expect(cluster.drawn).toEqual(["ac", "b", "b", "b"])
+  expect(cluster.draftStepIds).toEqual(["ac", "b", "b", "b"])
 })
 
-test("past the cluster's bounds it is said, and seldom tried again", async () => {
+test("exceeding the cluster's quota is reported, and rarely retried", async () => {
   const { cluster, tab } = await setUpDraft("")
-  const { courier } = tab.desk
-  cluster.trouble = "full"
+  const { sync } = tab.draftServices
+  cluster.failure = "full"
   addStep(tab, "a")
   await advanceTime(3_600_000)
-  expect([courier.trouble(tab.id), cluster.puts]).toEqual(["you have 100 drafts.", 7])
+  expect([sync.failure(tab.id), cluster.puts]).toEqual(["you have 100 drafts.", 7])
   const other = await new FakeBrowser(cluster).open()
   addStep(other, "big", "ä".repeat(600_000))
   await advanceTime(3000)
-  expect(other.desk.courier.trouble(other.id)).toContain("up to 1 MiB")
-  expect([other.desk.shelf.isStored(other.id), cluster.puts]).toEqual([true, 7])
+  expect(other.draftServices.sync.failure(other.id)).toContain("up to 1 MiB")
+  expect([other.draftServices.localStore.isStored(other.id), cluster.puts]).toEqual([true, 7])
 })

@@ -3,7 +3,7 @@
 import type { Workflow } from "../../../api"
 import type { DraftServices } from "../../../drafts/userDrafts"
 import { type LocalDraft, type DraftListener, newId } from "../../../drafts/localDraftStore"
-import { definitionOf } from "../drawing"
+import { definitionOf } from "../editorGraph"
 import type { EditHistory } from "../editHistory"
 import { deserializeHistory, serializeHistory } from "./historySerialization"
 
@@ -24,8 +24,8 @@ export type ExternalDraftChange = "split" | "ended"
 
 export class DraftSession {
   id = newId()
-  story: EditHistory
-  surprise?: ExternalDraftChange
+  editHistory: EditHistory
+  externalChange?: ExternalDraftChange
   /** The last stored state, or undefined if there is no draft yet. */
   private stored?: Pick<EditHistory, "past" | "future"> & { workflow: string; revision: string; at?: number }
   /** The history that `store` last checked for changes. */
@@ -37,11 +37,11 @@ export class DraftSession {
 
   /** Throws if the draft to resume is not a workflow. */
   constructor(
-    readonly desk: DraftServices,
+    readonly draftServices: DraftServices,
     private readonly start: DraftSessionOptions,
   ) {
     this.origin = start.origin
-    this.story = this.seen = start.copy ? this.read(start.copy) : start.first()
+    this.editHistory = this.seen = start.copy ? this.read(start.copy) : start.first()
   }
 
   get isDraft() {
@@ -54,31 +54,31 @@ export class DraftSession {
   }
 
   update = (next: (before: EditHistory) => EditHistory) => {
-    const story = next(this.story)
-    if (story === this.story) return
-    this.story = story
+    const editHistory = next(this.editHistory)
+    if (editHistory === this.editHistory) return
+    this.editHistory = editHistory
     this.timer ??= setTimeout(this.store, AUTOSAVE_DELAY_MS)
-    this.tell()
+    this.notify()
   }
 
   /** Store the draft immediately, unless only the selection has changed. */
   store = () => {
     clearTimeout(this.timer)
     this.timer = undefined
-    const { story, stored } = this
-    const { shelf, courier } = this.desk
-    const { past, future, base } = story
+    const { editHistory, stored } = this
+    const { localStore, sync } = this.draftServices
+    const { past, future, base } = editHistory
     const seen = this.seen
-    this.seen = story
-    if (story === seen || (!stored && past === seen.past && future === seen.future)) return
-    const definition = definitionOf(story.present)
+    this.seen = editHistory
+    if (editHistory === seen || (!stored && past === seen.past && future === seen.future)) return
+    const definition = definitionOf(editHistory.present)
     const workflow = JSON.stringify(definition)
     if (stored?.workflow === workflow && stored.past === past && stored.future === future) return
-    const current = shelf.head(this.id)
-    if (stored && current && current.revision !== stored.revision) this.goOnAs(newId())
+    const current = localStore.head(this.id)
+    if (stored && current && current.revision !== stored.revision) this.continueAs(newId())
     // The local copy may have been evicted to free space.
-    else if (stored && !current) shelf.note(this.id, { replaces: [stored.revision] })
-    if (this.surprise === "ended") this.surprise = undefined
+    else if (stored && !current) localStore.note(this.id, { replaces: [stored.revision] })
+    if (this.externalChange === "ended") this.externalChange = undefined
     const revision = newId()
     this.stored = { past, future, workflow, revision, at: Date.now() }
     const head = {
@@ -87,68 +87,68 @@ export class DraftSession {
       version: base?.version ?? null,
       hash: base?.hash,
       name: typeof definition.name === "string" ? definition.name.slice(0, 200) : "",
-      steps_total: story.present.steps.length,
+      steps_total: editHistory.present.steps.length,
       changed_at: new Date().toISOString(),
       revision,
       origin: this.origin,
       from: this.from,
     }
-    shelf.put({ head, workflow, ...serializeHistory(story, definition) })
-    courier.changed(this.id, workflow.length)
-    this.tell()
+    localStore.put({ head, workflow, ...serializeHistory(editHistory, definition) })
+    sync.changed(this.id, workflow.length)
+    this.notify()
   }
 
   /** Store and upload the draft, because the user has switched away or the page is closing. */
   leave = () => {
     this.store()
-    if (this.stored) this.desk.courier.hurry(this.id)
+    if (this.stored) this.draftServices.sync.uploadNow(this.id)
   }
 
-  /** Delete the draft after it was saved or discarded, and show `story` instead. */
-  end(story = this.start.first()) {
-    const { id, stored, desk } = this
+  /** Delete the draft after it was saved or discarded, and show `editHistory` instead. */
+  end(editHistory = this.start.first()) {
+    const { id, stored, draftServices } = this
     this.forget()
-    this.surprise = undefined
-    this.story = this.seen = story
-    const current = desk.shelf.head(id)
+    this.externalChange = undefined
+    this.editHistory = this.seen = editHistory
+    const current = draftServices.localStore.head(id)
     if (stored && (!current || current.revision === stored.revision))
-      void desk.courier.end(id, current ? undefined : stored.revision)
-    this.tell()
+      void draftServices.sync.end(id, current ? undefined : stored.revision)
+    this.notify()
   }
 
   /** Handle a change to the local draft store, from any source. */
-  hear: DraftListener = (id, update) => {
+  handleDraftChange: DraftListener = (id, update) => {
     if (id !== this.id || !this.stored) return
-    if (update?.movedTo) this.goOnAs(update.movedTo)
+    if (update?.movedTo) this.continueAs(update.movedTo)
     else if (update?.isEnded) {
       this.forget()
-      this.surprise = "ended"
+      this.externalChange = "ended"
     } else return this.follow()
-    this.tell()
+    this.notify()
   }
 
   /** Load the revision from another tab or machine. If this tab has changes too, split them into a second draft. */
   follow() {
     const isOutdated = () => {
-      const current = this.desk.shelf.head(this.id)
+      const current = this.draftServices.localStore.head(this.id)
       return !!this.stored && !!current && current.revision !== this.stored.revision
     }
     if (!isOutdated()) return
     this.store()
     if (!isOutdated()) return
-    const copy = this.desk.shelf.copy(this.id)!
+    const copy = this.draftServices.localStore.copy(this.id)!
     const { revision, at = 0 } = this.stored!
     if (Date.now() - at < CONCURRENT_WRITE_MS && copy.head.from !== revision) return this.split()
     const selectedIds = new Set(
-      this.story.present.steps.filter(({ selected }) => selected).map(({ id }) => id),
+      this.editHistory.present.steps.filter(({ selected }) => selected).map(({ id }) => id),
     )
     try {
-      const story = this.read(copy)
-      const steps = story.present.steps.map((step) =>
+      const editHistory = this.read(copy)
+      const steps = editHistory.present.steps.map((step) =>
         selectedIds.has(step.id) ? { ...step, selected: true } : step,
       )
-      this.story = this.seen = { ...story, present: { ...story.present, steps } }
-      this.tell()
+      this.editHistory = this.seen = { ...editHistory, present: { ...editHistory.present, steps } }
+      this.notify()
     } catch {
       this.split() // an API client has stored something that the canvas cannot show
     }
@@ -156,22 +156,22 @@ export class DraftSession {
 
   private split() {
     this.stored = { ...this.stored!, workflow: "" }
-    this.seen = { ...this.story }
+    this.seen = { ...this.editHistory }
     this.store()
   }
 
   private read(copy: LocalDraft): EditHistory {
-    const story = deserializeHistory(copy, this.start.latest)
+    const editHistory = deserializeHistory(copy, this.start.latest)
     const { id, revision, origin } = copy.head
-    const workflow = JSON.stringify(definitionOf(story.present))
-    this.stored = { past: story.past, future: story.future, workflow, revision }
+    const workflow = JSON.stringify(definitionOf(editHistory.present))
+    this.stored = { past: editHistory.past, future: editHistory.future, workflow, revision }
     Object.assign(this, { id, origin, from: revision })
-    return story
+    return editHistory
   }
 
-  private goOnAs(id: string) {
+  private continueAs(id: string) {
     this.id = id
-    this.surprise = "split"
+    this.externalChange = "split"
   }
 
   private forget() {
@@ -179,7 +179,7 @@ export class DraftSession {
     this.stored = this.from = undefined
   }
 
-  private tell() {
+  private notify() {
     for (const listener of [...this.listeners]) listener()
   }
 }

@@ -7,7 +7,7 @@ import { normalizeDefinition } from "../../../components/workflowFiles"
 import {
   definitionAt,
   type HistoryEntry,
-  restoreDrawing,
+  restoreGraph,
   UNDO_STEPS_MAX,
   type EditHistory,
 } from "../editHistory"
@@ -81,7 +81,7 @@ export function deserializeHistory(
   const base = baseOf(head.version, head.hash)
   return {
     base,
-    present: restoreDrawing(present),
+    present: restoreGraph(present),
     past: parseEntries(past),
     future: parseEntries(future),
     name: "",

@@ -26,14 +26,14 @@ function edited(edit: Edit): Definition {
 
 function mergeEdits(mine: Edit, theirs: Edit, side?: MergeSide) {
   const sides = [BASE, edited(mine), edited(theirs)] as const
-  const { clashes } = mergeDefinitions(...sides)
-  const chosen = Object.fromEntries(side ? clashes.map(({ key }) => [key, side]) : [])
+  const { conflicts } = mergeDefinitions(...sides)
+  const chosen = Object.fromEntries(side ? conflicts.map(({ key }) => [key, side]) : [])
   const definition = mergeDefinitions(...sides, chosen).definition as CompleteDefinition
   return {
     ...definition,
     ids: definition.nodes.map(({ id }) => id).join(""),
     ways: definition.edges.map(({ source, target }) => source + target).join(" "),
-    clashes: clashes.map(({ step, field }) => `${step} ${field}`.trim()),
+    conflicts: conflicts.map(({ step, field }) => `${step} ${field}`.trim()),
   }
 }
 
@@ -44,7 +44,7 @@ const removeB: Edit = (all) => Object.assign(all, { nodes: all.nodes.toSpliced(1
 
 test("new steps of both stay, with their edges, and not on top of each other", () => {
   const found = mergeEdits(add("m"), add("t"))
-  expect(found).toMatchObject({ ids: "abctm", ways: "ab bc ct cm", clashes: [] })
+  expect(found).toMatchObject({ ids: "abctm", ways: "ab bc ct cm", conflicts: [] })
   expect(found.nodes[4].position!.y - found.nodes[3].position!.y).toBeGreaterThan(52)
 })
 
@@ -54,13 +54,13 @@ test("different fields of one step, and different inputs, are merged", () => {
     (all) => [delete all.nodes[0].data!.y, (all.inputs!.n.required = true), (all.name = "N")],
   )
   expect(found.nodes[0].data).toEqual({ x: 2 })
-  expect(found).toMatchObject({ name: "N", inputs: { n: { required: true }, mine: {} }, clashes: [] })
+  expect(found).toMatchObject({ name: "N", inputs: { n: { required: true }, mine: {} }, conflicts: [] })
 })
 
 test("where both have changed one field, the chosen value is taken and the rest merged", () => {
   const mine: Edit = ({ nodes }) => Object.assign(nodes[0].data!, { x: "mine", y: 5 })
   const theirs: Edit = ({ nodes }) => (nodes[0].data!.x = "theirs")
-  expect(mergeEdits(mine, theirs).clashes).toEqual(["a data.x"])
+  expect(mergeEdits(mine, theirs).conflicts).toEqual(["a data.x"])
   for (const side of ["mine", "theirs"] as const)
     expect(mergeEdits(mine, theirs, side).nodes[0].data).toEqual({ x: side, y: 5 })
 })
@@ -72,17 +72,17 @@ test("a move touches nothing", () => {
       (nodes[1].position = { x, y: x })
   expect(mergeEdits(move(1), move(2))).toMatchObject({
     nodes: [{}, { position: { x: 1, y: 1 } }, {}],
-    clashes: [],
+    conflicts: [],
   })
   expect(mergeEdits(() => {}, move(2)).nodes[1].position).toEqual({ x: 2, y: 2 })
-  expect(mergeEdits(move(1), removeB)).toMatchObject({ ids: "ac", ways: "", clashes: [] })
+  expect(mergeEdits(move(1), removeB)).toMatchObject({ ids: "ac", ways: "", conflicts: [] })
 })
 
 test.each<[string, Edit, string]>([
   ["changed", ({ nodes }) => (nodes[1].data = { z: 1 }), "ab bc"],
   ["drawn an edge from", ({ nodes, edges }) => [nodes.push(step("n")), edges.push(edge("bn"))], "ab bc bn"],
 ])("a removed step that the other has %s goes or stays with its edges, as is chosen", (_, other, ways) => {
-  expect(mergeEdits(removeB, other, "theirs")).toMatchObject({ ways, clashes: ["b"] })
+  expect(mergeEdits(removeB, other, "theirs")).toMatchObject({ ways, conflicts: ["b"] })
   expect(mergeEdits(other, removeB, "mine").ways.split(" ").sort()).toEqual(ways.split(" "))
   expect(mergeEdits(removeB, other, "mine")).toMatchObject({
     ids: expect.not.stringContaining("b"),
@@ -118,14 +118,14 @@ test("notes of both stay, and a pinned value is one value", () => {
       { id: "note_2", text: "m" },
     ],
     _samples: { results: { m: 1, t: 1 } },
-    clashes: ["_samples.results.a"],
+    conflicts: ["_samples.results.a"],
   })
 })
 
 const withPins = (results: Record<string, number>, from = BASE): Definition =>
   Object.keys(results).length ? { ...from, _samples: { results } } : from
 
-test("what one has unpinned stays so, and the last pin leaves nothing behind", () => {
+test("an unpinned result stays unpinned, and removing the last pin leaves no empty field", () => {
   const pinsOf = (...[base, mine, theirs]: Record<string, number>[]) =>
     mergeDefinitions(withPins(base), withPins(mine), withPins(theirs)).definition._samples
   expect(pinsOf({ a: 1 }, { a: 1, b: 2 }, {})).toEqual({ results: { b: 2 } })
@@ -144,7 +144,7 @@ test("a pinned result goes with its step, or stays with it", () => {
   expect(mergeDefinitions(base, changed, removed).definition._samples).toEqual({ results: { b: 1 } })
 })
 
-test("a version without pins is traced to the first moment that had its steps, with the pins of that", () => {
+test("a version without pins gets the pins of the first history entry that had its steps", () => {
   const later = edited(add("m"))
   const snapshots = [withPins({ a: 1 }), withPins({ a: 1, b: 2 }), withPins({ a: 1 }, later), later]
   expect(findSavedSnapshot(BASE, snapshots)).toBe(snapshots[0])
@@ -164,10 +164,10 @@ test("the order that one side has given to the inputs stays, whatever the other 
     [titled, reordered],
     [base, reordered],
   ]) {
-    const { definition, clashes } = mergeDefinitions(base, sides[0], sides[1])
+    const { definition, conflicts } = mergeDefinitions(base, sides[0], sides[1])
     expect(Object.keys(definition.inputs!)).toEqual(["b", "a"])
     expect(definition.inputs!.a.title).toBe(sides.includes(titled) ? "A" : undefined)
-    expect(clashes).toEqual([])
+    expect(conflicts).toEqual([])
   }
 })
 
@@ -183,13 +183,13 @@ test.each([
   ["each replaces one", "xs bs at bt", "as ys at bt", ["xy", "ab"]],
   ["each swaps those of another step", "bs as at bt", "as bs bt at", ["ba", "ba"]],
   ["one replaces, and one swaps elsewhere", "xs bs at bt", "as bs bt at", ["xb", "ba"]],
-])("operands keep their places where %s", (_, one, other, operands) => {
+])("operands retain their order where %s", (_, one, other, operands) => {
   for (const [mine, theirs] of [
     [one, other],
     [other, one],
   ]) {
-    const { definition, clashes } = mergeDefinitions(wired("as bs at bt"), wired(mine), wired(theirs))
-    expect([operandsOf(definition), clashes]).toEqual([operands, []])
+    const { definition, conflicts } = mergeDefinitions(wired("as bs at bt"), wired(mine), wired(theirs))
+    expect([operandsOf(definition), conflicts]).toEqual([operands, []])
   }
 })
 
@@ -199,10 +199,10 @@ test.each([
   ["one changes their order, and one replaces", "bs as cs", "xs bs cs"],
 ])("operands are chosen where %s", (_, mine, theirs) => {
   const sides = [wired("as bs cs"), wired(mine), wired(theirs)] as const
-  const { definition, clashes } = mergeDefinitions(...sides)
-  expect(clashes).toMatchObject([{ step: "s", field: "inputs" }])
+  const { definition, conflicts } = mergeDefinitions(...sides)
+  expect(conflicts).toMatchObject([{ step: "s", field: "inputs" }])
   expect(definition).toEqual(wired(mine))
-  expect(mergeDefinitions(...sides, { [clashes[0].key]: "theirs" }).definition).toEqual(wired(theirs))
+  expect(mergeDefinitions(...sides, { [conflicts[0].key]: "theirs" }).definition).toEqual(wired(theirs))
 })
 
 test.each([

@@ -4,7 +4,7 @@ import type { Definition, WorkflowEdge, WorkflowNode } from "../../../api"
 import { HEIGHT, WIDTH } from "../../../graph/layout"
 import { edgeKey, sourceOf } from "../../../components/diff/definitionDiff"
 import { byTarget, mergeKeyOrder, isReordered, keyOrders } from "../../../components/diff/keyOrder"
-import { freeId } from "../drawing"
+import { freeId } from "../editorGraph"
 import { pinnedValues, withPinned } from "../test-runs/samples"
 import { fieldOf, type Fields, isObject, definedKeys } from "./patch"
 
@@ -24,7 +24,7 @@ export interface MergeConflict {
 export interface MergeResult {
   /** The merged definition. Unresolved conflicts take the value of `mine`. */
   definition: Definition
-  clashes: MergeConflict[]
+  conflicts: MergeConflict[]
 }
 
 /** Position and size fields, which never cause a conflict. */
@@ -137,15 +137,15 @@ export function renamesForMerge(
 }
 
 class ThreeWayMerge {
-  readonly clashes: MergeConflict[] = []
+  readonly conflicts: MergeConflict[] = []
   /** The steps that are retained, with their edges and pinned results, although one side removed them. */
-  readonly rescued = new Set<string>()
+  readonly restoredIds = new Set<string>()
 
   constructor(private readonly chosen: Record<string, MergeSide>) {}
 
   private choose(step: string, path: string[], mine: unknown, theirs: unknown): unknown {
     const key = JSON.stringify([step, ...path])
-    this.clashes.push({ key, step, field: path.join("."), mine, theirs })
+    this.conflicts.push({ key, step, field: path.join("."), mine, theirs })
     return this.chosen[key] === "theirs" ? theirs : mine
   }
 
@@ -216,7 +216,7 @@ class ThreeWayMerge {
     const endsOfNew = (edges: Map<string, WorkflowEdge>) =>
       new Set([...edges].flatMap(([key, { source, target }]) => (baseEdges.has(key) ? [] : [source, target])))
     const [iUse, theyUse] = [endsOfNew(myEdges), endsOfNew(theirEdges)]
-    const { rescued } = this
+    const { restoredIds } = this
     const nodes = mergeKeyOrder(base.keys(), mine.keys(), theirs.keys()).flatMap((id): WorkflowNode[] => {
       const [inBase, one, other] = [base.get(id), mine.get(id), theirs.get(id)]
       if (one && other) return [this.value(id, [], inBase, one, other) as WorkflowNode]
@@ -228,7 +228,7 @@ class ThreeWayMerge {
       )
         return []
       if (!this.choose(id, [], one, other)) return []
-      rescued.add(id)
+      restoredIds.add(id)
       return [left]
     })
     const ids = new Set(nodes.map(({ id }) => id))
@@ -243,7 +243,7 @@ class ThreeWayMerge {
     const stays = (key: string) => {
       if (!baseEdges.has(key) || (myEdges.has(key) && theirEdges.has(key))) return true
       const { source, target } = baseEdges.get(key)!
-      return [source, target].some((id) => rescued.has(id) && !(myEdges.has(key) ? theirs : mine).has(id))
+      return [source, target].some((id) => restoredIds.has(id) && !(myEdges.has(key) ? theirs : mine).has(id))
     }
     const inputs = [baseEdges, myEdges, theirEdges].map(byTarget)
     const inPlaceOf = new Map<string, WorkflowEdge>()
@@ -252,8 +252,8 @@ class ThreeWayMerge {
       const order = hasInputOrderConflict(had, one, other)
         ? this.inputs(step, one, other)
         : mergeKeyOrder(had, one, other).filter(stays)
-      const wanted = new Set(order)
-      const places = keys.filter((key) => wanted.has(key))
+      const orderedIds = new Set(order)
+      const places = keys.filter((key) => orderedIds.has(key))
       order.flatMap((key) => all.get(key) ?? []).forEach((edge, index) => inPlaceOf.set(places[index], edge))
     }
     const edges = [...all.keys()].flatMap((key) => inPlaceOf.get(key) ?? [])
@@ -301,12 +301,12 @@ export function mergeDefinitions(
     const { nodes: _, edges: __, ...rest } = side
     const [has, own] = [stepsOf(side), Object.entries(pinnedValues(side, "results"))]
     const restored = Object.entries(pinnedValues(base, "results")).filter(
-      ([id]) => merge.rescued.has(id) && !has.has(id),
+      ([id]) => merge.restoredIds.has(id) && !has.has(id),
     )
     const left = own.filter(([id]) => stay.has(id) || !inBase.has(id))
     const isUnchanged = !restored.length && left.length === own.length
     return isUnchanged ? rest : withPinned(rest, "results", Object.fromEntries([...left, ...restored]))
   }
   const rest = merge.fields("", [], restOf(base), restOf(mine), restOf(theirs))
-  return { definition: { ...rest, ...graph }, clashes: merge.clashes }
+  return { definition: { ...rest, ...graph }, conflicts: merge.conflicts }
 }

@@ -31,7 +31,7 @@ test("what is taken out at both ends of a long list costs a few bytes", () => {
   expect(JSON.stringify([createPatch(edges, fewer), createPatch(fewer, edges)]).length).toBeLessThan(200)
 })
 
-test("long numbers keep their digits", () => {
+test("long numbers retain their digits", () => {
   const [before, after] = ['{"n":12345678901234567890}', '{"n":12345678901234567891}'].map(fromJson)
   expect(JSON.stringify(applyPatch(before, createPatch(before, after)))).toBe(JSON.stringify(after))
 })

@@ -12,7 +12,7 @@ test("what has gone live or was redrawn meanwhile is merged", () => {
   expect(mergedWith(3, makeVersion(3, { hash: "redrawn" }))).toBe(3)
 })
 
-test("a held version is merged by choice, one in its release unless one declines, a turned-back one never", () => {
+test("a staged version is merged on request, a canary by default, and a rolled-back one never", () => {
   expect(mergedWith(3, makeVersion(3), makeVersion(4))).toBeUndefined()
   expect(mergedWith(3, makeVersion(3), makeVersion(4), true)).toBe(4)
   expect(mergedWith(3, makeVersion(3, { releasing_version: 4 }), makeVersion(4))).toBe(4)
@@ -20,24 +20,24 @@ test("a held version is merged by choice, one in its release unless one declines
   expect(mergedWith(3, makeVersion(3), makeVersion(4, { turned_back: true }), true)).toBeUndefined()
 })
 
-test("a draft of a held version is not merged with the older live one", () => {
+test("a draft of a staged version is not merged with the older live one", () => {
   expect(mergedWith(4, makeVersion(3), makeVersion(4))).toBeUndefined()
   expect(mergedWith(4, makeVersion(3), makeVersion(5))).toBe(5)
   expect(mergedWith(4, makeVersion(3), makeVersion(5), false)).toBeUndefined()
 })
 
-test("after an older version was registered again, a save goes behind that", () => {
+test("after an older version is registered again, a save follows that version", () => {
   for (const base of [3, 4]) {
-    const { behind, theirs, aside } = planSave(makeVersion(base), {
+    const { predecessor, theirs, staged } = planSave(makeVersion(base), {
       current: makeVersion(3),
       newest: makeVersion(4),
       isLeft: true,
     })
-    expect([behind.version, theirs, aside]).toEqual([3, undefined, undefined])
+    expect([predecessor.version, theirs, staged]).toEqual([3, undefined, undefined])
   }
 })
 
-test("a save says what is live after it", () => {
+test("a save reports which version is live afterwards", () => {
   const before = makeVersion(3, { live_version: 3, newest_version: 5 })
   const message = (version: number, live_version: number, turned_back = false) =>
     describeSave(makeVersion(version, { live_version, turned_back }), before, version !== live_version)

@@ -16,17 +16,17 @@ export interface RemoteVersions {
 
 export interface SavePlan {
   /** The version that the save builds on. The server rejects the save if that has changed in the meantime. */
-  behind: Workflow
-  /** The version to merge: `behind`, if it has changes that the draft lacks. */
+  predecessor: Workflow
+  /** The version to merge: `predecessor`, if it has changes that the draft lacks. */
   theirs?: Workflow
   /** A newer version that is not live. Merging it is optional, because the save could make its changes live. */
-  aside?: Workflow
-  takesAside: boolean
+  staged?: Workflow
+  mergesStaged: boolean
   /** Whether the save builds on a version that is not live. */
   isAhead: boolean
 }
 
-/** Plan the save of a draft that is based on `base`. `mergeChoice` is the user's choice, if any, to merge `aside`. */
+/** Plan the save of a draft that is based on `base`. `mergeChoice` is the user's choice, if any, to merge `staged`. */
 export function planSave(
   base: Workflow,
   { current, newest, isLeft }: RemoteVersions,
@@ -35,18 +35,19 @@ export function planSave(
   const isAhead = base.version > current.version
   const hasNewerStaged =
     newest.version > Math.max(current.version, base.version) && !newest.turned_back && !isLeft
-  const takesAside =
+  const mergesStaged =
     hasNewerStaged && (mergeChoice ?? (isAhead || newest.version === current.releasing_version))
-  const behind = takesAside || (base.version === newest.version && !isLeft) ? newest : current
+  const predecessor = mergesStaged || (base.version === newest.version && !isLeft) ? newest : current
   // A live version older than the draft's base has nothing new. Merging it would undo the base's changes.
   const needsMerge =
-    !isSameVersion(behind, base) && (behind.version >= base.version || base.version > newest.version)
+    !isSameVersion(predecessor, base) &&
+    (predecessor.version >= base.version || base.version > newest.version)
   return {
-    behind,
-    theirs: needsMerge ? behind : undefined,
-    aside: hasNewerStaged ? newest : undefined,
-    takesAside,
-    isAhead: isAhead || takesAside,
+    predecessor,
+    theirs: needsMerge ? predecessor : undefined,
+    staged: hasNewerStaged ? newest : undefined,
+    mergesStaged,
+    isAhead: isAhead || mergesStaged,
   }
 }
 

@@ -6,8 +6,8 @@ import { hasMemoryOnlyDrafts, useDraftServices } from "../../../drafts/userDraft
 import type { LocalDraft } from "../../../drafts/localDraftStore"
 import { showToast } from "../../../components/basics"
 import type { ValidationIssue } from "../../../components/useValidation"
-import { definitionOf, type Drawing } from "../drawing"
-import { createHistory, recordChange, redoChange, restoreDrawing, undoChange } from "../editHistory"
+import { definitionOf, type EditorGraph } from "../editorGraph"
+import { createHistory, recordChange, redoChange, restoreGraph, undoChange } from "../editHistory"
 import { DraftSession } from "./draftSession"
 import { isSameVersion } from "./savePlan"
 import { isDeepEqual } from "./merge"
@@ -31,74 +31,76 @@ export interface EditorOptions {
 export type DraftHistory = ReturnType<typeof useDraftHistory>
 
 export function useDraftHistory({ latest, beginning, copy, onDraft }: EditorOptions) {
-  const desk = useDraftServices()
-  const [keeper] = useState(() => {
+  const draftServices = useDraftServices()
+  const [draftSession] = useState(() => {
     const first = () => createHistory(beginning ? undefined : latest, beginning?.definition)
-    return new DraftSession(desk, { copy, first, latest, origin: beginning?.name })
+    return new DraftSession(draftServices, { copy, first, latest, origin: beginning?.name })
   })
   /** A key that is the same whenever this draft is reopened. */
-  const [key] = useState(keeper.story.base?.id ?? (copy ? copy.head.origin : beginning?.name) ?? keeper.id)
-  const story = useSyncExternalStore(keeper.subscribe, () => keeper.story)
-  const id = useSyncExternalStore(keeper.subscribe, () => keeper.isDraft && keeper.id)
-  useEffect(() => watchBrowserEvents(keeper), [keeper])
+  const [key] = useState(
+    draftSession.editHistory.base?.id ?? (copy ? copy.head.origin : beginning?.name) ?? draftSession.id,
+  )
+  const editHistory = useSyncExternalStore(draftSession.subscribe, () => draftSession.editHistory)
+  const id = useSyncExternalStore(draftSession.subscribe, () => draftSession.isDraft && draftSession.id)
+  useEffect(() => watchBrowserEvents(draftSession), [draftSession])
   useEffect(() => {
     if (id) onDraft(id)
     else if (location.hash.includes("draft=")) onDraft(NEW_DRAFT)
   }, [id, onDraft])
   useEffect(() => {
-    if (!latest?.workflow || !isSavedAs(keeper, latest)) return
-    keeper.end()
+    if (!latest?.workflow || !isSavedAs(draftSession, latest)) return
+    draftSession.end()
     showToast(`Your draft has become version ${latest.version}.`)
-  }, [keeper, latest])
+  }, [draftSession, latest])
 
   const actions = useMemo(
     () => ({
-      setDrawing: (next: (before: Drawing) => Drawing) =>
-        keeper.update((before) => {
+      setGraph: (next: (before: EditorGraph) => EditorGraph) =>
+        draftSession.update((before) => {
           const present = next(before.present)
           return present === before.present ? before : { ...before, present }
         }),
-      change: (name: string, next: (before: Drawing) => Drawing, doubts?: ValidationIssue[]) =>
-        keeper.update((before) => recordChange(before, name, next(before.present), doubts)),
-      undo: () => keeper.update(undoChange),
-      redo: () => keeper.update(redoChange),
+      change: (name: string, next: (before: EditorGraph) => EditorGraph, warnings?: ValidationIssue[]) =>
+        draftSession.update((before) => recordChange(before, name, next(before.present), warnings)),
+      undo: () => draftSession.update(undoChange),
+      redo: () => draftSession.update(redoChange),
       /** Continue with the merged definition, based on a newer version. */
       rebase: (base: Workflow, merged: Definition) =>
-        keeper.update((before) => ({ ...recordChange(before, "", restoreDrawing(merged)), base })),
-      settle: () => keeper.update((before) => (before.name ? { ...before, name: "" } : before)),
-      saved: () => keeper.end({ ...keeper.story, past: [], future: [], name: "" }),
+        draftSession.update((before) => ({ ...recordChange(before, "", restoreGraph(merged)), base })),
+      settle: () => draftSession.update((before) => (before.name ? { ...before, name: "" } : before)),
+      saved: () => draftSession.end({ ...draftSession.editHistory, past: [], future: [], name: "" }),
     }),
-    [keeper],
+    [draftSession],
   )
-  return { key, story, keeper, ...actions }
+  return { key, editHistory, draftSession, ...actions }
 }
 
 /** Return whether the draft has become the latest version, for example through an approved change request. */
-function isSavedAs({ isDraft, story: { base, present } }: DraftSession, latest: Workflow): boolean {
+function isSavedAs({ isDraft, editHistory: { base, present } }: DraftSession, latest: Workflow): boolean {
   if (!isDraft || (base && isSameVersion(latest, base))) return false
   return isDeepEqual(definitionOf(present), latest.workflow)
 }
 
 /** Notify the session of changes in other tabs, and when this tab is hidden or closed. Return a cleanup function. */
-function watchBrowserEvents(keeper: DraftSession): () => void {
-  const { shelf } = keeper.desk
+function watchBrowserEvents(draftSession: DraftSession): () => void {
+  const { localStore } = draftSession.draftServices
   const controller = new AbortController()
   const { signal } = controller
   // A hidden tab does not render other tabs' edits until it is visible again.
-  const stop = shelf.listen((id, update) => {
-    if (!document.hidden || update?.isEnded || update?.movedTo) keeper.hear(id, update)
+  const stop = localStore.listen((id, update) => {
+    if (!document.hidden || update?.isEnded || update?.movedTo) draftSession.handleDraftChange(id, update)
   })
-  const onVisibilityChange = () => (document.hidden ? keeper.leave() : keeper.follow())
+  const onVisibilityChange = () => (document.hidden ? draftSession.leave() : draftSession.follow())
   const onUnload = (event: Event) => {
-    keeper.store()
-    if (hasMemoryOnlyDrafts(shelf)) event.preventDefault()
+    draftSession.store()
+    if (hasMemoryOnlyDrafts(localStore)) event.preventDefault()
   }
   document.addEventListener("visibilitychange", onVisibilityChange, { signal })
-  addEventListener("pagehide", keeper.store, { signal })
+  addEventListener("pagehide", draftSession.store, { signal })
   addEventListener("beforeunload", onUnload, { signal })
-  keeper.follow()
+  draftSession.follow()
   return () => {
-    keeper.leave()
+    draftSession.leave()
     controller.abort()
     stop()
   }

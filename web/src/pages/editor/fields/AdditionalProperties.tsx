@@ -14,12 +14,12 @@ interface AdditionalPropertiesProps {
   schema: Schema
   value: Values
   onChange: (value: Values) => void
-  flaws: FieldError[]
+  fieldErrors: FieldError[]
 }
 
 /** Edit undeclared properties, or offer to remove them if the schema forbids them, as after a change of type. */
-export function AdditionalProperties({ schema, value, onChange, flaws }: AdditionalPropertiesProps) {
-  if (schema["x-others"]) return <AdditionalPropertyRows {...{ schema, value, onChange, flaws }} />
+export function AdditionalProperties({ schema, value, onChange, fieldErrors }: AdditionalPropertiesProps) {
+  if (schema["x-others"]) return <AdditionalPropertyRows {...{ schema, value, onChange, fieldErrors }} />
   const isOther = (name: string) => !Object.hasOwn(schema.properties ?? {}, name) && !/^(_|label$)/.test(name)
   const entries = Object.entries(value)
   const others = entries.filter(([name]) => isOther(name))
@@ -37,7 +37,7 @@ export function AdditionalProperties({ schema, value, onChange, flaws }: Additio
 }
 
 /** Edit undeclared properties as rows of names and values. */
-function AdditionalPropertyRows({ schema, value, onChange, flaws }: AdditionalPropertiesProps) {
+function AdditionalPropertyRows({ schema, value, onChange, fieldErrors }: AdditionalPropertiesProps) {
   const named = Object.keys(schema.properties ?? {})
   const entries = Object.entries(value)
   const added = entries.filter(([name]) => !named.includes(name))
@@ -49,7 +49,9 @@ function AdditionalPropertyRows({ schema, value, onChange, flaws }: AdditionalPr
       hint={renderInlineCode((schema.additionalProperties as Schema).description ?? "")}
       only="object"
       hasTemplates={false}
-      flaws={flaws.filter((flaw) => added.some(([name]) => !remainingErrors([flaw], [[name]]).length))}
+      fieldErrors={fieldErrors.filter((fieldError) =>
+        added.some(([name]) => !remainingErrors([fieldError], [[name]]).length),
+      )}
       value={added.length ? Object.fromEntries(added) : undefined}
       onChange={(next) => onChange({ ...own, ...(isObject(next) ? next : {}) })}
     />

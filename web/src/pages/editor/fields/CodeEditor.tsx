@@ -26,13 +26,13 @@ interface CodeEditorProps extends FieldLanguage {
   /** The ID and ARIA attributes of the editable element. */
   attributes: Record<string, string>
   placeholder?: string
-  fault?: [from: number, to: number]
+  errorRange?: [from: number, to: number]
 }
 
 const settings = new Compartment()
 
 export function CodeEditor(props: CodeEditorProps) {
-  const { text, syntax, level, isLine, attributes, placeholder, fault } = props
+  const { text, syntax, level, isLine, attributes, placeholder, errorRange } = props
   const box = useRef<HTMLDivElement>(null)
   const view = useRef<EditorView>(null)
   const latest = useRef(props)
@@ -79,8 +79,8 @@ export function CodeEditor(props: CodeEditorProps) {
     view.current!.dispatch({ effects: settings.reconfigure(configure()) })
   }, [syntax, level, isLine, placeholder, JSON.stringify(attributes)])
   useLayoutEffect(() => {
-    view.current!.dispatch({ effects: setErrorRange.of(fault) })
-  }, [fault?.[0], fault?.[1]])
+    view.current!.dispatch({ effects: setErrorRange.of(errorRange) })
+  }, [errorRange?.[0], errorRange?.[1]])
 
   useImperativeHandle(props.ref, () => ({
     focus: () => view.current!.focus(),

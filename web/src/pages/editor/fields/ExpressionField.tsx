@@ -215,7 +215,7 @@ export function ExpressionField(props: ExpressionFieldProps) {
           isLine={!!props.isLine}
           known={known}
           placeholder={props.placeholder}
-          fault={typeof position === "number" ? characterAt(text, position) : undefined}
+          errorRange={typeof position === "number" ? characterAt(text, position) : undefined}
           attributes={{
             id,
             "aria-labelledby": `${id}-label`,

@@ -135,7 +135,7 @@ function withLabels(schema: Schema, labels: Schema = { "x-rare": true }): Schema
 interface PolicyFormProps {
   value: Record<string, Json>
   onChange: (value: Record<string, Json>) => void
-  flaws: FieldError[]
+  fieldErrors: FieldError[]
   /** Whether to edit the workflow's policy, which applies to whole executions. */
   isOfWorkflow?: boolean
 }

@@ -80,13 +80,20 @@ interface SchemaFormProps {
   schema: Schema
   value: Values
   onChange: (value: Values) => void
-  flaws?: FieldError[]
+  fieldErrors?: FieldError[]
   skip?: string[]
   /** The enclosing field of a nested object, and whether that field accepts templates. */
   within?: { field: string; hasTemplates: boolean }
 }
 
-export function SchemaForm({ schema, value, onChange, flaws = [], skip = [], within }: SchemaFormProps) {
+export function SchemaForm({
+  schema,
+  value,
+  onChange,
+  fieldErrors = [],
+  skip = [],
+  within,
+}: SchemaFormProps) {
   const fields = Object.entries(schema.properties ?? {}).filter(([name]) => !skip.includes(name))
   const isRequired = (name: string) => !!schema.required?.includes(name)
   const rank = (name: string) =>
@@ -109,18 +116,18 @@ export function SchemaForm({ schema, value, onChange, flaws = [], skip = [], wit
       within={within}
       isRequired={isRequired(name)}
       value={value[name]}
-      flaws={errorsAt(flaws, name)}
+      fieldErrors={errorsAt(fieldErrors, name)}
       onChange={(next) => {
         const { [name]: _, ...others } = value
         onChange(next === undefined ? others : { ...value, [name]: next })
       }}
     />
   )
-  const wrong = advanced.filter(([name]) => errorsAt(flaws, name).length).map(([name]) => words(name))
+  const wrong = advanced.filter(([name]) => errorsAt(fieldErrors, name).length).map(([name]) => words(name))
   return (
     <>
       {fields.filter((one) => !advanced.includes(one)).map(renderField)}
-      <AdditionalProperties {...{ schema, value, onChange, flaws }} />
+      <AdditionalProperties {...{ schema, value, onChange, fieldErrors }} />
       {advanced.length > 0 && (
         <Collapsible
           title={
@@ -146,7 +153,7 @@ interface FieldProps extends Pick<SchemaFormProps, "within"> {
   schema: Schema
   isRequired: boolean
   value: Json | undefined
-  flaws: FieldError[]
+  fieldErrors: FieldError[]
   onChange: (value: Json | undefined) => void
 }
 
@@ -173,7 +180,7 @@ function syntaxOf(schema: Schema, level: number, within: FieldProps["within"]) {
   return level === 2 && (within ? within.hasTemplates : isOpen) ? "template" : "plain"
 }
 
-function Field({ name, schema, within, isRequired, value, flaws, onChange }: FieldProps) {
+function Field({ name, schema, within, isRequired, value, fieldErrors, onChange }: FieldProps) {
   const id = useId()
   const own = literalSchema(schema)
   const types = typesOf(own)
@@ -191,7 +198,7 @@ function Field({ name, schema, within, isRequired, value, flaws, onChange }: Fie
     placeholder: textOf(preset) || (example === undefined ? "" : `such as ${textOf(example)}`),
   }
   const { label, hint, field } = common
-  const problem = formatErrors(flaws) || undefined
+  const problem = formatErrors(fieldErrors) || undefined
   const isSimple = value === undefined || value === null || typeof value !== "object" || isLongNumber(value)
   const isNumber = types.has("number") || types.has("integer")
   const choices = types.has("boolean") ? [true, false] : (own.enum ?? schema["x-choices"] ?? own["x-choices"])
@@ -200,7 +207,7 @@ function Field({ name, schema, within, isRequired, value, flaws, onChange }: Fie
   if (schema["x-ports"] && (isObject(value) || value === undefined || value === null)) {
     const ownErrors = formatErrors(
       remainingErrors(
-        flaws,
+        fieldErrors,
         Object.keys(value ?? {}).map((key) => [key]),
       ),
     )
@@ -213,7 +220,7 @@ function Field({ name, schema, within, isRequired, value, flaws, onChange }: Fie
           value={(value ?? undefined) as DeclaredFields | undefined}
           onChange={(next) => onChange(next as Json | undefined)}
           ports={schema["x-ports"]}
-          problems={flaws}
+          problems={fieldErrors}
         />
         <small className={ownErrors ? "bad" : ""}>{ownErrors || hint}</small>
       </div>
@@ -275,11 +282,11 @@ function Field({ name, schema, within, isRequired, value, flaws, onChange }: Fie
   const isListOf = (fits: (item: Json) => boolean) =>
     value === undefined || value === null || (Array.isArray(value) && value.every(fits))
   if (items?.properties?.when && isListOf(isObject))
-    return <SwitchCases {...common} {...{ flaws, onChange }} value={(value as Values[]) ?? []} />
+    return <SwitchCases {...common} {...{ fieldErrors, onChange }} value={(value as Values[]) ?? []} />
   if (items?.properties && isListOf(isObject))
     return (
       <ObjectList
-        {...{ label, items, flaws, onChange }}
+        {...{ label, items, fieldErrors, onChange }}
         within={{ field, hasTemplates }}
         value={(value as Values[]) ?? []}
       />
@@ -301,7 +308,7 @@ function Field({ name, schema, within, isRequired, value, flaws, onChange }: Fie
     const initialValue = schema["x-begins"]
     const left = formatErrors(
       remainingErrors(
-        flaws,
+        fieldErrors,
         Object.keys({ ...own.properties, ...(own["x-others"] && value) }).map((key) => [key]),
       ),
     )
@@ -328,7 +335,7 @@ function Field({ name, schema, within, isRequired, value, flaws, onChange }: Fie
             schema={own}
             within={{ field, hasTemplates }}
             value={value ?? {}}
-            flaws={flaws}
+            fieldErrors={fieldErrors}
             onChange={(next) => onChange(initialValue || Object.keys(next).length ? next : undefined)}
           />
         )}
@@ -339,7 +346,7 @@ function Field({ name, schema, within, isRequired, value, flaws, onChange }: Fie
   return (
     <ValueField
       {...common}
-      {...{ value, onChange, flaws, hasTemplates }}
+      {...{ value, onChange, fieldErrors, hasTemplates }}
       only={
         types.size !== 1
           ? undefined
@@ -389,14 +396,14 @@ function ParsedField({ value, onChange, read, isNumber, problem, ...common }: Pa
   )
 }
 
-interface ObjectListProps extends Pick<FieldProps, "within" | "flaws" | "onChange"> {
+interface ObjectListProps extends Pick<FieldProps, "within" | "fieldErrors" | "onChange"> {
   label: string
   items: Schema
   value: Values[]
 }
 
-function ObjectList({ label, items, within, value, flaws, onChange }: ObjectListProps) {
-  const problem = formatErrors(flaws)
+function ObjectList({ label, items, within, value, fieldErrors, onChange }: ObjectListProps) {
+  const problem = formatErrors(fieldErrors)
   return (
     <fieldset>
       <legend>{label}</legend>

@@ -18,7 +18,7 @@ interface StepFieldsProps {
   node: WorkflowNode
   schema: Schema | undefined
   /** The validation errors of this step. */
-  faults: ValidationIssue[]
+  errors: ValidationIssue[]
   onChange: (node: WorkflowNode) => void
   /** Buttons that load other input values. */
   actions?: ReactNode
@@ -26,11 +26,11 @@ interface StepFieldsProps {
 
 /** Return whether an error is shown next to a field. Other errors appear at the top of the panel. */
 export function isShownAtField(
-  fault: ValidationIssue,
+  error: ValidationIssue,
   schema: Schema | undefined,
   policy: Schema | undefined,
 ) {
-  const [, part, name] = /^(data|policy)\.(\w+)/.exec(fault.path) ?? []
+  const [, part, name] = /^(data|policy)\.(\w+)/.exec(error.path) ?? []
   return !!name && name !== "label" && !!(part === "data" ? schema : policy)?.properties?.[name]
 }
 
@@ -56,9 +56,9 @@ function approvalSchema(schema: Schema, choices: Json | undefined): Schema {
   return { ...schema, properties }
 }
 
-export function StepFields({ node, schema, faults, onChange, actions }: StepFieldsProps) {
+export function StepFields({ node, schema, errors, onChange, actions }: StepFieldsProps) {
   const { level } = useEditor()
-  const policyErrors = errorsAt(faults, "policy")
+  const policyErrors = errorsAt(errors, "policy")
   return (
     <StepValuesProvider node={node}>
       <StepInputTree actions={actions} />
@@ -67,7 +67,7 @@ export function StepFields({ node, schema, faults, onChange, actions }: StepFiel
           key={`${level} ${node.type}`}
           schema={node.type === "approval" ? approvalSchema(schema, node.data?.choices) : schema}
           value={node.data ?? {}}
-          flaws={errorsAt(faults, "data")}
+          fieldErrors={errorsAt(errors, "data")}
           skip={node.type === "for_each" ? ["label", "subject"] : ["label"]}
           onChange={(data) => onChange({ ...node, data })}
         />
@@ -90,7 +90,7 @@ export function StepFields({ node, schema, faults, onChange, actions }: StepFiel
       >
         <PolicyForm
           value={node.policy ?? {}}
-          flaws={policyErrors}
+          fieldErrors={policyErrors}
           onChange={(policy) => {
             const { policy: _, ...others } = node
             onChange(Object.keys(policy).length ? { ...others, policy } : others)

@@ -14,7 +14,7 @@ type Case = Record<string, Json>
 interface SwitchCasesProps extends Pick<CommonFieldProps, "label" | "field" | "hint"> {
   value: Case[]
   onChange: (value: Json) => void
-  flaws: FieldError[]
+  fieldErrors: FieldError[]
 }
 
 /** Attach an error to the field of its case. The validator gives only a zero-based case number, in the message. */
@@ -26,18 +26,18 @@ export function locateCaseError(error: FieldError): FieldError {
   return { path: `[${index}].output_path`, message }
 }
 
-export function SwitchCases({ label, field, hint, value, onChange, flaws }: SwitchCasesProps) {
+export function SwitchCases({ label, field, hint, value, onChange, fieldErrors }: SwitchCasesProps) {
   const id = useId()
   const added = useRef(-1)
   const typedIn = useRef(-1)
-  const { drawing, change } = useEditor()
+  const { graph, change } = useEditor()
   const { step } = useStepValues()!
   /** The edges of the port that is being renamed. They follow it even while its name matches another port's. */
   const portEdges = useRef(new Set<string>())
   const startPortEdit = (index: number) => {
     const ports = value.map((one) => one.output_path || (one.is_default ? "default" : ""))
     const isOwn = ports[index] && ports.filter((port) => port === ports[index]).length === 1
-    const edges = drawing.edges.filter((edge) => edge.source === step && edge.sourceHandle === ports[index])
+    const edges = graph.edges.filter((edge) => edge.source === step && edge.sourceHandle === ports[index])
     if (isOwn) portEdges.current = new Set(edges.map((edge) => edge.id))
     else if (typedIn.current !== index) portEdges.current = new Set()
     typedIn.current = index
@@ -50,7 +50,7 @@ export function SwitchCases({ label, field, hint, value, onChange, flaws }: Swit
       edges: before.edges.map((edge) => (ids.has(edge.id) ? { ...edge, sourceHandle: port } : edge)),
     }))
   }
-  const located = flaws.map(locateCaseError)
+  const located = fieldErrors.map(locateCaseError)
   const problem = formatErrors(
     remainingErrors(
       located,

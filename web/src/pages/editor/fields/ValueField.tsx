@@ -38,7 +38,7 @@ export interface RowValueOptions {
 interface ValueFieldProps extends Omit<CommonFieldProps, "problem"> {
   value: Json | undefined
   onChange: (value: Json | undefined) => void
-  flaws: FieldError[]
+  fieldErrors: FieldError[]
   hasTemplates: boolean
   /** The only kind of value that is allowed, apart from a template that evaluates to it. */
   only?: "object" | "array" | "text"
@@ -48,7 +48,7 @@ interface ValueFieldProps extends Omit<CommonFieldProps, "problem"> {
 }
 
 export function ValueField(props: ValueFieldProps) {
-  const { value, onChange, flaws, hasTemplates, only, holds, depth = 0, ...common } = props
+  const { value, onChange, fieldErrors, hasTemplates, only, holds, depth = 0, ...common } = props
   const id = useId()
   const level = use(LanguageVersionContext)
   const [files] = useState(() => new FileAbbreviator())
@@ -81,8 +81,8 @@ export function ValueField(props: ValueFieldProps) {
     const found = parseFieldText(isStructure ? text.trim() : text)
     if (typeof found !== "string") return files.restore(found)
     // In a row, "[urgent] call" is a string. Elsewhere it is treated as incomplete JSON.
-    const isBegun = looksLikeJson(text) ? !depth || shown.isJson : isStructure && !isTemplate(text)
-    return isBegun ? { $unfinished: text } : text
+    const isPartialJson = looksLikeJson(text) ? !depth || shown.isJson : isStructure && !isTemplate(text)
+    return isPartialJson ? { $unfinished: text } : text
   }
 
   const kind = shown.isText ? "text" : kindOf(value)
@@ -123,7 +123,7 @@ export function ValueField(props: ValueFieldProps) {
 
   if (shown.isRows) {
     const parts = Array.isArray(value) ? [...value.entries()] : Object.entries(value ?? {})
-    const problem = formatErrors(remainingErrors(flaws, parts))
+    const problem = formatErrors(remainingErrors(fieldErrors, parts))
     return (
       <div className="field" role="group" aria-labelledby={`${id}-label`}>
         <div className="head">
@@ -138,9 +138,9 @@ export function ValueField(props: ValueFieldProps) {
           field={common.field}
           value={value ?? undefined}
           isArray={Array.isArray(value) || (!value && only === "array")}
-          isBegun={common.label.endsWith("*") || !only}
+          startsWithRow={common.label.endsWith("*") || !only}
           onChange={(next) => put(next, { isRows: true })}
-          {...{ flaws, hasTemplates, holds, depth }}
+          {...{ fieldErrors, hasTemplates, holds, depth }}
         />
         <small className={problem ? "bad" : ""}>{problem ? renderInlineCode(problem) : common.hint}</small>
       </div>
@@ -170,7 +170,9 @@ export function ValueField(props: ValueFieldProps) {
       isWhole={kind !== "text" && !isJson}
       hasFiles={!depth}
       problem={
-        isUnfinished(value) ? unfinished : files.faultIn(shown.text) || formatErrors(flaws) || undefined
+        isUnfinished(value)
+          ? unfinished
+          : files.findError(shown.text) || formatErrors(fieldErrors) || undefined
       }
       warning={
         changed &&
@@ -185,18 +187,18 @@ interface Row {
   /** The name as typed, which may be empty or a duplicate. */
   name: string
   /** The last unique name, under which the value is stored. */
-  kept?: string
+  savedName?: string
   value: Json
   isNew?: boolean
 }
 
-interface RowsProps extends Pick<ValueFieldProps, "field" | "flaws" | "hasTemplates" | "holds"> {
+interface RowsProps extends Pick<ValueFieldProps, "field" | "fieldErrors" | "hasTemplates" | "holds"> {
   of: string
   value: Json | undefined
   onChange: (value: Json | undefined) => void
   isArray: boolean
   /** Whether a value is required. If so, an empty object starts with a blank row, and remains without any rows. */
-  isBegun: boolean
+  startsWithRow: boolean
   depth: number
 }
 
@@ -208,8 +210,8 @@ function Rows({
   value,
   onChange,
   isArray,
-  isBegun,
-  flaws,
+  startsWithRow,
+  fieldErrors,
   hasTemplates,
   holds,
   depth,
@@ -220,21 +222,23 @@ function Rows({
     const found = Object.entries(one ?? {}).map(([name, part]) => ({
       ...blank(),
       name,
-      kept: name,
+      savedName: name,
       value: part,
     }))
-    return found.length || isArray || !isBegun ? found : [blank()]
+    return found.length || isArray || !startsWithRow ? found : [blank()]
   })
   const current = useRef(rows) // a drop sets a row's name and value with no render in between
   current.current = rows
   const put = (next: Row[]) => {
     const named: Row[] = [...next]
     for (const [index, row] of next.entries())
-      if (row.name && !named.some((other) => other.key !== row.key && other.kept === row.name))
-        named[index] = { ...row, kept: row.name }
-    const entries = named.flatMap((row) => (row.kept === undefined ? [] : [[row.kept, row.value] as const]))
+      if (row.name && !named.some((other) => other.key !== row.key && other.savedName === row.name))
+        named[index] = { ...row, savedName: row.name }
+    const entries = named.flatMap((row) =>
+      row.savedName === undefined ? [] : [[row.savedName, row.value] as const],
+    )
     const whole = isArray ? named.map((row) => row.value) : Object.fromEntries(entries)
-    const given = isBegun || Object.keys(whole).length ? whole : undefined
+    const given = startsWithRow || Object.keys(whole).length ? whole : undefined
     setRows((current.current = named), given)
     if (JSON.stringify(given) !== JSON.stringify(value)) onChange(given)
   }
@@ -251,12 +255,14 @@ function Rows({
         const rowLabel = isArray ? `${of} ${index + 1}` : row.name || `row ${index + 1}`
         const nameError = isArray
           ? ""
-          : row.name && row.name !== row.kept
+          : row.name && row.name !== row.savedName
             ? "Another row has this name."
-            : !row.name && row.kept !== "" && (row.kept !== undefined || row.value !== blank().value)
+            : !row.name &&
+                row.savedName !== "" &&
+                (row.savedName !== undefined || row.value !== blank().value)
               ? "It needs a name."
               : ""
-        const own = errorsAt(flaws, isArray ? index : (row.kept ?? ""), row.value)
+        const own = errorsAt(fieldErrors, isArray ? index : (row.savedName ?? ""), row.value)
         const head = isArray ? (
           <em aria-hidden="true">{index + 1}.</em>
         ) : (
@@ -287,14 +293,14 @@ function Rows({
           </button>
         )
         const label = `Value of ${rowLabel}`
-        const shownFlaws = nameError ? [{ path: "", message: nameError }] : own
+        const shownErrors = nameError ? [{ path: "", message: nameError }] : own
         return holds?.choices && typeof row.value === "string" && !isTemplate(row.value) ? (
           <SelectRow
             key={row.key}
             {...{ label, head, remove }}
             choices={holds.choices}
             value={row.value}
-            problem={formatErrors(shownFlaws)}
+            problem={formatErrors(shownErrors)}
             onChange={(next) => change(row.key, { value: next })}
           />
         ) : (
@@ -307,7 +313,7 @@ function Rows({
             only={holds?.isText && typeof row.value === "string" ? "text" : undefined}
             hasFocus={isArray && row.isNew}
             value={row.value}
-            flaws={shownFlaws}
+            fieldErrors={shownErrors}
             onChange={(next) => change(row.key, { value: next === undefined ? "" : next })}
             onPath={(path) => !row.name && change(row.key, { name: nameOf(path) })}
           />

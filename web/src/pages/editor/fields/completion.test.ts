@@ -38,7 +38,7 @@ test("steps, inputs and secrets are offered without a value", () => {
   expect(completed("secrets.t")).toEqual(["secrets.TOKEN"])
 })
 
-test("functions are offered alone and behind a value", () => {
+test("functions are offered alone and after a value", () => {
   expect(completed("up")).toEqual(["upper("])
   expect(completed("no")).toEqual(["node", "now()"])
   expect(completed("input.total.u")).toEqual(["input.total.upper()"])
@@ -52,7 +52,7 @@ test("the parameter of a function is an element", () => {
   expect(completed("rows.filter(r => r.price > 1).first().p")).toHaveLength(1)
 })
 
-test("nothing is offered in a text, in a number, or behind a value", () => {
+test("nothing is offered in a string, in a number, or after a value", () => {
   for (const text of ['"inp', "1.5", "input in", "input ", "1 + ", "input.constructor.na", ")).x"])
     expect(completed(text), text).toEqual([])
 })

@@ -170,12 +170,12 @@ function rankMatches(items: CompletionItem[], typed: string): CompletionItem[] {
 /**
  * Return the completions for `text`, an expression up to the cursor.
  *
- * Top-level names are suggested only once the user has started to type one, unless `isAsked` is set.
+ * Top-level names are suggested only once the user has started to type one, unless `isExplicit` is set.
  */
 export function completionsFor(
   text: string,
   scope: CompletionScope,
-  { isAsked = false, quote = '"' } = {},
+  { isExplicit = false, quote = '"' } = {},
 ): CompletionItem[] {
   const { level, names } = scope
   const tokens = tokenize(text, level)
@@ -190,12 +190,12 @@ export function completionsFor(
   })
   const functionItem =
     (from: number) =>
-    (told: FunctionDoc): CompletionItem => ({
-      label: told.name,
-      detail: told.gives,
-      info: `${told.name}(${told.arguments}): ${told.gives}`,
+    (doc: FunctionDoc): CompletionItem => ({
+      label: doc.name,
+      detail: doc.gives,
+      info: `${doc.name}(${doc.arguments}): ${doc.gives}`,
       kind: "function",
-      insert: told.name + (told.arguments ? "(" : "()"),
+      insert: doc.name + (doc.arguments ? "(" : "()"),
       from,
     })
 
@@ -228,7 +228,7 @@ export function completionsFor(
       offers.push(value("[0]", reached.value[0], level === 1 ? from : dot))
     const isOnlyFields =
       NAMESPACES.has(reached.root ?? "") ||
-      (!word && !isAsked && (isObject(reached.value) || reached.value === undefined))
+      (!word && !isExplicit && (isObject(reached.value) || reached.value === undefined))
     const methods = scope.methods.map(functionItem(from)).map((item, index) => {
       const isAlone = /^\w+$/.test(scope.methods[index].arguments)
       return isAlone ? { ...item, insert: `${item.insert})` } : item
@@ -237,7 +237,7 @@ export function completionsFor(
   }
 
   const isWord = before?.kind === "name" && ["and", "or", "not", "in"].includes(before.text)
-  if ((reached && !isWord) || (!word && !isAsked)) return [] // only an operator can follow a value
+  if ((reached && !isWord) || (!word && !isExplicit)) return [] // only an operator can follow a value
   const roots = new Map([...open.flatMap(({ parameters }) => [...parameters]), ...Object.entries(names)])
   for (const [key, part] of isObject(names.input) ? childrenOf(names.input) : [])
     if (isName(String(key)) && !roots.has(String(key))) roots.set(String(key), part)

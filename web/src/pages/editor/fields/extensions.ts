@@ -103,8 +103,8 @@ function completionSource({ state, pos, explicit }: CompletionContext, scope: Co
   const span = expressionAt(text, syntax, pos)
   if (!span || (!explicit && state.field(wasBulkInsert))) return null
   const typed = text.slice(span.from, pos)
-  const isAsked = explicit || (syntax !== "expression" && !typed.trim())
-  const items = completionsFor(typed, scope, { isAsked, quote: syntax === "json" ? "'" : '"' })
+  const isExplicit = explicit || (syntax !== "expression" && !typed.trim())
+  const items = completionsFor(typed, scope, { isExplicit, quote: syntax === "json" ? "'" : '"' })
   const options = items.map(({ label, detail, info, kind, insert, from }): FieldCompletion => {
     const apply = (view: EditorView, completion: Completion, _from: number, to: number) => {
       const rest = insert.endsWith("]")

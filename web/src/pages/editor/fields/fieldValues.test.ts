@@ -14,7 +14,7 @@ test("what is typed is a number, a boolean or JSON only when all of it is", () =
     expect(parseFieldText(text)).toBe(text)
 })
 
-test("another kind keeps what it can", () => {
+test("changing the kind preserves as much of the value as possible", () => {
   expect(convertToKind(5, "text")).toBe("5")
   expect(convertToKind(" 5", "number")).toBe(5)
   expect(convertToKind("a", "array")).toEqual(["a"])

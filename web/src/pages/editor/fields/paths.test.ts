@@ -28,7 +28,7 @@ test("level 1 has dots in their place", () => {
   expect(pathText(["node", "list", 2], 1)).toBe("node.list.[2]")
 })
 
-test("a template ends behind the objects and texts in it", () => {
+test("a template ends after the objects and strings in it", () => {
   const text = `a {{ {b: {c: "}}"}} }} d {{ e`
   const found = expressionsIn(text, "template").map(({ from, to, isClosed }) => [
     text.slice(from, to),

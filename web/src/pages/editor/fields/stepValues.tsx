@@ -3,7 +3,7 @@
 import { createContext, type ReactNode, use, useEffect, useMemo, useRef, useState } from "react"
 import { type Json, post, type Problem, type WorkflowNode } from "../../../api"
 import { useQuery } from "../../../live"
-import type { Drawing } from "../drawing"
+import type { EditorGraph } from "../editorGraph"
 import { useEditor } from "../editorContext"
 import { type StepType, typeOfStep } from "../steps/catalogue"
 import { type CompletionScope, LANGUAGE_1_BUILTINS } from "./completion"
@@ -58,7 +58,7 @@ function useStableArray<T>(next: T[]): T[] {
 }
 
 /** Return the steps that a step can read: all except itself and those downstream of it. */
-function readableSteps({ steps, edges }: Drawing, id: string): string[] {
+function readableSteps({ steps, edges }: EditorGraph, id: string): string[] {
   const targets = new Map<string, string[]>()
   for (const { source, target } of edges) targets.set(source, [...(targets.get(source) ?? []), target])
   const downstream = new Set([id])
@@ -69,7 +69,7 @@ function readableSteps({ steps, edges }: Drawing, id: string): string[] {
 /** Add placeholders, based on the result schemas, for the steps that have no value yet. */
 function withPlaceholders(
   look: StepScope,
-  { steps, edges }: Drawing,
+  { steps, edges }: EditorGraph,
   step: string,
   types: StepType[],
 ): StepScope {
@@ -89,16 +89,16 @@ function withPlaceholders(
 }
 
 export function StepValuesProvider({ node, children }: { node: WorkflowNode; children: ReactNode }) {
-  const { drawing, definition, level, source, types, functions } = useEditor()
+  const { graph, definition, level, source, types, functions } = useEditor()
   const step = node.id
   // Neither the step's own settings nor the positions of steps affect the values that it can read.
   const dependencies = useStableArray<unknown>([
     step,
     node.type,
     JSON.stringify(source),
-    drawing.rest,
-    ...drawing.steps.map(({ id, data }) => id !== step && data.node),
-    ...drawing.edges.flatMap((edge) => [edge.source, edge.target, edge.sourceHandle]),
+    graph.rest,
+    ...graph.steps.map(({ id, data }) => id !== step && data.node),
+    ...graph.edges.flatMap((edge) => [edge.source, edge.target, edge.sourceHandle]),
   ])
   const request = useRef({})
   request.current = { workflow: definition, step, execution: source.execution, item: source.item }
@@ -139,21 +139,21 @@ export function StepValuesProvider({ node, children }: { node: WorkflowNode; chi
   )
 
   const values = useMemo((): StepValuesState => {
-    const look = loaded.look && withPlaceholders(loaded.look, drawing, step, types)
+    const look = loaded.look && withPlaceholders(loaded.look, graph, step, types)
     const given = look?.names ?? {}
     const roots =
       level === 1
         ? ["input", "item", "node", "variables", "context"]
         : ["input", "inputs", "node", "item", "variables", "context", "execution"]
-    if (level === 2) roots.push(...["index", "loop"].filter(() => "loop" in given || isInLoop(drawing, step)))
+    if (level === 2) roots.push(...["index", "loop"].filter(() => "loop" in given || isInLoop(graph, step)))
     if (readsSecrets) roots.push("secrets")
     const names: Variables = Object.fromEntries(roots.map((name) => [name, given[name]]))
-    const declared = Object.keys(drawing.rest.inputs ?? {})
+    const declared = Object.keys(graph.rest.inputs ?? {})
     const keys = {
-      node: readableSteps(drawing, step),
+      node: readableSteps(graph, step),
       inputs: declared,
       context: declared,
-      variables: drawing.steps.flatMap(({ data: { node: one } }) =>
+      variables: graph.steps.flatMap(({ data: { node: one } }) =>
         one.type === "variable" && typeof one.data?.var_name === "string" ? [one.data.var_name] : [],
       ),
       secrets: stored?.secrets.map(({ name }) => name) ?? [],
@@ -184,7 +184,7 @@ export function StepValuesProvider({ node, children }: { node: WorkflowNode; chi
 }
 
 /** Return whether the step is downstream of a loop's body port. */
-function isInLoop({ edges }: Drawing, id: string): boolean {
+function isInLoop({ edges }: EditorGraph, id: string): boolean {
   const into = new Map<string, typeof edges>()
   for (const edge of edges) into.set(edge.target, [...(into.get(edge.target) ?? []), edge])
   const upstream = new Set([id])

@@ -9,7 +9,7 @@ import { zipOf } from "../../../components/zip"
 import { href } from "../../../route"
 import { withSelection } from "../canvas/selection"
 import type { CanvasActions } from "../canvas/useCanvasActions"
-import { drawingOf } from "../drawing"
+import { toEditorGraph } from "../editorGraph"
 import { useEditor } from "../editorContext"
 import { normalizeForCanvas } from "../editHistory"
 import type { Construct } from "./foreignFormats"
@@ -38,14 +38,14 @@ const VERDICTS: [Construct["verdict"], look: string, words: string][] = [
 export function ImportReport({ steps: { lastImport, showAll } }: { steps: CanvasActions }) {
   const { definition, change, choose } = useEditor()
   const [isOpen, setOpen] = useState(true)
-  const { found, drawn, keep } = lastImport
+  const { found, openId, setImport } = lastImport
   if (!found) return null
-  const workflows = drawn ? { ...found.workflows, [drawn]: definition } : found.workflows
+  const workflows = openId ? { ...found.workflows, [openId]: definition } : found.workflows
   const [ids, files] = [Object.keys(workflows), Object.keys(found.files)]
   const showWorkflow = (id: string, step?: string) => {
-    if (id === drawn) return step && choose(step)
-    const next = drawingOf(normalizeForCanvas(workflows[id]))
-    keep({ ...found, workflows })
+    if (id === openId) return step && choose(step)
+    const next = toEditorGraph(normalizeForCanvas(workflows[id]))
+    setImport({ ...found, workflows })
     change("", () => (step ? withSelection(next, { steps: [step] }) : next))
     showAll()
   }
@@ -79,21 +79,21 @@ export function ImportReport({ steps: { lastImport, showAll } }: { steps: Canvas
           >
             {isOpen ? <ChevronDown size={16} /> : <ChevronUp size={16} />}
           </button>
-          <button className="icon quiet" aria-label="Close the report" onClick={() => keep(undefined)}>
+          <button className="icon quiet" aria-label="Close the report" onClick={() => setImport(undefined)}>
             <X size={15} />
           </button>
         </div>
       </header>
       {isOpen && (
         <div className="pane" tabIndex={0} role="group" aria-label="Constructs">
-          {(ids.length + files.length > 1 || !drawn) && (
+          {(ids.length + files.length > 1 || !openId) && (
             <div className="line">
               <select
                 aria-label="Workflow of the import"
-                value={drawn ?? ""}
+                value={openId ?? ""}
                 onChange={({ target }) => showWorkflow(target.value)}
               >
-                {!drawn && <option value="">choose…</option>}
+                {!openId && <option value="">choose…</option>}
                 {ids.map((id) => (
                   <option key={id}>{id}</option>
                 ))}
@@ -137,7 +137,7 @@ export function ImportReport({ steps: { lastImport, showAll } }: { steps: Canvas
                     )}{" "}
                     <small>
                       {kind}
-                      {workflow && workflow !== drawn && `, in ${workflow}`}
+                      {workflow && workflow !== openId && `, in ${workflow}`}
                     </small>
                   </th>
                   <td>{renderInlineCode(how ?? "")}</td>

@@ -18,17 +18,17 @@ export interface FileImport extends ImportResult {
 let lastImport: { owner: string; of: FileImport } | undefined
 
 export function useImport(definition: Definition) {
-  const { owner } = useDraftServices().shelf
+  const { owner } = useDraftServices().localStore
   const [known, setKnown] = useState(lastImport?.owner === owner ? lastImport.of : undefined)
-  const keep = (next: FileImport | undefined) => {
+  const setImport = (next: FileImport | undefined) => {
     lastImport = next && { owner, of: next }
     setKnown(next)
   }
   const id = definition.workflow_id ?? ""
-  const drawn = known && Object.hasOwn(known.workflows, id) ? id : undefined
+  const openId = known && Object.hasOwn(known.workflows, id) ? id : undefined
   /**
-   * `found` is undefined while the canvas shows an unrelated workflow. `drawn` is the ID of the imported one that it
+   * `found` is undefined while the canvas shows an unrelated workflow. `openId` is the ID of the imported one that it
    * shows.
    */
-  return { found: drawn || !definition.nodes?.length ? known : undefined, drawn, keep }
+  return { found: openId || !definition.nodes?.length ? known : undefined, openId, setImport }
 }

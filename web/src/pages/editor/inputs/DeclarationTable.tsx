@@ -197,10 +197,10 @@ function NameInput({ label, name, isNew, isTaken, onRename }: NameProps) {
   const id = useId()
   const [typed, setTyped] = useState<string>()
   const newName = typed?.trim() ?? name
-  const fault =
+  const nameError =
     newName === name ? "" : !newName ? "It needs a name." : isTaken(newName) ? "Another has this name." : ""
   const commit = () => {
-    if (newName !== name && !fault) onRename(newName)
+    if (newName !== name && !nameError) onRename(newName)
     setTyped(undefined)
   }
   return (
@@ -212,18 +212,18 @@ function NameInput({ label, name, isNew, isTaken, onRename }: NameProps) {
         autoCapitalize="off"
         spellCheck={false}
         value={typed ?? name}
-        aria-invalid={!!fault}
-        aria-describedby={fault ? id : undefined}
+        aria-invalid={!!nameError}
+        aria-describedby={nameError ? id : undefined}
         onFocus={({ target }) => isNew && target.select()}
         onChange={({ target }) => setTyped(target.value)}
         onKeyDown={({ key }) =>
-          key === "Enter" && !fault ? commit() : key === "Escape" && setTyped(undefined)
+          key === "Enter" && !nameError ? commit() : key === "Escape" && setTyped(undefined)
         }
         onBlur={commit}
       />
-      {fault && (
+      {nameError && (
         <small id={id} className="bad">
-          {fault}
+          {nameError}
         </small>
       )}
     </>

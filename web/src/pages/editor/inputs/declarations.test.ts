@@ -10,7 +10,7 @@ test("a declaration has a word, and what has none is shown as it is", () => {
   ])
 })
 
-test("another kind keeps the default and the choices that fit it", () => {
+test("changing the kind retains the default and the choices that fit it", () => {
   const size = { type: "string", title: "Size", default: "S", choices: ["S", "M"] }
   expect(withKind(size, "list")).toStrictEqual({ type: "array", title: "Size", choices: ["S", "M"] })
   expect(withKind(size, "number")).toStrictEqual({ type: "number", title: "Size" })
@@ -18,7 +18,7 @@ test("another kind keeps the default and the choices that fit it", () => {
   expect(withKind({ format: "lines", default: "a" }, "text")).toStrictEqual({ type: "string", default: "a" })
 })
 
-test("choices are lines, and what is wrong with them is said", () => {
+test("choices are entered one per line, and invalid ones are reported", () => {
   expect(parseChoices(" 1 \n\nb", { type: "string" })).toEqual(["1", "b"])
   expect(parseChoices("1\n2.5", { type: "number" })).toEqual([1, 2.5])
   expect(parseChoices("1\nb", { choices: [1] })).toEqual([1, "b"])

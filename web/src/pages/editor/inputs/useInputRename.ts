@@ -2,7 +2,7 @@
 
 import { type Definition, type ProblemLocation, post, type Problem } from "../../../api"
 import { toValidationIssue } from "../../../components/useValidation"
-import { withStep } from "../drawing"
+import { withStep } from "../editorGraph"
 import { useEditor } from "../editorContext"
 
 interface RenameResponse {
@@ -40,11 +40,11 @@ export function useInputRename() {
           .filter((key) => isSame(before.rest[key], definition[key]))
           .reduce((others, key) => ({ ...others, [key]: workflow[key] }), before.rest)
         return touched.reduce(
-          (drawing, { sent, node }) => {
-            const current = drawing.steps.find(({ id }) => id === node.id)?.data.node
+          (graph, { sent, node }) => {
+            const current = graph.steps.find(({ id }) => id === node.id)?.data.node
             // Do not overwrite edits that were made during the request.
-            if (!current || current.data !== sent.data || current.policy !== sent.policy) return drawing
-            return withStep(drawing, { ...current, data: node.data, policy: node.policy })
+            if (!current || current.data !== sent.data || current.policy !== sent.policy) return graph
+            return withStep(graph, { ...current, data: node.data, policy: node.policy })
           },
           { ...before, rest },
         )

@@ -42,7 +42,7 @@ export function ExtraArguments({ node, onChange }: ExtraArgumentsProps) {
         }
         only="object"
         hasTemplates={level === 2}
-        flaws={[]}
+        fieldErrors={[]}
         value={hasOthers ? others : undefined}
         onChange={put}
       />

@@ -9,10 +9,10 @@ import { typeOfStep } from "./catalogue"
 import { packageVersionsOf } from "./useCatalogue"
 
 function usePackageVersions() {
-  const { drawing, change } = useEditor()
+  const { graph, change } = useEditor()
   const { packages } = usePackages()
   return (name: string) => ({
-    kept: textOf(packageVersionsOf(drawing.rest)[name]),
+    pinnedVersion: textOf(packageVersionsOf(graph.rest)[name]),
     /** The available versions, newest first. */
     all: packages?.filter((one) => one.name === name).map(({ version }) => version),
     take: (version: string) =>
@@ -25,11 +25,11 @@ function usePackageVersions() {
 
 /** The package and version of a step, shown in its panel. */
 export function StepPackageVersion({ name, version }: { name: string; version: string }) {
-  const { kept, all: [newest] = [], take } = usePackageVersions()(name)
+  const { pinnedVersion, all: [newest] = [], take } = usePackageVersions()(name)
   return (
     <p className="hint">
-      <b>Package:</b> <a href={href(["packages", name], { version })}>{name}</a> {kept || version}{" "}
-      {kept && newest && kept !== newest && (
+      <b>Package:</b> <a href={href(["packages", name], { version })}>{name}</a> {pinnedVersion || version}{" "}
+      {pinnedVersion && newest && pinnedVersion !== newest && (
         <button className="link" title="For all of its steps in this workflow" onClick={() => take(newest)}>
           Use {newest}
         </button>
@@ -40,9 +40,9 @@ export function StepPackageVersion({ name, version }: { name: string; version: s
 
 /** The version selectors for all packages, shown in the workflow's panel. */
 export function PackageVersions() {
-  const { drawing, types } = useEditor()
-  const used = drawing.steps.flatMap(({ data }) => typeOfStep(types, data.node)?.package ?? [])
-  const names = [...new Set([...used, ...Object.keys(packageVersionsOf(drawing.rest))])].sort()
+  const { graph, types } = useEditor()
+  const used = graph.steps.flatMap(({ data }) => typeOfStep(types, data.node)?.package ?? [])
+  const names = [...new Set([...used, ...Object.keys(packageVersionsOf(graph.rest))])].sort()
   return names.length > 0 && <VersionFields names={names} />
 }
 
@@ -52,21 +52,27 @@ function VersionFields({ names }: { names: string[] }) {
     <>
       <h3>Packages</h3>
       {names.map((name) => {
-        const { kept, all, take } = versionsOf(name)
+        const { pinnedVersion, all, take } = versionsOf(name)
         return (
           <SelectField
             key={name}
             label={name}
-            value={kept}
+            value={pinnedVersion}
             onText={take}
             options={[
               ["", "the newest, when it is saved"],
               ...(all ?? []).map((one): [string, string] => [one, one]),
             ]}
             problem={
-              kept && all && !all.includes(kept) ? "The cluster does not have this version." : undefined
+              pinnedVersion && all && !all.includes(pinnedVersion)
+                ? "The cluster does not have this version."
+                : undefined
             }
-            hint={kept && all && kept !== all[0] && <span className="wait">{all[0]} is newer.</span>}
+            hint={
+              pinnedVersion &&
+              all &&
+              pinnedVersion !== all[0] && <span className="wait">{all[0]} is newer.</span>
+            }
           />
         )
       })}

@@ -30,7 +30,7 @@ test.each([
 
 test("without a text all are there, in their order", () => expect(search(ITEMS, " ")).toBe(ITEMS))
 
-test("a guess does not stand beside what is surely meant", () => {
+test("fuzzy matches are omitted when there is a confident match", () => {
   const items = ["port", "sort"].map((name) => ({ name, words: [], does: "" }))
   expect(search(items, "sort")).toEqual([items[1]])
 })
@@ -40,7 +40,7 @@ test("a typo is one slip in a word of some length", () => {
   expect([isTypo("daily", "delay"), isTypo("mop", "map")]).toEqual([false, false])
 })
 
-test("what is no step is told how it is done", () => {
+test("searching for a feature that is not a step gives a hint", () => {
   expect(hintsFor("cron")[0].link?.target).toBe("#/schedules?new=1")
   expect(hintsFor("webhok")[0].how).toContain("web hook")
   expect(hintsFor("send a mail")[0].how).toContain("`http`")

@@ -8,9 +8,9 @@ import { useRun } from "./useRunController"
 
 /** `atOnce` starts a run as soon as the editor opens, which is used for examples. */
 export function RunButtons({ atOnce }: { atOnce: boolean }) {
-  const { drawing, verdict } = useEditor()
-  const { start, isStarting, setAsking, source } = useRun()
-  const isEmpty = !drawing.steps.length
+  const { graph, verdict } = useEditor()
+  const { start, isStarting, setRunPrompt, source } = useRun()
+  const isEmpty = !graph.steps.length
   const run = () => (isEmpty ? showToast("There is no step to run yet.") : void start({ kind: "run" }))
   useEffect(() => {
     const onKey = (event: KeyboardEvent) => {
@@ -29,7 +29,7 @@ export function RunButtons({ atOnce }: { atOnce: boolean }) {
     hasRun.current = true
     run()
   })
-  const isDisabled = isEmpty || !!verdict?.faults.length
+  const isDisabled = isEmpty || !!verdict?.errors.length
   return (
     <span className="run-buttons">
       <button
@@ -45,7 +45,7 @@ export function RunButtons({ atOnce }: { atOnce: boolean }) {
         aria-label="Run with other inputs"
         title="Run with other inputs"
         disabled={isDisabled}
-        onClick={() => setAsking({ about: "inputs", wish: { kind: "run" } })}
+        onClick={() => setRunPrompt({ about: "inputs", runRequest: { kind: "run" } })}
       >
         <TextCursorInput size={14} />
       </button>

@@ -15,7 +15,7 @@ import { pinnedValues, pinPrivacyError, pinSizeError, withPinned, withPinnedResu
 import { useRun, type RunRequest } from "./useRunController"
 
 export function RunDialogs() {
-  const { asking, setAsking, start } = useRun()
+  const { runPrompt, setRunPrompt, start } = useRun()
   // After a result is pinned, retry the request once the workflow contains that result.
   const [pendingRequest, setPendingRequest] = useState<RunRequest>()
   useEffect(() => {
@@ -23,29 +23,31 @@ export function RunDialogs() {
     setPendingRequest(undefined)
     void start(pendingRequest)
   })
-  const close = () => setAsking((present) => (present === asking ? undefined : present))
-  switch (asking?.about) {
+  const close = () => setRunPrompt((present) => (present === runPrompt ? undefined : present))
+  switch (runPrompt?.about) {
     case "inputs":
-      return <InputsDialog wish={asking.wish} onClose={close} />
+      return <InputsDialog runRequest={runPrompt.runRequest} onClose={close} />
     case "writes":
-      return <ConfirmWritesDialog {...asking} onClose={close} />
+      return <ConfirmWritesDialog {...runPrompt} onClose={close} />
     case "values":
-      return <MissingValuesDialog {...asking} onClose={close} />
+      return <MissingValuesDialog {...runPrompt} onClose={close} />
     case "source":
       return <SourceDialog onClose={close} />
     case "pin":
-      return <PinDialog step={asking.step} onPinned={() => setPendingRequest(asking.then)} onClose={close} />
+      return (
+        <PinDialog step={runPrompt.step} onPinned={() => setPendingRequest(runPrompt.then)} onClose={close} />
+      )
   }
 }
 
 interface RunDialogProps {
-  wish: RunRequest
+  runRequest: RunRequest
   onClose: () => void
 }
 
-function InputsDialog({ wish, onClose }: RunDialogProps) {
+function InputsDialog({ runRequest, onClose }: RunDialogProps) {
   const { definition, change } = useEditor()
-  const { inputs, masked, foreign, begin, setAsking } = useRun()
+  const { inputs, masked, foreign, startRun, setRunPrompt } = useRun()
   const [given, setGiven] = useState(inputs)
   const [inputErrors, setInputErrors] = useState<ProblemLocation[]>()
   const wasPinned = Object.keys(pinnedValues(definition, "inputs")).length > 0
@@ -58,7 +60,7 @@ function InputsDialog({ wish, onClose }: RunDialogProps) {
         ...before,
         rest: withPinned(before.rest, "inputs", isPinned ? given : {}),
       }))
-    await begin({ ...wish, inputs: given }).catch((problem: Problem) => {
+    await startRun({ ...runRequest, inputs: given }).catch((problem: Problem) => {
       setInputErrors(problem.places)
       throw problem
     })
@@ -67,7 +69,7 @@ function InputsDialog({ wish, onClose }: RunDialogProps) {
   return (
     <Dialog title="Inputs of this run" onClose={onClose}>
       <Form work={work} onDone={onClose}>
-        {foreign && wish.kind === "run" && (
+        {foreign && runRequest.kind === "run" && (
           <p className="note wait">
             These are the inputs of execution {shortId(foreign)}, which was started elsewhere. What steps
             write is sent for real, once more.
@@ -86,22 +88,22 @@ function InputsDialog({ wish, onClose }: RunDialogProps) {
           </small>
         </div>
         <footer>
-          <button type="button" className="quiet" onClick={() => setAsking({ about: "source" })}>
+          <button type="button" className="quiet" onClick={() => setRunPrompt({ about: "source" })}>
             Values of another run…
           </button>
-          <button className="primary">{wish.kind === "run" ? "Run" : "Go on"}</button>
+          <button className="primary">{runRequest.kind === "run" ? "Run" : "Go on"}</button>
         </footer>
       </Form>
     </Dialog>
   )
 }
 
-function ConfirmWritesDialog({ wish, steps, onClose }: RunDialogProps & { steps: ProblemLocation[] }) {
-  const { started, setAsking, runs, whole } = useRun()
+function ConfirmWritesDialog({ runRequest, steps, onClose }: RunDialogProps & { steps: ProblemLocation[] }) {
+  const { started, setRunPrompt, runs, whole } = useRun()
   const paths = steps.map(({ path }) => path)
-  const isAgain = wish.kind === "correct" && hasRunAny(runs, paths)
+  const isAgain = runRequest.kind === "correct" && hasRunAny(runs, paths)
   const send = async () => {
-    await started(wish, paths)
+    await started(runRequest, paths)
     onClose()
     return ""
   }
@@ -109,12 +111,12 @@ function ConfirmWritesDialog({ wish, steps, onClose }: RunDialogProps & { steps:
     <Dialog title={isAgain ? "Send it again?" : "Send it for real?"} onClose={onClose}>
       <Form work={send} onDone={onClose}>
         <p>This may change something outside, which cannot be taken back here. Nothing has been sent yet.</p>
-        {wish.kind === "correct" && whole && !ENDED.has(whole.execution.status) && (
+        {runRequest.kind === "correct" && whole && !ENDED.has(whole.execution.status) && (
           <p className="note wait">
             The run before has not ended, and may send the same. Cancel it first if it should not.
           </p>
         )}
-        {wish.kind === "correct" && !isAgain && whole && ENDED.has(whole.execution.status) && (
+        {runRequest.kind === "correct" && !isAgain && whole && ENDED.has(whole.execution.status) && (
           <p className="note wait">An earlier run may have sent the same, also by a step of another name.</p>
         )}
         <ul className="asked">
@@ -126,7 +128,7 @@ function ConfirmWritesDialog({ wish, steps, onClose }: RunDialogProps & { steps:
               <button
                 type="button"
                 aria-label={`Give ${path} its answer instead`}
-                onClick={() => setAsking({ about: "pin", step: path, then: wish })}
+                onClick={() => setRunPrompt({ about: "pin", step: path, then: runRequest })}
               >
                 Give its answer instead…
               </button>
@@ -144,12 +146,12 @@ function ConfirmWritesDialog({ wish, steps, onClose }: RunDialogProps & { steps:
   )
 }
 
-function MissingValuesDialog({ wish, steps, onClose }: RunDialogProps & { steps: ProblemLocation[] }) {
+function MissingValuesDialog({ runRequest, steps, onClose }: RunDialogProps & { steps: ProblemLocation[] }) {
   const { definition } = useEditor()
-  const { begin, setAsking } = useRun()
+  const { startRun, setRunPrompt } = useRun()
   const isStep = (id: string) => definition.nodes?.some((node) => node.id === id)
   const runBefore = async () => {
-    if (wish.kind !== "run") await begin({ ...wish, kind: "up to" })
+    if (runRequest.kind !== "run") await startRun({ ...runRequest, kind: "up to" })
     return ""
   }
   return (
@@ -165,8 +167,10 @@ function MissingValuesDialog({ wish, steps, onClose }: RunDialogProps & { steps:
                 type="button"
                 aria-label={`Type the value of ${path}`}
                 onClick={() =>
-                  setAsking(
-                    isStep(path) ? { about: "pin", step: path, then: wish } : { about: "inputs", wish },
+                  setRunPrompt(
+                    isStep(path)
+                      ? { about: "pin", step: path, then: runRequest }
+                      : { about: "inputs", runRequest },
                   )
                 }
               >
@@ -176,7 +180,7 @@ function MissingValuesDialog({ wish, steps, onClose }: RunDialogProps & { steps:
           ))}
         </ul>
         <footer>
-          <button type="button" className="quiet" onClick={() => setAsking({ about: "source" })}>
+          <button type="button" className="quiet" onClick={() => setRunPrompt({ about: "source" })}>
             Values of another run…
           </button>
           <button className="primary">Run up to here</button>
@@ -224,9 +228,9 @@ function PinDialog({ step, onPinned, onClose }: { step: string; onPinned: () => 
 const EXECUTIONS_SHOWN_MAX = 20
 
 function SourceDialog({ onClose }: { onClose: () => void }) {
-  const { story, definition } = useEditor()
+  const { editHistory, definition } = useEditor()
   const { take, source } = useRun()
-  const [text, setText] = useState(story.base?.id ?? definition.workflow_id ?? "")
+  const [text, setText] = useState(editHistory.base?.id ?? definition.workflow_id ?? "")
   const query = new URLSearchParams({
     limit: `${EXECUTIONS_SHOWN_MAX * 5}`,
     ...(text.trim() && { text: text.trim() }),

@@ -17,17 +17,17 @@ import { testedStep } from "./outcomes"
 import { useRun } from "./useRunController"
 
 export function RunStatusBar() {
-  const { choose, story } = useEditor()
-  const { runs, isLive, stop, earlier, setAsking } = useRun()
+  const { choose, editHistory } = useEditor()
+  const { runs, isLive, stop, earlier, setRunPrompt } = useRun()
   const [run] = runs
   const otherRunButton = (
-    <button className="quiet" onClick={() => setAsking({ about: "source" })}>
+    <button className="quiet" onClick={() => setRunPrompt({ about: "source" })}>
       Values of another run…
     </button>
   )
   if (!run)
     return (
-      story.base && (
+      editHistory.base && (
         <section className="run-line" aria-label="Last run">
           <p className="line">
             <span className="hint">Not run here yet</span>
@@ -36,10 +36,10 @@ export function RunStatusBar() {
         </section>
       )
     )
-  const { execution, tried } = run
+  const { execution, testRun } = run
   const { id, status, finished_at, final_output, tags } = execution
   const step = testedStep(run)
-  const pinnedCount = step ? 0 : (tried?.given.length ?? 0)
+  const pinnedCount = step ? 0 : (testRun?.given.length ?? 0)
   return (
     <section className="run-line" aria-label="Last run">
       <p className="line" role="status">
@@ -47,7 +47,7 @@ export function RunStatusBar() {
         <StatusMark status={status} />
         {finished_at && <span className="hint">{executionDuration(execution, 0)}</span>}
         {pinnedCount > 0 && (
-          <span className="hint" title={tried!.given.join(", ")}>
+          <span className="hint" title={testRun!.given.join(", ")}>
             {pluralize(pinnedCount, "step")} did not run:{" "}
             {pinnedCount === 1 ? "its result was" : "their results were"} {tags.corrects ? "kept" : "pinned"}
           </span>

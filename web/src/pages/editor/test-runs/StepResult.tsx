@@ -16,7 +16,7 @@ import { useRun } from "./useRunController"
 
 export function StepResult({ step }: { step: string }) {
   const { definition, change } = useEditor()
-  const { outcomes, stale, whole, start, isStarting, setAsking } = useRun()
+  const { outcomes, stale, whole, start, isStarting, setRunPrompt } = useRun()
   const mayRun = usePermission("workflows:write")
   const outcome = outcomes.get(step)
   const results = pinnedValues(definition, "results")
@@ -76,7 +76,7 @@ export function StepResult({ step }: { step: string }) {
               <Pin size={13} aria-hidden="true" /> Pin
             </button>
           )}
-          <button className="quiet" onClick={() => setAsking({ about: "pin", step })}>
+          <button className="quiet" onClick={() => setRunPrompt({ about: "pin", step })}>
             {isPinned ? "Change…" : "Type a result…"}
           </button>
           {isPinned && (

@@ -22,14 +22,14 @@ const LOOP: Definition = {
 
 function run(
   id: string,
-  drawn: Definition,
+  definition: Definition,
   steps: [string, StepStatus][],
   results: Record<string, Json>,
 ): Run {
   const all = steps.map(([id, status]) => ({ id, status, attempt: 1, path: [] }))
   return {
     execution: { id, tags: {}, steps: all, node_results: results } as unknown as Execution,
-    drawn,
+    definition,
     inputs: {},
   }
 }
@@ -40,10 +40,10 @@ const FULL_RUN = run("1", CHAIN, done("a", "b", "c"), { a: 1, b: 2, c: 3 })
 function stepTestRun(of: string, given: string[], results: Record<string, Json>): Run {
   const found = run("2", CHAIN, done(...given, of), {})
   found.execution.tags.trial = of
-  return { ...found, tried: { results, given } }
+  return { ...found, testRun: { results, given } }
 }
 
-test("a trial replaces the value of its step, and what follows it is out of date", () => {
+test("a test run replaces its step's value, and makes downstream steps stale", () => {
   const outcomes = outcomesOf([stepTestRun("b", ["a"], { b: 20 }), FULL_RUN], 0)
   expect([...outcomes].map(([id, { value }]) => [id, value])).toEqual([
     ["a", 1],
@@ -53,7 +53,7 @@ test("a trial replaces the value of its step, and what follows it is out of date
   expect([...findStaleSteps(CHAIN, outcomes)]).toEqual(["c"])
 })
 
-test("a changed step is out of date with all behind it, a moved or relabelled one is not", () => {
+test("a changed step and its downstream steps are stale, but a moved or relabelled one is not", () => {
   const outcomes = outcomesOf([FULL_RUN], 0)
   const withFirst = (first: object) => ({
     ...CHAIN,
@@ -78,13 +78,13 @@ test("in a loop a failed round is what is shown, and the body's last step has th
 })
 
 test("a step that is called like a part of every object has no value by that", () => {
-  const drawn = { nodes: [step("constructor")] }
-  expect(outcomesOf([run("1", drawn, [["constructor", "failed"]], {})], 0).get("constructor")!.value).toBe(
-    undefined,
-  )
+  const definition = { nodes: [step("constructor")] }
+  expect(
+    outcomesOf([run("1", definition, [["constructor", "failed"]], {})], 0).get("constructor")!.value,
+  ).toBe(undefined)
 })
 
-test("a pin that is taken away leaves the drawing as it was, and what else stands beside it", () => {
+test("removing a pin restores the definition, and preserves other sample data", () => {
   expect(withPinnedResult(withPinnedResult(CHAIN, "a", null), "a", undefined)).toEqual(CHAIN)
   const definition = withPinnedResult({ _samples: { expect: 1 } }, "a", null)
   expect(definition._samples).toEqual({ expect: 1, results: { a: null } })
@@ -97,8 +97,8 @@ test("what is too big for a draft, or lies in the store, is not pinned", () => {
   expect(pinSizeError({ file: { $payload: "abc" } })).toMatch(/store/)
 })
 
-function failed(drawn: Definition, steps: [string, StepStatus][]): Run {
-  const found = run("1", drawn, steps, {})
+function failed(definition: Definition, steps: [string, StepStatus][]): Run {
+  const found = run("1", definition, steps, {})
   found.execution.status = "failed"
   for (const one of found.execution.steps!) if (["pending", "skipped"].includes(one.status)) one.attempt = 0
   return found
@@ -112,11 +112,11 @@ test("a correction sends unasked only what its own run has not come to", () => {
   expect(isFirstToSend([{ ...PARTIAL_RUN, foreign: "1" }], CHAIN, ["c"])).toBe(false)
 })
 
-test("a write that has run is asked about under another name, and after a trial has passed it by", () => {
+test("repeating a write needs confirmation after a rename, and after a test run has skipped it", () => {
   expect(isFirstToSend([PARTIAL_RUN], { nodes: [step("renamed"), step("b"), step("c")] }, ["renamed"])).toBe(
     false,
   )
-  const passing = { ...failed(CHAIN, [["a", "skipped"]]), tried: { results: {}, given: [] } }
+  const passing = { ...failed(CHAIN, [["a", "skipped"]]), testRun: { results: {}, given: [] } }
   passing.execution.tags.trial = "c"
   expect(isFirstToSend([passing, PARTIAL_RUN], CHAIN, ["a"])).toBe(false)
 })
@@ -132,7 +132,7 @@ test("a loop's body has run with its loop, and a correction does not know what w
   expect(isFirstToSend([second], CHAIN, ["b"])).toBe(false)
 })
 
-test("an execution with a tag of its own called trial is a whole run", () => {
+test("an execution with a user-defined `trial` tag is a full run", () => {
   const tagged = run("1", CHAIN, done("a"), {})
   tagged.execution.tags.trial = "14 days"
   expect(testedStep(tagged)).toBeUndefined()

@@ -22,9 +22,9 @@ export interface TestRunDetails {
 export interface Run {
   execution: Execution
   /** The definition at the time of the run. */
-  drawn: Definition
+  definition: Definition
   inputs: Record<string, Json>
-  tried?: TestRunDetails
+  testRun?: TestRunDetails
   /** Whether the results may contain classified values that the user has revealed. Inputs are never revealed. */
   isOpened?: boolean
   /** The execution that supplied the inputs, if it was started outside the editor: this one, or one that it reruns. */
@@ -73,9 +73,9 @@ function outcomeOf(run: Run, id: string, iterations: Step[]): StepOutcome {
   const dominant = iterations.reduce((one, other) =>
     STATUS_PRIORITY.indexOf(other.status) < STATUS_PRIORITY.indexOf(one.status) ? other : one,
   )
-  const { tried, execution } = run
-  const results = tried && Object.hasOwn(tried.results, id) ? tried.results : execution.node_results
-  const isGiven = !!tried?.given.includes(id)
+  const { testRun, execution } = run
+  const results = testRun && Object.hasOwn(testRun.results, id) ? testRun.results : execution.node_results
+  const isGiven = !!testRun?.given.includes(id)
   return {
     status: dominant.status,
     value: Object.hasOwn(results, id) ? results[id] : undefined,
@@ -93,23 +93,23 @@ function outcomeOf(run: Run, id: string, iterations: Step[]): StepOutcome {
 }
 
 /** Return the step that a test run targets, or undefined for a run of the whole workflow. */
-export const testedStep = ({ execution: { tags }, tried }: Run) =>
-  !tried || tags.trial === "*" ? undefined : tags.trial
+export const testedStep = ({ execution: { tags }, testRun }: Run) =>
+  !testRun || tags.trial === "*" ? undefined : tags.trial
 
 const hasStarted = ({ status, attempt }: Step) => attempt > 0 || !["pending", "skipped"].includes(status)
 
 /** Return the steps that these runs started. A started loop counts with its body, as not all iterations are reported. */
 function startedSteps(runs: Run[]): Set<string> {
   const found = new Set<string>()
-  for (const { execution, drawn } of runs) {
+  for (const { execution, definition } of runs) {
     const started = new Set(execution.steps?.filter(hasStarted).map(({ id }) => id))
-    const outgoing = groupBy(drawn.edges ?? [], ({ source }) => source)
-    const entries = drawn.edges?.filter(
+    const outgoing = groupBy(definition.edges ?? [], ({ source }) => source)
+    const entries = definition.edges?.filter(
       ({ source, sourceHandle }) => started.has(source) && ["item", "body"].includes(sourceHandle ?? ""),
     )
     const bodies = new Set(entries?.map(({ target }) => target))
     for (const step of bodies) for (const { target } of outgoing.get(step) ?? []) bodies.add(target)
-    for (const { id } of drawn.nodes ?? []) if (started.has(id) || bodies.has(id)) found.add(id)
+    for (const { id } of definition.nodes ?? []) if (started.has(id) || bodies.has(id)) found.add(id)
   }
   return found
 }
@@ -130,8 +130,8 @@ export function isFirstToSend(runs: Run[], definition: Definition, steps: string
   const fullRun = runs.find((run) => !testedStep(run))
   if (!fullRun || fullRun.foreign || fullRun.execution.tags.corrects || !ENDED.has(fullRun.execution.status))
     return false
-  const drawn = new Set(definition.nodes?.map(({ id }) => id))
-  return [...startedSteps(runs)].every((step) => drawn.has(step) && !steps.includes(step))
+  const stepIds = new Set(definition.nodes?.map(({ id }) => id))
+  return [...startedSteps(runs)].every((step) => stepIds.has(step) && !steps.includes(step))
 }
 
 /**
@@ -142,10 +142,10 @@ export function isFirstToSend(runs: Run[], definition: Definition, steps: string
 export function outcomesOf(runs: Run[], item: number): Map<string, StepOutcome> {
   const found = new Map<string, StepOutcome>()
   for (const run of runs.toReversed()) {
-    const drawn = new Set(run.drawn.nodes?.map(({ id }) => id))
+    const stepIds = new Set(run.definition.nodes?.map(({ id }) => id))
     for (const [id, iterations] of groupBy(run.execution.steps ?? [], ({ id }) => id)) {
       const outcome = outcomeOf(run, id, iterations)
-      if (drawn.has(id) && !(outcome.isGiven && testedStep(run))) found.set(id, outcome)
+      if (stepIds.has(id) && !(outcome.isGiven && testedStep(run))) found.set(id, outcome)
     }
     for (const [id, value] of loopBodyResults(run, item)) {
       const outcome = found.get(id)
@@ -156,9 +156,9 @@ export function outcomesOf(runs: Run[], item: number): Map<string, StepOutcome> 
 }
 
 /** Yield the result of each loop body's last step for one item. The other results of iterations are not stored. */
-function* loopBodyResults({ drawn, execution }: Run, item: number): Generator<[string, Json]> {
-  const outgoing = groupBy(drawn.edges ?? [], ({ source }) => source)
-  for (const { id, type } of drawn.nodes ?? []) {
+function* loopBodyResults({ definition, execution }: Run, item: number): Generator<[string, Json]> {
+  const outgoing = groupBy(definition.edges ?? [], ({ source }) => source)
+  for (const { id, type } of definition.nodes ?? []) {
     const results = type === "for_each" && (execution.node_results[id] as { results?: Json[] })?.results
     if (!Array.isArray(results) || item >= results.length) continue
     const body = new Set(
@@ -210,7 +210,7 @@ export function findStaleSteps(definition: Definition, outcomes: Map<string, Ste
   const present = stepFingerprints(definition)
   const stale = new Set(
     [...outcomes].flatMap(([id, { run }]) =>
-      stepFingerprints(run.drawn).get(id) === present.get(id) ? [] : id,
+      stepFingerprints(run.definition).get(id) === present.get(id) ? [] : id,
     ),
   )
   const edges = definition.edges ?? []

@@ -10,11 +10,11 @@ const testRunOf = (workflow: Json): Definition => ({
   _trial: { step: "b", workflow },
 })
 
-test("a trial of a step, or a correction of it, has the whole drawing", () => {
+test("a test run of a step, or a rerun of it, has the whole definition", () => {
   for (const trial of ["b", "*"]) expect(sourceOfTestRun(testRunOf(WORKFLOW), { trial })).toBe(WORKFLOW)
 })
 
-test("without its tag an execution is no trial, whatever its definition says", () => {
+test("an execution without the tag is not a test run, regardless of its definition", () => {
   expect(sourceOfTestRun(testRunOf(WORKFLOW), {})).toBeUndefined()
   expect(sourceOfTestRun(testRunOf(WORKFLOW), { trial: "14 days" })).toBeUndefined()
 })
@@ -26,6 +26,6 @@ test.each<Json>([
   { nodes: 5 },
   "text",
   null,
-])("a drawing of which other steps have run is not believed: %j", (workflow) => {
+])("a source definition that does not match the executed steps is ignored: %j", (workflow) => {
   expect(sourceOfTestRun(testRunOf(workflow), { trial: "b" })).toBeUndefined()
 })

@@ -32,8 +32,8 @@ export type RunRequest =
 
 /** A dialog that the user must complete before a run starts. */
 export type RunPrompt =
-  | { about: "inputs"; wish: RunRequest }
-  | { about: "writes" | "values"; wish: RunRequest; steps: ProblemLocation[] }
+  | { about: "inputs"; runRequest: RunRequest }
+  | { about: "writes" | "values"; runRequest: RunRequest; steps: ProblemLocation[] }
   | { about: "source" }
   | { about: "pin"; step: string; then?: RunRequest }
 
@@ -51,13 +51,13 @@ const readsInputs = ({ language, nodes }: Definition) =>
 export function useRunController(draft: string, definition: Definition, first?: string, draftOf?: string) {
   const reader = useReader()
   const hide = useHide()
-  const { ids, runs, take, addTrial } = useRuns(draft, first, reader)
+  const { ids, runs, take, addTestRun } = useRuns(draft, first, reader)
   /** The inputs that were last sent. Classified ones come back masked, and users should not have to retype them. */
   const [typed, setTyped] = useState<SampleValues>({})
   /** The runs that were still active when the next one started. Their approvals are still pending. */
   const [earlier, setEarlier] = useState<string[]>([])
   const [item, setItem] = useState(0)
-  const [asking, setAsking] = useState<RunPrompt>()
+  const [runPrompt, setRunPrompt] = useState<RunPrompt>()
   const [isStarting, setStarting] = useState(false)
   const isRequestPending = useRef(false) // a second click can arrive before the next render
   const starts = useRef(0)
@@ -93,24 +93,24 @@ export function useRunController(draft: string, definition: Definition, first?: 
     : !runs.length && !Object.keys(inputs).length && readsInputs(definition)
 
   /** Send the run request, and throw if the server rejects it. `send` lists the steps that may write. */
-  const started = async (wish: RunRequest, send: string[] = []): Promise<void> => {
-    const isFullRun = wish.kind === "run" || wish.kind === "correct"
-    const given = wish.inputs ?? (wish.kind === "run" ? inputs : undefined)
+  const started = async (runRequest: RunRequest, send: string[] = []): Promise<void> => {
+    const isFullRun = runRequest.kind === "run" || runRequest.kind === "correct"
+    const given = runRequest.inputs ?? (runRequest.kind === "run" ? inputs : undefined)
     const common = {
       workflow: definition,
       draft_of: draftOf,
       ...(given && { inputs: await uploadFilesIfLarge(given) }),
     }
     const [path, body] =
-      wish.kind === "run" && !Object.keys(results).length
+      runRequest.kind === "run" && !Object.keys(results).length
         ? ["/v1/executions", { ...common, tags: { from: "editor" } }]
         : [
             "/v1/trials",
             {
               ...common,
               send,
-              ...(isFullRun ? { to_end: true } : { up_to: wish.kind === "up to", item }),
-              ...(wish.kind !== "run" && { step: wish.step, execution: source.execution }),
+              ...(isFullRun ? { to_end: true } : { up_to: runRequest.kind === "up to", item }),
+              ...(runRequest.kind !== "run" && { step: runRequest.step, execution: source.execution }),
             },
           ]
     const { id } = await post<Execution>(
@@ -120,7 +120,7 @@ export function useRunController(draft: string, definition: Definition, first?: 
     )
     if (given) setTyped(given)
     starts.current++
-    if (!isFullRun) return addTrial(id, wish.step, wish.kind === "up to")
+    if (!isFullRun) return addTestRun(id, runRequest.step, runRequest.kind === "up to")
     const own = live.filter((run) => !run.foreign).map(({ execution }) => execution.id)
     setEarlier((before) => [...new Set([...before, ...own])].slice(-EARLIER_RUNS_MAX))
     take(id)
@@ -130,17 +130,19 @@ export function useRunController(draft: string, definition: Definition, first?: 
    * A full run writes without confirmation, and a test run always needs it. A rerun needs it if it may repeat a
    * write.
    */
-  const needsConfirmation = (wish: RunRequest, steps: string[]) =>
-    wish.kind === "correct" ? !isFirstToSend(runs, definition, steps) : wish.kind !== "run"
+  const needsConfirmation = (runRequest: RunRequest, steps: string[]) =>
+    runRequest.kind === "correct" ? !isFirstToSend(runs, definition, steps) : runRequest.kind !== "run"
 
   /** Start the run, or open the dialog that it needs first. Any other error is thrown. */
-  const begin = async (wish: RunRequest) => {
+  const startRun = async (runRequest: RunRequest) => {
     const needsInputs =
-      wish.kind === "run" ? lacksInputs || foreign || masked.length > 0 : wish.kind !== "try" && lacksInputs
-    if (needsInputs && !wish.inputs) return setAsking({ about: "inputs", wish })
+      runRequest.kind === "run"
+        ? lacksInputs || foreign || masked.length > 0
+        : runRequest.kind !== "try" && lacksInputs
+    if (needsInputs && !runRequest.inputs) return setRunPrompt({ about: "inputs", runRequest })
     try {
-      await started(wish)
-      setAsking(undefined)
+      await started(runRequest)
+      setRunPrompt(undefined)
     } catch (error) {
       if (!(error instanceof Problem)) throw error
       const { code, places: steps } = error
@@ -149,21 +151,21 @@ export function useRunController(draft: string, definition: Definition, first?: 
       const paths = steps.map(({ path }) => path)
       const isOfInputs = steps.every(({ path }) => /^inputs\b/.test(path))
       const wantsInputs = code === "inputs_invalid" || (code === "values_missing" && isOfInputs)
-      if (wantsInputs && !wish.inputs) setAsking({ about: "inputs", wish })
-      else if (code === "values_missing" && !wantsInputs) setAsking({ about: "values", wish, steps })
+      if (wantsInputs && !runRequest.inputs) setRunPrompt({ about: "inputs", runRequest })
+      else if (code === "values_missing" && !wantsInputs) setRunPrompt({ about: "values", runRequest, steps })
       else if (code !== "would_write") throw error
-      else if (needsConfirmation(wish, paths)) setAsking({ about: "writes", wish, steps })
+      else if (needsConfirmation(runRequest, paths)) setRunPrompt({ about: "writes", runRequest, steps })
       else {
-        await started(wish, paths)
-        setAsking(undefined)
+        await started(runRequest, paths)
+        setRunPrompt(undefined)
       }
     }
   }
-  const start = async (wish: RunRequest) => {
+  const start = async (runRequest: RunRequest) => {
     if (isRequestPending.current) return
     isRequestPending.current = true
     setStarting(true)
-    await runWithToast("", () => begin(wish))
+    await runWithToast("", () => startRun(runRequest))
     isRequestPending.current = false
     setStarting(false)
   }
@@ -217,12 +219,12 @@ export function useRunController(draft: string, definition: Definition, first?: 
     isStarting,
     isLive: live.length > 0,
     start,
-    begin,
+    startRun,
     started,
     stop,
     earlier: earlier.filter((id) => !ids.includes(id)),
     forget,
-    asking,
-    setAsking,
+    runPrompt,
+    setRunPrompt,
   }
 }

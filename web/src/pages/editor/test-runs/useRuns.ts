@@ -74,7 +74,7 @@ async function watchRun(
   onUpdate: (run: Run | undefined) => void,
 ) {
   let submitted: { workflow: Definition; inputs: Record<string, Json> | null } | undefined
-  let drawn: Definition | undefined
+  let definition: Definition | undefined
   let from: { foreign?: string } | undefined
   for (let wait_s = 0; !signal.aborted;) {
     try {
@@ -86,22 +86,22 @@ async function watchRun(
         `${apiPath("executions", id)}?steps=1&wait_s=${wait_s}`,
         signal,
       )
-      drawn ??= sourceOfTestRun(submitted.workflow, execution.tags) ?? submitted.workflow
-      const tried =
-        drawn !== submitted.workflow
+      definition ??= sourceOfTestRun(submitted.workflow, execution.tags) ?? submitted.workflow
+      const testRun =
+        definition !== submitted.workflow
           ? await reader.get<TestRunDetails>(apiPath("trials", id), signal)
           : undefined
-      from ??= { foreign: await findExternalOrigin(execution, !!tried, signal) }
+      from ??= { foreign: await findExternalOrigin(execution, !!testRun, signal) }
       const inputs = Object.entries(submitted.inputs ?? {}).filter(
-        ([name]) => !(tried && name.startsWith("$given:")),
+        ([name]) => !(testRun && name.startsWith("$given:")),
       )
       if (signal.aborted) return
       onUpdate({
         isOpened: reader.isOpen,
         execution,
-        drawn,
+        definition,
         inputs: Object.fromEntries(inputs),
-        tried,
+        testRun,
         ...from,
       })
       if (ENDED.has(execution.status)) return
@@ -153,14 +153,14 @@ export function useRuns(draft: string, first: string | undefined, reader: Masked
   /** Use this execution as the only source of values. */
   const take = useCallback((id: string) => setIds([id]), [])
   /** Add a test run, whose values take precedence. It may replace an earlier test of the step, but not the full run. */
-  const addTrial = (id: string, step: string, isUpTo: boolean) =>
+  const addTestRun = (id: string, step: string, isUpTo: boolean) =>
     setIds((before) => {
       const isOutdated = (one: string) =>
         runsById[one] &&
         testedStep(runsById[one]) === step &&
-        (isUpTo || Object.keys(runsById[one].tried!.results).length < 2)
+        (isUpTo || Object.keys(runsById[one].testRun!.results).length < 2)
       const all = [id, ...before.filter((one) => one !== id && !isOutdated(one))]
       return all.length > RUNS_MAX ? all.toSpliced(-2, 1) : all
     })
-  return { ids, runs, take, addTrial }
+  return { ids, runs, take, addTestRun }
 }

@@ -8,48 +8,54 @@ import { changesIn } from "./descriptions"
 
 /** Build the trace for the expression `name`, as seen by `step` or, without one, by the selected loop iteration. */
 export function traceOf(
-  moment: StateAtEvent,
+  stateAtEvent: StateAtEvent,
   name: string,
-  onOrigin: (sought: LineageQuery) => void,
+  onOrigin: (lineageQuery: LineageQuery) => void,
   step?: string,
 ): Trace {
-  const path = (step && moment.step_values?.path) || moment.path
+  const path = (step && stateAtEvent.step_values?.path) || stateAtEvent.path
   return {
     name,
-    changes: changesIn(moment, path),
-    onAsk: (expression) => onOrigin({ execution: moment.id, expression, at: moment.at, path, step }),
+    changes: changesIn(stateAtEvent, path),
+    onTrace: (expression) =>
+      onOrigin({ execution: stateAtEvent.id, expression, at: stateAtEvent.at, path, step }),
   }
 }
 
 /** Shows the execution-wide values at an event, such as inputs, variables and signals. */
 export function ExecutionValues({
-  moment,
+  stateAtEvent,
   onOrigin,
 }: {
-  moment: StateAtEvent
-  onOrigin: (sought: LineageQuery) => void
+  stateAtEvent: StateAtEvent
+  onOrigin: (lineageQuery: LineageQuery) => void
 }) {
   const part = (title: string, name: string, value: Json, isNamed = true) => (
     <section key={name}>
       <h3>
-        {title} at event {moment.at}
+        {title} at event {stateAtEvent.at}
       </h3>
-      <JsonView value={value} name={name} trace={isNamed ? traceOf(moment, name, onOrigin) : undefined} />
+      <JsonView
+        value={value}
+        name={name}
+        trace={isNamed ? traceOf(stateAtEvent, name, onOrigin) : undefined}
+      />
     </section>
   )
   const hasEntries = (value: object) => Object.keys(value).length > 0
   return (
     <div className="columns">
-      {part("Inputs", "inputs", moment.inputs)}
-      {moment.path.length > 0 && part(`Item of round ${moment.path.join(".")}`, "item", moment.item)}
-      {hasEntries(moment.variables) && part("Variables", "variables", moment.variables)}
-      {Object.entries(moment.state ?? {}).map(([name, value]) =>
+      {part("Inputs", "inputs", stateAtEvent.inputs)}
+      {stateAtEvent.path.length > 0 &&
+        part(`Item of round ${stateAtEvent.path.join(".")}`, "item", stateAtEvent.item)}
+      {hasEntries(stateAtEvent.variables) && part("Variables", "variables", stateAtEvent.variables)}
+      {Object.entries(stateAtEvent.state ?? {}).map(([name, value]) =>
         part(name[0].toUpperCase() + name.slice(1), name, value, name === "context"),
       )}
-      {hasEntries(moment.signals) && part("Unread signals", "signals", moment.signals, false)}
-      {moment.finished_at && part("Result", "result", moment.final_output, false)}
-      {!!moment.unknown?.length && (
-        <p className="hint">Not known at this event: {moment.unknown.join(", ")}</p>
+      {hasEntries(stateAtEvent.signals) && part("Unread signals", "signals", stateAtEvent.signals, false)}
+      {stateAtEvent.finished_at && part("Result", "result", stateAtEvent.final_output, false)}
+      {!!stateAtEvent.unknown?.length && (
+        <p className="hint">Not known at this event: {stateAtEvent.unknown.join(", ")}</p>
       )}
     </div>
   )

@@ -39,9 +39,9 @@ export function useForkDryRun(id: string, body: (() => Promise<object>) | undefi
     const timer = setTimeout(() => setDebounced(() => request), DEBOUNCE_MS)
     return () => clearTimeout(timer)
   }, [request])
-  const { outcome, answered } = useLatestRequest(debounced === request ? request : undefined)
-  const own = request && outcome?.question === request && !outcome.isPassing ? outcome : undefined
-  return { own, earlier: answered?.answer, again: () => setTries(tries + 1) }
+  const { outcome, lastSuccess } = useLatestRequest(debounced === request ? request : undefined)
+  const own = request && outcome?.request === request && !outcome.isPassing ? outcome : undefined
+  return { own, earlier: lastSuccess?.response, again: () => setTries(tries + 1) }
 }
 
 interface ForkPreviewProps {
@@ -50,15 +50,15 @@ interface ForkPreviewProps {
   earlier: ForkDryRun | undefined
   again: () => void
   /** The validation error that prevents a dry run. */
-  lacking: string
+  validationMessage: string
 }
 
-export function ForkPreview({ own, earlier, again, lacking }: ForkPreviewProps) {
-  const shown = own ? own.answer : earlier
+export function ForkPreview({ own, earlier, again, validationMessage }: ForkPreviewProps) {
+  const shown = own ? own.response : earlier
   return (
-    <section className="forecast" aria-label="What the fork would do" aria-busy={!own && !lacking}>
+    <section className="forecast" aria-label="What the fork would do" aria-busy={!own && !validationMessage}>
       <h3 role="status">
-        {lacking || (own ? "What the fork would do" : "Finding out what the fork would do…")}
+        {validationMessage || (own ? "What the fork would do" : "Finding out what the fork would do…")}
       </h3>
       <ProblemNote problem={own?.problem} />
       {own?.problem?.isPassing && (

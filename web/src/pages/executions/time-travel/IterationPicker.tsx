@@ -27,20 +27,20 @@ export function IterationPicker({ step, path, bodies, states, near, onGo }: Iter
     const next = [...path.slice(0, depth), round]
     if (depth === enclosing.length) return onGo({ step: [...bodies.get(step)!][0], round: next })
     for (const inner of enclosing.slice(depth + 1)) {
-      const { begun } = iterationsIn(inner, next)
-      if (!begun) return onGo({ step: inner, round: next }) // The inner loop has not started in this iteration.
-      next.push(Math.min(path[next.length] ?? 0, begun - 1))
+      const { startedCount } = iterationsIn(inner, next)
+      if (!startedCount) return onGo({ step: inner, round: next }) // The inner loop has not started in this iteration.
+      next.push(Math.min(path[next.length] ?? 0, startedCount - 1))
     }
     onGo({ round: next })
   }
   return loops.slice(0, path.length + 1).map((loop, depth) => {
-    const { begun, failed } = iterationsIn(loop, path.slice(0, depth))
+    const { startedCount, failed } = iterationsIn(loop, path.slice(0, depth))
     return (
       <IterationInput
         key={loop}
         loop={loop}
         round={path[depth]}
-        begun={bodies.size === 1 ? Math.max(begun, total) : begun}
+        startedCount={bodies.size === 1 ? Math.max(startedCount, total) : startedCount}
         isWhole={bodies.size === 1 || total <= near.rounds.length}
         failed={failed}
         onChoose={(round) => choose(depth, round)}
@@ -52,30 +52,30 @@ export function IterationPicker({ step, path, bodies, states, near, onGo }: Iter
 interface IterationInputProps {
   loop: string
   round: number | undefined
-  begun: number
-  /** Whether `begun` is the exact count rather than a lower bound. */
+  startedCount: number
+  /** Whether `startedCount` is the exact count rather than a lower bound. */
   isWhole: boolean
   failed: number[]
   onChoose: (round: number) => void
 }
 
-function IterationInput({ loop, round, begun, isWhole, failed, onChoose }: IterationInputProps) {
+function IterationInput({ loop, round, startedCount, isWhole, failed, onChoose }: IterationInputProps) {
   const id = useId()
   const [typed, setTyped] = useState<string>()
-  if (!begun)
+  if (!startedCount)
     return (
       <p className="rounds hint">
         No round of <code>{loop}</code> has begun.
       </p>
     )
-  const isRound = (text: string) => /^\d{1,7}$/.test(text) && (Number(text) < begun || !isWhole)
+  const isRound = (text: string) => /^\d{1,7}$/.test(text) && (Number(text) < startedCount || !isWhole)
   const here = round ?? -1
   const button = (next: number, name: string, Icon: typeof ChevronLeft) => (
     <button
       className="icon quiet"
       aria-label={`${name} round of ${loop}`}
-      aria-disabled={next < 0 || next >= begun} // Unlike `disabled`, this retains the focus.
-      onClick={() => next >= 0 && next < begun && onChoose(next)}
+      aria-disabled={next < 0 || next >= startedCount} // Unlike `disabled`, this retains the focus.
+      onClick={() => next >= 0 && next < startedCount && onChoose(next)}
     >
       <Icon size={15} />
     </button>
@@ -85,12 +85,12 @@ function IterationInput({ loop, round, begun, isWhole, failed, onChoose }: Itera
       <label htmlFor={id}>
         Round of <code>{loop}</code>
       </label>
-      {button(Math.min(here, begun) - 1, "Previous", ChevronLeft)}
+      {button(Math.min(here, startedCount) - 1, "Previous", ChevronLeft)}
       <input
         id={id}
         type="number"
         min={0}
-        max={isWhole ? begun - 1 : undefined}
+        max={isWhole ? startedCount - 1 : undefined}
         value={typed ?? round ?? ""}
         aria-invalid={!!typed && !isRound(typed)}
         aria-describedby={`${id}-range`}
@@ -101,7 +101,7 @@ function IterationInput({ loop, round, begun, isWhole, failed, onChoose }: Itera
         onBlur={() => setTyped(undefined)}
       />
       {button(here + 1, "Next", ChevronRight)}
-      <small id={`${id}-range`}>0 to {count(begun - 1)}</small>
+      <small id={`${id}-range`}>0 to {count(startedCount - 1)}</small>
       {failed.length > 0 && (
         <button className="link" onClick={() => onChoose(failed.find((one) => one > here) ?? failed[0])}>
           Next with a failure ({count(failed.length)})

@@ -16,25 +16,25 @@ import "./later.css"
 const KINDS: Record<string, string> = { expression: "computed", python: "code", runtime: "at run time" }
 
 interface LineageProps {
-  sought: LineageQuery
+  lineageQuery: LineageQuery
   /** The event that the page shows. */
   seq: number | undefined
 }
 
-export default function Lineage({ sought, seq }: LineageProps) {
+export default function Lineage({ lineageQuery, seq }: LineageProps) {
   const heading = useRef<HTMLHeadingElement>(null)
-  const { origin, remark } = useLineage(sought)
+  const { origin, remark } = useLineage(lineageQuery)
   useEffect(() => {
     heading.current?.focus() // Keyboard navigation continues from here.
     heading.current?.closest("[role=tabpanel]")?.scrollIntoView({ block: "nearest" }) // Needed on small screens.
-  }, [sought])
+  }, [lineageQuery])
   return (
     <section className="origin" aria-label="Origin">
       <h3 ref={heading} tabIndex={-1}>
-        Origin of <code>{sought.expression}</code> at event {sought.at}
-        {sought.path.length > 0 && `, in round ${sought.path.join(".")}`}
+        Origin of <code>{lineageQuery.expression}</code> at event {lineageQuery.at}
+        {lineageQuery.path.length > 0 && `, in round ${lineageQuery.path.join(".")}`}
       </h3>
-      {origin ? <Lines lines={[origin]} page={{ id: sought.execution, seq }} /> : remark}
+      {origin ? <Lines lines={[origin]} page={{ id: lineageQuery.execution, seq }} /> : remark}
     </section>
   )
 }
@@ -45,18 +45,18 @@ interface Page {
 }
 
 /** Fetch a value's lineage. While loading or after an error, return a `remark` to show instead. */
-function useLineage(sought: LineageQuery | undefined): { origin?: LineageNode; remark?: ReactNode } {
+function useLineage(lineageQuery: LineageQuery | undefined): { origin?: LineageNode; remark?: ReactNode } {
   const reader = useReader()
   const request = useMemo(() => {
-    if (!sought) return undefined
-    const { execution, ...body } = sought
+    if (!lineageQuery) return undefined
+    const { execution, ...body } = lineageQuery
     return (signal: AbortSignal) =>
       reader.post<{ origin: LineageNode }>(apiPath("executions", execution, "origin"), body, signal)
-  }, [sought, reader])
+  }, [lineageQuery, reader])
   const { outcome } = useLatestRequest(request)
   if (!request) return {}
-  if (outcome?.question === request && !outcome.isPassing)
-    return outcome.answer ?? { remark: <ProblemNote problem={outcome.problem} /> }
+  if (outcome?.request === request && !outcome.isPassing)
+    return outcome.response ?? { remark: <ProblemNote problem={outcome.problem} /> }
   return {
     remark: (
       <p className="hint" role="status">

@@ -21,15 +21,16 @@ interface SliderProps {
   /** After a move by a whole step, `step` is the step that ended at the new event. */
   onMove: (seq: number | undefined, step?: string) => void
   isLive: boolean
-  sight: TimeTravelResult
-  onOrigin: (sought: LineageQuery) => void
+  timeTravel: TimeTravelResult
+  onOrigin: (lineageQuery: LineageQuery) => void
   children: ReactNode
 }
 
-export function Slider({ events, seq, onMove, isLive, sight, onOrigin, children }: SliderProps) {
-  const last = Math.max(events.length, sight.near?.events ?? 0, 1)
+export function Slider({ events, seq, onMove, isLive, timeTravel, onOrigin, children }: SliderProps) {
+  const last = Math.max(events.length, timeTravel.near?.events ?? 0, 1)
   const here = Math.min(seq ?? last, last)
-  const event = events[here - 1] ?? (sight.moment?.at === here ? sight.moment.event : undefined)
+  const event =
+    events[here - 1] ?? (timeTravel.stateAtEvent?.at === here ? timeTravel.stateAtEvent.event : undefined)
   const range = useRef<HTMLInputElement>(null)
   const moveTo = (next: number, step?: string) => onMove(next >= last ? undefined : Math.max(next, 1), step)
   const move = (direction: 1 | -1, isWholeStep: boolean) => {
@@ -92,20 +93,20 @@ export function Slider({ events, seq, onMove, isLive, sight, onOrigin, children 
             </>
           )}
         </output>
-        <StatusLine sight={sight} seq={seq} onOrigin={onOrigin} />
+        <StatusLine timeTravel={timeTravel} seq={seq} onOrigin={onOrigin} />
       </div>
     </div>
   )
 }
 
-function StatusLine({ sight, seq, onOrigin }: Pick<SliderProps, "sight" | "seq" | "onOrigin">) {
-  const { moment, problem, isAsking } = sight
+function StatusLine({ timeTravel, seq, onOrigin }: Pick<SliderProps, "timeTravel" | "seq" | "onOrigin">) {
+  const { stateAtEvent, problem, isLoading } = timeTravel
   if (problem) {
-    const text = describeTimeTravelProblem(problem, isAsking)
+    const text = describeTimeTravelProblem(problem, isLoading)
     return (
       <span role="status" title={text}>
-        {!isAsking && problem.isPassing && (
-          <button className="link" onClick={sight.again}>
+        {!isLoading && problem.isPassing && (
+          <button className="link" onClick={timeTravel.again}>
             Try again
           </button>
         )}{" "}
@@ -113,15 +114,15 @@ function StatusLine({ sight, seq, onOrigin }: Pick<SliderProps, "sight" | "seq" 
       </span>
     )
   }
-  if (sight.isSlow) return <span role="status">Computing this moment…</span>
+  if (timeTravel.isSlow) return <span role="status">Computing this moment…</span>
   if (seq === undefined)
     return (
       <span className="keys">
         <kbd>←</kbd> <kbd>→</kbd> one event, with <kbd>Shift</kbd> one step
       </span>
     )
-  if (moment?.at !== seq) return null
-  const { id: execution, at, changed } = moment
+  if (stateAtEvent?.at !== seq) return null
+  const { id: execution, at, changed } = stateAtEvent
   return (
     <ul className="mono" aria-label="Changed by this event">
       {changed.slice(0, CHANGES_MAX).map((change) => (
@@ -137,11 +138,11 @@ function StatusLine({ sight, seq, onOrigin }: Pick<SliderProps, "sight" | "seq" 
               {change.name}
             </button>
           )}{" "}
-          {!isWithin(moment.path, change.path) && `in ${keyOf("", change.path)} `}
+          {!isWithin(stateAtEvent.path, change.path) && `in ${keyOf("", change.path)} `}
           <Masked text={describeValueChange(change)} />
         </li>
       ))}
-      {(changed.length > CHANGES_MAX || moment.changed_more) && <li>and more</li>}
+      {(changed.length > CHANGES_MAX || stateAtEvent.changed_more) && <li>and more</li>}
     </ul>
   )
 }

@@ -5,7 +5,7 @@ import { changesIn, describeValueChange, describeTimeTravelProblem } from "./des
 vi.stubGlobal("sessionStorage", { getItem: () => null })
 const { Problem } = await import("../../../api")
 
-test("a moment that is not recorded says how far the recording reaches, or where it went wrong", () => {
+test("an unrecorded state reports where the recording ends or went wrong", () => {
   const sample = (last_event: number, exact_until: number | null) =>
     describeTimeTravelProblem(
       new Problem(409, "not_recorded", "", "", [], { last_event, exact_until }),
@@ -26,7 +26,7 @@ test("null is a value that a change may come from or lead to", () => {
   ])
 })
 
-test("a round has the changes of itself and of those around it, not of its neighbours", () => {
+test("an iteration has its own changes and those of enclosing iterations, not of its neighbours", () => {
   const changed = [[], [2], [3], [2, 0]].map((path, index) => ({ name: `n${index}`, path }))
   expect([...changesIn({ changed } as StateAtEvent, [2]).keys()]).toEqual(["n0", "n1"])
 })

@@ -19,39 +19,39 @@ function createRunner(refusals: number[] = []) {
       if (refusals.length) throw new Problem(refusals.shift()!, "refused", "no")
       return seq
     })
-  return { latest, want, asked: requested, outcomes }
+  return { latest, want, requested, outcomes }
 }
 
-test("of the questions that come while one is under way only the last is asked", async () => {
-  const { want, asked: requested, outcomes } = createRunner()
+test("only the last of the requests that arrive during a running one is sent", async () => {
+  const { want, requested, outcomes } = createRunner()
   for (const seq of [9, 8, 7, 6]) want(seq)
   expect(requested).toEqual([9])
   await vi.runAllTimersAsync()
-  expect(outcomes.map(({ answer }) => answer)).toEqual([9, 6])
+  expect(outcomes.map(({ response }) => response)).toEqual([9, 6])
 })
 
-test("a busy node is asked again after a pause, for what is wanted by then", async () => {
-  const { want, asked: requested, outcomes } = createRunner([429, 429])
+test("a busy node gets the latest request after a pause", async () => {
+  const { want, requested, outcomes } = createRunner([429, 429])
   want(9)
   await vi.advanceTimersByTimeAsync(500)
   want(8)
   expect(requested).toEqual([9, 9])
   await vi.runAllTimersAsync()
-  expect(outcomes.map(({ answer, isPassing }) => answer ?? isPassing)).toEqual([true, true, 8])
+  expect(outcomes.map(({ response, isPassing }) => response ?? isPassing)).toEqual([true, true, 8])
 })
 
-test("a node that stays busy is left alone in the end, and a refusal is not asked for twice", async () => {
+test("retries stop if the node stays busy, and a rejected request is not retried", async () => {
   const busy = createRunner(Array(100).fill(429))
   const refusing = createRunner([409])
   busy.want(1)
   refusing.want(1)
   await vi.runAllTimersAsync()
-  expect([busy.asked.length, refusing.asked.length]).toEqual([12, 1])
+  expect([busy.requested.length, refusing.requested.length]).toEqual([12, 1])
   expect(busy.outcomes.at(-1)!.isPassing).toBe(false)
 })
 
-test("a page that is left asks and hears nothing more", async () => {
-  const { latest, want, asked: requested, outcomes } = createRunner()
+test("a closed page sends no requests and receives no responses", async () => {
+  const { latest, want, requested, outcomes } = createRunner()
   want(9)
   want(8)
   latest.close()

@@ -50,7 +50,7 @@ test("a whole step leads to the nearest event at which one has ended or failed",
   expect([1, 2, 3, 4, 5, 99].map((seq) => from(seq, -1))).toEqual([undefined, undefined, 2, 2, 4, 5])
 })
 
-test("what is no event and no round in an address is left out", () => {
+test("an invalid event or iteration in a URL is ignored", () => {
   expect(["31", "0", "-1", "1e3", "x", null].map(parseEventNumber).filter(Boolean)).toEqual([31])
   expect(["2.0", "2.", "a", "", null].map(parseIterationPath).filter(Boolean)).toEqual([[2, 0]])
 })
@@ -63,7 +63,7 @@ test("a step has the loops around it, the outermost first", () => {
   ])
 })
 
-test("another step keeps the round only as far as it is in the same loops", () => {
+test("selecting another step retains the iteration only for shared loops", () => {
   expect(iterationForStep(bodies, "cell", [2, 1], "row")).toEqual([2])
   for (const step of ["cell", "sum", "other"])
     expect(iterationForStep(bodies, "row", [2], step)).toBeUndefined()
@@ -79,10 +79,13 @@ const states = replay(
 )
 
 test("rounds are counted in their own loop and outer round, by the history and by what the node names", () => {
-  expect(countIterations(states, [], bodies, "rows", [])).toEqual({ begun: 2, failed: [1] })
-  expect(countIterations(states, [], bodies, "cells", [0])).toEqual({ begun: 1, failed: [] })
+  expect(countIterations(states, [], bodies, "rows", [])).toEqual({ startedCount: 2, failed: [1] })
+  expect(countIterations(states, [], bodies, "cells", [0])).toEqual({ startedCount: 1, failed: [] })
   const entries = [{ step: "cells", path: [1, 2999], status: "failed" }]
-  expect(countIterations(states, entries, bodies, "cells", [1])).toEqual({ begun: 3000, failed: [4, 2999] })
+  expect(countIterations(states, entries, bodies, "cells", [1])).toEqual({
+    startedCount: 3000,
+    failed: [4, 2999],
+  })
 })
 
 test("a chosen round hides the other rounds of its loops, and nothing else", () => {

@@ -98,14 +98,14 @@ export function countIterations(
   outer: number[],
 ) {
   const failed = new Set<number>()
-  let begun = 0
+  let startedCount = 0
   const note = (path: number[], hasFailed: boolean) => {
     if (path.length <= outer.length || !isWithin(path, outer)) return
-    begun = Math.max(begun, path[outer.length] + 1)
+    startedCount = Math.max(startedCount, path[outer.length] + 1)
     if (hasFailed) failed.add(path[outer.length])
   }
   for (const { id, path, failures } of states.values())
     if (bodies.get(loop)?.has(id)) note(path, failures.length > 0)
   for (const { step, path, status } of reported) if (step === loop) note(path, status === "failed")
-  return { begun, failed: [...failed].sort((one, other) => one - other) }
+  return { startedCount, failed: [...failed].sort((one, other) => one - other) }
 }

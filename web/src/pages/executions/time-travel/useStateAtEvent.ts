@@ -17,9 +17,9 @@ export interface TimeTravelTarget {
 }
 
 export interface TimeTravelResult {
-  /** The requested state. While `isAsking`, it is a previously requested one. */
-  moment?: StateAtEvent
-  isAsking: boolean
+  /** The requested state. While `isLoading`, it is a previously requested one. */
+  stateAtEvent?: StateAtEvent
+  isLoading: boolean
   isSlow: boolean
   problem?: Problem
   /** Whether the event is outside the recording, so that its values will never be available. */
@@ -70,33 +70,39 @@ export function useStateAtEvent(
     }
     return Object.assign(fetchState, { reader })
   }, [path, reader, tries, target?.at === "last" && edition])
-  const { outcome, answered } = useLatestRequest(request)
-  const own = outcome?.question === request ? outcome : undefined
-  const isAsking = !!request && (!own || !!own.isPassing)
+  const { outcome, lastSuccess } = useLatestRequest(request)
+  const own = outcome?.request === request ? outcome : undefined
+  const isLoading = !!request && (!own || !!own.isPassing)
   useEffect(() => {
     if (outcome?.problem?.code === "not_recorded") setRecordingLimit({ edition, problem: outcome.problem })
   }, [outcome])
 
   const [slowAfter, setSlowAfter] = useState<{ outcome: unknown }>()
   useEffect(() => {
-    if (!isAsking) return setSlowAfter(undefined)
-    const timer = setTimeout(() => setSlowAfter({ outcome: answered }), SLOW_AFTER_MS)
+    if (!isLoading) return setSlowAfter(undefined)
+    const timer = setTimeout(() => setSlowAfter({ outcome: lastSuccess }), SLOW_AFTER_MS)
     return () => clearTimeout(timer)
-  }, [isAsking, answered])
+  }, [isLoading, lastSuccess])
 
   // Revealed values must not outlive the reader that fetched them.
   const isOfReader = (candidate?: RequestFn<StateAtEvent>) => (candidate as typeof request)?.reader === reader
-  const near = isOfReader(answered?.question) ? answered!.answer : undefined
+  const near = isOfReader(lastSuccess?.request) ? lastSuccess!.response : undefined
   const [dismissed, setDismissed] = useState<StateAtEvent>() // A state that has left the screen must not reappear while loading.
-  const moment = !request ? undefined : !isAsking ? own?.answer : near === dismissed ? undefined : near
-  if (!moment && near !== dismissed) setDismissed(near)
+  const stateAtEvent = !request
+    ? undefined
+    : !isLoading
+      ? own?.response
+      : near === dismissed
+        ? undefined
+        : near
+  if (!stateAtEvent && near !== dismissed) setDismissed(near)
   const problem = isBeyond
     ? recordingLimit!.problem
-    : (isAsking && outcome?.isPassing ? outcome : own)?.problem
+    : (isLoading && outcome?.isPassing ? outcome : own)?.problem
   return {
-    moment,
-    isAsking,
-    isSlow: isAsking && !!slowAfter && slowAfter.outcome === answered,
+    stateAtEvent,
+    isLoading,
+    isSlow: isLoading && !!slowAfter && slowAfter.outcome === lastSuccess,
     problem,
     isUnrecorded: problem?.code === "not_recorded",
     near,

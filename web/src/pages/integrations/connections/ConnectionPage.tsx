@@ -108,7 +108,7 @@ export function ConnectionPage({ name }: { name: string }) {
       {dialog === "edit" && (
         <ConnectionDialog
           connection={connection}
-          tried={test.testing.nodes}
+          testResults={test.testing.nodes}
           onSaved={test.forget}
           onClose={close}
         />

@@ -34,7 +34,7 @@ export function PackageReference({ title, all, action }: PackageReferenceProps) 
           <p>
             {renderInlineCode(does)} {returns && <em>Gives: {renderInlineCode(returns)}</em>}
           </p>
-          <Fields title="Fields" schema={schema} isAsked />
+          <Fields title="Fields" schema={schema} isInput />
           {result && <Fields title="Result" schema={result} />}
         </article>
       ))}
@@ -51,7 +51,7 @@ function flattenFields(schema: Schema, prefix = ""): [path: string, field: Schem
   })
 }
 
-function Fields({ title, schema, isAsked }: { title: string; schema: Schema; isAsked?: boolean }) {
+function Fields({ title, schema, isInput }: { title: string; schema: Schema; isInput?: boolean }) {
   const fields = flattenFields(schema)
   if (!fields.length) return null
   return (
@@ -71,11 +71,11 @@ function Fields({ title, schema, isAsked }: { title: string; schema: Schema; isA
               </th>
               <td className="hint">
                 {describeSchemaType(field)}
-                {isAsked && isRequired && ", required"}
+                {isInput && isRequired && ", required"}
               </td>
               <td>
                 {renderInlineCode(field.description ?? "")}{" "}
-                {isAsked && textOf(field.default) && <em>Default: {textOf(field.default)}</em>}
+                {isInput && textOf(field.default) && <em>Default: {textOf(field.default)}</em>}
               </td>
             </tr>
           ))}

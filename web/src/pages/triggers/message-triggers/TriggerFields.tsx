@@ -122,7 +122,7 @@ export function TriggerFields({ when, saved, onWhen, problemAt }: TriggerFieldsP
       {type && (
         <CollapsibleFields
           title="Batches, nodes, version"
-          isSaid={ADVANCED_FIELDS.some((name) => name in when)}
+          hasValues={ADVANCED_FIELDS.some((name) => name in when)}
           isWrong={ADVANCED_FIELDS.some((name) => problemAt(`when.${name}`))}
         >
           <div className="pair">

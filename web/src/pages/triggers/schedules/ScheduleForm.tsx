@@ -85,7 +85,7 @@ function Content({ latest, isGone }: { latest: Schedule | undefined; isGone: boo
   }
   const setWhen = (kind: WhenKind, when: When) => {
     setPositions(undefined)
-    setDraft((before) => ({ ...before, kind, whens: { ...before.whens, [kind]: when } }))
+    setDraft((before) => ({ ...before, kind, whenByKind: { ...before.whenByKind, [kind]: when } }))
     setProblems((before) => new Map([...before].filter(([field]) => !field.startsWith("when"))))
   }
   const save = async () => {
@@ -347,8 +347,8 @@ function FormSection({
   children: ReactNode
 }) {
   const isWrong = [...problems.keys()].some((field) => fields.includes(field.split(".")[0]))
-  const isSaid = fields.some((field) => of[field] !== undefined)
-  return <CollapsibleFields {...{ title, isSaid, isWrong, children }} />
+  const hasValues = fields.some((field) => of[field] !== undefined)
+  return <CollapsibleFields {...{ title, hasValues, isWrong, children }} />
 }
 
 const WORKFLOWS = listOf<Workflow>("workflows")

@@ -34,16 +34,16 @@ interface WhenFieldsProps {
   onWhen: (kind: WhenKind, when: When) => void
 }
 
-export function WhenFields({ draft: { kind, whens, base }, words, problemAt, onWhen }: WhenFieldsProps) {
-  const when = whens[kind] ?? {}
+export function WhenFields({ draft: { kind, whenByKind, base }, words, problemAt, onWhen }: WhenFieldsProps) {
+  const when = whenByKind[kind] ?? {}
   const [zoneNames] = useState(zones)
-  const [other] = useState(whens.other) // a kind from a newer release, preserved as written
+  const [other] = useState(whenByKind.other) // a kind from a newer release, preserved as written
   const zone = typeof when.zone === "string" ? when.zone : ""
   const set = (changes: When) => onWhen(kind, { ...when, ...changes })
   const text = (field: string) => (typeof when[field] === "string" ? (when[field] as string) : "")
   const defaultsFor = (next: WhenKind): When =>
     next === "hook" ? { hook: true } : next === "event" ? {} : { zone: zone || "UTC" }
-  const choose = (next: WhenKind) => onWhen(next, whens[next] ?? defaultsFor(next))
+  const choose = (next: WhenKind) => onWhen(next, whenByKind[next] ?? defaultsFor(next))
   return (
     <fieldset>
       <legend>When</legend>

@@ -16,12 +16,12 @@ const run = (
 const summarize = (days: ReturnType<typeof groupByDay>) =>
   [...days].map(([day, entries]) => `${day.slice(5)} ${countByOutcome(entries).join(" ")}`).sort()
 
-test("a due time belongs to the day that the clocks of the schedule showed", () => {
+test("a scheduled time belongs to its day in the schedule's time zone", () => {
   const days = groupByDay([run("2027-01-05T00:30:00+05:30", "completed")], [])
   expect(summarize(days)).toEqual(["01-05 completed,1"])
 })
 
-test("a due time with several runs has completed if one of them has", () => {
+test("a scheduled time with several runs has completed if one of them has", () => {
   const time = "2027-01-05T02:00:00Z"
   const [failed, completed] = [run(time, "failed"), run(time, "completed", { by: "ann" })]
   for (const lines of [
@@ -34,7 +34,7 @@ test("a due time with several runs has completed if one of them has", () => {
   }
 })
 
-test("skipped due times in a row stand on the days on which they were due", () => {
+test("consecutive skipped times appear on the days for which they were scheduled", () => {
   const workdays = ["01", "04", "05", "06"].map((day): ScheduledTime => ({
     time: `2027-01-${day}T02:00:00Z`,
   }))
@@ -56,7 +56,7 @@ test("skipped due times in a row stand on the days on which they were due", () =
   expect(summarize(groupByDay([sinceAutumn], [], { ruled }))).toHaveLength(4)
 })
 
-test("without the rule that they were due by, they are spread evenly, and none is lost", () => {
+test("without their schedule rule, skipped times are spread evenly, and none is lost", () => {
   const line: ScheduleLogEntry = {
     what: "missed",
     time: "2027-01-01T12:00:00+01:00",
@@ -66,14 +66,14 @@ test("without the rule that they were due by, they are spread evenly, and none i
   expect(summarize(groupByDay([line], []))).toEqual(["01-01 missed,12", "01-02 missed,24", "01-03 missed,12"])
 })
 
-test("a run that waits for its turn is told from one that has begun", () => {
+test("a queued run is distinguished from a started one", () => {
   const lines = ["e1", "e2"].map((id, day) =>
     run(`2027-01-0${day + 1}T02:00:00Z`, null, { execution_id: id }),
   )
   expect(summarize(groupByDay(lines, [], { running: ["e1"] }))).toEqual(["01-01 running,1", "01-02 queued,1"])
 })
 
-test("what is to come says whether it will be skipped", () => {
+test("an upcoming time shows whether it will be skipped", () => {
   const days = groupByDay(
     [],
     [{ time: "2027-01-01T02:00:00Z", closed: "New Year" }, { time: "2027-01-02T02:00:00Z" }],

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest"
 import { isDay, localTime, plusDays, plusMonths, weeksOf } from "./dates"
 
-test("weeks begin on Monday, and have all days of the month", () => {
+test("weeks start on Monday, and cover all days of the month", () => {
   const weeks = weeksOf("2027-02") // starts on a Monday, and has 28 days
   expect(weeks.map(([monday]) => monday)).toEqual(["2027-02-01", "2027-02-08", "2027-02-15", "2027-02-22"])
   const january = weeksOf("2027-01").flat()
@@ -13,7 +13,7 @@ test("months and days go on over the end of a year", () => {
   expect(plusDays("2026-12-31", 1)).toBe("2027-01-01")
 })
 
-test("a day of an address that does not exist is none", () => {
+test("a nonexistent date in a URL is ignored", () => {
   expect([isDay("2027-02-28"), isDay("2027-02-30"), isDay("2027-2-3"), isDay(null)]).toEqual([
     true,
     false,
@@ -23,7 +23,7 @@ test("a day of an address that does not exist is none", () => {
 })
 
 test("clocks of a zone are shown, and those of UTC where the browser does not know it", () => {
-  const moment = Date.parse("2026-12-31T23:05:00Z")
-  expect(localTime(moment, "Asia/Kolkata")).toBe("2027-01-01T04:35")
-  expect(localTime(moment, "Mars/Olympus")).toBe("2026-12-31T23:05")
+  const timestamp = Date.parse("2026-12-31T23:05:00Z")
+  expect(localTime(timestamp, "Asia/Kolkata")).toBe("2027-01-01T04:35")
+  expect(localTime(timestamp, "Mars/Olympus")).toBe("2026-12-31T23:05")
 })

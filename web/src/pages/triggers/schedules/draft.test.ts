@@ -22,12 +22,16 @@ test("what the form has no field for is sent as it was", () => {
 
 test("a look at another kind of times loses nothing", () => {
   const draft = createDraft(saved(NIGHTLY), "UTC")
-  const every = { ...draft, kind: "every" as const, whens: { ...draft.whens, every: { every: "2w" } } }
+  const every = {
+    ...draft,
+    kind: "every" as const,
+    whenByKind: { ...draft.whenByKind, every: { every: "2w" } },
+  }
   expect(definitionOf(every).when).toEqual({ every: "2w" })
   expect(definitionOf({ ...every, kind: "cron" })).toEqual(NIGHTLY)
 })
 
-test("without a calendar nothing is said of closed days", () => {
+test("the setting for closed days is omitted without a calendar", () => {
   const moved = { ...NIGHTLY, calendar: "office", on_closed: "next_open" }
   const draft = createDraft(saved(moved), "UTC")
   expect(definitionOf(draft)).toEqual(moved)
@@ -43,7 +47,7 @@ test("what somebody else has saved meanwhile stays, but for what this writer has
   expect([merged.kind, merged.base!.revision]).toEqual(["every", 2])
 })
 
-test("a refusal stands beside the field that it is about", () => {
+test("a validation error is shown next to its field", () => {
   const problem = (text: string) =>
     Object.fromEntries(problemsByField(new Problem(400, "invalid_value", text)))
   expect(problem("when.cron: has no third field")).toEqual({ "when.cron": "has no third field" })

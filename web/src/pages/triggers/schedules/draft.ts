@@ -16,7 +16,7 @@ export interface ScheduleDraft {
   definition: ScheduleDefinition
   kind: WhenKind
   /** The values entered for each kind, so that switching between kinds loses nothing. */
-  whens: Partial<Record<WhenKind, When>>
+  whenByKind: Partial<Record<WhenKind, When>>
 }
 
 export const kindOf = (when: When): WhenKind => {
@@ -37,12 +37,19 @@ export function createDraft(
     definition: { workflow: "", when: trigger ? { [trigger]: {}, zone } : { cron: "0 2 * * *", zone } },
   }
   const kind = kindOf(definition.when)
-  const draft = { base, untouched: definition, name, definition, kind, whens: { [kind]: definition.when } }
+  const draft = {
+    base,
+    untouched: definition,
+    name,
+    definition,
+    kind,
+    whenByKind: { [kind]: definition.when },
+  }
   return { ...draft, untouched: definitionOf(draft) }
 }
 
 /** Return the `when` of the selected kind. */
-export const whenOfDraft = ({ kind, whens }: ScheduleDraft): When => whens[kind] ?? {}
+export const whenOfDraft = ({ kind, whenByKind }: ScheduleDraft): When => whenByKind[kind] ?? {}
 
 const isEmpty = (value: Json | undefined) =>
   value === undefined ||
@@ -85,7 +92,7 @@ export function rebaseDraft(draft: ScheduleDraft, latest: Schedule): ScheduleDra
   const merged = { ...draft, base: latest, untouched: latest.definition, definition }
   if (own.includes("when")) return merged
   const kind = kindOf(definition.when)
-  return { ...merged, kind, whens: { ...draft.whens, [kind]: definition.when } }
+  return { ...merged, kind, whenByKind: { ...draft.whenByKind, [kind]: definition.when } }
 }
 
 /** Map field paths to the node's validation errors, which look like `when.cron: has no third field`. */

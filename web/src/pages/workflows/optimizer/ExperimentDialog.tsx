@@ -26,25 +26,25 @@ const DEBOUNCE_MS = 400
  * throws for invalid input.
  */
 function usePlan(path: string, bodyOf: () => object, dependencies: unknown[]) {
-  const question = JSON.stringify(dependencies)
-  const [result, setResult] = useState<{ question?: string; plan?: ExperimentPlan; problem?: Problem }>({})
+  const requestKey = JSON.stringify(dependencies)
+  const [result, setResult] = useState<{ requestKey?: string; plan?: ExperimentPlan; problem?: Problem }>({})
   const [retries, setRetries] = useState(0)
   useEffect(() => {
     const stop = new AbortController()
     const fetchPlan = async () => {
       try {
-        setResult({ question, plan: await post<ExperimentPlan>(path, bodyOf(), { signal: stop.signal }) })
+        setResult({ requestKey, plan: await post<ExperimentPlan>(path, bodyOf(), { signal: stop.signal }) })
       } catch (problem) {
-        if (!stop.signal.aborted) setResult({ question, problem: problem as Problem })
+        if (!stop.signal.aborted) setResult({ requestKey, problem: problem as Problem })
       }
     }
-    const timer = setTimeout(fetchPlan, result.question ? DEBOUNCE_MS : 0)
+    const timer = setTimeout(fetchPlan, result.requestKey ? DEBOUNCE_MS : 0)
     return () => {
       clearTimeout(timer)
       stop.abort()
     }
-  }, [question, retries])
-  return { ...result, isCurrent: result.question === question, again: () => setRetries(retries + 1) }
+  }, [requestKey, retries])
+  return { ...result, isCurrent: result.requestKey === requestKey, again: () => setRetries(retries + 1) }
 }
 
 export function ExperimentDialog({

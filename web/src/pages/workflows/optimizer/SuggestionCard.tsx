@@ -40,11 +40,16 @@ interface SuggestionCardProps {
   one: Suggestion
   of: OptimizerState
   /** The reason that no experiment can start right now. */
-  hindrance: string | undefined
-  onAsk: (verb: "try" | "decline") => void
+  blockedReason: string | undefined
+  onAction: (verb: "try" | "decline") => void
 }
 
-export function SuggestionCard({ one, of: { id, version, kinds }, hindrance, onAsk }: SuggestionCardProps) {
+export function SuggestionCard({
+  one,
+  of: { id, version, kinds },
+  blockedReason,
+  onAction,
+}: SuggestionCardProps) {
   const number = `${one.number}`
   return (
     <article className="card" aria-label={`Suggestion ${number}`}>
@@ -54,9 +59,9 @@ export function SuggestionCard({ one, of: { id, version, kinds }, hindrance, onA
         {one.state === "open" && (
           <IfPermitted may="workflows:write">
             <div className="actions">
-              {hindrance && <small>{hindrance}</small>}
-              <button onClick={() => onAsk("decline")}>No…</button>
-              <button className="primary" disabled={!!hindrance} onClick={() => onAsk("try")}>
+              {blockedReason && <small>{blockedReason}</small>}
+              <button onClick={() => onAction("decline")}>No…</button>
+              <button className="primary" disabled={!!blockedReason} onClick={() => onAction("try")}>
                 <FlaskConical size={14} aria-hidden="true" /> Try…
               </button>
             </div>

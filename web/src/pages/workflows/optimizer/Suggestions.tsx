@@ -20,11 +20,11 @@ import "./suggestions.css"
 
 interface SuggestionsProps {
   id: string
-  asked: Query<OptimizerState>
+  stateQuery: Query<OptimizerState>
   known: Labels | undefined
 }
 
-export default function Suggestions({ id, asked: { data, error, reload }, known }: SuggestionsProps) {
+export default function Suggestions({ id, stateQuery: { data, error, reload }, known }: SuggestionsProps) {
   usePolling(reload, 3000, !!data?.trying)
   return (
     <div className="suggestions" role="tabpanel" aria-label="Suggestions">
@@ -132,14 +132,14 @@ function SuggestionsContent({
               key={`${chosen.number} ${version}`}
               one={chosen}
               of={of}
-              hindrance={
+              blockedReason={
                 trying
                   ? "It can be tried when the present ones are through."
                   : isReleasing
                     ? "It can be tried when the release has ended."
                     : undefined
               }
-              onAsk={(verb) => setDialog({ verb, one: chosen, of })}
+              onAction={(verb) => setDialog({ verb, one: chosen, of })}
             />
           ) : (
             <Empty title={`Suggestion ${selectedNumber} is not open`}>

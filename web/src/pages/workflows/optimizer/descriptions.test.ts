@@ -19,7 +19,7 @@ test("an estimate has one unit, and is never nothing", () => {
   ])
 })
 
-test("how long it takes is said with the rate that this rests on, and not without one", () => {
+test("a duration estimate includes its rate, and is omitted without one", () => {
   const describePlan = (takes_s: number | null, executions_a_day: number) =>
     describePlanDuration({ takes_s, executions_a_day } as ExperimentPlan)
   expect(describePlan(10_800, 1200.4)).toBe("It takes at least 3 hours, at 1,200 executions a day.")

@@ -1,5 +1,5 @@
 /**
- * Converts between a workflow definition and a `Drawing`, the editable form that the canvas uses.
+ * Converts between a workflow definition and an `EditorGraph`, the editable form that the canvas uses.
  *
  * Fields that the canvas does not know, such as policies and the fields of other tools, are preserved.
  */
@@ -7,7 +7,7 @@
 import type { Definition, Json, WorkflowEdge, WorkflowNode } from "../../api"
 import { type Point, portOf, type Positions, positionsOf } from "../../graph/layout"
 
-export interface DrawnStep {
+export interface EditorStep {
   id: string
   position: Point
   data: { node: WorkflowNode }
@@ -16,7 +16,7 @@ export interface DrawnStep {
   isFolded?: boolean
 }
 
-export interface DrawnEdge {
+export interface EditorEdge {
   /** An ID that only the canvas uses. Edges in a definition do not need one. */
   id: string
   source: string
@@ -26,17 +26,17 @@ export interface DrawnEdge {
   selected?: boolean
 }
 
-export interface Drawing {
-  steps: DrawnStep[]
-  edges: DrawnEdge[]
+export interface EditorGraph {
+  steps: EditorStep[]
+  edges: EditorEdge[]
   /** The definition without its steps and edges. */
   rest: Definition
-  chosenNotes?: string[]
+  selectedNotes?: string[]
 }
 
 export const EMPTY_DEFINITION: Definition = { language: 2, nodes: [], edges: [] }
 
-export const drawnStep = (node: WorkflowNode, position: Point): DrawnStep => ({
+export const toEditorStep = (node: WorkflowNode, position: Point): EditorStep => ({
   id: node.id,
   position,
   data: { node },
@@ -46,24 +46,24 @@ export const labelOf = ({ id, data }: WorkflowNode) => (typeof data?.label === "
 
 let edgeNumber = 0
 
-export function drawnEdge(edge: WorkflowEdge): DrawnEdge {
+export function toEditorEdge(edge: WorkflowEdge): EditorEdge {
   const { source, target } = edge
   return { id: `edge ${++edgeNumber}`, source, target, sourceHandle: portOf(edge) || null, data: { edge } }
 }
 
-export function drawingOf(definition: Definition): Drawing {
+export function toEditorGraph(definition: Definition): EditorGraph {
   const { nodes, edges, ...rest } = definition
   const positions = positionsOf(definition)
   return {
-    steps: (nodes ?? []).map((node) => drawnStep(node, positions.get(node.id) ?? { x: 0, y: 0 })),
-    edges: (edges ?? []).map(drawnEdge),
+    steps: (nodes ?? []).map((node) => toEditorStep(node, positions.get(node.id) ?? { x: 0, y: 0 })),
+    edges: (edges ?? []).map(toEditorEdge),
     rest,
   }
 }
 
 const nodeCache = new WeakMap<WorkflowNode, WorkflowNode>()
 
-function nodeOf({ data: { node }, position }: DrawnStep): WorkflowNode {
+function nodeOf({ data: { node }, position }: EditorStep): WorkflowNode {
   const hasPosition = (one: WorkflowNode) => one.position?.x === position.x && one.position?.y === position.y
   if (hasPosition(node)) return node
   if (!nodeCache.has(node) || !hasPosition(nodeCache.get(node)!)) nodeCache.set(node, { ...node, position })
@@ -72,7 +72,7 @@ function nodeOf({ data: { node }, position }: DrawnStep): WorkflowNode {
 
 const edgeCache = new WeakMap<WorkflowEdge, WorkflowEdge>()
 
-export function edgeOf({ source, target, sourceHandle, data: { edge } }: DrawnEdge): WorkflowEdge {
+export function edgeOf({ source, target, sourceHandle, data: { edge } }: EditorEdge): WorkflowEdge {
   const hasPort = (one: WorkflowEdge) => (portOf(one) || null) === sourceHandle
   const isSame = (one?: WorkflowEdge) => one?.source === source && one.target === target && hasPort(one)
   if (isSame(edge)) return edge
@@ -87,12 +87,12 @@ export function edgeOf({ source, target, sourceHandle, data: { edge } }: DrawnEd
 const definitionCache = new WeakMap<Definition, Definition>()
 
 /**
- * Convert a `Drawing` to a definition.
+ * Convert an `EditorGraph` to a definition.
  *
  * Unchanged steps, edges and lists retain their object identity. So does the whole definition if only the selection
  * has changed.
  */
-export function definitionOf({ steps, edges, rest }: Drawing): Definition {
+export function definitionOf({ steps, edges, rest }: EditorGraph): Definition {
   const last = definitionCache.get(rest)
   const reuseIfEqual = <T>(next: T[], before?: T[] | null) =>
     before?.length === next.length && before.every((one, index) => one === next[index]) ? before : next
@@ -107,12 +107,12 @@ export function definitionOf({ steps, edges, rest }: Drawing): Definition {
 }
 
 /** Replace the settings of the step that has the ID of `node`. */
-export function withStep(drawing: Drawing, node: WorkflowNode): Drawing {
-  const steps = drawing.steps.map((step) => (step.id === node.id ? { ...step, data: { node } } : step))
-  return { ...drawing, steps }
+export function withStep(graph: EditorGraph, node: WorkflowNode): EditorGraph {
+  const steps = graph.steps.map((step) => (step.id === node.id ? { ...step, data: { node } } : step))
+  return { ...graph, steps }
 }
 
-export const idsOf = ({ steps }: Drawing) => new Set(steps.map(({ id }) => id))
+export const idsOf = ({ steps }: EditorGraph) => new Set(steps.map(({ id }) => id))
 
 /** Return an unused ID: `http`, then `http_2`, and so on. */
 export function freeId(taken: ReadonlySet<string>, preferred: string): string {
@@ -122,12 +122,12 @@ export function freeId(taken: ReadonlySet<string>, preferred: string): string {
   return id
 }
 
-export function withPositions(drawing: Drawing, positions: Positions): Drawing {
-  const steps = drawing.steps.map((step) => {
+export function withPositions(graph: EditorGraph, positions: Positions): EditorGraph {
+  const steps = graph.steps.map((step) => {
     const at = positions.get(step.id)
     return at ? { ...step, position: at } : step
   })
-  return { ...drawing, steps }
+  return { ...graph, steps }
 }
 
 /** Update pinned results after steps change. `nameOf` returns a step's new ID, or undefined if it was removed. */

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest"
 import type { Definition } from "../../api"
-import { definitionOf, drawingOf, freeId, idsOf } from "./drawing"
+import { definitionOf, toEditorGraph, freeId, idsOf } from "./editorGraph"
 import { withRenamedSteps } from "./canvas/stepRenames"
 
 /** A definition as the original editor exports it. */
@@ -25,10 +25,10 @@ const exported: Definition = {
 }
 
 test("a definition of the original editor is the same after it was opened and saved", () => {
-  expect(definitionOf(drawingOf(exported))).toEqual(exported)
+  expect(definitionOf(toEditorGraph(exported))).toEqual(exported)
 })
 
-test("fields that the canvas does not know are kept", () => {
+test("fields that the canvas does not know are preserved", () => {
   const definition = {
     language: 2,
     name: "n",
@@ -36,19 +36,19 @@ test("fields that the canvas does not know are kept", () => {
     nodes: [{ id: "a", type: "log", policy: { queue: "q" }, position: { x: 1, y: 2 } }],
     edges: [],
   }
-  expect(definitionOf(drawingOf(definition))).toEqual(definition)
+  expect(definitionOf(toEditorGraph(definition))).toEqual(definition)
 })
 
 test("steps without positions get a layout, from left to right", () => {
   const nodes = [{ id: "a" }, { id: "b" }]
-  const { steps } = drawingOf({ nodes, edges: [{ source: "a", target: "b" }] })
+  const { steps } = toEditorGraph({ nodes, edges: [{ source: "a", target: "b" }] })
   expect(steps[0].position.x).toBeLessThan(steps[1].position.x)
 })
 
-test("edges follow a step that is called otherwise", () => {
+test("edges follow a renamed step", () => {
   const nodes = exported.nodes!.map((node) => (node.id === "2" ? { ...node, id: "check" } : node))
-  const drawing = withRenamedSteps(drawingOf(exported), { nodes }, { "2": "check" })
-  expect(definitionOf(drawing).edges?.map(({ source, target }) => `${source}>${target}`)).toEqual([
+  const graph = withRenamedSteps(toEditorGraph(exported), { nodes }, { "2": "check" })
+  expect(definitionOf(graph).edges?.map(({ source, target }) => `${source}>${target}`)).toEqual([
     "1>check",
     "check>3",
     "check>3",
@@ -57,7 +57,7 @@ test("edges follow a step that is called otherwise", () => {
 })
 
 test("ids of new steps are free", () => {
-  const taken = idsOf(drawingOf({ nodes: [{ id: "log" }, { id: "log_2" }, { id: "9" }], edges: [] }))
+  const taken = idsOf(toEditorGraph({ nodes: [{ id: "log" }, { id: "log_2" }, { id: "9" }], edges: [] }))
   const wanted = ["log", "log_2", "set", "set_2", "9"]
   expect(wanted.map((id) => freeId(taken, id))).toEqual(["log_3", "log_3", "set", "set_2", "9_2"])
 })
