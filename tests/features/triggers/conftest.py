@@ -48,7 +48,7 @@ async def office(tenant: Tenant) -> AsyncIterator[ScheduleServer]:
             replace(tenant, name="default"),
             engine=node.call(engine_of, leader),
             background=others,
-            judging=None,
+            policies=None,
         ) as served:
             # `doctor` sends these queries, which need the background components of a whole node.
             served.engine.responses = dict.fromkeys(

@@ -79,7 +79,7 @@ class PreviewResponse(Struct, frozen=True, tag=True):
 
 
 class DerivedTestRun(Struct, frozen=True, tag=True):
-    """The encoded form of a `TestRunDefinition`, ready to be started."""
+    """The encoded form of a `DerivedTestRun`, ready to be started."""
 
     definition: bytes
     inputs: bytes

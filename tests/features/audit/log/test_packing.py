@@ -39,7 +39,7 @@ def packers() -> list[int]:
     for thread in Path("/proc/self/task").iterdir():
         with contextlib.suppress(OSError):
             found += map(int, (thread / "children").read_text().split())
-    return [pid for pid in found if b".segmenting\0" in Path(f"/proc/{pid}/cmdline").read_bytes()]
+    return [pid for pid in found if b".segmenter\0" in Path(f"/proc/{pid}/cmdline").read_bytes()]
 
 
 async def pack(folder: Path, texts=TEXTS, *, meanwhile=None):

@@ -18,7 +18,7 @@ import pytest
 from node.coordinator.engine import ExecutionView
 from node.errors import ThaiyyalError
 from node.features.editor.test_runs.planning.context import ResolutionContext
-from node.features.editor.test_runs.planning.derive import RunExtent, TestRunDefinition, derive_test_run
+from node.features.editor.test_runs.planning.derive import DerivedTestRun, RunExtent, derive_test_run
 from node.features.editor.test_runs.planning.editor_workflow import EditorWorkflow, parse_workflow_json
 from node.features.editor.test_runs.planning.recorded_runs import results_in_loops
 from node.language import codec
@@ -33,7 +33,7 @@ EVERY = 1 if os.environ.get("THAIYYAL_SOAK") else 5
 EXTENTS: tuple[RunExtent, ...] = ("step", "up_to", "to_end")
 
 
-def derived(flow: Any, step: str | None, extent: RunExtent, inputs: Any = None) -> TestRunDefinition:
+def derived(flow: Any, step: str | None, extent: RunExtent, inputs: Any = None) -> DerivedTestRun:
     text = flow if isinstance(flow, str) else json.dumps(flow)
     draft = EditorWorkflow(parse_workflow_json(text.encode("utf-8", "surrogatepass")), {})
     if step is not None and step not in draft.steps:

@@ -237,7 +237,7 @@ def check(waits):
         out |= has
     assert set(waits.quotas.claims) <= set(out)
     for key, ready in out.items():
-        most = waits.quotas.most.get(ready.execution.tenant)
+        most = waits.quotas.limits.get(ready.execution.tenant)
         if most is not None and (ready.program.resources[0] or most.millicpu < float("inf")):
             assert key in waits.quotas.claims
     assert set(waits.charged) <= set(out)

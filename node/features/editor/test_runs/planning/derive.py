@@ -48,7 +48,7 @@ reported_steps_max: Final = 100
 _HUMAN_INPUT_TYPES: Final = frozenset({"approval", "wait_signal"})
 
 
-class TestRunDefinition(NamedTuple):
+class DerivedTestRun(NamedTuple):
     """The definition and inputs that a test run executes.
 
     `source_paths` maps a path in the definition, such as `nodes[1]`, to the path in the editor workflow. `rerun_of` is
@@ -63,7 +63,7 @@ class TestRunDefinition(NamedTuple):
 
 def derive_test_run(
     context: ResolutionContext, step_id: str | None, extent: RunExtent, send: Collection[str] = ()
-) -> TestRunDefinition:
+) -> DerivedTestRun:
     """Build a test run of one step, of everything up to that step, or of the whole workflow.
 
     `step_id` may be None only for `to_end`. `send` lists the steps that are allowed to write.
@@ -88,7 +88,7 @@ class _DefinitionBuilder:
         self.running: list[str] = []
         self.is_whole = False
 
-    def derive(self, extent: RunExtent) -> TestRunDefinition:
+    def derive(self, extent: RunExtent) -> DerivedTestRun:
         rerun_of = None
         _check("workflow_graph_invalid", self.workflow.global_problems or self.workflow.edge_problems())
         self._check_ports(extent)
@@ -424,7 +424,7 @@ class _DefinitionBuilder:
         step = self.workflow.steps.get(step_id)
         return "nodes" if step is None else f"nodes[{step.index}]"
 
-    def _build(self, rerun_of: str | None) -> TestRunDefinition:
+    def _build(self, rerun_of: str | None) -> DerivedTestRun:
         workflow, tree = self.workflow, self.workflow.tree
         definition: dict[str, Any] = {"language": workflow.level}
         if "packages" in tree:
@@ -447,7 +447,7 @@ class _DefinitionBuilder:
         }
         inputs = {name: value for name, value in self.resolver.inputs.items() if not name.startswith(PREFIX)}
         inputs |= {PREFIX + name: value for name, value in self.given.items()}
-        return TestRunDefinition(
+        return DerivedTestRun(
             definition, {name: as_input(value) for name, value in inputs.items()}, source_paths, rerun_of
         )
 
