@@ -15,7 +15,7 @@ pytestmark = [
     pytest.mark.timeout(180),
     pytest.mark.skipif(
         not os.environ.get("THAIYYAL_SOAK"),
-        reason="three nodes; test_recordings_kept.py has the same of the stores",
+        reason="needs three nodes; test_recording_storage.py covers the same cases without nodes",
     ),
 ]
 

@@ -48,11 +48,12 @@ REFUSING: Final = """
 import ctypes, errno, os, sys
 from node.features.debugging.replay.runners.isolation import _Program
 from node.worker.sandbox.system_calls import _ALLOW, _ARGUMENTS, _IF_EQUAL, _LOAD, _RETURN, MACHINES
-from node.worker.sandbox.system_calls import _prologue as _beginning, _instruction as _do, _fail, _on
+from node.worker.sandbox.system_calls import _fail, _instruction, _on, _prologue
 at, libc = MACHINES.index(os.uname().machine), ctypes.CDLL(None)
-refuse, allow = _fail(errno.EPERM), _do(_RETURN, _ALLOW)
-code = [*_beginning(at), *_on((272, 97)[at], refuse)]
-code += [*_on((157, 167)[at], _do(_LOAD, _ARGUMENTS), _do(_IF_EQUAL, 22, otherwise=1), refuse, allow), allow]
+refuse, allow = _fail(errno.EPERM), _instruction(_RETURN, _ALLOW)
+code = [*_prologue(at), *_on((272, 97)[at], refuse)]
+if_seccomp = _instruction(_LOAD, _ARGUMENTS), _instruction(_IF_EQUAL, 22, otherwise=1)
+code += [*_on((157, 167)[at], *if_seccomp, refuse, allow), allow]
 assert libc.prctl(38, 1, 0, 0, 0) == libc.prctl(22, 2, ctypes.byref(_Program(len(code), b"".join(code))), 0, 0) == 0
 from cli.main import main
 main()

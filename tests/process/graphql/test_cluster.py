@@ -33,7 +33,7 @@ if "node.features.graphql.resolver.process" in sys.orig_argv:
         while True:
             pass
 
-    federation.text_of = for_ever
+    federation.print_sdl = for_ever
     federation._entity = lambda given: bytearray(1 << 31)
 """
 

@@ -271,7 +271,7 @@ def future(tmp_path: Path) -> Release:
     """Return a copy of the current code with a feature level that is one higher."""
     future = Release(tmp_path / "future", tmp_path / "empty", tmp_path / "used")
     future.empty.mkdir()
-    for package in PACKAGES:
+    for package in set(PACKAGES) - {"workflow"}:  # Only earlier releases have this package.
         shutil.copytree(ROOT / package, future.code / package, ignore=shutil.ignore_patterns("__pycache__"))
     levels = future.code / "node/coordinator/state/feature_levels.py"
     text = levels.read_text()

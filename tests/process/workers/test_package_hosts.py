@@ -353,7 +353,7 @@ async def test_a_trigger_prefetches_events_and_the_node_acknowledges_them(rig):
 
 
 async def test_a_trigger_that_blocks_its_host_fails(rig, monkeypatch):
-    for name in ("silent_s_max", "LOOK_S"):
+    for name in ("silent_s_max", "CHECK_INTERVAL_S"):
         monkeypatch.setattr(f"node.worker.hosts.manager.{name}", 0.05)
     async with rig.hosts.read(
         PackageTrigger(PIN, "t.stuck", "shop", "w", {}), TriggerReadOptions("", None, TriggerContext())

@@ -59,7 +59,8 @@ def test_resource_limits_under_a_supervisor(scene):
 def test_killing_a_node_also_kills_the_detached_children_of_its_steps():
     code = (
         "from tests.support.resource_limits.supervisor_scenarios import *\n"
-        "program = Program(Holding(WorkerSettings(), 1), 64, shell='(setsid sleep 60 & echo $!); sleep 60')\n"
+        "limiter = ResourceLimiter(WorkerSettings(), 1)\n"
+        "program = Program(limiter, 64, shell='(setsid sleep 60 & echo $!); sleep 60')\n"
         "print(program.line(), flush=True); input()"
     )
     with subprocess.Popen(

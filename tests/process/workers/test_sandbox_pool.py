@@ -114,8 +114,8 @@ async def test_runner_claims_about_plans_and_its_shared_page_are_not_trusted():
         pool.pool.submit([frame])
         await pool.outcome(key_of(frame))
         outbox = (
-            "from node.worker.python_steps.user_steps import "
-            "current_attempt\noutbox = current_attempt.get()._outbox\n"
+            "from node.worker.python_steps.user_steps import current_attempt\n"
+            "outbox = current_attempt.get()._outbox\n"
         )
         plan = f"m.FromPlan({frame.task.plan_hash!r}, [m.SegmentKind(False, 'it', 'whoami', 1, 1)])"
         await pool.evaluate(f"{outbox}import node.worker.messages as m\noutbox.send({plan})")
@@ -145,8 +145,8 @@ async def test_a_runner_has_no_credentials_and_no_big_values_but_those_of_its_ta
         )
         assert told == [{}, ""]
         read = (
-            attempt + "from node.worker.sandbox.payload_client import SandboxPayloadClient "
-            "as AskedValues\nAskedValues(attempt._outbox).object({!r})"
+            attempt + "from node.worker.sandbox.payload_client import SandboxPayloadClient\n"
+            "SandboxPayloadClient(attempt._outbox).read_object({!r})"
         )
         for digest in (manifest.reference.hash, manifest.chunks[0]):
             result = await pool.run("evaluate", data={"code": read.format(digest)})
@@ -221,8 +221,8 @@ async def test_a_runner_that_does_not_read_its_responses_is_replaced(monkeypatch
 import node.worker.messages as m, threading
 from node.worker.python_steps.user_steps import current_attempt
 outbox = current_attempt.get()._outbox
-type(outbox.asks).answered = lambda *_: threading.Event().wait()
-[outbox.send(m.FromAsk(0, number, "it", "secret", "a")) for number in range(20_000)].clear()
+type(outbox.broker_client).on_response = lambda *_: threading.Event().wait()
+[outbox.send(m.FromBrokerRequest(0, number, "it", "secret", "a")) for number in range(20_000)].clear()
 """
     async with sandboxed_pool() as pool:
         lost = (await pool.outcome(pool.submit("evaluate", data={"code": code}))).lost

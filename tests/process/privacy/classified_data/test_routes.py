@@ -171,9 +171,9 @@ GIVE_VALUES = STARTS | {
 }
 ELSEWHERE = {
     "test_kv.py": "putValue",
-    "test_strangers.py": "showLink sendByLink sendToHook",
-    "test_agreements.py": "getDecision agree urgentDecision refuseDecision withdrawDecision",
-    "test_trials.py": "trySample tryTemplate getSampleVerdict",
+    "test_external_inputs.py": "showLink sendByLink sendToHook",
+    "test_change_requests.py": "getDecision agree urgentDecision refuseDecision withdrawDecision",
+    "test_editor_runs.py": "trySample tryTemplate getSampleVerdict",
     "tests/features/privacy/subject_requests": "exportPerson searchPerson checkData",
     "tests/features/analytics/test_facts.py": "runSql exportAnalytics getAnalyticsFile",
     "tests/features/debugging/bundles": "getBundle",
