@@ -74,7 +74,7 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
         },
         "node.features.regions.drills.protocol": {
             "drill.LEASE_S": "Time without a message from the leader after which a node ends its isolation",
-            "drill.ELECTION_LEASE_S": "Replaces `drill.PATIENCE_S` while a new leader is elected",
+            "drill.ELECTION_LEASE_S": "Replaces `drill.LEASE_S` while a new leader is elected",
             "drill.tasks_told_max": "Tasks that an isolated node lists in its report; the rest are counted",
         },
         "node.cluster.regions.simulated_partition": {
@@ -372,7 +372,7 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
             "partitions_per_trigger_max": "Partitions per trigger; with more, the trigger fails",
         },
         "node.features.triggers.message_triggers.ledger": {
-            "astray_max": "Unacknowledged message IDs per partition that are remembered after interruptions"
+            "orphaned_ids_max": "Unacknowledged message IDs per partition that are remembered after interruptions"
         },
         "thaiyyal.host.wire": {
             "message_values_max": "Values in one message; a larger message is rejected and stored as text"

@@ -84,6 +84,15 @@ def test_every_class_of_settings_has_a_table() -> None:
     elsewhere = {
         "Settings": "node/language/steps/base.py",  # docs/cli.md
         "RunnerSettings": "node/worker/messages.py",  # `WorkerSettings` as sent to a runner
+        # These hold values that are computed at run time, and have no defaults to document.
+        "PayloadTransferLimits": "node/api/shared/payload_transfers.py",
+        "RecordedNodeSettings": "node/features/audit/events/state.py",
+        "RecordingLimits": "node/coordinator/state/store/recordings.py",
+        "RecordNodeSettings": "node/features/audit/events/state.py",
+        "ReportNodeSettings": "node/features/audit/events/queries.py",
+        "RunnerLimits": "node/worker/resource_limits/limiter.py",
+        "ScalingLimits": "node/worker/autoscaling/scaler.py",
+        "SimulatedLimits": "node/features/optimizer/simulation/workflow_model.py",
     }
     classes = set().union(*map(grouped, CLASSES.values()))
     tabled = {(cls.__name__, inspect.getsourcefile(cls)) for cls in classes}

@@ -1,6 +1,6 @@
 """Builds the GraphQL schema from the current code.
 
-`python -m tests.unit.graphql.schema_file` writes it to node/graphql/schema.graphql.
+`python -m tests.unit.graphql.schema_file` writes it to node/features/graphql/resolver/schema.graphql.
 """
 
 from __future__ import annotations
