@@ -6,6 +6,12 @@ import sys
 from typing import Any
 
 
+def _patch(owner: object, name: str, replacement: object) -> None:
+    """Replace an attribute. Raise AttributeError if it is missing, because the patch would have no effect."""
+    getattr(owner, name)
+    setattr(owner, name, replacement)
+
+
 def _nothing(*_: Any, **__: Any) -> None:
     """Counts nothing."""
 
@@ -17,8 +23,8 @@ if "node.coordinator.leader.task_metrics" in sys.modules:  # the node itself; it
     from raft.driver import Raft
 
     for method in ("record_dispatch", "record_result", "record_loss", "record_status", "end_round"):
-        setattr(TaskMetrics, method, _nothing)
-    Histogram.observe = _nothing  # type: ignore[method-assign]
-    RequestCounters.count = _nothing  # type: ignore[method-assign]
+        _patch(TaskMetrics, method, _nothing)
+    _patch(Histogram, "observe", _nothing)
+    _patch(RequestCounters, "count", _nothing)
     _open = Raft.open.__func__  # type: ignore[attr-defined]
-    Raft.open = classmethod(lambda cls, **options: _open(cls, **{**options, "meter": None}))  # type: ignore[assignment,method-assign]
+    _patch(Raft, "open", classmethod(lambda cls, **options: _open(cls, **{**options, "meter": None})))

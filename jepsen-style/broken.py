@@ -24,6 +24,12 @@ import msgspec
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 
+def _patch(owner: object, name: str, replacement: object) -> None:
+    """Replace an attribute. Raise AttributeError if it is missing, because the patch would have no effect."""
+    getattr(owner, name)
+    setattr(owner, name, replacement)
+
+
 def early_timer() -> None:
     """Make timers fire one second early."""
     from node.coordinator.run.transition import Transition
@@ -35,21 +41,21 @@ def early_timer() -> None:
             asked = msgspec.structs.replace(asked, duration_s=max(asked.duration_s - 1.0, 0.0))
         original(self, x, program, scope, attempt, asked)
 
-    Transition.wait = wait  # type: ignore[method-assign]
+    _patch(Transition, "wait", wait)
 
 
 def double_dispatch() -> None:
     """Make workers report no running tasks after a leader change, so that the tasks are dispatched again."""
     from node.worker.pool import WorkerPool
 
-    WorkerPool.running = lambda self: []  # type: ignore[method-assign]
+    _patch(WorkerPool, "running", lambda self: [])
 
 
 def repeated_writes() -> None:
     """Disable deduplication of key-value writes, so that a repeated request takes effect twice."""
     from node.features.kv.state import KvOperationLog
 
-    KvOperationLog.revision_of = lambda self, operation: None  # type: ignore[method-assign]
+    _patch(KvOperationLog, "revision_of", lambda self, operation: None)
 
 
 def stale_reads() -> None:
@@ -62,7 +68,7 @@ def stale_reads() -> None:
     async def ask(self: Any, question: Any, *, stale: bool = False) -> Any:
         return await original(self, question, stale=stale or isinstance(question, GetKv))
 
-    ClusterEngine.call_leader = ask  # type: ignore[method-assign]
+    _patch(ClusterEngine, "call_leader", ask)
 
 
 def lost_tail() -> None:
@@ -86,8 +92,8 @@ def lost_tail() -> None:
                 file.write(bytes(min(20_000, max(written - 4096, 0))))
         original(self, directory, *arguments, **options)
 
-    FileJournal.__init__ = cut  # type: ignore[method-assign]
-    Replica.run_flushes = never  # type: ignore[method-assign]
+    _patch(FileJournal, "__init__", cut)
+    _patch(Replica, "run_flushes", never)
 
 
 def lost_events() -> None:
@@ -100,14 +106,14 @@ def lost_events() -> None:
     def feed(self: Any, entries: Any) -> Any:
         return (event for event in original(self, entries) if next(count) % 1000)
 
-    JournalExpander.feed = feed  # type: ignore[method-assign]
+    _patch(JournalExpander, "feed", feed)
 
 
 def no_slots() -> None:
     """Make per-key concurrency limits see no occupied slots."""
     from node.coordinator.state.flow_control.slots import SlotIndex
 
-    SlotIndex.held = lambda self, key: 0  # type: ignore[method-assign]
+    _patch(SlotIndex, "held", lambda self, key: 0)
 
 
 def no_attempt_check() -> None:
@@ -123,7 +129,7 @@ def no_attempt_check() -> None:
         current = scope.attempts.get(self.segment) if scope else None
         return original(self if current is None else msgspec.structs.replace(self, attempt=current.number), t)
 
-    Completed.apply = apply  # type: ignore[method-assign]
+    _patch(Completed, "apply", apply)
 
 
 def applied_twice() -> None:
@@ -138,7 +144,7 @@ def applied_twice() -> None:
         original(self, batch)
         return original(self, batch)
 
-    Replica._apply = apply  # type: ignore[method-assign]
+    _patch(Replica, "_apply", apply)
 
 
 def early_acknowledgement() -> None:
@@ -157,8 +163,8 @@ def early_acknowledgement() -> None:
             whole_sync(journal)
         whole_write(self, job)
 
-    FileJournal.sync = lambda self: journals.add(self)  # type: ignore[method-assign]
-    Stores._write_job = write_job  # type: ignore[method-assign]
+    _patch(FileJournal, "sync", lambda self: journals.add(self))
+    _patch(Stores, "_write_job", write_job)
 
 
 def wall_clock_lease() -> None:
@@ -177,18 +183,19 @@ def wall_clock_lease() -> None:
         lease_until = time.time() + 1.0
         return index
 
-    Raft.read_barrier = read_barrier  # type: ignore[method-assign]
+    _patch(Raft, "read_barrier", read_barrier)
     # or it steps down before a new leader exists
-    leader_role.has_quorum = lambda agreeing, voters: True
+    _patch(leader_role, "has_quorum", lambda agreeing, voters: True)
 
 
 def late_mark() -> None:
     """Record a scheduled run in a second log entry, over a second after its start, instead of atomically."""
     from node.errors import ThaiyyalError
-    from node.features.triggers import background
+    from node.features.triggers.background import ScheduleService
+    from node.features.triggers.rows import RunClaim
+    from node.features.triggers.state import AdvanceSchedule
 
-    b: Any = background
-    unmarked = msgspec.msgpack.encode(b.Claim(None, None))
+    unmarked = msgspec.msgpack.encode(RunClaim(None, None))
 
     async def begin(self: Any, coordinator: Any, starts: Any) -> None:
         if not starts:
@@ -197,10 +204,10 @@ def late_mark() -> None:
             await self._start([msgspec.structs.replace(each.request, claim=unmarked) for each in starts])
         await asyncio.sleep(1.5)
         for each in starts:
-            command = b.DecideCommand(*each.key, each._before, [], each._run.position)
+            command = AdvanceSchedule(*each.key, each._before, [], each._run.position)
             await self._propose(coordinator, each.key, command)
 
-    b.Timekeeper._start_runs = begin
+    _patch(ScheduleService, "_start_runs", begin)
 
 
 def long_lease() -> None:
@@ -213,28 +220,28 @@ def long_lease() -> None:
         original(self, *arguments, **options)
         self._settings = dataclasses.replace(self._settings, lease_s=60.0)
 
-    WorkerAgent.__init__ = begin  # type: ignore[method-assign]
+    _patch(WorkerAgent, "__init__", begin)
 
 
 def anywhere() -> None:
     """Ignore the region that a step requests."""
     from node.language.policies import policy
 
-    policy.parse_placement = lambda policy: {}
+    _patch(policy, "parse_placement", lambda policy: {})
 
 
 def no_floor() -> None:
     """Let a replica serve region-local reads that are older than what the client has already seen."""
     from node.cluster.local_reads.router import LocalReadRouter
 
-    LocalReadRouter._floor_for = lambda self, thing, is_cut_off: 0  # type: ignore[method-assign]
+    _patch(LocalReadRouter, "_floor_for", lambda self, resource_id, is_cut_off: 0)
 
 
 def new_child() -> None:
     """Make a retried `sub_workflow` step start a new child, instead of continuing the existing one."""
     from node.coordinator.run.lifecycle import children
 
-    children.child_link = lambda *_: None  # type: ignore[attr-defined]
+    _patch(children, "child_link", lambda *_: None)
 
 
 def one_copy() -> None:
@@ -250,9 +257,9 @@ def one_copy() -> None:
     async def never(self: Any) -> None:
         await asyncio.Event().wait()
 
-    PayloadService._push_to = push_to  # type: ignore[method-assign]
-    PayloadService.run = never  # type: ignore[method-assign]
-    PayloadService.is_complete = lambda self: True  # type: ignore[method-assign]
+    _patch(PayloadService, "_push_to", push_to)
+    _patch(PayloadService, "run", never)
+    _patch(PayloadService, "is_complete", lambda self: True)
 
 
 BREAKS: Final[dict[str, Callable[[], None]]] = {

@@ -11,9 +11,10 @@ from typing import Any, Final, cast
 from benchmarks.growth.coordinator import CpuTimer, Figures
 from node.caller import DEFAULT_TENANT
 from node.coordinator.state.state import encode_execution
-from node.coordinator.state.store.flush import FinishedRow, FlushJob, encode_control
+from node.coordinator.state.store.flush import FinishedRow, FlushJob
 from node.coordinator.state.store.history import NUMBER_MAX, HistoryFilter, HistoryReader, HistoryStore
 from node.coordinator.state.store.retention_exemptions import NO_EXEMPTIONS
+from node.coordinator.state.tables import encode
 from node.tenants import key_of
 from tests.unit.coordinator.plans import Machine, chain, done
 
@@ -46,7 +47,7 @@ def _history(path: Path, size: int) -> Figures:
         )
 
     store = HistoryStore(path, keep_s=1e12, keep_count_max=10 * size)
-    plans = {plan.hash: (encode_control(plan), b"{}")}
+    plans = {plan.hash: (encode(plan), b"{}")}
 
     def flush(first: int) -> None:  # writes to the currently open store
         rows = [row(number) for number in range(first, first + _PER_FLUSH)]

@@ -260,7 +260,7 @@ class Checks:
                 assert isinstance(view, ExecutionView), f"{node.name} says of {id}: {view}"
                 self._check_view(view)
             used += view.usage.wall_us if view.usage is not None else 0
-            history = await world.ask(leader, lambda engine, id=id: engine.ask(GetHistory(id)), 20.0)
+            history = await world.ask(leader, lambda engine, id=id: engine.call_leader(GetHistory(id)), 20.0)
             assert isinstance(history, list), f"history of {id}: {history}"
             assert [event.seq for event in history] == list(range(1, len(history) + 1))
             ends = [e for e in history if e.type in {f"execution_{status}" for status in TERMINAL}]

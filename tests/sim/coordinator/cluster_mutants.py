@@ -96,10 +96,10 @@ def a_new_leader_skips_worker_reports() -> Patches:
 def a_new_leader_does_not_wait_for_all() -> Patches:
     """The takeover ends after the first worker has reported."""
 
-    def reported(self: TakeOver, worker_id: str, *, continuous: bool) -> None:
+    def record_report(self: TakeOver, worker_id: str, *, continuous: bool) -> None:
         self._awaited.clear()
 
-    return [(TakeOver, "reported", reported)]
+    return [(TakeOver, "record_report", record_report)]
 
 
 @mutant()
@@ -107,10 +107,10 @@ def a_restarted_worker_is_trusted() -> Patches:
     """A restarted worker's report is trusted as if the worker had been running all along."""
     real = TakeOver.record_report
 
-    def reported(self: TakeOver, worker_id: str, *, continuous: bool) -> None:
+    def record_report(self: TakeOver, worker_id: str, *, continuous: bool) -> None:
         real(self, worker_id, continuous=True)
 
-    return [(TakeOver, "reported", reported)]
+    return [(TakeOver, "record_report", record_report)]
 
 
 @mutant()
@@ -299,11 +299,11 @@ def writes_are_handed_out_before_their_grant() -> Patches:
 def undelivered_tasks_are_forgotten() -> Patches:
     """Tasks that were in flight when a peer connection broke are not dispatched again."""
 
-    def missing(self: Leader, worker_id: str, has: Any) -> None:
+    def requeue_undelivered(self: Leader, worker_id: str, has: Any) -> None:
         for key in [key for key in self.scheduler.workers[worker_id].running if key not in has]:
             self.scheduler.release(worker_id, key)
 
-    return [(Leader, "missing", missing)]
+    return [(Leader, "requeue_undelivered", requeue_undelivered)]
 
 
 @mutant()
@@ -323,11 +323,11 @@ def a_lost_hedged_attempt_is_not_retried() -> Patches:
     """A lost hedged attempt is not retried, because the leader waits for its other copy, which has already failed."""
     real = ReportHandler.handle_loss
 
-    def lost(self: ReportHandler, key: Any, ready: Any, *args: Any, **more: Any) -> None:
+    def handle_loss(self: ReportHandler, key: Any, ready: Any, *args: Any, **more: Any) -> None:
         if key not in self._leader.hedging.dispatched_at:
             real(self, key, ready, *args, **more)
 
-    return [(ReportHandler, "lost", lost)]
+    return [(ReportHandler, "handle_loss", handle_loss)]
 
 
 # ---- clients
@@ -336,7 +336,7 @@ def a_lost_hedged_attempt_is_not_retried() -> Patches:
 @mutant()
 def idempotency_keys_are_not_looked_at() -> Patches:
     """A start with a known idempotency key creates another execution."""
-    return [(executions, "repeated", lambda state, command: None)]
+    return [(executions, "response_if_repeated", lambda state, command: None)]
 
 
 @mutant(first=72)

@@ -16,14 +16,14 @@ def test_replayed_states_equal_live_states_with_limits_breakers_and_breakpoints(
     assert sum(world.crashes for world in worlds) > 0
     taken = {"CHANCE", "RATE", "WINDOW", "BREAKER", "LETTER", "BREAKPOINT"}
     assert seen.keys() >= taken | {
-        "LetIn",
-        "Released",
+        "SlotAcquired",
+        "BreakerReleased",
         "Lost",
-        "Granted",
-        "AsTold",
+        "WritesGranted",
+        "JournaledReports",
         "Pause",
-        "RedriveLetters",
-        "Image",
-        "LetGo",
+        "RedriveDeadLettersCommand",
+        "RecordSnapshot",
+        "BreakpointEnded",
         "Continue",
     }
