@@ -138,7 +138,7 @@ class Node:
 async def log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Log]:
     """Three voters, a, b and c, of which a leads."""
     for module, name in (
-        (certificate_signer, "_CHECK_INTERVAL_S"), (rotation_controller, "LOOK_S"),
+        (certificate_signer, "_CHECK_INTERVAL_S"), (rotation_controller, "CHECK_INTERVAL_S"),
         (rotation_controller, "KEY_PATIENCE_S"), (trust_follower, "PAUSE_S"),
         (trust_follower, "HOLD_S"), (trust_follower, "PATIENCE_S"),
     ):  # fmt: skip

@@ -40,7 +40,7 @@ thaiyyal.SyncClient().close()
 @pytest.mark.parametrize(
     ("code", "unwanted"),
     [
-        pytest.param(NODE, {"rich", "thaiyyal.client"}, id="node"),
+        pytest.param(NODE, {"rich", "thaiyyal.client", "thaiyyal._client"}, id="node"),
         pytest.param(
             "import node.worker.runner",
             {"aiohttp", "cryptography", "node.language.v2.formats.parsing"},

@@ -41,7 +41,7 @@ def test_the_number_stays_within_its_bounds_and_moves_towards_the_load(scaler, c
     for step_s, load in looks:
         now += step_s
         before = scaler.number
-        after = scaler.look(now, load, capacity)
+        after = scaler.update(now, load, capacity)
         assert scaler.bounds.least <= after <= scaler.bounds.most
         if after > before:
             assert load is not None
@@ -60,7 +60,7 @@ def test_a_fluctuating_load_changes_the_number_at_most_once(scaler, capacity, lo
     for step_s, factor in looks:
         now += step_s
         before = scaler.number
-        changes += scaler.look(now, lowest * factor, capacity) != before
+        changes += scaler.update(now, lowest * factor, capacity) != before
     assert changes <= 1
 
 
@@ -68,7 +68,7 @@ def test_a_fluctuating_load_changes_the_number_at_most_once(scaler, capacity, lo
 def test_a_steady_load_ends_in_a_number_that_fits(scaler, capacity, load):
     bounds = scaler.bounds
     for look in range(4):
-        scaler.look(look * 61.0, load, capacity)
+        scaler.update(look * 61.0, load, capacity)
     number = scaler.number
     assert load <= GROW_UTILIZATION * capacity.of(number) or number == bounds.most
     assert number <= bounds.least or load > SHRINK_UTILIZATION * capacity.of(number - 1) - 1e-6

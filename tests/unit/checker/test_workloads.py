@@ -194,7 +194,8 @@ CANCELLED: list[Event] = [
         (Schedules, scheduled(due(11), due(18), due(71)), "where 0 were due"),
         (Schedules, scheduled(due(11), due(78), changes=schedule_request("put", 30.0, 2)), ""),
         (Schedules, scheduled(due(78), changes=schedule_request("put", 30.0, 2)), "was never decided"),
-        (Schedules, scheduled(due(78), changes=[*schedule_request("delete", 30.0), *schedule_request("put", 35.0, 2)]), ""),
+        (Schedules, scheduled(due(78), changes=[*schedule_request("delete", 30.0), *schedule_request("put", 35.0, 2)]),
+         ""),
         (Schedules, scheduled(due(11), changes=schedule_request("delete", 30.0, told="info")), ""),
         (Schedules, scheduled(due(11), due(71), clocks=[(1, [5.0, 7200.0, 0.0])]), ""),
         (Schedules, scheduled(due(11, **RUN), due(71)), "there is no execution e1"),
@@ -239,13 +240,15 @@ CANCELLED: list[Event] = [
         (
             Schedules,
             [
-                *scheduled(due(11), due(71), due(40, by="x", **RUN), changes=schedule_request("run", 40.0, "k", id="e1")),
+                *scheduled(due(11), due(71), due(40, by="x", **RUN),
+                           changes=schedule_request("run", 40.0, "k", id="e1")),
                 *ran(40),
             ],
             "",
         ),
         (Schedules, [*scheduled(due(11), due(71), due(40, by="x", **RUN)), *ran(40)], "0 runs were asked for"),
-        (Schedules, scheduled(due(11), due(71), changes=schedule_request("run", 40.0, "k", id="e1")), "its log lacks e1"),
+        (Schedules, scheduled(due(11), due(71), changes=schedule_request("run", 40.0, "k", id="e1")),
+         "its log lacks e1"),
         (Cancel, [*cancelled("along"), end("along", "cancelled"), *paid("along", "own", 2.0, 3.2)], ""),
         (
             Cancel,

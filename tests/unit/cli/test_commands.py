@@ -225,7 +225,9 @@ async def test_operations_record_the_actor_and_reason(served: Served, command: C
         (type(each.operation).__name__, each.operation.by, each.operation.reason)
         for each in served.engine.received(OperateOnExecution)
     ]
-    assert recorded == [(name, "ann", "because") for name in ("Pause", "Resume", "Retry", "Terminate")]
+    assert recorded == [
+        (f"{name}Operation", "ann", "because") for name in ("Pause", "Resume", "Retry", "Terminate")
+    ]
     keys = [each.key for each in served.engine.received(OperateOnExecution)]
     assert len(set(keys)) == 4
     status, _, err = await command("pause", execution_id, "--node", served.address)

@@ -225,7 +225,9 @@ def every_command(words: str, command: click.Command | None) -> Iterator[tuple[s
 def test_every_command_that_changes_something_can_wait_and_be_urgent() -> None:
     options = dict(each for name in command_names() for each in every_command(name, load_command(name)))
     lacking = {name for name, has in options.items() if "--node" in has and not {"--wait", "--urgent"} <= has}
-    assert lacking == {name.strip() for name in WITHOUT_APPROVAL_OPTIONS.split(",")}, "give it `held_options`"
+    assert lacking == {name.strip() for name in WITHOUT_APPROVAL_OPTIONS.split(",")}, (
+        "give it `change_request_options`"
+    )
 
 
 async def start_waiting(command: Awaitable[Result], count: int = 1) -> asyncio.Future[Result]:

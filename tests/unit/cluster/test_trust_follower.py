@@ -6,6 +6,7 @@ import asyncio
 import random
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -33,7 +34,7 @@ class Leader:
         self.heard = asyncio.Event()
         self._of, self._monkeypatch = of, monkeypatch
 
-    async def ask(self, method: str, payload: bytes, **_: Any) -> bytes:
+    async def call(self, method: str, payload: bytes, **_: Any) -> bytes:
         self.heard.set()
         if method != RENEW:
             await asyncio.sleep(0)
@@ -61,7 +62,7 @@ async def test_a_certificate_without_the_service_name_is_renewed_at_once_and_the
     leader = Leader(CertificateAuthority.from_pem(identity.ca_cert, key), monkeypatch)
     identity_manager, watch, now = IdentityManager(tmp_path, identity), LeaderWatch(), datetime.now(UTC)
     watch.set("aaaa", 1)
-    stub: Any = type("Signing", (), {"keep_keys": lambda self: asyncio.sleep(0), "held": lambda self: []})()
+    stub: Any = SimpleNamespace(ensure_keys_stored=lambda: asyncio.sleep(0), stored_fingerprints=list)
     follower = TrustFollower(
         identity_manager=identity_manager,
         watch=watch,

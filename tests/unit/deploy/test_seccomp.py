@@ -17,8 +17,8 @@ PROFILE = DEPLOY / "seccomp" / "walls.json"
 MEASURE = """
 import asyncio
 from node.worker.settings import WorkerSettings
-from node.worker.sandbox.builder import SandboxBuilder as Wall
-print(asyncio.run(Wall(WorkerSettings()).measure()), end="")
+from node.worker.sandbox.builder import SandboxBuilder
+print(asyncio.run(SandboxBuilder(WorkerSettings()).probe()), end="")
 """
 
 pytestmark = [needs_sandbox, pytest.mark.skipif(LIBRARY is None, reason="libseccomp is not installed")]

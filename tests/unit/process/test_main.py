@@ -12,10 +12,10 @@ import pytest
 
 LOOK = """
 import resource
-from node.process.main import _raise_open_file_limit as _allow_open_files
+from node.process.main import _raise_open_file_limit
 _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
 resource.setrlimit(resource.RLIMIT_NOFILE, (256, min(hard, {hard})))
-_allow_open_files()
+_raise_open_file_limit()
 print(*resource.getrlimit(resource.RLIMIT_NOFILE))
 """
 

@@ -200,14 +200,14 @@ async def test_a_redacted_error_code_is_not_a_refusal() -> None:
     assert in_doubt
 
 
-@pytest.mark.parametrize(("failing", "in_doubt"), [("filled", False), ("cut", True)])
+@pytest.mark.parametrize(("failing", "in_doubt"), [("resolve_references", False), ("offload", True)])
 async def test_a_storage_failure_is_in_doubt_only_after_the_step_has_run(
     failing: str, in_doubt: bool
 ) -> None:
     def fail(*_: Any) -> None:
         raise PayloadLost("the disk is full")
 
-    payloads = SimpleNamespace(**{"filled": lambda task: task, failing: fail})
+    payloads = SimpleNamespace(**{"resolve_references": lambda task: task, failing: fail})
     assert await outcome(with_step(lambda: 1, payloads), {"type": "mine"}) == ("payload_lost", in_doubt)
 
 

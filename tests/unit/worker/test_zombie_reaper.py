@@ -9,10 +9,10 @@ import pytest
 
 TRIED = """
 import multiprocessing, os, subprocess, sys, time
-from node.worker.runtime.zombie_reaper import RunnerZombieReaper as Leftovers, _zombies, has_children
+from node.worker.runtime.zombie_reaper import RunnerZombieReaper, _zombies, has_children
 
-leftovers = Leftovers()
-leftovers.know_subprocesses()
+reaper = RunnerZombieReaper()
+reaper.track_subprocesses()
 
 def until(condition):
     while not condition():
@@ -28,11 +28,11 @@ os.close(ends)
 os.close(end)
 spawned = os.posix_spawn("/bin/true", ["true"], {})
 until(lambda: len(list(_zombies())) == 4)
-leftovers.bury()
+reaper.reap()
 assert sorted(_zombies()) == sorted([kept.pid, spawned]), "seen dead once, it may be waited for in a moment"
-leftovers.bury()
+reaper.reap()
 assert list(_zombies()) == [kept.pid]
-leftovers.bury()
+reaper.reap()
 assert (kept.wait(), asked.exitcode) == (7, 5)
 assert not has_children()
 """
@@ -40,11 +40,11 @@ assert not has_children()
 BLOCKED = """
 import asyncio, os, sys, threading, time
 import uvloop
-from node.worker.runtime.zombie_reaper import RunnerZombieReaper as Leftovers, _zombies, has_children
+from node.worker.runtime.zombie_reaper import RunnerZombieReaper, _zombies, has_children
 
-leftovers = Leftovers()
+reaper = RunnerZombieReaper()
 loop = uvloop.new_event_loop()
-leftovers.give_way_to(loop)
+reaper.defer_to_loop(loop)
 threading.Thread(target=loop.run_forever, daemon=True).start()
 
 def until(condition):
@@ -61,18 +61,18 @@ def block():
 is_blocked, goes_on = threading.Event(), threading.Event()
 ends, end = os.pipe()
 child = asyncio.run_coroutine_threadsafe(start(), loop).result()
-leftovers.bury()
+reaper.reap()
 loop.call_soon_threadsafe(block)
 is_blocked.wait()
 os.close(end)
 until(lambda: list(_zombies()) == [child.pid])
 for _ in range(3):
-    leftovers.bury()
+    reaper.reap()
 assert list(_zombies()) == [child.pid], "who waits for it cannot have asked yet"
 goes_on.set()
 assert asyncio.run_coroutine_threadsafe(child.wait(), loop).result(10) == 7
 os.posix_spawn("/bin/true", ["true"], {})
-until(lambda: leftovers.bury() or not has_children())
+until(lambda: reaper.reap() or not has_children())
 """
 
 

@@ -36,7 +36,9 @@ def summarize_records(rows: list[AuditRow]) -> list[tuple[str, str, str, str]]:
 
 def test_every_command_has_an_audit_description_or_is_internal():
     for kind in schema().commands:
-        assert "told" in vars(kind) or issubclass(kind, InternalCommand), f"{kind.__name__} says nothing"
+        assert "audit_description" in vars(kind) or issubclass(kind, InternalCommand), (
+            f"{kind.__name__} has no audit description"
+        )
 
 
 def test_a_command_of_a_caller_leaves_a_record_in_its_own_entry():

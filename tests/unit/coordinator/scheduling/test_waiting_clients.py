@@ -31,7 +31,7 @@ class Cluster:
         self.commands_pending = 0
         self.waits_since: float | None = None
 
-    def room_for(self, queues: object) -> int:
+    def capacity_for(self, queues: object) -> int:
         return 8
 
     def oldest(self) -> dict[str, float]:

@@ -177,8 +177,9 @@ def test_an_offset_with_seconds_preserves_the_day_and_the_instant() -> None:
 @pytest.mark.parametrize("release", ["0.1.0", "0.2.0"])
 def test_the_function_table_records_which_calls_older_releases_reject(release: str) -> None:
     """Replicas of both releases compute policy keys, so the differences must be known."""
+    # This code runs in the older release, so it uses the names of that release.
     code = (
-        "import json; from node.language.v2.expressions.functions import FUNCTIONS as F;"
+        "import json; from workflow.level2.functions import FUNCTIONS as F;"
         "print(json.dumps({name: [row.least, row.most] for name, row in F.items()}))"
     )
     done = subprocess.run(

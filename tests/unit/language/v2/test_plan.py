@@ -392,8 +392,8 @@ def get_variable(step_id: str, name: str = "v") -> dict[str, Any]:
 
 @pytest.mark.parametrize(
     "second",
-    [set_variable("b"), get_variable("b"), node("b", "expression", expression="variables.v"), node("b", message="{{ variables.v }}"),
-     node("b", "expression", expression="keys(variables)")],
+    [set_variable("b"), get_variable("b"), node("b", "expression", expression="variables.v"),
+     node("b", message="{{ variables.v }}"), node("b", "expression", expression="keys(variables)")],
 )  # fmt: skip
 def test_two_steps_on_one_variable_need_a_path(second: dict[str, Any]) -> None:
     nodes = [node("a", "number"), set_variable("k"), second]
