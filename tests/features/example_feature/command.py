@@ -1,4 +1,4 @@
-"""Notes that people leave for each other."""
+"""The `thaiyyal-node notes` command."""
 
 from __future__ import annotations
 
@@ -10,5 +10,5 @@ ORDER = 55
 
 @click.command()
 def command() -> None:
-    """Say hello."""
+    """Print an example note."""
     click.echo("a note")

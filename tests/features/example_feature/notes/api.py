@@ -1,4 +1,4 @@
-"""/v1/notes."""
+"""HTTP routes that read and write notes under `/v1/notes`."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ SCHEMAS: Final[dict[str, Json]] = {"Note": object_of({"text": ANY, "changed_at":
 
 
 class NoteBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`PUT /v1/notes/{name}`."""
+    """The request body of `PUT /v1/notes/{name}`."""
 
     text: AnyValue
 
 
 @Route("GET /v1/notes/{name}", "getNote", Permission.READ, {200: "Note"}, problems=(404, 503))
 async def get_note(call: Call) -> AnyReply:
-    """A note."""
+    """Get a note."""
     return _reply(await call.call_leader(GetNote(call.caller.tenant, call.parameters["name"])))
 
 
@@ -41,7 +41,7 @@ async def get_note(call: Call) -> AnyReply:
     problems=CREATE_PROBLEMS,
 )
 async def put_note(call: Call) -> AnyReply:
-    """Leave a note."""
+    """Create or replace a note."""
     text = encode_raw_json(bytes((await call.read(NoteBody)).text), "text")
     return _reply(await call.call_leader(PutNote(call.caller.tenant, call.parameters["name"], text)))
 

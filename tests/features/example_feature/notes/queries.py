@@ -1,4 +1,4 @@
-"""What is asked about notes."""
+"""Requests that a node sends to the leader to read and write notes."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ if TYPE_CHECKING:
 
 
 class NoteView(Struct, frozen=True, array_like=True):
-    """A note as it is read."""
+    """The leader's response: a note's text and the time of its last change."""
 
     text: Value
     changed_at: float
 
 
 class GetNote(Query[NoteView], frozen=True):
-    """Raises NotFound."""
+    """Reads a note. Raises `NotFound` if it does not exist."""
 
     method = "engine.note"
     asked_by = "any node"
@@ -39,7 +39,7 @@ class GetNote(Query[NoteView], frozen=True):
 
 
 class PutNote(Mutation[NoteView], frozen=True, tag=1000):
-    """Leave a note."""
+    """Asks the leader to create or replace a note."""
 
     asked_by = "any node"
     tenant: str

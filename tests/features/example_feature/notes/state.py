@@ -1,4 +1,4 @@
-"""Notes by tenant and name."""
+"""The replicated table of notes, keyed by tenant and name, and the command that writes to it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ NOTES_MAX: Final = 1_000
 
 
 class Note(Struct, array_like=True, frozen=True):
-    """One note. Of a tenant."""
+    """A stored note, which belongs to one tenant."""
 
     text: bytes
     changed_at: float
@@ -25,7 +25,7 @@ NOTES: Final = Table("notes", "tenant TEXT, name TEXT, row BLOB", Rows[tuple[str
 
 
 class PutNote(Command, frozen=True, tag=1000):
-    """Leave a note."""
+    """The Raft command that creates or replaces a note."""
 
     feature_level = 4
     tenant: str
