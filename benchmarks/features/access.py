@@ -112,7 +112,7 @@ async def _one_by_one(
 ) -> float:
     login = f"Authorization: Bearer {token}\r\n" if token else ""
     request = f"GET /v1/breakers HTTP/1.1\r\nHost: bench\r\n{login}\r\n".encode()
-    async with serve(tenant, authenticator=authenticator, tls=tls, judging=None) as served:
+    async with serve(tenant, authenticator=authenticator, tls=tls, policies=None) as served:
         served.engine.responses[ListBreakers] = lambda _: []  # Only the server is measured.
         port = int(served.address.rsplit(":", 1)[1])
         await asyncio.to_thread(_send_requests, port, request, trusting, REQUESTS // 10)

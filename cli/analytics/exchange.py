@@ -215,7 +215,7 @@ def delete_log_command(name: str, addresses: list[str]) -> None:
 @click.option("--accept-gaps", "accepts_gaps", is_flag=True, help="Also while the voter lacks executions.")
 @node_option
 @json_option
-def sync_command(directory: Path, addresses: list[str], as_json: bool, **wishes: Any) -> None:
+def sync_command(directory: Path, addresses: list[str], as_json: bool, **options: Any) -> None:
     """Copy the tables to DIRECTORY as Parquet files.
 
     Tools such as Trino, ClickHouse and Spark can read the copy. Run the command again to update it. It is safe to
@@ -225,7 +225,7 @@ def sync_command(directory: Path, addresses: list[str], as_json: bool, **wishes:
 
     try:
         done = call_node(
-            addresses, lambda client: sync(client.analytics, directory, DirectorySyncOptions(**wishes), note)
+            addresses, lambda client: sync(client.analytics, directory, DirectorySyncOptions(**options), note)
         )
     except OSError as error:
         raise exits.Stop(f"{error.filename or directory}: {error.strerror or error}", exits.NOT_OK) from None

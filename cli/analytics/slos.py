@@ -77,7 +77,7 @@ def span_text(seconds: float) -> str:
 @node_option
 @json_option
 @click.pass_context
-def goal_command(context: click.Context, all_tenants: bool, addresses: list[str], as_json: bool) -> None:
+def slo_command(context: click.Context, all_tenants: bool, addresses: list[str], as_json: bool) -> None:
     """Manage workflow SLOs, with their error budgets and burn rates."""
     if context.invoked_subcommand is None:
         _list(addresses, all_tenants=all_tenants, as_json=as_json)
@@ -88,7 +88,7 @@ def goal_command(context: click.Context, all_tenants: bool, addresses: list[str]
         raise click.UsageError(f"options stand behind `{context.invoked_subcommand}`")
 
 
-@goal_command.command("list")
+@slo_command.command("list")
 @all_tenants_option
 @node_option
 @json_option
@@ -161,7 +161,7 @@ def _terms(slo: JsonObject) -> str:
     return f"{_target_text(slo)} of {slo['workflow']} complete{within}, over {span_text(slo['over_s'])}"
 
 
-@goal_command.command("put")
+@slo_command.command("put")
 @click.argument("name")
 @click.option("--share", required=True, metavar="SHARE", callback=_share, help="So many complete: 99%, 0.99.")
 @click.option("--within", "within_s", type=_DurationType(0.001), help="So soon: 500ms, 60s, 2h. Else at all.")
@@ -204,7 +204,7 @@ def _progress_text(status: JsonObject) -> str:
     return f"{met} ({share_text(status['share'])}); {left}"
 
 
-@goal_command.command("show")
+@slo_command.command("show")
 @click.argument("name")
 @node_option
 @json_option
@@ -255,7 +255,7 @@ def _print_slo(slo: JsonObject) -> None:
     print_columns(("LAST", "EXECUTIONS", "MISSED", "BURN RATE", "THRESHOLD", ""), rows, left=(0, 5))
 
 
-@goal_command.command("delete")
+@slo_command.command("delete")
 @click.argument("name")
 @change_request_options
 @node_option
@@ -265,4 +265,4 @@ def delete_command(name: str, addresses: list[str]) -> None:
     note(f"the goal {one_line(name)} is deleted")
 
 
-COMMANDS: Final = (goal_command,)
+COMMANDS: Final = (slo_command,)

@@ -39,10 +39,10 @@ def print_summary(
     as_json: bool,
     *,
     keys: tuple[Path, Any] | None = None,
-    marked: dict[str, int] | None = None,
+    classified: dict[str, int] | None = None,
     contents: list[dict[str, Any]] | None = None,
 ) -> None:
-    """Describe a verified backup and its key file. `marked` and `contents` are added to the JSON output."""
+    """Describe a verified backup and its key file. `classified` and `contents` are added to the JSON output."""
     if as_json:
         print_json(
             {
@@ -53,7 +53,7 @@ def print_summary(
                 "audit_records_left_out": summary.header.audit_left_out,
                 "has_step_logs": summary.header.has_step_logs,
                 **({"keys": _summary_json(*keys)} if keys else {}),
-                **({"marked": marked} if marked else {}),
+                **({"marked": classified} if classified else {}),
                 **({"contents": contents} if contents else {}),
             }
         )

@@ -73,9 +73,9 @@ def _store_urgent(context: click.Context, parameter: click.Parameter, reason: st
     _store(context, urgent=reason)
 
 
-def _store(context: click.Context, **said: Any) -> None:
+def _store(context: click.Context, **changes: Any) -> None:
     context.meta[_APPROVAL_SETTINGS_KEY] = replace(
-        context.meta.get(_APPROVAL_SETTINGS_KEY, WhenHeld()), **said
+        context.meta.get(_APPROVAL_SETTINGS_KEY, WhenHeld()), **changes
     )
 
 

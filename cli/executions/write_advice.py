@@ -133,12 +133,12 @@ def fork_warning(forecast: ForkPreview) -> str:
     return f"the fork repeats these steps under new idempotency keys, so their writes may take effect twice: {names}"
 
 
-def redrive_warning(letter: DeadLetter) -> str:
+def redrive_warning(dead_letter: DeadLetter) -> str:
     """Return the warning for a redrive with an edited input, or "" if it cannot repeat a write."""
-    if letter.input_fixed_because:  # The node refuses the edit.
+    if dead_letter.input_fixed_because:  # The node refuses the edit.
         return ""
-    text = _NEW_CHILD if letter.step_type == "sub_workflow" else _NEW_KEY if letter.in_doubt else ""
-    return text.format(step=step_iteration_name(letter.step, letter.path))
+    text = _NEW_CHILD if dead_letter.step_type == "sub_workflow" else _NEW_KEY if dead_letter.in_doubt else ""
+    return text.format(step=step_iteration_name(dead_letter.step, dead_letter.path))
 
 
 async def breakpoint_warning(

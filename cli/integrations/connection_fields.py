@@ -18,18 +18,18 @@ _TERMINAL_LINE_BYTES: Final = 4095  # Linux truncates longer terminal lines.
 
 
 def read_connection_fields(
-    type: ConnectionType, written: Sequence[str], asked: Sequence[str], unset: Sequence[str]
+    type: ConnectionType, written: Sequence[str], prompted: Sequence[str], unset: Sequence[str]
 ) -> dict[str, Any]:
     """Return the field values, converted to the types in the connection's schema.
 
-    `written`, `asked` and `unset` are the values of `-f`, `--ask` and `--unset`. All field names are checked before any
+    `written`, `prompted` and `unset` come from `-f`, `--ask` and `--unset`. All field names are checked before any
     file is read or any prompt is shown.
     """
     properties = type.schema.get("properties", {})
     if not all("=" in each for each in written):
         raise click.UsageError("-f takes NAME=VALUE, NAME=@FILE or NAME=@- for standard input")
     pairs = [(name, text) for name, _, text in (each.partition("=") for each in written)]
-    names = [*(name for name, _ in pairs), *asked]
+    names = [*(name for name, _ in pairs), *prompted]
     for name in names:
         if name not in properties:
             near = difflib.get_close_matches(name, properties, n=1)
@@ -43,12 +43,12 @@ def read_connection_fields(
                 f"{name} is a secret, and others can read a command line: give it by `--ask {name}`, "
                 f"`-f {name}=@FILE`, or `-f {name}=@-` from standard input"
             )
-    if sum(text == "@-" for _, text in pairs) + bool(asked and not sys.stdin.isatty()) > 1:
+    if sum(text == "@-" for _, text in pairs) + bool(prompted and not sys.stdin.isatty()) > 1:
         raise click.UsageError("standard input can be read only once; give the other field by NAME=@FILE")
     texts = {
         name: _read(name, text[1:]) if _is_file(text) else text.removeprefix("@") for name, text in pairs
     }
-    texts |= {name: _prompt(name, is_only=len(asked) == 1) for name in asked}
+    texts |= {name: _prompt(name, is_only=len(prompted) == 1) for name in prompted}
     return {
         name: _value(text, json_types_of(properties[name])) for name, text in texts.items()
     } | dict.fromkeys(unset)

@@ -42,7 +42,9 @@ def add_package(
             )
             stored_pins = call_node(addresses, lambda client: _stored_pins(client, collector.name))
             wheels = collector.wheels(
-                msgspec.convert(members["machines"], list[MachineKind]), kept=stored_pins, partial=partial
+                msgspec.convert(members["machines"], list[MachineKind]),
+                stored_pins=stored_pins,
+                partial=partial,
             )
         except VersionNotBundled as error:  # A script may add a version again after the program was upgraded.
             for stored in call_node(addresses, lambda client: client.packages.list()):

@@ -81,14 +81,14 @@ class WheelCollector:
             self._check_origin(self.name)
 
     def wheels(
-        self, machines: Sequence[MachineKind], *, kept: Mapping[str, Sequence[str]], partial: bool
+        self, machines: Sequence[MachineKind], *, stored_pins: Mapping[str, Sequence[str]], partial: bool
     ) -> dict[Path, list[str]]:
         """Return each wheel with the names of the machines that need it.
 
-        `kept` has the pinned dependencies of each version of the package that the cluster already has.
+        `stored_pins` has the pinned dependencies of each version of the package that the cluster already has.
         """
         found: dict[Path, list[str]] = {}
-        versions = {version: list(pins) for version, pins in kept.items()}
+        versions = {version: list(pins) for version, pins in stored_pins.items()}
         for number, machine in enumerate(machines, 1):
             try:
                 paths = self._wheels_for(machine, versions)

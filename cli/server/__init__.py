@@ -3,7 +3,7 @@
 Start with commands/start.py.
 
     start_options.py   the options of `start`, and their conversion to node settings
-    *_options.py       its API, audit, cluster, identity, region and sandbox options
+    *_options          its API, audit, cluster, identity, region and sandbox options
     settings.py        combines flags, environment variables and the configuration file
     config_file.py     reads that TOML file
     reload.py          reloads settings on SIGHUP

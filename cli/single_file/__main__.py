@@ -19,7 +19,7 @@ def run(tree: Path) -> None:
             is_own = not owners.ownership_problem(called, may_be_in_tmp=False)
             packages.prepare(Path(sys.prefix), tree, command=called if is_own else None)
     if not versions.is_installation(tree.parent.parent):
-        versions.remove_unused(tree.parent, kept={tree.name})
+        versions.remove_unused(tree.parent, retained={tree.name})
     main()
 
 

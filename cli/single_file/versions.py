@@ -74,14 +74,16 @@ THAIYYAL_PACKAGES={shlex.quote(str(folder))}
 """
         packages.write_if_changed(command, script, 0o755)
     if copy.name not in before:  # A reinstall does not reveal the previous version, which must be retained.
-        remove_unused(versions, kept={copy.name, *before})
+        remove_unused(versions, retained={copy.name, *before})
     return command
 
 
-def remove_unused(folder: Path, *, kept: Collection[str]) -> None:
+def remove_unused(folder: Path, *, retained: Collection[str]) -> None:
     """Remove the versions that are not running and were not started recently. Failures are left for a later run."""
     with contextlib.suppress(OSError):
-        others = [tree for tree in folder.iterdir() if _NAME.fullmatch(tree.name) and tree.name not in kept]
+        others = [
+            tree for tree in folder.iterdir() if _NAME.fullmatch(tree.name) and tree.name not in retained
+        ]
         if not others and not (folder / _WORK_DIR).exists():
             return
         with (folder / ".lock").open("a") as lock:

@@ -242,9 +242,9 @@ def _calendars(path: str, text: str) -> list[_Calendar]:
             if name:
                 _refuse(path, f"is no calendar: it has {line[:40]!r} where BEGIN:VCALENDAR is expected")
         elif name == "END":
-            begun = inside.pop()
-            if begun != kind:
-                _refuse(path, f"END:{kind} is where a {begun} has not ended: download the calendar again")
+            opened = inside.pop()
+            if opened != kind:
+                _refuse(path, f"END:{kind} is where a {opened} has not ended: download the calendar again")
         elif inside[-1] == "VEVENT":
             if name.partition(";")[0] in PROPERTIES:
                 calendars[-1].events[-1].append(line.rstrip())

@@ -229,16 +229,16 @@ async def _rollback_notes(client: Client, found: WorkflowLabels, label: str) -> 
 @node_option
 @json_option
 def label_command(
-    name: str, label: str, delete: bool, addresses: list[str], as_json: bool, **said: Any
+    name: str, label: str, delete: bool, addresses: list[str], as_json: bool, **move_options: Any
 ) -> None:
     """Point a custom label, such as staging, to a version."""
     id, _, seen = _parse_label(name)
     if delete:
         found = call_node(
-            addresses, lambda client: client.releases.delete_label(id, label, if_version=seen, **said)
+            addresses, lambda client: client.releases.delete_label(id, label, if_version=seen, **move_options)
         )
     else:
-        found = call_node(addresses, lambda client: client.releases.set_label(name, label, **said))
+        found = call_node(addresses, lambda client: client.releases.set_label(name, label, **move_options))
     _print(found, as_json=as_json)
 
 

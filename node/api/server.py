@@ -175,9 +175,9 @@ class Call:
         """The services of the node that handles the call."""
         return self.server.node
 
-    async def call_leader(self, question: Query[A] | Mutation[A], *, stale: bool = False) -> A:
+    async def call_leader(self, request: Query[A] | Mutation[A], *, stale: bool = False) -> A:
         """Send a query or mutation to the leader, and return its result."""
-        return await self.node.call_leader(question, stale=stale)
+        return await self.node.call_leader(request, stale=stale)
 
     def check_level(self, level: int, what: str) -> None:
         """Raise `Conflict` if the cluster is below a feature level. `what` names the features, in the plural."""

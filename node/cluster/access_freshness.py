@@ -74,7 +74,7 @@ class AccessFreshness:
 
     async def confirm(self) -> bool:
         """Compare the replica with the leader once, and return whether it is up to date."""
-        asked_at, leader = self._clock(), self._watch.leader_id
+        requested_at, leader = self._clock(), self._watch.leader_id
         if not self._is_leading():
             if leader is None:
                 return False
@@ -91,7 +91,7 @@ class AccessFreshness:
                 if self._clock() >= deadline:
                     return False
                 await asyncio.sleep(_POLL_S)
-        self._confirmed_at = asked_at
+        self._confirmed_at = requested_at
         return True
 
     async def run(self) -> None:

@@ -194,7 +194,7 @@ class ClusterControl:
     async def run(self) -> None:
         """Run the membership controller, report this node's facts, and handle leave requests, until cancelled."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._leave_when_asked(), name="cluster-leave")
+            group.create_task(self._leave_on_request(), name="cluster-leave")
             if self._coordinator is not None:
                 group.create_task(self.membership.run(), name="cluster-autopilot")
                 group.create_task(
@@ -371,7 +371,7 @@ class ClusterControl:
 
     # ---- leaving ------------------------------------------------------------------------------------------------
 
-    async def _leave_when_asked(self) -> None:
+    async def _leave_on_request(self) -> None:
         while True:
             await self._leaving.wait()
             self._leaving.clear()

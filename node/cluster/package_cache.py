@@ -26,7 +26,7 @@ class PackageRevisions(Query[dict[str, str]], frozen=True, tag=1):
     """Returns the revision of every package, by pin."""
 
     method = "engine.packages"
-    asked_by = "any node"
+    allowed_callers = "any node"
 
     async def execute(self, leader: Coordinator) -> dict[str, str]:
         return {pin: row.revision for pin, row in leader.state.packages.items()}
@@ -36,7 +36,7 @@ class GetPackage(Query[StoredPackage | None], frozen=True, tag=2):
     """Returns one package. They are fetched individually, because all of them may not fit in one message."""
 
     method = "engine.packages"
-    asked_by = "any node"
+    allowed_callers = "any node"
     pin: str
 
     async def execute(self, leader: Coordinator) -> StoredPackage | None:

@@ -79,7 +79,7 @@ class ForkOperation(Struct, frozen=True, array_like=True, tag=6):
     trace: str = ""  # The parent trace context (see trace_ids), or "" if not traced.
     keys: dict[str, str] | None = None
     digest: Plain = b""
-    row: Plain = b""  # An encoded `NewKey`, if the original has classified values.
+    row: Plain = b""  # An encoded `NewDataKey`, if the original has classified values.
     at: int | None = (
         None  # Fork after this event instead of at `step`. This field and those below need feature level 15.
     )

@@ -52,7 +52,7 @@ class Replica:
         self._read_ahead: deque[tuple[bytes, Batch[Any] | BatchPart]] = deque(maxlen=settings.proposals_max)
         self._flush_requested = asyncio.Event()
         self._begin_wanted = False  # A flush is waiting for a large batch to complete.
-        self._flush_begun = asyncio.Event()
+        self._flush_started = asyncio.Event()
         self._last_flush_index = self.applied_index
         self._applying = self.applied_index
         self._vault = self.state.vault
@@ -236,9 +236,9 @@ class Replica:
             if is_unfinished:
                 pass
             elif self._parts:
-                self._flush_begun.clear()
+                self._flush_started.clear()
                 self._begin_wanted = True
-                await self._flush_begun.wait()
+                await self._flush_started.wait()
             else:
                 self._begin_flush()
             await self._stores.finish(self.state)
@@ -273,7 +273,7 @@ class Replica:
             if not self._restoring:
                 self._last_flush_index = self.applied_index
                 self._stores.begin(self.state, self.applied_index, self._term)
-        self._flush_begun.set()
+        self._flush_started.set()
 
 
 def _ignore(batch: Batch[Any], fx: Effects) -> None:

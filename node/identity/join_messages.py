@@ -66,7 +66,7 @@ class JoinResponse(Struct, frozen=True, kw_only=True):
     also_trusted: list[bytes] = []  # PEM: the other CA, while one is replaced
 
     def __repr__(self) -> str:
-        return f"JoinAnswer(cluster_id={self.cluster_id!r}, members={self.members!r})"
+        return f"JoinResponse(cluster_id={self.cluster_id!r}, members={self.members!r})"
 
 
 class JoinProblem(Struct, frozen=True, kw_only=True):

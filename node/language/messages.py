@@ -158,7 +158,7 @@ class NewDataKey(Struct, frozen=True, array_like=True, gc=False):
     follows: bytes = b""  # The key row of its inputs, if they may concern all subjects of that row.
 
     def __repr__(self) -> str:
-        return f"NewKey({self.id.hex()})"
+        return f"NewDataKey({self.id.hex()})"
 
 
 class ClassifiedDataUse(Struct, frozen=True, array_like=True):

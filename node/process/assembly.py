@@ -171,7 +171,7 @@ class NodeAssembly:
         self.sessions = next(
             (service for service in self.background.values() if isinstance(service, SessionSource)), None
         )
-        self.judging = next(
+        self.policy_checker = next(
             (service for service in self.background.values() if isinstance(service, PolicyChecker)), None
         )
         self.holding = next(

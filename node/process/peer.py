@@ -222,7 +222,7 @@ class Peer:
             opening=node.opening,
             level=node.cluster_level,
             tracer=node.tracer,
-            policies=node.judging,
+            policies=node.policy_checker,
             change_requests=node.holding,
             issuer=OidcClient(access, jwt) if jwt is not None and access.oidc_client_id is not None else None,
         )

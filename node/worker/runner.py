@@ -417,8 +417,8 @@ class RunnerRuntime:
             )
         text = format_step_message(attempt.kind.level, step_id, message)
         error = StepError("output_too_large", text, step_id, retryable=False)
-        marked = result.marked and msgspec.structs.replace(result.marked, items=[])
-        return msgspec.structs.replace(error_result(error), usage=result.usage, marked=marked)
+        classified = result.marked and msgspec.structs.replace(result.marked, items=[])
+        return msgspec.structs.replace(error_result(error), usage=result.usage, marked=classified)
 
 
 def _is_write_cancelled() -> bool:

@@ -80,7 +80,7 @@ class Node:
         self.removed: set[str] = set()
         calls = MemoryCalls(log.links, self.name)
         self.signing = CertificateSigner(
-            keeper=self.keeper,
+            identity_manager=self.keeper,
             calls=calls,
             watch=self.watch,
             members=log.members,

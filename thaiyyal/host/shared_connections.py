@@ -31,7 +31,7 @@ class ConnectionInstance:
 
 
 class SharedConnection:
-    """Shares one connection among steps and triggers, and acts as its `EgressGuard`.
+    """Shares one connection among steps and triggers, and acts as its `Guard`.
 
     `hosts` holds the hosts that the connection has reached.
     """

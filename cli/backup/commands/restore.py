@@ -104,7 +104,7 @@ def _print_classified_summary(
         found,
         as_json,
         keys=(keys, found.keys) if keys else None,
-        marked=asdict(opened),
+        classified=asdict(opened),
         contents=contents,
     )
     if not as_json:

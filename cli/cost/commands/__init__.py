@@ -1,1 +1,1 @@
-"""The commands of this group. Each module is the `thaiyyal-node` command of the same name."""
+"""The `thaiyyal-node cost` command, in cost.py."""

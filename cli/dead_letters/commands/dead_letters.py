@@ -82,48 +82,50 @@ command = CommandGroup()
 @json_option
 def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: bool, **filters: Any) -> None:
     """List dead letters, newest first."""
-    letters, more = call_node(
+    dead_letters, more = call_node(
         addresses,
         lambda client: client.dead_letters.list(limit=limit, cursor=cursor, **_active_filters(filters)),
     )
     if as_json:
-        print_json({"dead_letters": [dict(letter.raw) for letter in letters], "cursor": more})
+        print_json({"dead_letters": [dict(dead_letter.raw) for dead_letter in dead_letters], "cursor": more})
         return
-    if not letters:
+    if not dead_letters:
         note("no dead letters" + (" match" if _active_filters(filters) or cursor else ""))
         return
-    _print_dead_letters(letters)
+    _print_dead_letters(dead_letters)
     if more:
         note(f"more: {repeat_command_with('--cursor', more)}")
 
 
-def _print_dead_letters(letters: tuple[DeadLetter, ...]) -> None:
+def _print_dead_letters(dead_letters: tuple[DeadLetter, ...]) -> None:
     print_table(
         ("ID", "SINCE", "QUEUE", "WORKFLOW", "STEP", "TRIES", "GROUP", "EXECUTION", "CODE", "ERROR"),
         [
             (
-                letter.id,
-                age_text(letter.time),
-                letter.queue,
-                letter.workflow_id,
-                _step(letter),
-                letter.attempts,
-                letter.fingerprint,
-                letter.execution_id,
-                letter.error["code"],
-                letter.error["message"],
+                dead_letter.id,
+                age_text(dead_letter.time),
+                dead_letter.queue,
+                dead_letter.workflow_id,
+                _step(dead_letter),
+                dead_letter.attempts,
+                dead_letter.fingerprint,
+                dead_letter.execution_id,
+                dead_letter.error["code"],
+                dead_letter.error["message"],
             )
-            for letter in letters
+            for dead_letter in dead_letters
         ],
         drops=("TRIES", "QUEUE", "GROUP", "EXECUTION", "SINCE"),
     )
-    if in_doubt := [letter.id for letter in letters if letter.in_doubt]:
+    if in_doubt := [dead_letter.id for dead_letter in dead_letters if dead_letter.in_doubt]:
         note(f"in doubt, and may have taken effect: {', '.join(in_doubt)}")
         note(f"details: thaiyyal-node dead-letters show {in_doubt[0]}")
 
 
-def _step(letter: DeadLetter) -> str:
-    location: str = letter.error.get("place") or letter.step + "".join(f"[{index}]" for index in letter.path)
+def _step(dead_letter: DeadLetter) -> str:
+    location: str = dead_letter.error.get("place") or dead_letter.step + "".join(
+        f"[{index}]" for index in dead_letter.path
+    )
     return location
 
 
@@ -176,46 +178,51 @@ def groups_command(limit: int, addresses: list[str], as_json: bool, **filters: A
 @json_option
 def show_command(letter_id: str, addresses: list[str], as_json: bool) -> None:
     """Show a dead letter with its errors, its input, its in-doubt writes and the writes that a redrive would send."""
-    letter = call_node(addresses, lambda client: client.dead_letters.get(letter_id, inputs=True))
+    dead_letter = call_node(addresses, lambda client: client.dead_letters.get(letter_id, inputs=True))
     if as_json:
-        print_json(dict(letter.raw))
+        print_json(dict(dead_letter.raw))
         return
     rows = [
-        ("kind", letter.kind),
-        ("execution", letter.execution_id),
+        ("kind", dead_letter.kind),
+        ("execution", dead_letter.execution_id),
         (
             "workflow",
-            letter.workflow_id + (f" version {letter.workflow_version}" if letter.workflow_version else ""),
+            dead_letter.workflow_id
+            + (f" version {dead_letter.workflow_version}" if dead_letter.workflow_version else ""),
         ),
-        ("step", f"{_step(letter)} ({letter.step_type})"),
-        ("queue", letter.queue),
-        ("tenant", letter.tenant),
-        ("waits since", f"{letter.time} ({age_text(letter.time)})"),
-        ("is purged", letter.expires_at or "never"),
-        ("attempts", f"{letter.attempts}, generation {letter.generation} of the idempotency key"),
-        ("group", letter.fingerprint),
-        ("error", f"{letter.error['code']}: {letter.error['message']}"),
+        ("step", f"{_step(dead_letter)} ({dead_letter.step_type})"),
+        ("queue", dead_letter.queue),
+        ("tenant", dead_letter.tenant),
+        ("waits since", f"{dead_letter.time} ({age_text(dead_letter.time)})"),
+        ("is purged", dead_letter.expires_at or "never"),
+        ("attempts", f"{dead_letter.attempts}, generation {dead_letter.generation} of the idempotency key"),
+        ("group", dead_letter.fingerprint),
+        ("error", f"{dead_letter.error['code']}: {dead_letter.error['message']}"),
     ]
-    if letter.error.get("item"):
-        rows.append(("item", letter.error["item"]))
-    rows += [(f"attempt {e['attempt']}", f"{e['time']}  {e['code']}: {e['message']}") for e in letter.errors]
-    rows += [(f"gets {step}", value_text(value, width=200)) for step, value in (letter.inputs or {}).items()]
-    if letter.item is not None:
-        rows.append(("loop", value_text(letter.item, width=200)))
-    if letter.input_fixed_because:
-        rows.append(("no edited input", letter.input_fixed_because))
-    if letter.value_refused_because:
-        rows.append(("no value", letter.value_refused_because))
-    out_console().print(letter.id, style="bold")
+    if dead_letter.error.get("item"):
+        rows.append(("item", dead_letter.error["item"]))
+    rows += [
+        (f"attempt {e['attempt']}", f"{e['time']}  {e['code']}: {e['message']}") for e in dead_letter.errors
+    ]
+    rows += [
+        (f"gets {step}", value_text(value, width=200)) for step, value in (dead_letter.inputs or {}).items()
+    ]
+    if dead_letter.item is not None:
+        rows.append(("loop", value_text(dead_letter.item, width=200)))
+    if dead_letter.input_fixed_because:
+        rows.append(("no edited input", dead_letter.input_fixed_because))
+    if dead_letter.value_refused_because:
+        rows.append(("no value", dead_letter.value_refused_because))
+    out_console().print(dead_letter.id, style="bold")
     for name, text in rows:
         click.echo(f"{name:<16} {strip_control_chars(text)}")
-    if letter.in_doubt and not any(write.in_doubt for write in letter.writes):
-        click.echo(f"in doubt: {strip_control_chars(_step(letter))} may have taken effect")
-    for line in write_lines(letter.writes, letter.execution_id, verb="redrive"):
+    if dead_letter.in_doubt and not any(write.in_doubt for write in dead_letter.writes):
+        click.echo(f"in doubt: {strip_control_chars(_step(dead_letter))} may have taken effect")
+    for line in write_lines(dead_letter.writes, dead_letter.execution_id, verb="redrive"):
         click.echo(line)
-    note(f"to run it again: thaiyyal-node dead-letters redrive {letter.id}")
-    if not letter.value_refused_because:
-        note(f"to supply its result: thaiyyal-node dead-letters resolve {letter.id} --value JSON")
+    note(f"to run it again: thaiyyal-node dead-letters redrive {dead_letter.id}")
+    if not dead_letter.value_refused_because:
+        note(f"to supply its result: thaiyyal-node dead-letters resolve {dead_letter.id} --value JSON")
 
 
 _ids = click.argument("letter_ids", metavar="[ID]...", nargs=-1)
@@ -325,8 +332,8 @@ def export_command(inputs: bool, addresses: list[str], **filters: Any) -> None:
 
     async def request(client: Client) -> int:
         count = 0
-        async for letter in client.dead_letters.export(inputs=inputs, **_active_filters(filters)):
-            print_json_line(letter.raw)
+        async for dead_letter in client.dead_letters.export(inputs=inputs, **_active_filters(filters)):
+            print_json_line(dead_letter.raw)
             count += 1
         return count
 
@@ -383,7 +390,7 @@ def _change_all(
                 {
                     "matched": found.matched,
                     "up_to": found.up_to,
-                    "sample": [dict(letter.raw) for letter in found.sample],
+                    "sample": [dict(dead_letter.raw) for dead_letter in found.sample],
                 }
             )
             return

@@ -121,10 +121,10 @@ class _ExecutionStops:
     def _note_run(self, position: ExecutionPosition, run: RecordedStepRun, is_last: bool) -> None:
         result, number = run.result, self._number(position.step, run.turn)
         has_failed = result.error is not None and number not in result.outputs
-        has_begun = number in result.outputs or has_failed or (result.wait or result.spawn) is not None
+        has_started = number in result.outputs or has_failed or (result.wait or result.spawn) is not None
         segment = self._definition(run.turn).program.segments[run.task.segment]
         # otherwise it is only resuming from a wait
-        if has_begun and (run.task.resume is None or segment.steps[0] != number):
+        if has_started and (run.task.resume is None or segment.steps[0] != number):
             self._add("before", position, (run.turn, number))
         if has_failed and result.error is not None:
             stop = self._fail(position, run.turn, result.error.message)

@@ -182,8 +182,8 @@ def parse_round_path(text: str) -> tuple[int, ...]:
     return tuple(map(int, re.findall(_NUMBER, text)))
 
 
-def completions(before: str, begun: str, *, steps: Iterable[str], inputs: Iterable[str]) -> list[str]:
-    """Return the completions of `begun`. `before` is the part of the line that precedes it."""
+def completions(before: str, prefix: str, *, steps: Iterable[str], inputs: Iterable[str]) -> list[str]:
+    """Return the completions of `prefix`. `before` is the part of the line that precedes it."""
     words = before.split()
     if len(words) == 1 and words[0] in ("goto", "into", "show", "continue", "skip"):
         known = [f'"{step}"' if step.isdigit() or step == "last" else step for step in steps]
@@ -191,7 +191,7 @@ def completions(before: str, begun: str, *, steps: Iterable[str], inputs: Iterab
         known = [field_of("node", step) for step in steps] + [field_of("inputs", name) for name in inputs]
         if not words:
             known += [f"{command} " for command in HELP]
-    return sorted({word for word in known if word.startswith(begun) and word.isprintable()})
+    return sorted({word for word in known if word.startswith(prefix) and word.isprintable()})
 
 
 def field_of(of: str, name: str) -> str:

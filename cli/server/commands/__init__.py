@@ -1,1 +1,1 @@
-"""The commands of this group. Each module is the `thaiyyal-node` command of the same name."""
+"""The commands of cli/server, one module for each `thaiyyal-node` command. Start with start.py."""

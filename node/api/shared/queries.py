@@ -35,7 +35,7 @@ class ListExecutions(Query[ExecutionPage], frozen=True, kw_only=True):
     """
 
     method = "engine.list"
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_near = True
     status: str | None = None
     workflow: str | None = None
@@ -63,7 +63,7 @@ class ListPermissions(Query[list[Permission]], frozen=True):
     """Lists the permissions that policies and grants give the caller on any resource of its tenant."""
 
     method = "engine.permitted"
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_near = True
 
     async def execute(self, leader: Coordinator) -> list[Permission]:
@@ -75,7 +75,7 @@ class GetWorkflow(Query[WorkflowView], frozen=True):
     """Fetches a registered workflow, or raises `NotFound`."""
 
     method = "engine.workflow"
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_near = True
     workflow_id: str
     version: VersionPin = None  # a label requires feature level 10
@@ -88,7 +88,7 @@ class ListWorkflows(Query[tuple[list[WorkflowView], str | None]], frozen=True):
     """Lists the current version of each workflow by id, with the cursor for the next page."""
 
     method = "engine.workflows"
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_near = True
     limit: int = 100
     cursor: str | None = None
@@ -103,7 +103,7 @@ class RegisterWorkflowMutation(Mutation[WorkflowView], frozen=True, tag=3):
     Raises `Conflict` if `if_version` or `if_hash` does not match. The registration command describes both.
     """
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     workflow_id: str
     payload: Plain
     name: str = ""
@@ -129,7 +129,7 @@ class RegisterWorkflowMutation(Mutation[WorkflowView], frozen=True, tag=3):
 class DeleteWorkflowMutation(Mutation[None], frozen=True, tag=4):
     """Deletes a workflow, or raises `NotFound`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     workflow_id: str
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
@@ -144,7 +144,7 @@ class GetApproval(Query[ApprovalRequestView], frozen=True):
     """Fetches an open or closed approval. Raises `NotFound`, also if the step has not started waiting."""
 
     method = "engine.question"
-    asked_by = "any node"
+    allowed_callers = "any node"
     execution_id: str
     step: str
     path: tuple[int, ...] = ()
@@ -156,7 +156,7 @@ class GetApproval(Query[ApprovalRequestView], frozen=True):
 class SendSignal(Mutation[ExecutionView], frozen=True, tag=2):
     """Sends a value to the step that waits for the signal `name`, now or later. See `SignalHandler.send`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     execution_id: str
     name: str
     payload: BigValue
@@ -203,7 +203,7 @@ class GetHistory(Query[list[ExecutionEvent]], frozen=True):
     """Lists an execution's events with `seq > after`. Raises NotFound."""
 
     method = "engine.history"
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_near = True
     execution_id: str
     after: int = 0

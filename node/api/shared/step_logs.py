@@ -24,6 +24,6 @@ class StepLogSource(Protocol):
         """Return the log lines of an execution, oldest first. Raises `Unavailable`."""
         ...
 
-    async def told_lines(self, execution_id: str, count_max: int) -> list[dict[str, Any]]:
+    async def rendered_lines(self, execution_id: str, count_max: int) -> list[dict[str, Any]]:
         """Return the last `count_max` lines as API objects. Raises `Unavailable`."""
         ...

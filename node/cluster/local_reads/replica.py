@@ -90,7 +90,7 @@ class LocalReadServer:
                 await self._wait(get, is_cut_off=call.is_cut_off)
             return partial(self._get, get)
         query = self._decode_query(call)
-        if query.asked_by == "voters" and self._calls.role_of(caller) == "worker":
+        if query.allowed_callers == "voters" and self._calls.role_of(caller) == "worker":
             raise role_forbidden_error(self._topology.node_id, type(query).__name__, "worker")
 
         async def answer() -> bytes:

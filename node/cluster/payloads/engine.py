@@ -90,26 +90,26 @@ class PayloadEngine(ClusterEngine):
         self._key_expressions: dict[bytes | str, tuple[str, ...]] = {}
         """The key expressions that the leader has requested, by workflow."""
 
-    async def call_leader(self, question: Query[A] | Mutation[A], *, stale: bool = False) -> A:
+    async def call_leader(self, request: Query[A] | Mutation[A], *, stale: bool = False) -> A:
         """Run a query or mutation on the leader. See `LeaderCaller`.
 
         The field types of the request and the response determine which values are encrypted, offloaded and inlined.
         """
-        tenant = getattr(question, "tenant", None) or callers_tenant()
-        fork = getattr(question, "operation", None)
+        tenant = getattr(request, "tenant", None) or callers_tenant()
+        fork = getattr(request, "operation", None)
         if isinstance(fork, ForkOperation):
-            response = await self._fork(question, fork, tenant)
+            response = await self._fork(request, fork, tenant)
         else:
-            response = await super().call_leader(await self._prepare_request(question, tenant), stale=stale)
+            response = await super().call_leader(await self._prepare_request(request, tenant), stale=stale)
         try:
             resolved: A = await self._resolve_response(
                 response,
-                response_type_of(type(question)),
+                response_type_of(type(request)),
                 tenant,
-                is_whole=getattr(question, "is_whole", False),
+                is_whole=getattr(request, "is_whole", False),
             )
         except ThaiyyalError as error:
-            if not isinstance(question, Mutation):
+            if not isinstance(request, Mutation):
                 raise
             resolved = _fallback_response(response, error)
             if isinstance(resolved, ThaiyyalError):

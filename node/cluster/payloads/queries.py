@@ -27,7 +27,7 @@ class GetInputClassification(Query[WorkflowClassification | None], frozen=True, 
     """Returns the classification of a workflow, identified as in a start. Raises `NotFound` or `RequestInvalid`."""
 
     method = "engine.marked"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     workflow: Plain | None
     workflow_id: str
@@ -58,7 +58,7 @@ class GetValueClassification(Query[InboundEncryption | None], frozen=True, tag=2
     """
 
     method = "engine.marked"
-    asked_by = "any node"
+    allowed_callers = "any node"
     execution_id: str
     step: str = ""
     signal: str = ""
@@ -79,7 +79,7 @@ class GetReaderKeys(Query[ReleasedKeys], frozen=True, tag=3):
     """Returns the keys that the caller may use. Each request is recorded, including retries."""
 
     method = "engine.marked"
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_near = True
     tenant: str
     locks: list[KeyScope]
@@ -92,7 +92,7 @@ class GetReaderKeys(Query[ReleasedKeys], frozen=True, tag=3):
 class RegisterUploads(Mutation[None], frozen=True, tag=221):
     """Links uploads to an execution's key row, so that they are erased with it."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     row: Plain
     names: list[Plain]
 

@@ -60,7 +60,7 @@ class CertificateSigner:
     def __init__(
         self,
         *,
-        keeper: IdentityManager,
+        identity_manager: IdentityManager,
         calls: UnaryRpc,
         watch: LeaderWatch,
         members: Callable[[], list[ClusterMember]] | None,
@@ -75,7 +75,7 @@ class CertificateSigner:
         has all earlier writes. `life_s` is the lifetime of the certificates that this node signs.
         """
         self.life_s = life_s
-        self._identity_manager = keeper
+        self._identity_manager = identity_manager
         self._calls = calls
         self._watch = watch
         self._members = members
@@ -85,7 +85,7 @@ class CertificateSigner:
         self._authorities: dict[bytes, CertificateAuthority] = {}  # by CA certificate
         self._stored: set[bytes] = set()  # the CAs whose keys are on this disk
         self._load()
-        keeper.add_listener(self._identity_changed)
+        identity_manager.add_listener(self._identity_changed)
         if members is not None:
             calls.serve(SIGN, self._on_sign)
             calls.serve(RENEW, self._on_renew)

@@ -59,7 +59,7 @@ class TrustManager:
         self._coordinator = coordinator
         self._refused: set[str] = set()
         self.signing = CertificateSigner(
-            keeper=identity_manager,
+            identity_manager=identity_manager,
             calls=calls,
             watch=watch,
             members=coordinator.members if coordinator is not None else None,

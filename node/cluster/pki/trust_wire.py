@@ -42,7 +42,7 @@ class TrustBundle(Struct, frozen=True, kw_only=True):
     removed: list[str] = []
 
     def __repr__(self) -> str:
-        return f"Trusted(revision={self.revision}, removed={self.removed!r})"
+        return f"TrustBundle(revision={self.revision}, removed={self.removed!r})"
 
 
 class RenewalRequest(Struct, frozen=True, kw_only=True):

@@ -151,8 +151,8 @@ class EngineServer:
 
     def _leader_changed(self, leader_id: str | None, term: int) -> None:
         """Cancel the work of other terms, which must not reach the log in this one."""
-        for task, (begun_in, _) in self._tasks.items():
-            if leader_id != self._node_id or term != begun_in:
+        for task, (start_term, _) in self._tasks.items():
+            if leader_id != self._node_id or term != start_term:
                 task.cancel()
 
     async def _check_leadership(self, term: int | None = None) -> None:
@@ -361,7 +361,7 @@ class EngineServer:
 
     def _check_sender_role(self, caller: str, query: Query[Any] | Mutation[Any]) -> None:
         """Raise `RequestInvalid` if a worker sends a request that is restricted to voters."""
-        if query.asked_by == "voters" and self._calls.role_of(caller) == "worker":
+        if query.allowed_callers == "voters" and self._calls.role_of(caller) == "worker":
             raise role_forbidden_error(self._node_id, type(query).__name__, "worker")
 
     async def _get(self, caller: str, payload: bytes) -> bytes:

@@ -362,28 +362,28 @@ class ClusterEngine:
 
     # ---- queries and mutations -----------------------------------------------------------------------------
 
-    async def call_leader(self, question: Query[A] | Mutation[A], *, stale: bool = False) -> A:
+    async def call_leader(self, request: Query[A] | Mutation[A], *, stale: bool = False) -> A:
         """Run a query or mutation on the leader. See `LeaderCaller`."""
-        read = response_decoder(type(question))
-        if isinstance(question, Mutation):
+        read = response_decoder(type(request))
+        if isinstance(request, Mutation):
             if (local := self._replica()) is not None:  # an older leader could not even decode it
-                level = local.replica.schema.level_of(question.__struct_config__.tag)
-                local.check_level(max(level, question.feature_level))
-            answer: A = read(await self._command(self._with_unique_key(question)))
+                level = local.replica.schema.level_of(request.__struct_config__.tag)
+                local.check_level(max(level, request.feature_level))
+            answer: A = read(await self._command(self._with_unique_key(request)))
             if self.watch.vicinity is not None:
-                self.watch.vicinity.reads.changed(_resource_id_of(question))
+                self.watch.vicinity.reads.changed(_resource_id_of(request))
             return answer
         if stale and (local := self._replica()) is not None:
-            return await question.execute(local)
-        if (vicinity := self.watch.vicinity) is not None and question.is_near and allows_local_reads():
-            wire_request, resource_id = to_wire_form(question), _resource_id_of(question)
+            return await request.execute(local)
+        if (vicinity := self.watch.vicinity) is not None and request.is_near and allows_local_reads():
+            wire_request, resource_id = to_wire_form(request), _resource_id_of(request)
             near: A = read(
                 await self._read_in_region(
-                    vicinity.reads, question.method, lambda _: wire_request, resource_id
+                    vicinity.reads, request.method, lambda _: wire_request, resource_id
                 )
             )
             return near
-        return await self._read(question, read)
+        return await self._read(request, read)
 
     def _replica(self) -> Coordinator | None:
         """Return this node's replica, or None if it has none or is a standby."""

@@ -4,7 +4,7 @@ Define a request in the `queries.py` of its feature:
 
     class GetKv(Query[KvView], frozen=True, tag=1):
         method = "engine.kv"
-        asked_by = "any node"
+        allowed_callers = "any node"
         tenant: str
         key: str
 
@@ -63,7 +63,7 @@ class Query(Struct, Generic[A], frozen=True, array_like=True):
     """A read-only request to the leader, which is safe to retry."""
 
     method: ClassVar[str]
-    asked_by: ClassVar[Literal["voters", "any node"]] = "voters"
+    allowed_callers: ClassVar[Literal["voters", "any node"]] = "voters"
     is_bare: ClassVar[bool] = False
     """Whether the query's only field is sent alone, without the enclosing array."""
     is_near: ClassVar[bool] = False
@@ -82,7 +82,7 @@ class Mutation(Struct, Generic[A], frozen=True, array_like=True):
     """A request that changes state. Each leader executes it at most once."""
 
     method: ClassVar[str] = COMMAND
-    asked_by: ClassVar[Literal["voters", "any node"]] = "voters"
+    allowed_callers: ClassVar[Literal["voters", "any node"]] = "voters"
     feature_level: ClassVar[int] = BASE_LEVEL
     """The required cluster feature level, for a mutation whose tag has no command that declares one."""
     is_remembered: ClassVar[bool] = True
@@ -108,7 +108,7 @@ async def execute_linearizable(query: Query[A], leader: Coordinator) -> A:
 class LeaderCaller(Protocol):
     """A callable that sends a query or mutation to the leader. Every node has one."""
 
-    async def __call__(self, question: Query[A] | Mutation[A], *, stale: bool = False) -> A:
+    async def __call__(self, request: Query[A] | Mutation[A], *, stale: bool = False) -> A:
         """Return the leader's response. Raises its error, `Unavailable`, or for a mutation `OutcomeUnknown`.
 
         With `stale`, a query runs immediately on this node's replica, if there is one. `Engine.freshness` gives its

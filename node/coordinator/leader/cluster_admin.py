@@ -172,7 +172,7 @@ def removed_since(coordinator: Coordinator, at: float, count_max: int) -> list[s
 
 def cluster_level(coordinator: Coordinator) -> int:
     """Return the cluster feature level. Check it before proposing anything that older releases lack (see
-    levels.py).
+    feature_levels.py).
     """
     return coordinator.replica.state.level
 

@@ -206,7 +206,7 @@ class Leader:
 
     @property
     def cluster_level(self) -> int:
-        """The cluster feature level (see levels.py)."""
+        """The cluster feature level (see feature_levels.py)."""
         return self._replica.state.level
 
     @property

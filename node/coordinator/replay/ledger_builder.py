@@ -84,8 +84,8 @@ def step_of(loops: dict[str, str], event: ExecutionEvent) -> str | None:
 
 def _unfinished_rounds(scope: Scope) -> Iterator[LoopBody]:
     """Yield the partly completed rounds that a fork resumes when their loops resume."""
-    for kept in (scope.kept or {}).values():
-        for body in (kept.begun or {}).values():
+    for saved in (scope.kept or {}).values():
+        for body in (saved.begun or {}).values():
             yield body
             yield from _unfinished_rounds(body)
 
@@ -288,17 +288,17 @@ class _LedgerBuilder:
     def _start_event(self, loop: str, path: Path) -> int:
         return self._spans.get((loop, path), (max(self._turn.first, self._turn.last),))[0]
 
-    def _start_round(self, begun: RoundStarted) -> None:
-        loop, path = loop_of_body(self._program, begun.body), begun.path
+    def _start_round(self, started: RoundStarted) -> None:
+        loop, path = loop_of_body(self._program, started.body), started.path
         seq = self._start_event(loop, path)
-        if begun.outputs is None and (earlier := self._rounds[loop, path[:-1]].pop(path[-1], None)):
+        if started.outputs is None and (earlier := self._rounds[loop, path[:-1]].pop(path[-1], None)):
             earlier.discarded_at = seq
         round = self._round(loop, path)
-        round.item = begun.item
-        if begun.outputs is not None:
+        round.item = started.item
+        if started.outputs is not None:
             self._resume_round(round, seq)
-            self._align(round, begun.outputs, seq)
-            for segment in self._program.bodies[begun.body].segments:
+            self._align(round, started.outputs, seq)
+            for segment in self._program.bodies[started.body].segments:
                 self._note_edit(segment, path, None)
                 for step in self._edited_in_task(segment):
                     self._note_input(step, path, None)

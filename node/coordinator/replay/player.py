@@ -233,11 +233,11 @@ class _ReplayTransition(Transition):
     def spawn(self, x: Execution, program: Program, scope: Scope, attempt: Attempt, spawn: Spawn) -> None:
         spawn = self.spawned = loops.items_to_run(scope, attempt, spawn)
         if attempt.resume is None:
-            kept = (scope.kept or {}).get(attempt.segment)
+            retained = (scope.kept or {}).get(attempt.segment)
             rounds: frozenset[int] | None = frozenset()
-            if kept is not None and kept.digest == spawn.digest:
-                done = [index for index, result in enumerate(kept.results) if result]
-                rounds = frozenset([*done, *(kept.begun or ())]) if kept.outcome is None else None
+            if retained is not None and retained.digest == spawn.digest:
+                done = [index for index, result in enumerate(retained.results) if result]
+                rounds = frozenset([*done, *(retained.begun or ())]) if retained.outcome is None else None
             self.scope_changes.append(LoopStarted(attempt.segment, scope.path, rounds))
         super().spawn(x, program, scope, attempt, spawn)
 
@@ -370,8 +370,8 @@ class RecordingPlayer:
         self.x = x
         if not x.status:
             self._state.add_loaded(x)
-        for letter in dead_letters:
-            self._state.deadletters.add(letter)
+        for dead_letter in dead_letters:
+            self._state.deadletters.add(dead_letter)
 
     def _start(self, t: _ReplayTransition, base: MoveBase) -> None:
         record = base.record

@@ -172,11 +172,11 @@ def _check_dead_letters(state: State) -> None:
         for attempt in scope.attempts.values()
         if attempt.stage == Stage.DEAD
     }
-    letters = {
-        number: (letter.execution_id, letter.segment, letter.path)
-        for number, letter in state.deadletters.letters.items()
+    dead_letters = {
+        number: (dead_letter.execution_id, dead_letter.segment, dead_letter.path)
+        for number, dead_letter in state.deadletters.letters.items()
     }
-    assert waiting == letters, f"dead letters: {waiting} wait, {letters} are there"
+    assert waiting == dead_letters, f"dead letters: {waiting} wait, {dead_letters} are there"
 
 
 def _check_execution(

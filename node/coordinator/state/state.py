@@ -839,9 +839,9 @@ def _saved_values(scope: Scope) -> Iterator[bytes]:
         yield from filter(None, (*progress.results, *spawn_values(progress)))
         if progress.outcome is not None:
             yield progress.outcome
-        for begun in (progress.begun or {}).values():
-            yield from begun.outputs.values()
-            yield from _saved_values(begun)
+        for started in (progress.begun or {}).values():
+            yield from started.outputs.values()
+            yield from _saved_values(started)
 
 
 def decrement_count(counts: dict[str, int], key: str) -> None:

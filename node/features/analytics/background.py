@@ -32,7 +32,7 @@ class AnalyticsService(AnalyticsQueryService):
 
     def __init__(self, node: NodeContext) -> None:
         self.tables = AnalyticsQueryRouter(node)
-        self.goals = SloMonitor(self.tables)
+        self.slo_monitor = SloMonitor(self.tables)
         self.logs = ImportedLogReplicator(self.tables)
         self.steps = AnalyticsStepHandler(self.tables)
 
@@ -47,7 +47,7 @@ class AnalyticsService(AnalyticsQueryService):
             if tables.ingestion is not None and tables.replicator is not None:
                 tasks.create_task(tables.ingestion.run(), name="analytics.upkeep")
                 tasks.create_task(tables.replicator.run(), name="analytics.copying")
-            tasks.create_task(self.goals.run(), name="analytics.goals")
+            tasks.create_task(self.slo_monitor.run(), name="analytics.goals")
             tasks.create_task(self.logs.run(), name="analytics.logs")
             while True:
                 await until_beat(IDLE_S / 5)
@@ -71,5 +71,5 @@ class AnalyticsService(AnalyticsQueryService):
             "behind_s": now - ingestion.complete_until(now),
             "queries_total": tables.counts["queries_total"],
             "queries": tables.readers.busy,
-            **self.goals.metric_values(),
+            **self.slo_monitor.metric_values(),
         }

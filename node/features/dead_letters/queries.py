@@ -60,7 +60,7 @@ class ListDeadLetters(Query[DeadLetterPage], frozen=True, tag=1):
     """Lists dead letters, newest first. The cursor is the ID of the last one on the previous page."""
 
     method = "engine.letters"
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_near = True
     filter: DeadLetterFilter
     limit: int = 50
@@ -85,7 +85,7 @@ class GroupDeadLetters(Query[DeadLetterGroups], frozen=True, tag=2):
     """Groups dead letters by fingerprint, largest group first."""
 
     method = "engine.letters"
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_near = True
     filter: DeadLetterFilter
     limit: int = 100
@@ -124,7 +124,7 @@ class GetDeadLetter(Query[DeadLetterView], frozen=True, tag=3):
     """Returns a dead letter, optionally with its step's inputs. Raises `NotFound` if it no longer waits."""
 
     method = "engine.letters"
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_near = True
     id: str
     with_inputs: bool = False
@@ -150,7 +150,7 @@ class PreviewDeadLetters(Query[DeadLetterBulkResult], frozen=True, tag=4):
     """Counts and samples the dead letters that a bulk change would affect."""
 
     method = "engine.letters"
-    asked_by = "any node"
+    allowed_callers = "any node"
     filter: DeadLetterFilter
 
     async def execute(self, leader: Coordinator) -> DeadLetterBulkResult:
@@ -172,7 +172,7 @@ class ChangeDeadLetter(Mutation[ExecutionView], frozen=True, tag=40):
     the value cannot be used.
     """
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     action: DeadLetterAction
     id: str
     execution_id: str
@@ -234,7 +234,7 @@ class ChangeDeadLetter(Mutation[ExecutionView], frozen=True, tag=40):
 class ChangeDeadLetterChunk(Mutation[DeadLetterChunkResult], frozen=True, tag=41):
     """Applies one chunk of a bulk change, oldest first, to dead letters with numbers above `after`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     action: BulkAction
     filter: DeadLetterFilter
     after: int

@@ -49,7 +49,7 @@ class GetDocument(Query[TrustedDocument], frozen=True, tag=1):
     """Returns a trusted document. Raises `NotFound`."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_near = True
     tenant: str
     id: str
@@ -65,7 +65,7 @@ class ListDocuments(Query[list[TrustedDocumentSummary]], frozen=True, tag=2):
     """Lists a tenant's trusted documents, ordered by id."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     after: str
     limit: int
@@ -85,7 +85,7 @@ class ListDocuments(Query[list[TrustedDocumentSummary]], frozen=True, tag=2):
 class PutDocumentMutation(Mutation[tuple[TrustedDocument, bool]], frozen=True, tag=355):
     """Stores a trusted document, and returns it with whether it is new. Raises `Overloaded`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     text: str
     name: str
@@ -99,7 +99,7 @@ class PutDocumentMutation(Mutation[tuple[TrustedDocument, bool]], frozen=True, t
 class DeleteDocumentMutation(Mutation[None], frozen=True, tag=356):
     """Deletes a trusted document. Raises `NotFound`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     id: str
 
@@ -127,7 +127,7 @@ class PollChanges(Query[ChangeSummary], frozen=True, tag=3):
     """Returns the scopes that changed, so that a node can determine which of its subscribers are affected."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     after: int | None = None
     with_running: bool = False
 
@@ -182,7 +182,7 @@ class ListChanges(Query[ChangedIds], frozen=True, tag=4):
     """
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     after: int
     up_to: int
     kinds: tuple[str, ...]

@@ -52,7 +52,7 @@ class GetKv(Query[KvView], frozen=True, tag=1):
     """Returns one entry. Raises NotFound."""
 
     method = "engine.kv"
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_near = True
     tenant: str
     key: str
@@ -68,7 +68,7 @@ class ListKv(Query[KvPage], frozen=True, tag=2):
     """Lists the entries whose key starts with `prefix`."""
 
     method = "engine.kv"
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_near = True
     tenant: str
     prefix: str
@@ -90,7 +90,7 @@ class PutKvMutation(Mutation[KvView], frozen=True, tag=90):
     With `if_revision`, the entry must have that revision. 0 means that it must not exist.
     """
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     key: str
     value: Value
@@ -135,7 +135,7 @@ class PutClassifiedKvMutation(PutKvMutation, frozen=True, tag=220):
 class DeleteKvMutation(Mutation[None], frozen=True, tag=91):
     """Deletes an entry. Raises NotFound or Conflict."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     key: str
     if_revision: int | None = None

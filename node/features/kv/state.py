@@ -126,12 +126,12 @@ class KvOperationLog(Rows[int, KvOperation]):
         """Return the revision that an operation created, or None if it was never applied or is too old."""
         return self._revisions.get(operation)
 
-    def add(self, operation: str, now: float, kept_max: int) -> int:
+    def add(self, operation: str, now: float, retained_max: int) -> int:
         """Record a change, and return its revision."""
         revision = self.revision + 1
         self[revision] = KvOperation(operation, now)
         self._revisions[operation] = revision
-        if len(self) > kept_max:
+        if len(self) > retained_max:
             oldest = next(iter(self))
             del self._revisions[self[oldest].operation]
             del self[oldest]

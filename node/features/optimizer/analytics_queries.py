@@ -55,7 +55,7 @@ class FindSuggestions(AnalyticsQuery[RuleResult], frozen=True):
     others: dict[int, bytes] = field(default_factory=dict)
     has_callers: bool = False
     offers: tuple[NodeOffer, ...] = ()
-    takes: dict[str, EdgeInputUsage] = field(default_factory=dict)  # Copied from `Compiled`.
+    takes: dict[str, EdgeInputUsage] = field(default_factory=dict)  # Copied from `CompiledDefinition`.
     nodes: tuple[SimulationMember, ...] = ()
 
     def period(self) -> tuple[float, float]:

@@ -54,7 +54,7 @@ class GetSuggestions(Query[SuggestionsView], frozen=True, tag=1):
     """Returns the suggestions of a workflow. Raises `NotFound`."""
 
     method = METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     workflow_id: str
 
     async def execute(self, leader: Coordinator) -> SuggestionsView:
@@ -77,7 +77,7 @@ class GetSuggestion(Query[SuggestionDetailView], frozen=True, tag=2):
     """
 
     method = METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     workflow_id: str
     number: int
 
@@ -108,7 +108,7 @@ class AnalysisProgress(Struct, frozen=True, array_like=True):
 class AnalyzeWorkflow(Mutation[AnalysisProgress], frozen=True, tag=431):
     """Starts or polls an analysis for `analyze_and_wait`. A `since` of 0 means now."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_remembered = False
     workflow_id: str
     since: float
@@ -172,7 +172,7 @@ class PlanExperiment(Query[ExperimentPlanView], frozen=True, tag=3):
     """A dry run of `TrySuggestions`. It raises the same errors, but needs no four-eyes approval."""
 
     method = METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     wish: ExperimentRequest
 
     async def execute(self, leader: Coordinator) -> ExperimentPlanView:
@@ -186,7 +186,7 @@ class TrySuggestions(Mutation[ExperimentPlanView], frozen=True, tag=434):
     Raises `NotFound`, `Conflict`, `RequestInvalid`, `Unavailable`, and the errors of a registration or a release.
     """
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     wish: ExperimentRequest
     key: OnceKey = ""
 
@@ -226,7 +226,7 @@ class TrySuggestions(Mutation[ExperimentPlanView], frozen=True, tag=434):
 class DeclineSuggestion(Mutation[SuggestionsView], frozen=True, tag=432):
     """Declines a suggestion. Raises `NotFound` or `Conflict`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     workflow_id: str
     number: int
     reason: str
@@ -254,7 +254,7 @@ class SwitchAutoMode(Mutation[SuggestionsView], frozen=True, tag=433):
     `NotFound`, `Conflict` or `Forbidden`.
     """
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     workflow_id: str
     on: bool
     key: OnceKey = ""

@@ -27,7 +27,7 @@ class ListQueues(Query[list[QueueView]], frozen=True):
     """Lists the queues that have tasks, are paused, or are named by a worker."""
 
     method = "engine.queues"
-    asked_by = "any node"
+    allowed_callers = "any node"
     read_as = list[QueueViewInRegions]
 
     async def execute(self, leader: Coordinator) -> list[QueueView]:
@@ -38,7 +38,7 @@ class GetQueueDemand(Query[list[QueueDemand]], frozen=True):
     """Returns load and capacity: first the total (named ""), then each queue, always including `queue`."""
 
     method = "engine.demand"
-    asked_by = "any node"
+    allowed_callers = "any node"
     read_as = list[QueueDemandInRegions]
     is_bare = True
     queue: str | None = None
@@ -52,7 +52,7 @@ class GetPoolDemand(Query[PoolDemand], frozen=True):
     """Returns the running and waiting tasks by their node requirements, and the capacity of each node."""
 
     method = "engine.work"
-    asked_by = "any node"
+    allowed_callers = "any node"
 
     async def execute(self, leader: Coordinator) -> PoolDemand:
         _check_demand_known(leader)
@@ -67,7 +67,7 @@ def _check_demand_known(leader: Coordinator) -> None:
 class SetQueuePaused(Mutation[list[QueueView]], frozen=True, tag=31):
     """Pauses or resumes a queue. Running tasks continue. Resuming an unpaused queue raises `Conflict`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     read_as = list[QueueViewInRegions]
     queue: str
     on: bool = True
@@ -89,7 +89,7 @@ class ListBreakers(Query[list[BreakerView]], frozen=True):
     """Lists the circuit breakers that are not closed, are forced, or have recent calls."""
 
     method = "engine.breakers"
-    asked_by = "any node"
+    allowed_callers = "any node"
 
     async def execute(self, leader: Coordinator) -> list[BreakerView]:
         return _breakers(leader)
@@ -98,7 +98,7 @@ class ListBreakers(Query[list[BreakerView]], frozen=True):
 class ForceBreakerState(Mutation[list[BreakerView]], frozen=True, tag=60):
     """Forces a breaker open or closed until it is set to `auto`. Raises `NotFound` if `ListBreakers` omits it."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     id: str
     state: ForcedState
     by: str = ""

@@ -40,7 +40,7 @@ class GetRegionOperations(Query[RegionOperations], frozen=True, tag=1):
     """Returns the drains and drills."""
 
     method = "engine.region_doings"
-    asked_by = "any node"
+    allowed_callers = "any node"
 
     async def execute(self, leader: Coordinator) -> RegionOperations:
         return region_operations(leader)
@@ -49,7 +49,7 @@ class GetRegionOperations(Query[RegionOperations], frozen=True, tag=1):
 class DrainRegionMutation(Mutation[RegionDrainView], frozen=True, tag=461):
     """Drains or undrains a region. Repeating it only reports the progress. Raises `NotFound` or `Conflict`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     region: str
     on: bool = True
 
@@ -64,7 +64,7 @@ class StartDrillMutation(Mutation[DrillView], frozen=True, tag=462):
     Raises `RequestInvalid`, `NotFound` or `Conflict`.
     """
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     region: str
     for_s: float
     operation: OnceKey = ""
@@ -85,7 +85,7 @@ class StartDrillMutation(Mutation[DrillView], frozen=True, tag=462):
 class StopDrillMutation(Mutation[DrillView], frozen=True, tag=463):
     """Stops a drill, and returns once that decision is committed. Raises `NotFound`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     region: str
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> DrillView:

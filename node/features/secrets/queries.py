@@ -18,7 +18,7 @@ class LinkSecretMutation(Mutation[None], frozen=True, tag=170):
     The caller has validated the name and location, and each node that follows the link validates it again.
     """
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     place: str
@@ -30,7 +30,7 @@ class LinkSecretMutation(Mutation[None], frozen=True, tag=170):
 class UnlinkSecretMutation(Mutation[None], frozen=True, tag=171):
     """Removes the link of a secret. Raises NotFound."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
 

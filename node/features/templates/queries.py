@@ -38,7 +38,7 @@ class ListCatalogues(Query[list[CatalogueListing]], frozen=True, tag=1):
     """Lists the catalogues of a tenant and of the cluster, sorted by name."""
 
     method = "engine.catalogues"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
 
     async def execute(self, leader: Coordinator) -> list[CatalogueListing]:
@@ -104,7 +104,7 @@ class RecordCatalogueCheckMutation(Mutation[None], frozen=True, tag=402):
 class RemoveCatalogueMutation(Mutation[None], frozen=True, tag=403):
     """Removes a catalogue. Raises `NotFound`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     owner: str
     name: str
     revision: str

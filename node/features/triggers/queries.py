@@ -161,7 +161,7 @@ class GetSchedule(Query[ScheduleView], frozen=True, tag=1):
     """Returns one schedule. Raises `NotFound`."""
 
     method = "engine.schedules"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
 
@@ -173,7 +173,7 @@ class ListSchedules(Query[SchedulePage], frozen=True, tag=2):
     """Lists the schedules of a tenant that the caller may see."""
 
     method = "engine.schedules"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     limit: int
     cursor: str | None
@@ -201,7 +201,7 @@ class ListScheduledTimes(Query[list[ScheduledTimeView]], frozen=True, tag=3):
     """Lists the upcoming times of a schedule up to `until`. If `definition` is set, previews that instead."""
 
     method = "engine.schedules"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     until: float | None
@@ -255,7 +255,7 @@ class PlanManualRun(Query[ManualRunPlan], frozen=True, tag=6):
     """
 
     method = "engine.schedules"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     time: float | None
@@ -290,7 +290,7 @@ class GetScheduleLog(Query[ScheduleLogPage], frozen=True, tag=4):
     """Returns a page of a schedule's log. `below` is the cursor of the previous page."""
 
     method = "engine.schedules"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     limit: int
@@ -314,7 +314,7 @@ class GetScheduleLog(Query[ScheduleLogPage], frozen=True, tag=4):
 class PutSchedule(Mutation[ScheduleView], frozen=True, tag=121):
     """Creates or updates a schedule. Raises `RequestInvalid`, `NotFound`, `Conflict` or `Overloaded`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     definition: Plain
@@ -432,7 +432,7 @@ class PutSchedule(Mutation[ScheduleView], frozen=True, tag=121):
 class RotateWebhookUrl(Mutation[ScheduleView], frozen=True, tag=133):
     """Replaces the secret URL of a webhook. Raises `NotFound`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     hook: Value
@@ -447,7 +447,7 @@ class RotateWebhookUrl(Mutation[ScheduleView], frozen=True, tag=133):
 class DeleteSchedule(Mutation[None], frozen=True, tag=122):
     """Deletes a schedule. Raises `NotFound` or `Conflict`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
 
@@ -470,7 +470,7 @@ class DeleteSchedule(Mutation[None], frozen=True, tag=122):
 class PauseSchedule(Mutation[ScheduleView], frozen=True, tag=123):
     """Pauses or resumes a schedule. Raises `NotFound`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     pause: bool
@@ -495,7 +495,7 @@ class PauseSchedule(Mutation[ScheduleView], frozen=True, tag=123):
 class PutCalendar(Mutation[CalendarView], frozen=True, tag=129):
     """Creates or updates a calendar. Raises `Overloaded`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     definition: Plain
@@ -515,7 +515,7 @@ class PutCalendar(Mutation[CalendarView], frozen=True, tag=129):
 class DeleteCalendar(Mutation[None], frozen=True, tag=130):
     """Deletes a calendar. Raises `NotFound` or `Conflict`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
 
@@ -536,7 +536,7 @@ class ListCalendars(Query[CalendarPage], frozen=True, tag=5):
     """Lists a tenant's calendars by name, or only the one called `name`. Raises `NotFound`."""
 
     method = "engine.schedules"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str | None = None
     limit: int = 1

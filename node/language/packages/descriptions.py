@@ -19,7 +19,7 @@ Schema = dict[str, Any]
 
 
 class StepTypeDescription(Struct, frozen=True, kw_only=True):
-    """A step type. See `Parameters` for `inputs`, `input_field` and `input_optional`."""
+    """A step type. See `StepParameters` for `inputs`, `input_field` and `input_optional`."""
 
     does: str = ""
     effect: Literal["pure", "read", "write"] = "write"

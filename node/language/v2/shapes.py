@@ -287,11 +287,11 @@ def _cases_problem(value: Any) -> str | None:
 
 
 def rendered_data_problem(
-    shape: StepShape, data: Mapping[str, Any], *, has_begun: bool = False
+    shape: StepShape, data: Mapping[str, Any], *, has_started: bool = False
 ) -> str | None:
     """Return the first problem in data whose templates have been rendered, or None.
 
-    `has_begun` means that the step has already waited with this data. The wait may date from a release that treated
+    `has_started` means that the step has already waited with this data. The wait may date from a release that treated
     every null as an omitted field, so null is then accepted for optional fields.
     """
     for field in shape.fields:
@@ -301,7 +301,7 @@ def rendered_data_problem(
         if value is None:
             others = [name for name in shape.one_of if name != field.name and data.get(name) is not None]
             has_meaning = field.null or (field.name in shape.one_of and others)
-            if field.required or not (has_meaning or has_begun):
+            if field.required or not (has_meaning or has_started):
                 return f"{field.name} is null; write {{{{ … ?? … }}}} with what is to count instead"
             continue
         problem = None if field.as_text else _value_problem(field, value)

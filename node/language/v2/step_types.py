@@ -324,7 +324,7 @@ def _render_step(
     state: RunState,
     services: Services,
     *,
-    has_begun: bool,
+    has_started: bool,
 ) -> Step:
     """Return the step with its templates rendered and validated, or unchanged if it has none."""
     data = step.data
@@ -340,7 +340,7 @@ def _render_step(
     except ExpressionError as error:
         raise StepFailed(f"{step.type}: {error}", code="expression", retryable=False) from None
     fields = {**data, **values}
-    problem = rendered_data_problem(shape, fields, has_begun=has_begun)
+    problem = rendered_data_problem(shape, fields, has_started=has_started)
     if problem is not None:
         raise StepFailed(f"{step.type}: {problem}", code="invalid_data", retryable=False)
     return Step(step.id, step.type, fields, step.raw, step.policy, step.index)
@@ -356,9 +356,9 @@ def with_templates(step_type: StepType, shape: StepShape, args: str | None = Non
         state: RunState,
         services: Services,
         *,
-        has_begun: bool = wait is not None,
+        has_started: bool = wait is not None,
     ) -> Step:
-        filled = _render_step(shape, step, inputs, state, services, has_begun=has_begun)
+        filled = _render_step(shape, step, inputs, state, services, has_started=has_started)
         if args is None:
             return filled
         fields = (filled.data or {}).get(args) or {}
@@ -368,7 +368,7 @@ def with_templates(step_type: StepType, shape: StepShape, args: str | None = Non
         step: Step, inputs: Sequence[Value], state: RunState, services: Services
     ) -> Suspend | None:
         assert wait is not None
-        return wait(prepared(step, inputs, state, services, has_begun=False), inputs, state, services)
+        return wait(prepared(step, inputs, state, services, has_started=False), inputs, state, services)
 
     waits = wait_prepared if wait is not None else None
     if inspect.iscoroutinefunction(run):

@@ -64,7 +64,7 @@ class LazyHttpClient:
 
 
 async def fetch_http_connection(step: str, name: str) -> NamedClient | None:
-    """Implement `Services.fetch_http_connection` with a request to the access broker."""
+    """Implement `Services.ask_client` with a request to the access broker."""
     attempt = current_attempt.get()
     assert isinstance(attempt, RunningAttempt), "a runner has no others"
     try:

@@ -107,7 +107,7 @@ def trace_of(attempt: CurrentAttempt) -> str:
 
 
 async def fetch_step_secret(step: str, name: str) -> Any:
-    """Implement `Services.fetch_step_secret`. Return None if the secret does not exist."""
+    """Implement `Services.ask_secret`. Return None if the secret does not exist."""
     try:
         return from_result(await current_attempt.get().await_secret(step, name), name)
     except UserStepFailed as error:

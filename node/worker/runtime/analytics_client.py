@@ -12,7 +12,7 @@ from thaiyyal.step_types import StepFailed
 
 
 async def run_analytics_query(step: str, query: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Implement `Services.run_analytics_query`. The response is parsed here to spare the node's event loop."""
+    """Implement `Services.ask_tables`. The response is parsed here to spare the node's event loop."""
     attempt = current_attempt.get()
     attempt.step = step
     try:

@@ -23,13 +23,13 @@ from cli.triggers.schedule_output import (
     starts_text,
     time_until_text,
 )
+from node.features.triggers import rows
 from node.features.triggers import state as commands
-from node.features.triggers.rows import SCHEDULE_PROGRESS, ScheduleLogEntry
+from node.features.triggers.rows import SCHEDULE_PROGRESS
 from tests.features.triggers.conftest import ScheduleServer
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.cli.conftest import Command, Result
-from thaiyyal.api.triggers.schedules import Schedule, ScheduledTime
-from thaiyyal.api.triggers.schedules import ScheduleLogEntry as Decision
+from thaiyyal.api.triggers.schedules import Schedule, ScheduledTime, ScheduleLogEntry
 from thaiyyal.client import Client
 
 NIGHTLY = {"workflow": "report", "when": {"cron": "30 2 * * *", "zone": "Europe/Berlin"}}
@@ -272,7 +272,7 @@ async def test_the_log_is_paginated_and_shows_how_to_run_the_last_missed_time(
     place = SCHEDULE_PROGRESS.of(office.leader.state)[key]
     moved = commands.SchedulePosition(place.mark, place.start, place.time, place.rules)
     for what, reason in (("skipped", "New Year"), ("missed", "no node could start it in time")):
-        line = ScheduleLogEntry(what, moment, moment, reason=reason)
+        line = rows.ScheduleLogEntry(what, moment, moment, reason=reason)
         office.served.tenant.node.call(
             office.leader.propose, commands.AdvanceSchedule(*key, place.mark, [line], moved)
         )
@@ -287,26 +287,28 @@ async def test_the_log_is_paginated_and_shows_how_to_run_the_last_missed_time(
 
 def test_a_run_is_shown_with_its_status_and_requester() -> None:
     run: dict[str, Any] = {"what": "started", "time": "2027-01-04T02:00:00Z", "execution_id": "e1"}
-    rows = decision_rows(
+    table = decision_rows(
         [
-            Decision(**run),
-            Decision(**run, status="failed", by="anna"),
-            Decision(**run, status="completed", by="anna", backfill="b1"),
-            Decision("refused", "2027-01-04T02:00:07Z", reason="the signature is wrong", delivery="d1"),
+            ScheduleLogEntry(**run),
+            ScheduleLogEntry(**run, status="failed", by="anna"),
+            ScheduleLogEntry(**run, status="completed", by="anna", backfill="b1"),
+            ScheduleLogEntry(
+                "refused", "2027-01-04T02:00:07Z", reason="the signature is wrong", delivery="d1"
+            ),
         ]
     )
-    assert [(str(what), detail) for _, what, detail in rows] == [
+    assert [(str(what), detail) for _, what, detail in table] == [
         ("started", transcribed("e1")),
         ("started", transcribed("e1", "anna")),
         ("started", transcribed("e1")),
         ("refused", transcribed("the signature is wrong", "d1")),
     ]
-    assert rows[-1][0] == "Mon 2027-01-04 02:00:07"
+    assert table[-1][0] == "Mon 2027-01-04 02:00:07"
 
 
 def test_a_run_that_waits_and_lets_others_be_skipped_is_named() -> None:
-    skipped = Decision("skipped", "2027-01-04T02:01:00Z", reason="execution e1 is still under way")
-    run = Decision("started", "2027-01-04T02:00:00Z", execution_id="e1")
+    skipped = ScheduleLogEntry("skipped", "2027-01-04T02:01:00Z", reason="execution e1 is still under way")
+    run = ScheduleLogEntry("started", "2027-01-04T02:00:00Z", execution_id="e1")
     schedule = Schedule("a", {}, "", 1, "", "", (), None, None, None, 0, (), waiting=1, at_risk="")
     assert recovery_hints(schedule, [skipped, run]) == [transcribed("thaiyyal-node why e1")]
     assert recovery_hints(replace(schedule, waiting=0), [skipped, run]) == []

@@ -45,10 +45,10 @@ def test_only_unused_versions_that_were_not_started_recently_are_removed(tmp_pat
     (tmp_path / ("5" * 32)).mkdir()  # not created by the launcher
     lock_handle = startup.lock_version(str(used))
     assert lock_handle is not None
-    versions.remove_unused(tmp_path, kept={own.name})
+    versions.remove_unused(tmp_path, retained={own.name})
     assert digits(tmp_path) == "1245"
     lock_handle.close()
-    versions.remove_unused(tmp_path, kept={own.name})
+    versions.remove_unused(tmp_path, retained={own.name})
     assert digits(tmp_path) == "145"
 
 
@@ -57,9 +57,9 @@ def test_nothing_is_removed_while_another_start_unpacks(tmp_path: Path) -> None:
     (tmp_path / ".unpacking").mkdir()
     with (tmp_path / ".lock").open("a") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        versions.remove_unused(tmp_path, kept=())
+        versions.remove_unused(tmp_path, retained=())
         assert (digits(tmp_path), (tmp_path / ".unpacking").exists()) == ("1", True)
-    versions.remove_unused(tmp_path, kept=())
+    versions.remove_unused(tmp_path, retained=())
     assert [path.name for path in tmp_path.iterdir()] == [".lock"]
 
 

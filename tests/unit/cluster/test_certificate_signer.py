@@ -63,7 +63,7 @@ def make(identity: NodeIdentity, data_dir: Path, nodes: dict[str, dict[str, Hand
     watch = LeaderWatch()
     watch.set("aaaa", 1)
     return CertificateSigner(
-        keeper=IdentityManager(data_dir, identity),
+        identity_manager=IdentityManager(data_dir, identity),
         calls=Wire(identity.node_id, nodes),
         watch=watch,
         members=list,

@@ -48,7 +48,7 @@ if TYPE_CHECKING:
 
 
 class ApprovalMessageView(Struct, frozen=True, array_like=True):
-    """One message in the discussion of an approval. See `Talk`."""
+    """One message in the discussion of an approval. See `ApprovalActivity`."""
 
     kind: str
     at: float
@@ -233,9 +233,9 @@ def _is_participant(
     """Return whether the caller is or was a possible approver, or was asked for clarification."""
     if may_decide(view.approvers, caller) and may_eventually(leader, caller, Permission.OPERATE, found.x):
         return True
-    was_asked_back = any(talk.kind == CLARIFICATION_REQUESTED for talk in found.request.talk)
+    has_clarification_request = any(talk.kind == CLARIFICATION_REQUESTED for talk in found.request.talk)
     return (
-        was_asked_back
+        has_clarification_request
         and _is_initiator(found.x, caller)
         and may_eventually(leader, caller, Permission.START, found.x)
     )

@@ -79,7 +79,7 @@ class SignalEncryptor(Protocol):
 
 
 class SignalEncryption(Protocol):
-    """The part of `Opening` that is needed to read the decisions of tenants with encrypted values."""
+    """The part of `ValueCrypto` that is needed to read the decisions of tenants with encrypted values."""
 
     async def encryptor_for_new(self, tenant: str | None = None) -> SignalEncryptor | None: ...
 

@@ -94,7 +94,7 @@ class DurationCache:
         self.bytes = 0
         self._requested: dict[DurationKey, DurationDetail] = {}
         self._has_requests = asyncio.Event()
-        self.on_put: Callable[[DurationKey, CachedDurations], None] = lambda subject, kept: None
+        self.on_put: Callable[[DurationKey, CachedDurations], None] = lambda subject, durations: None
 
     def get(
         self, x: Execution, use: DurationDetail = DurationDetail.RUNS, *, fetch: bool = True

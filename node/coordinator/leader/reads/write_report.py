@@ -50,10 +50,12 @@ class _Child(NamedTuple):
 
 
 async def report_writes(
-    coordinator: Coordinator, x: Execution, program: Program, letter: DeadLetter | None = None
+    coordinator: Coordinator, x: Execution, program: Program, dead_letter: DeadLetter | None = None
 ) -> WriteReport:
     """Return the report of an execution, or only of the step that waits as `dead_letter`."""
-    root = _ExecutionWrites(coordinator.state, x, program, is_retried=x.status == "failed", letter=letter)
+    root = _ExecutionWrites(
+        coordinator.state, x, program, is_retried=x.status == "failed", dead_letter=dead_letter
+    )
     writes, children = root.writes(), deque(root.children())
     steps_in_doubt = root.steps_in_doubt()
     for _ in range(CHILDREN_MAX):
@@ -124,13 +126,17 @@ class _ExecutionWrites:
         program: Program,
         *,
         is_retried: bool,
-        letter: DeadLetter | None = None,
+        dead_letter: DeadLetter | None = None,
     ) -> None:
         self._x = x = with_retry_state(state, x, program)
         self._entries = x.retry_state or RetryState()
         self._program, self._is_retried = program, is_retried and not self._entries.lost_loops
-        self._dead_letters = [letter] if letter is not None else list(state.deadletters.of_execution(x.id))
-        self._is_selected = belongs_to(program, letter.segment, letter.path) if letter is not None else None
+        self._dead_letters = (
+            [dead_letter] if dead_letter is not None else list(state.deadletters.of_execution(x.id))
+        )
+        self._is_selected = (
+            belongs_to(program, dead_letter.segment, dead_letter.path) if dead_letter is not None else None
+        )
 
     def writes(self) -> list[WriteView]:
         """Return the in-doubt writes and then the unsent ones, up to `WRITES_MAX` + 1 in total."""

@@ -15,7 +15,7 @@ from node.language.policies.resources import CPU, MEMORY, amount_text, amounts_o
 
 
 class UnschedulableReason(NamedTuple):
-    """The reason why an attempt cannot be scheduled. The fields are those of a `Reason`."""
+    """The reason why an attempt cannot be scheduled. The fields are those of a `StepWaitReason`."""
 
     code: str
     text: str

@@ -57,7 +57,7 @@ class InboundEncryption(Struct, frozen=True, array_like=True):
     classification: WorkflowClassification = msgspec.field(name="marks")
 
     def __repr__(self) -> str:
-        return f"Entry({self.lock})"
+        return f"InboundEncryption({self.lock})"
 
     def encryptor(self, tenant_key: bytes) -> ClassEncryptor | None:
         """Return the encryptor, or None if the value has no data class."""

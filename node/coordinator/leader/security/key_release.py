@@ -49,7 +49,7 @@ class ReleasedKeys(Struct, frozen=True, array_like=True):
     parts: dict[Plain, dict[str, Plain]]
 
     def __repr__(self) -> str:
-        return f"Unlocked({self.whys})"
+        return f"ReleasedKeys({self.whys})"
 
 
 async def release_keys(

@@ -44,7 +44,7 @@ def forecast_of(
     """Build the forecast of a fork. `notes` are extra lines for its summary."""
     stale_reads, started = _StaleReadFinder(flow, changes), steps_started_in(timeline)
     unrecorded = unrecorded_loop_steps(timeline)
-    kept = [
+    reused_results = [
         ReusedResult(*place, stale_reads.stale(place), place in changes.results)
         for place, each in reuse.settled.items()
         if each.value is not None
@@ -57,11 +57,11 @@ def forecast_of(
         and (each.step, each.path) not in reuse.resumed
         and (flow.effect_of(each.step) == "write" or flow.steps[each.step].type == _CHILD)
     ]
-    stale = [each for each in kept if each.stale]
+    stale = [each for each in reused_results if each.stale]
     resumed_loops = dict.fromkeys([(each.step, each.path) for each in reuse.spawned])
     old_items = [place for place in resumed_loops if place not in reuse.settled and stale_reads.stale(place)]
     lines = [
-        _describe_reused(len(kept), stale),
+        _describe_reused(len(reused_results), stale),
         _describe_runs(runs) + _describe_writes(flow, writes),
         *notes,
     ]
@@ -70,10 +70,17 @@ def forecast_of(
             f"the items of {_join_steps(old_items)} stay as they were, though they come from what is changed"
         )
     most = forecast_items_max
-    counts = {"kept": len(kept), "stale": len(stale), "runs": len(runs), "writes_again": len(writes)}
-    if len(kept) > most:
-        kept.sort(key=lambda each: not (each.stale or each.given))
-    return ForkPreview(timeline.record.id, at, kept[:most], runs[:most], writes[:most], counts, lines)
+    counts = {
+        "kept": len(reused_results),
+        "stale": len(stale),
+        "runs": len(runs),
+        "writes_again": len(writes),
+    }
+    if len(reused_results) > most:
+        reused_results.sort(key=lambda each: not (each.stale or each.given))
+    return ForkPreview(
+        timeline.record.id, at, reused_results[:most], runs[:most], writes[:most], counts, lines
+    )
 
 
 class _StaleReadFinder:
@@ -106,7 +113,7 @@ class _RemainingSteps:
     def __init__(
         self, flow: DefinitionGraph, started: Collection[StepInRound], loops_before: Sequence[SpawnedLoop]
     ) -> None:
-        self._flow, self._begun = flow, started
+        self._flow, self._started = flow, started
         self._rounds: dict[StepInRound, set[int]] = {}
         for each in loops_before:
             rounds = range(each.first, each.first + len(each.spawn.items))
@@ -140,22 +147,27 @@ class _RemainingSteps:
                 is_over = brought is not None and brought.resume is not None  # no reminders are sent
                 if step == segment.steps[0] and segment.body is not None and not is_over:
                     yield from self._loop(scope, segment, segment.body)
-                yield UpcomingStep(id, scope.path, certain, certain or (id, scope.path) in self._begun)
+                yield UpcomingStep(id, scope.path, certain, certain or (id, scope.path) in self._started)
 
     def _loop(self, scope: LoopBody, segment: SegmentPlan, body: int) -> Iterator[UpcomingStep]:
         id = self._flow.ids[segment.steps[0]]
-        kept, rounds = (scope.kept or {}).get(segment.index), sorted(self._rounds.get((id, scope.path), ()))
-        if kept is None and not rounds:
+        reused_results, rounds = (
+            (scope.kept or {}).get(segment.index),
+            sorted(self._rounds.get((id, scope.path), ())),
+        )
+        if reused_results is None and not rounds:
             yield from [
                 UpcomingStep(each, scope.path, False, False) for each in self._flow.program.steps_in(body)
             ]
-        if kept is not None:
-            for index in [index for index, result in enumerate(kept.results) if not result]:
-                started = (kept.begun or {}).get(index) or self._fresh(
-                    body, (*scope.path, kept.items_before + index)
+        if reused_results is not None:
+            for index in [index for index, result in enumerate(reused_results.results) if not result]:
+                started = (reused_results.begun or {}).get(index) or self._fresh(
+                    body, (*scope.path, reused_results.items_before + index)
                 )
                 yield from self.steps(started, is_certain=True)
-            rounds = [each for each in rounds if each >= kept.items_before + len(kept.results)]
+            rounds = [
+                each for each in rounds if each >= reused_results.items_before + len(reused_results.results)
+            ]
         for index in rounds:
             yield from self.steps(self._fresh(body, (*scope.path, index)), is_certain=False)
 

@@ -233,21 +233,21 @@ class ResultReuse:
         """Reuse a loop's rounds. Return its earlier result `value`, or None if a round now has a different outcome."""
         id, path = place = self._flow.ids[segment.steps[0]], scope.path
         is_same = id not in self._differences.bodies
-        kept: SavedLoopProgress | None = None
+        saved: SavedLoopProgress | None = None
         for each in self._past.spawned.get(place, ()):
             self.spawned.append(each)
             count = float(len(each.spawn.items))
             self.journal.append(
                 JournalEntry(EntryKind.LOOP, self._past.time, segment.index, path, number=count)
             )
-            kept, is_altered = self._rounds(each, body, is_same=is_same)
+            saved, is_altered = self._rounds(each, body, is_same=is_same)
             if is_altered or not is_same:  # later rounds of a `while_loop` would have different items
                 value = None
                 break
         if value is not None and is_same:
             return value
-        if kept is not None:
-            scope.kept = (scope.kept or {}) | {segment.index: kept}
+        if saved is not None:
+            scope.kept = (scope.kept or {}) | {segment.index: saved}
         return None
 
     def _rounds(self, loop: SpawnedLoop, body: int, *, is_same: bool) -> tuple[SavedLoopProgress, bool]:
@@ -255,8 +255,10 @@ class ResultReuse:
         spawn, ended = loop.spawn, self._past.ended.get((loop.step, loop.path))
         if ended is not None and (ended.first, len(ended.results)) != (loop.first, len(spawn.items)):
             ended = None
-        kept = SavedLoopProgress(spawn.digest, [b""] * len(spawn.items), spawn=spawn, items_before=loop.first)
-        begun: dict[int, LoopBody] = {}
+        saved = SavedLoopProgress(
+            spawn.digest, [b""] * len(spawn.items), spawn=spawn, items_before=loop.first
+        )
+        started: dict[int, LoopBody] = {}
         failed: list[int] = []
         is_altered = False
         for index in range(len(spawn.items)):
@@ -264,22 +266,22 @@ class ResultReuse:
             scope = self._scope(body, place[1]) if place in self._known_rounds else None
             has_given = place in self._given_in
             if scope is not None and not scope.unresolved:
-                kept.results[index] = self._program.body_result(body, scope.outputs) or NIL
-                is_altered = is_altered or (has_given and kept.results[index] != self._source_result(scope))
+                saved.results[index] = self._program.body_result(body, scope.outputs) or NIL
+                is_altered = is_altered or (has_given and saved.results[index] != self._source_result(scope))
             elif ended is not None and ended.results[index] and is_same and not has_given:
-                kept.results[index] = ended.results[index]
+                saved.results[index] = ended.results[index]
                 if ended.results[index] == NIL and (ended.failed is None or index in ended.failed):
                     failed.append(index)
                     if scope is not None and has_progress(scope):  # needed if the loop is retried
-                        begun[index] = scope
+                        started[index] = scope
             elif scope is not None:
                 is_altered = is_altered or has_given
                 if scope.brought or scope.kept or any(each & PHASE_MASK for each in scope.phases):
-                    begun[index] = scope
-        kept.begun, kept.begun_bytes = begun or None, sum(map(partial_body_bytes, begun.values()))
+                    started[index] = scope
+        saved.begun, saved.begun_bytes = started or None, sum(map(partial_body_bytes, started.values()))
         if failed and ended is not None:
-            kept.failed_at, kept.last_error = failed, ended.last_error
-        return kept, is_altered
+            saved.failed_at, saved.last_error = failed, ended.last_error
+        return saved, is_altered
 
     def _source_result(self, scope: LoopBody) -> bytes:
         terminals = [self._flow.ids[step] for step in self._program.bodies[scope.body].terminals]

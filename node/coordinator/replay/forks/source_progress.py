@@ -267,15 +267,15 @@ class SourceProgress:
             place = flow.main_step(segment), scope.path
             if scope.brought and at in scope.brought:
                 self.in_progress[place] = scope.brought[at]
-            attempt, kept = scope.attempts.get(at), (scope.kept or {}).get(at)
-            if kept is not None and kept.spawn is not None:
-                self._note_spawn(place, kept.items_before, kept.spawn)
-            if kept is not None and kept.results:
-                results = list(kept.results)
+            attempt, saved = scope.attempts.get(at), (scope.kept or {}).get(at)
+            if saved is not None and saved.spawn is not None:
+                self._note_spawn(place, saved.items_before, saved.spawn)
+            if saved is not None and saved.results:
+                results = list(saved.results)
                 self.ended[place] = RoundResults(
-                    kept.items_before, results, set(kept.failed_at or ()), kept.last_error
+                    saved.items_before, results, set(saved.failed_at or ()), saved.last_error
                 )
-            for holder in (kept, attempt.loop if attempt is not None else None):
+            for holder in (saved, attempt.loop if attempt is not None else None):
                 for body in (holder.begun or {}).values() if holder is not None else ():
                     self._read_settled(x, body, flow)
 

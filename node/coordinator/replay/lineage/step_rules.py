@@ -386,11 +386,11 @@ def _compact(context: StepTraceContext) -> ValueTrace:
     """Trace `compact`. Removal does not depend on position, so each output element is the next equal input."""
     array = _array(context.input)
     left = iter(_each(array))
-    kept = [
+    retained = [
         next((item for item in left if type(item.value) is type(value) and item.value == value), array)
         for value in context.result["compacted"]
     ]
-    return context.result_trace("", [array], compacted=assemble_trace(kept, ""))
+    return context.result_trace("", [array], compacted=assemble_trace(retained, ""))
 
 
 # --- loops ------------------------------------------------------------------------------------------------

@@ -94,11 +94,11 @@ class JobKeys(Struct, frozen=True):
     of_classes: bytes | None = None
 
     def __repr__(self) -> str:
-        return "Keys()"
+        return "JobKeys()"
 
 
 class JobUnlockRequest(Struct, frozen=True, tag=True):
-    """Requests `Unlocked` for these locks on behalf of the job's caller."""
+    """Requests `ReleasedKeys` for these locks on behalf of the job's caller."""
 
     locks: list[KeyScope]
 

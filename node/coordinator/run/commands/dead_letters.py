@@ -105,14 +105,14 @@ class ResolveDeadLetterCommand(Command, frozen=True, tag=42):
 
 def _find_step(t: Transition, number: int) -> tuple[Execution, Program, Scope, Attempt] | None:
     """Return the step that waits as this dead letter, or None if the dead letter is gone."""
-    letter = t.state.deadletters.letters.get(number)
-    if letter is None:
+    dead_letter = t.state.deadletters.letters.get(number)
+    if dead_letter is None:
         return None
-    x = t.state.executions[letter.execution_id]
+    x = t.state.executions[dead_letter.execution_id]
     program = t.state.definitions[x.plan].program
-    scope = scope_at(x, program, letter.segment, letter.path)
+    scope = scope_at(x, program, dead_letter.segment, dead_letter.path)
     assert scope is not None, "letters and waiting steps are one to one"
-    return x, program, scope, scope.attempts[letter.segment]
+    return x, program, scope, scope.attempts[dead_letter.segment]
 
 
 def _not_found(number: int) -> CommandRefused:

@@ -172,7 +172,7 @@ class Completed(_AttemptCommand, frozen=True, tag=2, gc=False):
     result: SegmentResult
     heartbeat: bytes | None = None  # the last heartbeat's details, for a retry
     node: str | None = None  # the node that ran it; from feature level 13 on
-    held_us: UsageAmount = 0  # see `Occupied`; from feature level 14 on
+    held_us: UsageAmount = 0  # see `AttemptOccupancy`; from feature level 14 on
 
     def apply(self, t: Transition) -> CommandResponse:
         result = self.result

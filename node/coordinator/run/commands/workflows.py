@@ -30,7 +30,7 @@ from thaiyyal.api.workflows.names import LIVE
 
 SIGNED_BY: Final = " signed by "
 """The text between a version's hash and its signers in the audit log."""
-deleted_kept_max: Final = 100_000
+deleted_retained_max: Final = 100_000
 """The maximum number of deleted workflows whose numbering is remembered, across all tenants.
 
 Beyond it, the tenant with the most loses its oldest.
@@ -302,7 +302,7 @@ class DeleteWorkflow(Command, frozen=True, tag=12):
         for rows in state.more.values():
             rows.workflow_deleted(self.workflow_id)
         if state.level >= LABELS_LEVEL:
-            if len(state.deleted_workflows) >= deleted_kept_max:
+            if len(state.deleted_workflows) >= deleted_retained_max:
                 _forget_deleted(state)
             state.deleted_workflows[self.workflow_id] = DeletedWorkflow(
                 workflow.versions[-1].version, workflow.moved, t.now

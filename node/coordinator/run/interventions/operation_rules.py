@@ -15,7 +15,7 @@ from node.language.analysis.state_uses import StateUse, first_state_dependency, 
 if TYPE_CHECKING:
     from node.coordinator.run import commands as c
 
-OPERATIONS_KEPT_MAX: Final = 16
+OPERATIONS_RETAINED_MAX: Final = 16
 """The number of operation keys that an execution remembers. Few are needed, as repetitions arrive within seconds."""
 
 
@@ -27,7 +27,7 @@ def is_repetition(x: Execution, key: str) -> bool:
 def remember_operation(x: Execution, key: str) -> None:
     """Remember the idempotency key of an operation that is being applied."""
     if key:
-        x.operations = [*(x.operations or ()), key][-OPERATIONS_KEPT_MAX:]
+        x.operations = [*(x.operations or ()), key][-OPERATIONS_RETAINED_MAX:]
 
 
 def attribution_of(

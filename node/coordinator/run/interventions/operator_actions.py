@@ -129,11 +129,11 @@ def release_blocked_attempt(
 def unpause(t: Transition, x: Execution, program: Program) -> None:
     """Resume an execution, and redrive the steps whose `pause` policy paused it."""
     x.paused = None
-    for letter in list(t.state.deadletters.of_execution(x.id)):
-        if letter.kind == dl.PAUSE:
-            scope = scope_at(x, program, letter.segment, letter.path)
+    for dead_letter in list(t.state.deadletters.of_execution(x.id)):
+        if dead_letter.kind == dl.PAUSE:
+            scope = scope_at(x, program, dead_letter.segment, dead_letter.path)
             assert scope is not None, "letters and waiting steps are one to one"
-            t.redrive_dead_letter(x, program, scope, scope.attempts[letter.segment], None)
+            t.redrive_dead_letter(x, program, scope, scope.attempts[dead_letter.segment], None)
     resume_paused_attempts(t, x, program)
 
 

@@ -222,11 +222,11 @@ def _advance_loop(
         ):
             loop.is_summed = True  # the journal has grown more than expected
             record_loop_progress(t, x, program, scope, attempt, loop, is_due=True)
-        begun = loop.begun.pop(index, None) if loop.begun else None
+        saved_body = loop.begun.pop(index, None) if loop.begun else None
         path = (*scope.path, attempt.items_before + index)
         chosen: list[int] | None = [] if t.state.level >= RESUMABLE_LOOPS_LEVEL else None
-        child = begun or LoopBody(body, path, bytearray(size), size, {}, {}, {}, None, chosen=chosen)
-        if begun is None and x.retry_state is not None:
+        child = saved_body or LoopBody(body, path, bytearray(size), size, {}, {}, {}, None, chosen=chosen)
+        if saved_body is None and x.retry_state is not None:
             child.loop_edits = x.retry_state.loop_edits
         child.item, child.is_summed = item_of(loop, index, scope), loop.is_summed
         if loop.keys:
@@ -235,8 +235,8 @@ def _advance_loop(
             x.scopes = {}
         x.scopes[(body, path)] = child
         loop.running += 1
-        if begun is not None:
-            loop.begun_bytes -= partial_body_bytes(begun)
+        if saved_body is not None:
+            loop.begun_bytes -= partial_body_bytes(saved_body)
             t.reopen(x, program, child)
             continue
         for segment in program.roots[body]:

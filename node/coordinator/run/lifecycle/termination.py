@@ -73,8 +73,8 @@ def stop(t: Transition, x: Execution, program: Program, scope: Scope, *, at_once
         elif attempt.loop is not None:
             t.drop_loop(x, attempt, attempt.loop)
         elif attempt.dead:
-            letter = t.take_dead_letter(x, scope, attempt)
-            t.note_doubt(x, program, scope, attempt, letter.error)
+            dead_letter = t.take_dead_letter(x, scope, attempt)
+            t.note_doubt(x, program, scope, attempt, dead_letter.error)
             t.state.deadletters.totals.dropped += 1
         else:
             if has_used_its_key(x, attempt):

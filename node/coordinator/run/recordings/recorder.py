@@ -191,12 +191,12 @@ def take_images(t: Transition) -> None:
         image = replace(
             _without_stored_values(x, state.definitions[x.plan].program), journal=x.journal[entries:]
         )
-        letters = list(state.deadletters.of_execution(x.id))
+        dead_letters = list(state.deadletters.of_execution(x.id))
         _add(
             t,
             x,
             RecordSnapshot(
-                t.now, None, state.rules().rules, encode_execution(image), entries, letters, inherited
+                t.now, None, state.rules().rules, encode_execution(image), entries, dead_letters, inherited
             ),
         )
 

@@ -49,7 +49,7 @@ def create_dead_letter(
     kind = program.exhausted[attempt.segment]
     if kind == "fail":
         return False
-    letters, limits = t.state.deadletters, t.state.limits.dead_letters
+    dead_letters, limits = t.state.deadletters, t.state.limits.dead_letters
     segment, path = attempt.segment, scope.path
     number = t.read_external(LookupKind.LETTER, _next_number, x, scope, attempt)
     if not isinstance(number, int):
@@ -65,7 +65,7 @@ def create_dead_letter(
     failures, attempt.errors = attempt.errors or [], None
     step = program.last_steps[segment] if error.node is None else error.node
     expires = t.now + limits.keep_s if kind == dl.DEAD_LETTER and limits.keep_s > 0 else 0.0
-    letter = dl.DeadLetter(
+    dead_letter = dl.DeadLetter(
         number=number,
         kind=kind,
         execution_id=x.id,
@@ -85,7 +85,7 @@ def create_dead_letter(
         expires=expires,
         fingerprint=dl.fingerprint_of(x.workflow_id or x.plan.hex(), step, error.code, error.message),
     )
-    letters.add(letter)
+    dead_letters.add(dead_letter)
     dead = JournalEntry(
         EntryKind.DEAD,
         t.now,
@@ -94,14 +94,14 @@ def create_dead_letter(
         attempt.failures + 1,
         encode_timings(result.timings) if result is not None and result.timings else None,
         error_for_journal(x, error),
-        dl.letter_id(letter.number),
+        dl.letter_id(dead_letter.number),
         duration_s(result) if result is not None else 0.0,
         attempt.take_used(),
         node=attempt.take_node(),
         waits=attempt.take_waits(),
     )
     t.add_journal_entry(x, program, scope, dead)
-    attempt.dead = letter.number
+    attempt.dead = dead_letter.number
     attempt.number += 1
     attempt.expires = 0.0
     attempt.wall = False
@@ -116,16 +116,22 @@ def create_dead_letter(
 
 
 def _next_number(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> int | tuple[int]:
-    letters = t.state.deadletters
-    if len(letters) < t.state.limits.dead_letters.count_max:
-        return letters.next_number()
-    letters.totals.refused += 1
-    return (len(letters),)
+    dead_letters = t.state.deadletters
+    if len(dead_letters) < t.state.limits.dead_letters.count_max:
+        return dead_letters.next_number()
+    dead_letters.totals.refused += 1
+    return (len(dead_letters),)
 
 
-def _unpause_after(t: Transition, x: Execution, program: Program, letter: dl.DeadLetter) -> None:
+def _unpause_after(t: Transition, x: Execution, program: Program, dead_letter: dl.DeadLetter) -> None:
     """Resume an execution that the `pause` policy paused, once no step with that policy waits any more."""
-    if letter.kind != dl.PAUSE or x.paused is None or x.paused.by != dl.BY_POLICY or x.ending or x.status:
+    if (
+        dead_letter.kind != dl.PAUSE
+        or x.paused is None
+        or x.paused.by != dl.BY_POLICY
+        or x.ending
+        or x.status
+    ):
         return
     if all(other.kind != dl.PAUSE for other in t.state.deadletters.of_execution(x.id)):
         x.journal.append(operation_entry(t.now, "execution_resumed", by=dl.BY_POLICY))
@@ -137,10 +143,10 @@ def take_dead_letter(
 ) -> dl.DeadLetter:
     """Remove and return an attempt's dead letter, which ends its wait."""
     t.unpark(x, scope, attempt, fired=fired)
-    letter = t.state.deadletters.remove(attempt.dead)
+    dead_letter = t.state.deadletters.remove(attempt.dead)
     attempt.dead = 0
     t.resume_timeout(x)
-    return letter
+    return dead_letter
 
 
 def redrive_dead_letter(
@@ -159,11 +165,11 @@ def redrive_dead_letter(
     doubt. A migration passes `keeps_key`, because it must not change any key.
     """
     derive_retry_state(t.state, x, program)
-    letter = t.take_dead_letter(x, scope, attempt)
+    dead_letter = t.take_dead_letter(x, scope, attempt)
     t.state.deadletters.totals.redriven += 1
     attempt.failures = attempt.losses = attempt.lost = 0
     attempt.heartbeat = None
-    attempt.is_unsure = edited is None and leaves_doubt(t.state.level, program, attempt, letter.error)
+    attempt.is_unsure = edited is None and leaves_doubt(t.state.level, program, attempt, dead_letter.error)
     if x.retry_state is not None and not keeps_key:
         redriven_by_person(x, program, attempt.segment, scope.path)
     if not attempt.is_unsure and not keeps_key:
@@ -178,8 +184,8 @@ def redrive_dead_letter(
         input_replaced(x, program, attempt.segment, scope.path)
         restart_with_edit(t, x, program, scope, attempt.segment)
     generation = float(attempt.generation if attempt.edited is None else -attempt.generation)
-    _record_letter(t, x, program, scope, letter, EntryKind.REDRIVEN, generation)
-    _unpause_after(t, x, program, letter)
+    _record_dead_letter(t, x, program, scope, dead_letter, EntryKind.REDRIVEN, generation)
+    _unpause_after(t, x, program, dead_letter)
     t.add_journal_entry(
         x, program, scope, JournalEntry(EntryKind.SCHEDULED, t.now, attempt.segment, scope.path, 1)
     )
@@ -190,12 +196,12 @@ def resolve_dead_letter(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, value: bytes
 ) -> None:
     """Complete the step with `value` as its result. The caller has checked that this is allowed."""
-    letter = t.take_dead_letter(x, scope, attempt)
+    dead_letter = t.take_dead_letter(x, scope, attempt)
     t.state.deadletters.totals.resolved += 1
     segment = attempt.segment
     step = program.segments[segment].steps[-1]
-    _record_letter(t, x, program, scope, letter, EntryKind.RESOLVED, 0.0)
-    _unpause_after(t, x, program, letter)
+    _record_dead_letter(t, x, program, scope, dead_letter, EntryKind.RESOLVED, 0.0)
+    _unpause_after(t, x, program, dead_letter)
     t.drop_edit(x, attempt)
     t.count_bytes(x, len(value) - len(scope.outputs.get(step, b"")))
     t.retain_payloads(x, value)
@@ -214,11 +220,11 @@ def expire_dead_letter(t: Transition, x: Execution, program: Program, scope: Sco
     ):
         t.purge_dead_letter(x, program, scope, attempt, by_age=True)
         return
-    letters = t.state.deadletters.letters
+    dead_letters = t.state.deadletters.letters
     attempt.due = t.now + min(
         t.state.limits.dead_letters.keep_s or _LEGAL_HOLD_EXTENSION_S, _LEGAL_HOLD_EXTENSION_S
     )
-    letters[attempt.dead] = replace(letters[attempt.dead], expires=attempt.due)
+    dead_letters[attempt.dead] = replace(dead_letters[attempt.dead], expires=attempt.due)
     t.fx.timers.append(TimerSet(TimerKey(x.id, attempt.segment, scope.path, attempt.number), attempt.due))
 
 
@@ -226,15 +232,15 @@ def purge_dead_letter(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, *, by_age: bool = False
 ) -> None:
     """Discard a dead letter, and fail the step with its original error."""
-    letter = t.take_dead_letter(x, scope, attempt, fired=by_age)
+    dead_letter = t.take_dead_letter(x, scope, attempt, fired=by_age)
     totals = t.state.deadletters.totals
     if by_age:
         totals.expired += 1
     else:
         totals.purged += 1
-    _record_letter(t, x, program, scope, letter, EntryKind.PURGED, float(by_age))
-    t.note_doubt(x, program, scope, attempt, letter.error)
-    number, error = attempt.failures + 1, error_for_journal(x, letter.error)
+    _record_dead_letter(t, x, program, scope, dead_letter, EntryKind.PURGED, float(by_age))
+    t.note_doubt(x, program, scope, attempt, dead_letter.error)
+    number, error = attempt.failures + 1, error_for_journal(x, dead_letter.error)
     t.add_journal_entry(
         x,
         program,
@@ -243,24 +249,28 @@ def purge_dead_letter(
     )
     t.drop_edit(x, attempt)
     t.close(x, program, scope, attempt.segment, SegmentPhase.FAILED)
-    t.fail_scope(x, program, scope, with_loop_location(t, program, scope, letter.error, letter.step))
-    _unpause_after(t, x, program, letter)
+    t.fail_scope(
+        x, program, scope, with_loop_location(t, program, scope, dead_letter.error, dead_letter.step)
+    )
+    _unpause_after(t, x, program, dead_letter)
 
 
-def _record_letter(
+def _record_dead_letter(
     t: Transition,
     x: Execution,
     program: Program,
     scope: Scope,
-    letter: dl.DeadLetter,
+    dead_letter: dl.DeadLetter,
     kind: EntryKind,
     number: float,
 ) -> None:
-    text = dl.letter_id(letter.number)
-    at = letter.segment, letter.path, letter.attempts
+    text = dl.letter_id(dead_letter.number)
+    at = dead_letter.segment, dead_letter.path, dead_letter.attempts
     t.add_journal_entry(
         x,
         program,
         scope,
-        JournalEntry(kind, t.now, *at, error=error_for_journal(x, letter.error), text=text, number=number),
+        JournalEntry(
+            kind, t.now, *at, error=error_for_journal(x, dead_letter.error), text=text, number=number
+        ),
     )

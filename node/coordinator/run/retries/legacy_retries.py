@@ -104,7 +104,7 @@ class _Journal:
         self.children.pop(place, None)
         self.finished.add(place)
         if self._program.has_effects[place[0]]:
-            self.loops_with_effects.update(dict.fromkeys(_loops_around(self._program, place)))
+            self.loops_with_effects.update(dict.fromkeys(_enclosing_loops(self._program, place)))
 
 
 def with_retry_state(state: State, x: Execution, program: Program) -> Execution:
@@ -155,7 +155,7 @@ def derive_retry_state(state: State, x: Execution, program: Program) -> None:
     lost += [place for place in journal.summarized_loops if _is_undocumented(program, place[0], is_truncated)]
     for place in lost:
         if is_loop(program, place[0]) and journal.finished.isdisjoint(
-            (place, *_loops_around(program, place))
+            (place, *_enclosing_loops(program, place))
         ):
             mark_lost(x, program.first_steps[place[0]], place[1])
 
@@ -178,7 +178,7 @@ def _is_undocumented(program: Program, loop: int, is_truncated: bool) -> bool:
     return any(is_truncated or not program.writes[each] for each in inside)
 
 
-def _loops_around(program: Program, place: Place) -> Iterator[Place]:
+def _enclosing_loops(program: Program, place: Place) -> Iterator[Place]:
     segment, path = place
     while path and program.scope_of[segment]:
         segment, path = program.loop_of[program.scope_of[segment]], path[:-1]

@@ -134,31 +134,31 @@ class DeadLetters:
         self.totals.made += 1
         return self.totals.made
 
-    def add(self, letter: DeadLetter) -> None:
+    def add(self, dead_letter: DeadLetter) -> None:
         """Store a new dead letter."""
-        self.letters[letter.number] = letter
-        self.touched.append(letter)
-        self._count(letter)
+        self.letters[dead_letter.number] = dead_letter
+        self.touched.append(dead_letter)
+        self._count(dead_letter)
 
     def remove(self, number: int) -> DeadLetter:
         """Remove and return a dead letter. The caller updates `totals`."""
-        letter = self.letters[number]
+        dead_letter = self.letters[number]
         del self.letters[number]
-        self.touched.append(letter)
-        self._uncount(letter)
-        numbers = self._by_execution[letter.execution_id]
+        self.touched.append(dead_letter)
+        self._uncount(dead_letter)
+        numbers = self._by_execution[dead_letter.execution_id]
         del numbers[number]
         if not numbers:
-            del self._by_execution[letter.execution_id]
-        return letter
+            del self._by_execution[dead_letter.execution_id]
+        return dead_letter
 
-    def renew(self, letter: DeadLetter) -> None:
+    def renew(self, dead_letter: DeadLetter) -> None:
         """Replace the dead letter with the same number, after its execution has migrated."""
-        self._uncount(self.letters[letter.number])
-        self.add(letter)
+        self._uncount(self.letters[dead_letter.number])
+        self.add(dead_letter)
 
-    def _uncount(self, letter: DeadLetter) -> None:
-        key = (letter.kind, letter.queue)
+    def _uncount(self, dead_letter: DeadLetter) -> None:
+        key = (dead_letter.kind, dead_letter.queue)
         self.counts[key] -= 1
         if not self.counts[key]:
             del self.counts[key]
@@ -197,13 +197,13 @@ class DeadLetters:
 
     def rebuild_indexes(self) -> None:
         """Build the indexes after the rows have been loaded."""
-        for letter in self.letters.values():
-            self._count(letter)
+        for dead_letter in self.letters.values():
+            self._count(dead_letter)
 
-    def _count(self, letter: DeadLetter) -> None:
-        key = (letter.kind, letter.queue)
+    def _count(self, dead_letter: DeadLetter) -> None:
+        key = (dead_letter.kind, dead_letter.queue)
         self.counts[key] = self.counts.get(key, 0) + 1
-        self._by_execution.setdefault(letter.execution_id, {})[letter.number] = None
+        self._by_execution.setdefault(dead_letter.execution_id, {})[dead_letter.number] = None
 
     def check_invariants(self) -> None:
         """Raise `AssertionError` if an index or a count disagrees with the rows."""
@@ -212,10 +212,12 @@ class DeadLetters:
         assert not numbers or numbers[-1] <= self.totals.made
         counts: dict[tuple[str, str], int] = {}
         by_execution: dict[str, list[int]] = {}
-        for number, letter in self.letters.items():
-            assert number == letter.number
-            counts[(letter.kind, letter.queue)] = counts.get((letter.kind, letter.queue), 0) + 1
-            by_execution.setdefault(letter.execution_id, []).append(number)
+        for number, dead_letter in self.letters.items():
+            assert number == dead_letter.number
+            counts[(dead_letter.kind, dead_letter.queue)] = (
+                counts.get((dead_letter.kind, dead_letter.queue), 0) + 1
+            )
+            by_execution.setdefault(dead_letter.execution_id, []).append(number)
         assert counts == self.counts, f"dead letters: counted {counts}, kept {self.counts}"
         assert by_execution == {id: list(found) for id, found in self._by_execution.items()}
         totals = self.totals

@@ -115,7 +115,7 @@ def key_value(x: Execution, scope: Scope, rule: SlotRule | RateRule | ShareRule)
     Items without a stored key share the empty key. Replays create such items, because they apply no limits.
     """
     if rule.item_key:
-        keys: dict[str, str] = getattr(scope, "item_keys", None) or {}  # only a `Body` has them
+        keys: dict[str, str] = getattr(scope, "item_keys", None) or {}  # only a `LoopBody` has them
         return keys.get(rule.item_key, "")
     return None if rule.key < 0 or x.keys is None else x.keys[rule.key]
 

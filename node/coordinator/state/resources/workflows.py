@@ -24,7 +24,7 @@ labels_max: Final = 20
 """The maximum number of labels per workflow, including `live`."""
 versions_max: Final = 1000
 """The maximum versions per workflow. Beyond it, the oldest that no label, execution or caller needs is deleted."""
-moves_kept_max: Final = 100
+moves_retained_max: Final = 100
 """The number of label moves retained per workflow. Older ones remain in the audit log."""
 rollbacks_max: Final = 10
 """The number of previous versions that a label remembers for rollbacks."""
@@ -32,7 +32,7 @@ equivalent_plans_max: Final = 10
 """The number of a version's earlier, equivalent definitions that are still recognized when sent inline."""
 NO_DRAW: Final = -1
 _SCATTER: Final = 0x9E3779B1  # 2^32 / golden ratio; a CRC alone keeps the patterns of sequential keys
-_IDLE_KEYS_KEPT: Final = 20
+_IDLE_KEYS_RETAINED: Final = 20
 _NUMBER: Final = attrgetter("version")
 
 
@@ -220,7 +220,7 @@ class StoredWorkflow(Struct, array_like=True):
         """Record a move from one version to another."""
         self.moved += 1
         self.moves.append(LabelHistoryEntry(self.moved, label, action, *old_and_new, share, now, mover))
-        del self.moves[:-moves_kept_max]
+        del self.moves[:-moves_retained_max]
 
     def has_applied_call(self, key: str) -> bool:
         """Return whether the call with this idempotency key was already applied."""
@@ -229,7 +229,7 @@ class StoredWorkflow(Struct, array_like=True):
     def note_call(self, key: str) -> None:
         """Remember a call's idempotency key, even if the call moved no label."""
         if key and not self.has_applied_call(key):
-            self.idle_keys = (*self.idle_keys, key)[-_IDLE_KEYS_KEPT:]
+            self.idle_keys = (*self.idle_keys, key)[-_IDLE_KEYS_RETAINED:]
 
 
 class ResolvedVersion(Struct, frozen=True, gc=False):

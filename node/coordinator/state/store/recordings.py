@@ -118,7 +118,7 @@ class RecordingStore:
         small = min(_IN_HEAD_BYTES_MAX, self._limits.execution_bytes_max)
         encoded = list(map(encode_recorded_events, new.values()))
         rows: list[tuple[int, int, float, bytes]] = []
-        begun: list[RecordingPart] = []
+        first_parts: list[RecordingPart] = []
         added = 0
         for recording, count, events, size in zip(
             new, map(len, new.values()), encoded, map(len, encoded), strict=True
@@ -126,7 +126,7 @@ class RecordingStore:
             x = ends[recording] if recording in ends else None  # noqa: SIM401 - avoids a call
             is_retried = x is not None and (x.moves != count or x.number != recording)
             if size > small or is_retried or recording in unusual:
-                begun += (RecordingPart(recording, 0, count, events),)
+                first_parts += (RecordingPart(recording, 0, count, events),)
                 continue
             rows += ((recording, count, 0.0 if x is None else x.finished_at, events),)
             added += size
@@ -134,7 +134,7 @@ class RecordingStore:
                 del ends[recording]
         self._pending.bytes += added + ROW_BYTES * len(rows)
         insert_rows(self._connection, _PUT_NEW, rows, blob=None)
-        parts = begun + parts
+        parts = first_parts + parts
         updates = [RecordingHead(part.recording, part.first + part.count) for part in parts]
         updates += [
             RecordingHead(n, x.moves, x.finished_at, None if x.number == n else x.number)

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 class ReportEgress(Mutation[None], frozen=True, tag=176):
     """Report the accesses of steps. A retry after an in-doubt write may count them twice."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     sightings: Annotated[list[EgressObservation], Meta(max_length=observations_max)]
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
@@ -76,7 +76,7 @@ class GetEgressLog(Query[EgressLogView], frozen=True, tag=1):
     """
 
     method = "engine.reach"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     within_s: float
     workflow: str = ""

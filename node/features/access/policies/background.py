@@ -32,7 +32,7 @@ _CACHED_MAX: Final = 10_000
 
 
 class CallAuthorizationService(BackgroundService):
-    """Authorizes the calls that a node receives. Implements `Judging`."""
+    """Authorizes the calls that a node receives. Implements `PolicyChecker`."""
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:

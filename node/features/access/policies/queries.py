@@ -54,7 +54,7 @@ class HasPoliciesOrGrants(Query[bool], frozen=True, tag=1):
     """Return whether a tenant has any policies or grants."""
 
     method = "engine.rights"
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_near = True
     tenant: str
 
@@ -66,7 +66,7 @@ class AuthorizeCall(Query[AuthorizationDecision], frozen=True, tag=2):
     """Decide whether the current caller has a permission on a resource."""
 
     method = "engine.rights"
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_near = True
     permission: Permission
     thing: PolicyResource
@@ -84,7 +84,7 @@ class GetPolicies(Query[PolicyText], frozen=True, tag=3):
     """Get the policies of a tenant or of `*`. If there are none, the result is an empty text with revision 0."""
 
     method = "engine.rights"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
 
     async def execute(self, leader: Coordinator) -> PolicyText:
@@ -99,7 +99,7 @@ class PutPoliciesRequest(Mutation[PolicyText], frozen=True, tag=143):
     """
 
     feature_level = ACCESS_POLICIES_LEVEL
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     text: str
     if_revision: int | None = None
@@ -284,7 +284,7 @@ class FindUnknownPolicyNames(Query[list[str]], frozen=True, tag=7):
     """
 
     method = "engine.rights"
-    asked_by = "any node"
+    allowed_callers = "any node"
     named: dict[str, list[str]]
 
     async def execute(self, leader: Coordinator) -> list[str]:
@@ -316,7 +316,7 @@ class GetPastCalls(Query[PastCallHistory], frozen=True, tag=6):
     """Get a tenant's calls since the given Unix time."""
 
     method = "engine.rights"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     since: float
 
@@ -338,7 +338,7 @@ class ListGrants(Query[list[GrantView]], frozen=True, tag=4):
     """List a tenant's unexpired grants, earliest expiry first."""
 
     method = "engine.rights"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
 
     async def execute(self, leader: Coordinator) -> list[GrantView]:
@@ -358,7 +358,7 @@ class GrantRoleRequest(Mutation[GrantView], frozen=True, tag=144):
     """
 
     feature_level = ACCESS_POLICIES_LEVEL
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     id: str
     who: str
@@ -417,7 +417,7 @@ class RevokeGrantRequest(Mutation[None], frozen=True, tag=145):
     """Revoke a grant. Raises `NotFound`."""
 
     feature_level = ACCESS_POLICIES_LEVEL
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     id: str
 
@@ -432,7 +432,7 @@ class RevokeGrantRequest(Mutation[None], frozen=True, tag=145):
 class ReportGrantUsage(Mutation[None], frozen=True, tag=162):
     """Report that the holders of these grants, given as (tenant, id), have made calls."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     grants: list[tuple[str, str]]
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
@@ -464,7 +464,7 @@ class ExplainAuthorization(Query[AuthorizationExplanation], frozen=True, tag=5):
     """
 
     method = "engine.rights"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     permission: Permission
     thing: PolicyResource

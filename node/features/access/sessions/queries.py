@@ -17,7 +17,7 @@ class FindSession(Query[ConsoleSession | None], frozen=True, tag=1):
     """Return the session with this digest, which may have expired, or None."""
 
     method = "engine.sessions"
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_near = True
     digest: str
 
@@ -29,7 +29,7 @@ class IsJwtRevoked(Query[bool], frozen=True, tag=2):
     """Return whether the holder of the JWT with this digest has logged out."""
 
     method = "engine.sessions"
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_near = True
     digest: str
 
@@ -41,7 +41,7 @@ class CreateSessionRequest(Mutation[ConsoleSession], frozen=True, tag=491):
     """Start a session for the holder of an API token. Raises Overloaded."""
 
     feature_level = LEVEL_0_23
-    asked_by = "any node"
+    allowed_callers = "any node"
     digest: str
     token_id: str
 
@@ -54,7 +54,7 @@ class RenewSessionRequest(Mutation[ConsoleSession | None], frozen=True, tag=492)
     """Restart the idle timeout of a session. Return None if the session has ended."""
 
     feature_level = LEVEL_0_23
-    asked_by = "any node"
+    allowed_callers = "any node"
     digest: str
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ConsoleSession | None:
@@ -66,7 +66,7 @@ class EndSessionRequest(Mutation[None], frozen=True, tag=493):
     """End a session, or revoke a JWT for `jwt_ttl_s` seconds. Raises Overloaded."""
 
     feature_level = LEVEL_0_23
-    asked_by = "any node"
+    allowed_callers = "any node"
     digest: str
     jwt_ttl_s: float = 0.0
 

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 class ConfirmApiTokenRequest(Mutation[None], frozen=True, tag=481):
     """Confirms a token. A token that is not suspended stays as it is. Raises NotFound and Forbidden."""
 
-    asked_by = "voters"  # Only voters may create tokens, and confirming one has the same effect.
+    allowed_callers = "voters"  # Only voters may create tokens, and confirming one has the same effect.
     id: str
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
@@ -34,7 +34,7 @@ class ConfirmApiTokenRequest(Mutation[None], frozen=True, tag=481):
 class ConfirmGrantRequest(Mutation[None], frozen=True, tag=482):
     """Confirms a grant. A grant that is not suspended stays as it is. Raises NotFound and Forbidden."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     id: str
 

@@ -21,7 +21,7 @@ class ListImportedLogs(Query[list[tuple[str, ImportedLog]]], frozen=True, tag=20
     """Lists the (name, log) pairs that the caller may read, sorted by name."""
 
     method = "engine.analytics"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
 
     async def execute(self, leader: Coordinator) -> list[tuple[str, ImportedLog]]:
@@ -33,7 +33,7 @@ class ListImportedLogs(Query[list[tuple[str, ImportedLog]]], frozen=True, tag=20
 class PutImportedLogMutation(Mutation[ImportedLog], frozen=True, tag=370):
     """Registers an imported log. Raises Conflict."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     name: str
     converted: ConvertedLog
     node: str
@@ -56,7 +56,7 @@ class PutImportedLogMutation(Mutation[ImportedLog], frozen=True, tag=370):
 class DeleteImportedLogMutation(Mutation[str], frozen=True, tag=371):
     """Deletes an imported log and returns its ID. Raises NotFound."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
 

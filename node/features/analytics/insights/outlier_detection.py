@@ -134,9 +134,9 @@ def detect_failure_spike(
     # If failures are rare, most hours have none and the median is too low, so pool the weeks. Leave out the worst week,
     # which may itself have been an anomaly.
     calm = sorted(weeks, key=lambda week: week[1])[:-1]
-    begun = sum(n for _, _, n in calm)
-    share = max(found.usual, sum(value * n for _, value, n in calm) / begun)
-    return found if _g_test_score((found.value, hour.begun), (share, begun)) >= _DEVIATIONS else None
+    started = sum(n for _, _, n in calm)
+    share = max(found.usual, sum(value * n for _, value, n in calm) / started)
+    return found if _g_test_score((found.value, hour.begun), (share, started)) >= _DEVIATIONS else None
 
 
 def group_consecutive(findings: Sequence[OutlierHour]) -> list[list[OutlierHour]]:

@@ -42,7 +42,7 @@ class GetSavedQuery(Query[SavedQuery], frozen=True, tag=11):
     """Gets a saved query. Raises NotFound."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
 
@@ -56,7 +56,7 @@ class ListSavedQueries(Query[list[tuple[str, SavedQuery]]], frozen=True, tag=12)
     """Lists a page of saved queries, sorted by name."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     after: str
     limit: int
@@ -69,7 +69,7 @@ class GetDashboard(Query[SavedDashboard], frozen=True, tag=13):
     """Gets a dashboard. Raises NotFound."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
 
@@ -83,7 +83,7 @@ class ListDashboards(Query[list[tuple[str, SavedDashboard]]], frozen=True, tag=1
     """Lists a page of dashboards, sorted by name."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     after: str
     limit: int
@@ -95,7 +95,7 @@ class ListDashboards(Query[list[tuple[str, SavedDashboard]]], frozen=True, tag=1
 class PutSavedQueryMutation(Mutation[SavedQuery], frozen=True, tag=362):
     """Saves a query. Raises Forbidden or Overloaded."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_remembered = False
     tenant: str
     name: str
@@ -117,7 +117,7 @@ class PutSavedQueryMutation(Mutation[SavedQuery], frozen=True, tag=362):
 class DeleteSavedQueryMutation(Mutation[None], frozen=True, tag=363):
     """Deletes a saved query. Raises NotFound or Conflict."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
 
@@ -128,7 +128,7 @@ class DeleteSavedQueryMutation(Mutation[None], frozen=True, tag=363):
 class PutDashboardMutation(Mutation[SavedDashboard], frozen=True, tag=364):
     """Saves a dashboard. Raises NotFound or Overloaded."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_remembered = False
     tenant: str
     name: str
@@ -145,7 +145,7 @@ class PutDashboardMutation(Mutation[SavedDashboard], frozen=True, tag=364):
 class DeleteDashboardMutation(Mutation[None], frozen=True, tag=365):
     """Deletes a dashboard. Raises NotFound."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
 

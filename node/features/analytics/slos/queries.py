@@ -53,7 +53,7 @@ class GetSlo(Query[SloSnapshot], frozen=True, tag=1):
     """Gets one SLO. Raises NotFound."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
 
@@ -69,7 +69,7 @@ class ListSlos(Query[SloSnapshot], frozen=True, tag=2):
     """Lists SLOs by tenant and name. If `tenant` is None, all tenants are included."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str | None
     after: TenantNameKey
     limit: int
@@ -91,7 +91,7 @@ class CountOverdue(Query[OverdueCounts], frozen=True, tag=3):
     """Counts overdue executions for SLOs that the caller has already read. Any up-to-date replica may respond."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     wanted: list[SloCountRequest]
     now: float
 
@@ -102,7 +102,7 @@ class CountOverdue(Query[OverdueCounts], frozen=True, tag=3):
 class PutSloMutation(Mutation[SloSnapshot], frozen=True, tag=357):
     """Creates or updates an SLO. Raises NotFound, Forbidden, RequestInvalid or Overloaded."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     terms: SloTerms
@@ -138,7 +138,7 @@ class PutSloMutation(Mutation[SloSnapshot], frozen=True, tag=357):
 class DeleteSloMutation(Mutation[None], frozen=True, tag=358):
     """Deletes an SLO. Raises NotFound or Forbidden."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
 

@@ -22,8 +22,7 @@ from node.api.responses.problems import ApiError
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
-from node.api.shared.approvals import PATH_QUERY, approval_query_of
-from node.api.shared.approvals import approval_object as question_object
+from node.api.shared.approvals import PATH_QUERY, approval_object, approval_query_of
 from node.authorization.permissions import Permission
 from node.coordinator.state.auth.change_requests import AGREED, WAITING
 from node.feature_levels import LABELS_LEVEL, STEP_ADDRESSING_LEVEL
@@ -41,9 +40,9 @@ from node.features.approvals.change_requests.queries import (
     ListPendingApprovals,
 )
 from node.features.approvals.change_requests.render import (
-    approval_object,
     decode_stored_call,
     move_object,
+    pending_approval_object,
     request_object,
 )
 from node.features.approvals.change_requests.views import ChangeRequestView
@@ -83,7 +82,7 @@ async def list_change_requests(call: Call) -> AnyReply:
     approvals = await call.call_leader(ListPendingApprovals())
     document = {
         "decisions": [request_object(view, whole=False) for view in found],
-        "approvals": [approval_object(view) for view in approvals],
+        "approvals": [pending_approval_object(view) for view in approvals],
     }
     return Reply(as_json(document))
 
@@ -108,7 +107,7 @@ async def get_approval(call: Call) -> AnyReply:
     is_legacy = call.node.level() < STEP_ADDRESSING_LEVEL and not approval_query.path
     return Reply(
         as_json(
-            question_object(
+            approval_object(
                 await (
                     approval_from_list(call, approval_query)
                     if is_legacy

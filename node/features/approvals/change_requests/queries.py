@@ -72,7 +72,7 @@ class SubmitChangeRequest(Mutation[ChangeRequestView], frozen=True, tag=154):
     Raises RequestInvalid if nobody could ever approve it.
     """
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_remembered = False
     operation: str
     target: str
@@ -133,7 +133,7 @@ class ListChangeRequests(Query[list[ChangeRequestView]], frozen=True, tag=1):
     """Lists change requests without their bodies, newest first. `all` includes those that have ended."""
 
     method = "engine.decisions"
-    asked_by = "any node"
+    allowed_callers = "any node"
     all: bool = False
 
     async def execute(self, leader: Coordinator) -> list[ChangeRequestView]:
@@ -154,7 +154,7 @@ class ListPendingApprovals(Query[list[PendingApprovalView]], frozen=True, tag=5)
     """Lists the approval steps that are waiting for the caller."""
 
     method = "engine.decisions"
-    asked_by = "any node"
+    allowed_callers = "any node"
 
     async def execute(self, leader: Coordinator) -> list[PendingApprovalView]:
         return await pending_approvals_for(leader, require_caller(), _LIST_MAX)
@@ -164,7 +164,7 @@ class GetChangeRequest(Query[ChangeRequestView], frozen=True, tag=2):
     """Returns a change request. Raises NotFound if it does not exist or is not visible to the caller."""
 
     method = "engine.decisions"
-    asked_by = "any node"
+    allowed_callers = "any node"
     number: int
 
     async def execute(self, leader: Coordinator) -> ChangeRequestView:
@@ -178,7 +178,7 @@ class GetLabelMovePreview(Query[LabelMovePreview | None], frozen=True, tag=7):
     """
 
     method = "engine.decisions"
-    asked_by = "any node"
+    allowed_callers = "any node"
     number: int
     label: str
     version: int | str
@@ -205,7 +205,7 @@ class ApproveChangeRequestMutation(Mutation[ChangeRequestView], frozen=True, tag
     Raises Forbidden or Conflict.
     """
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     number: int
     comment: str = ""
 
@@ -237,7 +237,7 @@ class ExpediteChangeRequestMutation(Mutation[ChangeRequestView], frozen=True, ta
     The status becomes `agreed`, and the approval is due within a day.
     """
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     number: int
     reason: str
 
@@ -272,7 +272,7 @@ class EndChangeRequestMutation(Mutation[ChangeRequestView], frozen=True, tag=156
     call failed.
     """
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     number: int
     status: str
     reason: str = ""
@@ -303,7 +303,7 @@ class GetApprovedChangeRequest(Query[ChangeRequestView], frozen=True, tag=3):
     """Returns an approved change request for execution. Raises Conflict if it can no longer be executed."""
 
     method = "engine.decisions"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     number: int
 
@@ -336,7 +336,7 @@ class GetApprovedChangeRequest(Query[ChangeRequestView], frozen=True, tag=3):
 class RequireMoreApprovalsMutation(Mutation[ChangeRequestView], frozen=True, tag=159):
     """Adds the approval rules that a call ran into while it was being executed. Raises Conflict."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     number: int
     rules: tuple[str, ...]
 
@@ -364,7 +364,7 @@ class RequireMoreApprovalsMutation(Mutation[ChangeRequestView], frozen=True, tag
 class StoreCallResponseMutation(Mutation[None], frozen=True, tag=161):
     """Stores the response of a call, if the attempt with this `carrier` id is the one that executed it."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     number: int
     carrier: str
     kept: Value
@@ -380,7 +380,7 @@ class GetChangeRequestStatus(Query[str], frozen=True, tag=6):
     """Returns the status of a change request to the node that executes it. Raises NotFound."""
 
     method = "engine.decisions"
-    asked_by = "any node"
+    allowed_callers = "any node"
     number: int
 
     async def execute(self, leader: Coordinator) -> str:
@@ -391,7 +391,7 @@ class GetChangeRequestStatus(Query[str], frozen=True, tag=6):
 class ReportLogin(Mutation[None], frozen=True, tag=160):
     """Reports the current claims of a login, and updates the open requests that this person submitted or approved."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     login: LoginClaims
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:

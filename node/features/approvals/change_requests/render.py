@@ -110,7 +110,7 @@ def move_object(move: LabelMovePreview) -> dict[str, Any]:
     }
 
 
-def approval_object(view: PendingApprovalView) -> dict[str, Any]:
+def pending_approval_object(view: PendingApprovalView) -> dict[str, Any]:
     """Return the API view of a pending approval."""
     return {
         "execution_id": view.execution_id,

@@ -13,12 +13,12 @@ if TYPE_CHECKING:
 
 
 class PostApprovalMessageMutation(Mutation[None], frozen=True, tag=39):
-    """Delegates an approval, requests information, or replies. `kind` is as in `Talk`.
+    """Delegates an approval, requests information, or replies. `kind` is as in `ApprovalActivity`.
 
     Raises NotFound, Conflict or RequestInvalid.
     """
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     execution_id: str
     step: str
     path: tuple[int, ...]

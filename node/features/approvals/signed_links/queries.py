@@ -37,7 +37,7 @@ class GetSignalLinkTarget(Query[SignedLinkTarget], frozen=True):
     """Returns the target of a signal link, for a node that has verified the link. Raises NotFound."""
 
     method = "engine.linked"
-    asked_by = "any node"
+    allowed_callers = "any node"
     execution_id: str
     signal: str
     path: tuple[int, ...] | None = None  # the loop path, if the link is bound to one round of an approval
@@ -55,7 +55,7 @@ class GetApprovalLinkTarget(Query[SignedLinkTarget], frozen=True):
     """Returns the target of an approval link. It takes a `decision` while the step may still open at this path."""
 
     method = "engine.asker"
-    asked_by = "any node"
+    allowed_callers = "any node"
     execution_id: str
     step: str
     path: tuple[int, ...] = ()

@@ -32,7 +32,7 @@ class GenerateComplianceReport(Query[ComplianceReportResult], frozen=True, tag=1
     """Start or continue a report. With `as_files`, the result is the file contents by name. Raises `Overloaded`."""
 
     method = "engine.reports"
-    asked_by = "any node"
+    allowed_callers = "any node"
     standard: str
     cluster: str
     period: ReportPeriod

@@ -22,7 +22,7 @@ SETTINGS_MAX: Final = 1000
 class ReportNodeSettings(Mutation[None], frozen=True, tag=250):
     """Report all non-default settings of a node. Only changes produce audit records."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     node: str
     settings: dict[str, str]
 

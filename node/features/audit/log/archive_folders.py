@@ -22,7 +22,7 @@ _WRITE_TIMEOUT_S: Final = 900.0  # Enough for a full segment at 0.5 Mbit/s.
 
 @dataclass(frozen=True, slots=True)
 class ArchiveFolder:
-    """One cluster's folder in an archive. Implements `Source`, and raises `Unavailable` if I/O fails."""
+    """One cluster's folder in an archive. Implements `SegmentSource`, and raises `Unavailable` if I/O fails."""
 
     address: str
     cluster: str

@@ -100,7 +100,7 @@ class ListAudit(Query[AuditPage], frozen=True, tag=1):
     """List the records whose number is less than `below`."""
 
     method = "engine.audit"
-    asked_by = "any node"
+    allowed_callers = "any node"
     filter: AuditFilter
     below: int = NEWEST
     limit: int = 50
@@ -120,7 +120,7 @@ class ExportAudit(Query[AuditExportChunk], frozen=True, tag=2):
     """
 
     method = "engine.audit"
-    asked_by = "any node"
+    allowed_callers = "any node"
     filter: AuditFilter
     after: int = -1
     up_to: int = 0
@@ -161,7 +161,7 @@ class ExportHistory(Query[AuditExportChunk], frozen=True, tag=3):
     """
 
     method = "engine.audit"
-    asked_by = "any node"
+    allowed_callers = "any node"
     execution_id: str
     after: int = 0
     hash: Plain = b""
@@ -188,7 +188,7 @@ class ProveAuditRecord(Query[Plain], frozen=True, tag=4):
     """Get a record's inclusion proof as JSON. If `tenant` is None, the record may belong to any tenant."""
 
     method = "engine.audit"
-    asked_by = "any node"
+    allowed_callers = "any node"
     number: int
     tenant: str | None
 
@@ -201,7 +201,7 @@ class GetAuditStatus(Query[AuditStatus], frozen=True, tag=5):
     """Get the audit log status. `is_whole` adds the details for callers who may see the records of all tenants."""
 
     method = "engine.audit"
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_whole: bool
 
     async def execute(self, leader: Coordinator) -> AuditStatus:
@@ -211,7 +211,7 @@ class GetAuditStatus(Query[AuditStatus], frozen=True, tag=5):
 class FinalizeAuditSegment(Mutation[SegmentStatement], frozen=True, tag=229):
     """Finalize the open segment, with the audit record of this call as its last record."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     feature_level = AUDIT_LOG_LEVEL
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> SegmentStatement:
@@ -222,7 +222,7 @@ class FinalizeAuditSegment(Mutation[SegmentStatement], frozen=True, tag=229):
 class RecordAuditCalls(Mutation[None], frozen=True, tag=80):
     """Record calls that produced no command. A retry after an in-doubt write may record them twice."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     node: str
     calls: list[ReportedCall]
 

@@ -32,7 +32,7 @@ class _RangeRequest(Struct, array_like=True, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class VoterSegmentSource:
-    """A `Source` that reads from another voter."""
+    """A `SegmentSource` that reads from another voter."""
 
     calls: PeerRpc
     node_id: str

@@ -26,7 +26,7 @@ class ListAuditStreams(Query[list[StreamView]], frozen=True, tag=1):
     """List the streams of `owner`, or all streams if it is None."""
 
     method = "engine.audit_streams"
-    asked_by = "any node"
+    allowed_callers = "any node"
     owner: str | None
 
     async def execute(self, leader: Coordinator) -> list[StreamView]:
@@ -37,7 +37,7 @@ class GetAuditStream(Query[StreamView], frozen=True, tag=2):
     """Get one stream. Raises `NotFound`."""
 
     method = "engine.audit_streams"
-    asked_by = "any node"
+    allowed_callers = "any node"
     owner: str
     name: str
 
@@ -48,7 +48,7 @@ class GetAuditStream(Query[StreamView], frozen=True, tag=2):
 class PutAuditStreamRequest(Mutation[StreamView], frozen=True, tag=230):
     """Create or update a stream. `since` is the Unix time to send from. Raises `RequestInvalid` or `Conflict`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     owner: str
     name: str
     spec: AuditStreamSpec
@@ -79,7 +79,7 @@ class PutAuditStreamRequest(Mutation[StreamView], frozen=True, tag=230):
 class PauseAuditStreamRequest(Mutation[StreamView], frozen=True, tag=231):
     """Pause or resume a stream. Raises `NotFound`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     owner: str
     name: str
     is_paused: bool
@@ -92,7 +92,7 @@ class PauseAuditStreamRequest(Mutation[StreamView], frozen=True, tag=231):
 class DeleteAuditStreamRequest(Mutation[None], frozen=True, tag=232):
     """Delete a stream. Raises `NotFound`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     owner: str
     name: str
 

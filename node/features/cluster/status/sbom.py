@@ -35,7 +35,7 @@ def bill_of_materials(
     """Return the SBOM document.
 
     `facts` are the node's fields of `/v1/status`, `at` is the current time in RFC 3339, and `packages` is the result of
-    `Catalog.unpacked`.
+    `PackageCache.unpacked`.
     """
     installed, console = _installed(), console_packages()
     python = {

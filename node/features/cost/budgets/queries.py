@@ -63,7 +63,7 @@ class GetBudget(Query[BudgetSnapshot], frozen=True, tag=1):
     """Gets one budget. Raises NotFound."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     key: BudgetKey
 
     async def execute(self, leader: Coordinator) -> BudgetSnapshot:
@@ -76,7 +76,7 @@ class ListBudgets(Query[BudgetSnapshot], frozen=True, tag=2):
     """Lists budgets by tenant, workflow and period. If `tenant` is None, all tenants are included."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str | None
     after: BudgetKey
     limit: int
@@ -95,7 +95,7 @@ class ListBudgets(Query[BudgetSnapshot], frozen=True, tag=2):
 class PutBudgetMutation(Mutation[BudgetSnapshot], frozen=True, tag=385):
     """Creates a budget, or updates the fields in `named`. Raises NotFound, RequestInvalid, Conflict or Overloaded."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     key: BudgetKey
     terms: BudgetTerms
     named: list[str]
@@ -130,7 +130,7 @@ class PutBudgetMutation(Mutation[BudgetSnapshot], frozen=True, tag=385):
 class DeleteBudgetMutation(Mutation[None], frozen=True, tag=386):
     """Deletes a budget. Raises NotFound."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     key: BudgetKey
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:

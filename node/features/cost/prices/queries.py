@@ -32,7 +32,7 @@ class GetPrices(Query[PricesView], frozen=True, tag=1):
     """Gets the price list, which is empty if none was set."""
 
     method = "engine.prices"
-    asked_by = "any node"
+    allowed_callers = "any node"
 
     async def execute(self, leader: Coordinator) -> PricesView:
         return _view(leader, price_list_of(leader.state))
@@ -41,7 +41,7 @@ class GetPrices(Query[PricesView], frozen=True, tag=1):
 class SetPricesMutation(Mutation[PricesView], frozen=True, tag=381):
     """Replaces the whole price list with the result of `parse_prices`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_remembered = False
     prices: Prices
 

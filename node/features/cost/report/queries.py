@@ -79,7 +79,7 @@ class GetCostPeriod(Query[CostPeriod], frozen=True, tag=2):
     """Resolves the period of a scope, without computing any cost."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     scope: CostScope
 
     async def execute(self, leader: Coordinator) -> CostPeriod:
@@ -90,7 +90,7 @@ class GetCost(Query[str], frozen=True, tag=3):
     """Returns a `CostReport` as JSON. Raises TooLarge."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     scope: CostScope
     by: CostGrouping
     limit: int
@@ -125,7 +125,7 @@ class GetCostLines(Query[tuple[str, list[str]]], frozen=True, tag=4):
     """Returns the currency, and JSON arrays of `BillLine`. Raises TooLarge."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     scope: CostScope
 
     async def execute(self, leader: Coordinator) -> tuple[str, list[str]]:

@@ -44,7 +44,7 @@ class ListRequestedSizes(Query[RequestedSizes], frozen=True, tag=1):
     """Lists the requests of one workflow in the caller's tenant, or of all that they may read. Raises NotFound."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     workflow: str | None
 
     async def execute(self, leader: Coordinator) -> RequestedSizes:
@@ -84,7 +84,7 @@ class GetNodeClassPools(Query[NodeClassPools], frozen=True, tag=2):
     """Gets each node class's nodes and usage. Raises Forbidden if the caller may not view the cluster."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
 
     async def execute(self, leader: Coordinator) -> NodeClassPools:
         leader.authorizer.check(CLUSTER, also=Permission.CLUSTER)

@@ -65,7 +65,7 @@ class ListBreakpoints(Query[list[BreakpointView]], frozen=True, tag=1):
     """Lists the breakpoints that the caller may see, oldest first, optionally for one workflow."""
 
     method = "engine.breakpoints"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     workflow_id: str = ""
 
@@ -86,7 +86,7 @@ class GetBreakpoint(Query[BreakpointView], frozen=True, tag=2):
     """Returns one breakpoint. Raises `NotFound`."""
 
     method = "engine.breakpoints"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     id: str
 
@@ -101,7 +101,7 @@ class AddBreakpointMutation(Mutation[BreakpointView], frozen=True, tag=412):
     Raises `NotFound`, `Conflict`, or `RequestInvalid` with the field named in `problems`.
     """
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     id: str
     workflow_id: str
@@ -150,7 +150,7 @@ class AddBreakpointMutation(Mutation[BreakpointView], frozen=True, tag=412):
 class ExtendBreakpointMutation(Mutation[BreakpointView], frozen=True, tag=413):
     """Extends a breakpoint to at least `for_s` from now, up to a day after its creation. Raises `NotFound`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     id: str
     for_s: float = DEFAULT_DURATION_S
@@ -171,7 +171,7 @@ class RemoveBreakpointMutation(Mutation[BreakpointView | None], frozen=True, tag
     The result is None if an earlier leader already removed it. Raises `NotFound`. See `remove`.
     """
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     id: str
 
@@ -205,7 +205,7 @@ class ContinueExecutionMutation(Mutation[ExecutionView], frozen=True, tag=410):
     steps or explains why the input cannot be edited.
     """
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     execution_id: str
     step: str = ""
     path: tuple[int, ...] | None = None

@@ -87,7 +87,7 @@ async def _logs(call: Call, ids: Sequence[str]) -> dict[str, list[dict[str, Any]
         for id in ids:
             if lines_left <= 0 or bytes_left <= 0:
                 break
-            lines = await call.node.opening.texts(await service.told_lines(id, lines_left))
+            lines = await call.node.opening.texts(await service.rendered_lines(id, lines_left))
             first = len(lines)
             while first and (bytes_left := bytes_left - len(as_json(lines[first - 1]))) >= 0:
                 first -= 1

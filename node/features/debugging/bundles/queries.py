@@ -35,7 +35,7 @@ class GetBundle(Query[BundleExportResponse], frozen=True):
     """
 
     method = "engine.bundle"
-    asked_by = "any node"
+    allowed_callers = "any node"
     execution_id: str
     values: tuple[str, ...]
     with_logs: bool

@@ -165,7 +165,7 @@ class ReplayDriver:
         return {m.LookupKind.CHANCE: 0.5, m.LookupKind.LETTER: next(self._numbers)}.get(about)
 
     def note(self, fx: Effects) -> None:
-        """Track the moves, timers, cancellations and ends in the engine's effects (see `World`)."""
+        """Track the moves, timers, cancellations and ends in the engine's effects (see `SimulatedWorld`)."""
         self.moves += fx.moves
         if fx.touched:
             self.x = fx.touched[-1]
@@ -185,7 +185,7 @@ class ReplayDriver:
                 self._first_end = self._last_end
 
     def take(self, task: Task, result: SegmentResult) -> None:
-        """Queue a finished task until the turn in which it is reported (see `World`)."""
+        """Queue a finished task until the turn in which it is reported (see `SimulatedWorld`)."""
         replayed = self._last_replayed
         assert replayed is not None
         self.unreported[replayed.key] = replayed
@@ -203,7 +203,7 @@ class ReplayDriver:
             self._waiting.setdefault(report.turn, []).append(replayed)
 
     def move_on(self) -> bool:
-        """Perform the next action, and return False if there is none (see `World`)."""
+        """Perform the next action, and return False if there is none (see `SimulatedWorld`)."""
         context = self.context
         self._table_responses, self._is_on_time = {}, False
         if self._due:

@@ -63,7 +63,7 @@ class RecordedAttempt:
     task: Task
     result: SegmentResult
     interruption: Interruption
-    move: Any  # a `Done`, a command, or None
+    move: Any  # a `SegmentDone`, a command, or None
     visits: list[StepVisit] = field(default_factory=list)
 
 

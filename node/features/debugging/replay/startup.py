@@ -184,8 +184,8 @@ def _load(t: Transition, context: ReplayContext, original: Execution, image: m.R
     t.fx.touched.append(x)
     if not x.status:
         state.add_loaded(x)
-        for letter in image.letters:
-            state.deadletters.add(letter)
+        for dead_letter in image.letters:
+            state.deadletters.add(dead_letter)
         ready, timers = outstanding(state)
         t.fx.ready += ready
         t.fx.timers += timers

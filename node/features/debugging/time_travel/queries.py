@@ -54,7 +54,7 @@ class GetStateAtEvent(Query[StateAtEventResponse], frozen=True, tag=1):
     """Returns the state of an execution after an event."""
 
     method = "engine.moments"
-    asked_by = "any node"
+    allowed_callers = "any node"
     execution_id: str
     at: int | None
     path: tuple[int, ...] | None
@@ -69,7 +69,7 @@ class EvaluateAtEvent(Query[EvaluationResponse], frozen=True, tag=2):
     """Evaluates an expression at an event. With `first`, finds the first event from there at which it is true."""
 
     method = "engine.moments"
-    asked_by = "any node"
+    allowed_callers = "any node"
     execution_id: str
     expression: str
     at: int | None
@@ -87,7 +87,7 @@ class GetValueLineage(Query[ValueLineageResponse], frozen=True, tag=3):
     """Traces where an expression's value came from."""
 
     method = "engine.moments"
-    asked_by = "any node"
+    allowed_callers = "any node"
     execution_id: str
     expression: str
     at: int | None

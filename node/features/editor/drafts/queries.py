@@ -50,7 +50,7 @@ class ListDrafts(Query[DraftList], frozen=True, tag=1):
     """Lists a user's drafts or, with `workflow_id`, all users' drafts of that workflow."""
 
     method = "engine.drafts"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     person: str
     workflow_id: str = ""
@@ -81,7 +81,7 @@ class GetDraft(Query[DraftWithContent], frozen=True, tag=2):
     """Returns a draft with its content. Raises `NotFound`."""
 
     method = "engine.drafts"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     person: str
     id: str
@@ -94,7 +94,7 @@ class GetDraft(Query[DraftWithContent], frozen=True, tag=2):
 class PutDraftMutation(Mutation[DraftView], frozen=True, tag=163):
     """Saves a draft. Raises `Conflict` or `Overloaded`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_remembered = False
     tenant: str
     person: str
@@ -115,7 +115,7 @@ class PutDraftMutation(Mutation[DraftView], frozen=True, tag=163):
 class DiscardDraftMutation(Mutation[None], frozen=True, tag=164):
     """Discards a draft. Raises `NotFound` or `Conflict`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     person: str
     id: str

@@ -36,8 +36,8 @@ from node.features.editor.test_runs.background import EditorProcessPool
 from node.features.editor.test_runs.classification import classify_test_run
 from node.features.editor.test_runs.installed_steps import PythonStepInfo, packages_for
 from node.features.editor.test_runs.messages import (
-    DerivedTestRun,
     EditorJob,
+    EncodedTestRun,
     PreviewResponse,
     RunOutline,
     ValuesRequest,
@@ -61,7 +61,7 @@ from node.values.classified_format import KeyScope
 TAG: Final = "trials"
 TAG_ABOUT: Final = "Try steps of a drawing, and see what its expressions give"
 
-T = TypeVar("T", PreviewResponse, DerivedTestRun)
+T = TypeVar("T", PreviewResponse, EncodedTestRun)
 
 executions_max: Final = 10
 text_chars_max: Final = 100_000
@@ -184,11 +184,11 @@ async def evaluate(call: Call) -> AnyReply:
 
 async def _derive_test_run(
     call: Call, fields: TrialBody
-) -> tuple[DerivedTestRun, WorkflowClassification | None, tuple[bytes, ...]]:
+) -> tuple[EncodedTestRun, WorkflowClassification | None, tuple[bytes, ...]]:
     """Return the test run to start, its classification, and the key rows of its source executions."""
     task = "to_end" if fields.to_end else "up_to" if fields.up_to else "step"
     with acting_as(replace(call.caller, wants_masks=False, carries=0)):  # unmasked: only the steps see them
-        test_run, runs = await _run_job(call, DerivedTestRun, fields, task=task, send=tuple(fields.send))
+        test_run, runs = await _run_job(call, EncodedTestRun, fields, task=task, send=tuple(fields.send))
     classification = await classify_test_run(call, test_run, runs, fields.draft_of or "")
     return test_run, classification, tuple(run.row for run in runs if run.row)
 
@@ -325,7 +325,7 @@ async def _run_job(
                 request.steps,
                 request.inputs,
                 request.definition,
-                is_whole=issubclass(kind, DerivedTestRun),
+                is_whole=issubclass(kind, EncodedTestRun),
             )
         )
 
@@ -335,7 +335,7 @@ async def _run_job(
             workflow=bytes(fields.workflow),
             step=fields.step,
             runs=[
-                await _outline(call, each, is_copied=kind is DerivedTestRun) for each in dict.fromkeys(named)
+                await _outline(call, each, is_copied=kind is EncodedTestRun) for each in dict.fromkeys(named)
             ],
             item=(fields.item,) if isinstance(fields.item, int) else tuple(fields.item or ()),
             inputs=None

@@ -20,10 +20,10 @@ from node.cluster.background import NodeContext
 from node.errors import Overloaded, Problem, TooLarge, Unavailable
 from node.features.editor.test_runs.installed_steps import PythonStepInfo, packages_for
 from node.features.editor.test_runs.messages import (
-    DerivedTestRun,
     EditorJob,
     EditorJobRejected,
     EditorJobResult,
+    EncodedTestRun,
     FromProcess,
     SampleJob,
     ValuesRequest,
@@ -85,7 +85,7 @@ class EditorProcessPool(SampleRunBuilder):
             with_code=own.with_code(call),
         )
         result = await self.run_for_call(call, job, _no_values)
-        assert isinstance(result, DerivedTestRun)
+        assert isinstance(result, EncodedTestRun)
         return result.definition, result.inputs
 
     async def run_for_call(

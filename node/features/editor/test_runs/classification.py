@@ -12,7 +12,7 @@ from node.api.server import Call
 from node.cluster.payloads.queries import GetInputClassification
 from node.errors import RequestInvalid
 from node.feature_levels import CLASSIFICATION_LEVEL
-from node.features.editor.test_runs.messages import DerivedTestRun, RunOutline
+from node.features.editor.test_runs.messages import EncodedTestRun, RunOutline
 from node.language.messages import WorkflowClassification
 from node.language.mocks.provided_results import PREFIX
 from node.values.classified_inputs import classes_in, merge_classifications
@@ -20,7 +20,7 @@ from node.values.references import fields_of, text_of_element
 
 
 async def classify_test_run(
-    call: Call, test_run: DerivedTestRun, runs: Sequence[RunOutline], draft_of: str
+    call: Call, test_run: EncodedTestRun, runs: Sequence[RunOutline], draft_of: str
 ) -> WorkflowClassification | None:
     """Return the classification used to encrypt the test run's inputs, or None if nothing is classified."""
     classification, tenant = test_run.classification, call.caller.tenant

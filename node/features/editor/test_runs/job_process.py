@@ -23,11 +23,11 @@ import msgspec
 
 from node.api.responses.render import to_json_data
 from node.features.editor.test_runs.messages import (
-    DerivedTestRun,
     EditorJob,
     EditorJobRejected,
     EditorJobResult,
     EditorProcessReady,
+    EncodedTestRun,
     PreviewResponse,
     SampleJob,
     ValuesRequest,
@@ -107,7 +107,7 @@ def _run_job(
         test_run = derive_test_run(context, job.step, job.task, job.send)  # type: ignore[arg-type]
         definition = json.dumps(test_run.definition, separators=(",", ":")).encode()
         id = context.workflow.field(context.workflow.tree, "workflow_id")
-        return DerivedTestRun(
+        return EncodedTestRun(
             definition,
             codec.encode(test_run.inputs),
             test_run.source_paths,
@@ -127,7 +127,7 @@ def _run_job(
         )
 
 
-def _derive_sample_run(job: SampleJob) -> DerivedTestRun:
+def _derive_sample_run(job: SampleJob) -> EncodedTestRun:
     own = {name: placeholder_step_type(name, effect) for name, effect in job.own.items()}
     for name, schema in job.with_code.items():
         own[name] = replace(
@@ -139,7 +139,7 @@ def _derive_sample_run(job: SampleJob) -> DerivedTestRun:
         parse_workflow_json(job.workflow), sample, own, {each.pin: each for each in job.packages}
     )
     definition = json.dumps(test_run.definition, separators=(",", ":")).encode()
-    return DerivedTestRun(definition, codec.encode(test_run.inputs), {}, None)
+    return EncodedTestRun(definition, codec.encode(test_run.inputs), {}, None)
 
 
 def _build_context(

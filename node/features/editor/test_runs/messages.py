@@ -46,7 +46,7 @@ class EditorJob(Struct, frozen=True, kw_only=True, tag=True):
 
 
 class SampleJob(Struct, frozen=True, kw_only=True, tag=True):
-    """A request for the definition of a sample run. The result is a `DerivedTestRun` or a rejection.
+    """A request for the definition of a sample run. The result is an `EncodedTestRun` or a rejection.
 
     The fields are as in `EditorJob`. `connected` lists the Python steps that take a connection.
     """
@@ -78,7 +78,7 @@ class PreviewResponse(Struct, frozen=True, tag=True):
     json: bytes
 
 
-class DerivedTestRun(Struct, frozen=True, tag=True):
+class EncodedTestRun(Struct, frozen=True, tag=True):
     """The encoded form of a `DerivedTestRun`, ready to be started."""
 
     definition: bytes
@@ -98,5 +98,5 @@ class EditorJobRejected(Struct, frozen=True, tag=True):
     problems: list[tuple[str, str]] = []
 
 
-EditorJobResult = PreviewResponse | DerivedTestRun | EditorJobRejected
+EditorJobResult = PreviewResponse | EncodedTestRun | EditorJobRejected
 FromProcess = EditorProcessReady | ValuesRequest | EditorJobResult

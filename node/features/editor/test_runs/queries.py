@@ -48,7 +48,7 @@ class GetSourceExecutionValues(Query[SourceExecutionValues], frozen=True):
     """Returns selected values of an execution, so that nothing else is decrypted. Raises `NotFound`."""
 
     method = "engine.values"
-    asked_by = "any node"
+    allowed_callers = "any node"
     execution_id: str
     steps: tuple[str, ...] = ()
     inputs: bool = False

@@ -21,7 +21,7 @@ class ListBlockers(Query[Blockers], frozen=True):
     """Returns the blockers that the caller may see."""
 
     method = "engine.blockers"
-    asked_by = "any node"
+    allowed_callers = "any node"
 
     async def execute(self, leader: Coordinator) -> Blockers:
         report = BlockerReport(leader)

@@ -18,7 +18,7 @@ class ExplainExecution(Query[ExecutionExplanation], frozen=True):
     """Explains why each step is waiting and how to unblock it, based on the leader's current state."""
 
     method = "engine.why"
-    asked_by = "any node"
+    allowed_callers = "any node"
     execution_id: str
 
     async def execute(self, leader: Coordinator) -> ExecutionExplanation:
@@ -29,7 +29,7 @@ class ForecastFork(Query[ForkPreview], frozen=True):
     """Predicts which steps a fork would reuse and run. It needs feature level 15."""
 
     method = "engine.fork"
-    asked_by = "any node"
+    allowed_callers = "any node"
     execution_id: str
     operation: ForkOperation
 
@@ -43,7 +43,7 @@ class CancelExecution(Mutation[ExecutionView], frozen=True, tag=1):
     Raises `NotFound`, or `Conflict` if the execution has already ended.
     """
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     execution_id: str
     reason: str = ""
 
@@ -61,7 +61,7 @@ class CancelExecution(Mutation[ExecutionView], frozen=True, tag=1):
 class OperateOnExecution(Mutation[ExecutionView], frozen=True, tag=30):
     """Performs an operator's action, such as a pause or retry. See `Coordinator.operate`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     execution_id: str
     operation: Operation
     key: OnceKey = ""

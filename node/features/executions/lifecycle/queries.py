@@ -25,7 +25,7 @@ class GetExecutionWithInputs(Query[ExecutionWithInputs], frozen=True):
     """Returns an execution with its inputs. It needs feature level 8. Raises `NotFound`."""
 
     method = "engine.inputs"
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_near = True
     execution_id: str
     steps: bool = False

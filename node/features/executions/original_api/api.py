@@ -1,4 +1,4 @@
-"""The routes of the original server, for its web editor and its existing clients (SERVER.md §2, §3).
+"""The routes of the original server, for its web editor and its existing clients.
 
 Responses have the original's format, messages and status codes: JSON with `<>&` escaped and a trailing newline. These
 differences are deliberate, and are listed in docs/api.md:

@@ -16,7 +16,7 @@ class ListHttpClients(Query[dict[str, Plain]], frozen=True):
     """Returns the configurations of all HTTP clients, by name."""
 
     method = "engine.named_clients"
-    asked_by = "any node"
+    allowed_callers = "any node"
 
     async def execute(self, leader: Coordinator) -> dict[str, bytes]:
         return leader.named_clients()
@@ -25,7 +25,7 @@ class ListHttpClients(Query[dict[str, Plain]], frozen=True):
 class RegisterHttpClient(Mutation[None], frozen=True, tag=5):
     """Stores a new HTTP client. Raises `Conflict` if the name is taken, or `Overloaded` if there are too many."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     name: str
     spec: Plain
 

@@ -41,7 +41,7 @@ class GetExecutionDefinition(Query[ExecutionDefinitionView], frozen=True, tag=1)
     """Returns the definition and inputs of an execution. Raises `NotFound`."""
 
     method = "engine.insight"
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_near = True
     execution_id: str
 
@@ -57,7 +57,7 @@ class GetStatistics(Query[ExecutionStatistics], frozen=True, tag=2):
     """
 
     method = "engine.insight"
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_near = True
     window_s: float
     parts: int
@@ -95,7 +95,7 @@ class GetUsage(Query[UsageReport], frozen=True, tag=3):
     """Returns the total usage of attempts. `since` and `until` are days since 1970; the default is the last 30."""
 
     method = "engine.insight"
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_near = True
     by: GroupBy = "workflow"
     since: int | None = None

@@ -459,7 +459,7 @@ class StepLogService(BackgroundService):
             return _decode_page(await self._on_page(voter, _encode(after)))
         return _decode_page(await self._calls.call(voter, PAGE, _encode(after), timeout_s=CALL_TIMEOUT_S))
 
-    async def told_lines(self, execution_id: str, count_max: int) -> list[dict[str, Any]]:
+    async def rendered_lines(self, execution_id: str, count_max: int) -> list[dict[str, Any]]:
         """Return the last `count_max` lines as JSON objects. See `StepLogSource`."""
         return [line_object(line) for line in (await self.read(execution_id))[-count_max:]]
 

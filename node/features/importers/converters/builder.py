@@ -65,14 +65,14 @@ class ImportBuilder:
         self._connection_names = UniqueNameGenerator("-", "connection")
         self._connections: dict[str, str] = {}
 
-    def workflow(self, wish: object, **keys: Any) -> FlowBuilder:
+    def workflow(self, name_hint: object, **keys: Any) -> FlowBuilder:
         """Add a workflow whose id is derived from `name_hint`.
 
         The first workflow is the main one. `keys` are top-level fields, such as `name` and `inputs`.
         """
         if len(self.imported.workflows) >= WORKFLOWS_MAX:
             raise NotImportable(f"it would make more than {WORKFLOWS_MAX:,} workflows: import it in parts")
-        flow = FlowBuilder(self, self._workflow_ids.new(wish), keys)
+        flow = FlowBuilder(self, self._workflow_ids.new(name_hint), keys)
         self.imported.workflows[flow.id] = flow.tree
         return flow
 

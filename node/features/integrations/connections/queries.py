@@ -51,7 +51,7 @@ class ListConnections(Query[list[ConnectionView]], frozen=True):
     """Lists connections by name, starting at `first`. An empty `type` matches all types."""
 
     method = "engine.connections"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     first: str
     limit: int
@@ -75,7 +75,7 @@ class ListConnections(Query[list[ConnectionView]], frozen=True):
 class PutConnectionMutation(Mutation[None], frozen=True, tag=340):
     """Saves a connection; see `state.PutConnection`. Raises `Conflict`, `Overloaded` or `RequestInvalid`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     connection: StoredConnection
@@ -94,7 +94,7 @@ class PutConnectionMutation(Mutation[None], frozen=True, tag=340):
 class DeleteConnectionMutation(Mutation[None], frozen=True, tag=341):
     """Deletes a connection. Raises `NotFound`, or `Conflict` if it is in use and `force` is not set."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     force: bool
@@ -122,7 +122,7 @@ class DeleteConnectionMutation(Mutation[None], frozen=True, tag=341):
 class AllowConnectionMutation(Mutation[None], frozen=True, tag=342):
     """Changes a connection's allowlist. Raises `NotFound` or `Overloaded`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     add: tuple[str, ...]

@@ -54,7 +54,7 @@ class GetPackageStatus(Query[dict[str, list[PackageNodeStatus]]], frozen=True, t
     """Returns the state of each pin on every node."""
 
     method = "engine.packages"
-    asked_by = "any node"
+    allowed_callers = "any node"
     pins: list[str]
 
     async def execute(self, leader: Coordinator) -> dict[str, list[PackageNodeStatus]]:
@@ -71,7 +71,7 @@ class GetPackageDependents(Query[PackageDependents], frozen=True, tag=4):
     """
 
     method = "engine.packages"
-    asked_by = "any node"
+    allowed_callers = "any node"
     pin: str
 
     async def execute(self, leader: Coordinator) -> PackageDependents:
@@ -103,7 +103,7 @@ class AddPackageMutation(Mutation[None], frozen=True, tag=330):
 class RemovePackageMutation(Mutation[None], frozen=True, tag=331):
     """Removes a package version. Raises `NotFound` or `Conflict`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     pin: str
     drops_versions: bool = False
 

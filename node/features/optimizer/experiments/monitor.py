@@ -52,12 +52,12 @@ _ANALYTICS_WAIT_S: Final = 60.0  # How long an ended release waits for analytics
 
 
 class _LastQuery(NamedTuple):
-    """The last analytics query for a release. `judged` is the release's execution count at that time."""
+    """The last analytics query for a release. `execution_count` is the release's execution count at that time."""
 
     release: int
     step: int
     was_due: bool
-    judged: int
+    execution_count: int
     at: float
     waits_for: str
 
@@ -250,7 +250,9 @@ class ExperimentMonitor:
             old.judged + new.judged,
             now >= last_query.at + min(release.terms.every_s, REQUERY_S),
         )
-        return count > last_query.judged and (count >= _REQUERY_GROWTH * last_query.judged or is_long_ago)
+        return count > last_query.execution_count and (
+            count >= _REQUERY_GROWTH * last_query.execution_count or is_long_ago
+        )
 
     async def _record(self, key: str, experiment: Experiment) -> None:
         workflow, now = self._leader.state.workflows[key], self._leader.cluster_clock.now()

@@ -29,7 +29,7 @@ class GetSimulationInputs(Query[SimulationInputs], frozen=True, tag=1):
     """Returns the members and the stored plan of a version. Raises `NotFound`."""
 
     method = "engine.what_if"
-    asked_by = "any node"
+    allowed_callers = "any node"
     workflow_id: str
     version: int
 

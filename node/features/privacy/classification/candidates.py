@@ -55,7 +55,7 @@ class ReencryptionCandidate(Struct, frozen=True, array_like=True):
     above: str  # its fork origin or parent, if that is a candidate too
 
     def __repr__(self) -> str:
-        return f"Older({self.id})"
+        return f"ReencryptionCandidate({self.id})"
 
 
 class ReencryptionCandidatePage(Struct, frozen=True, array_like=True):

@@ -50,7 +50,7 @@ class GetClassification(Query[ClassificationView], frozen=True, tag=1):
     """Returns the stored classification of a workflow. Raises NotFound."""
 
     method = "engine.marks"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     workflow: str
 
@@ -67,7 +67,7 @@ class GetClassification(Query[ClassificationView], frozen=True, tag=1):
 class PutClassificationMutation(Mutation[ClassificationView], frozen=True, tag=210):
     """Validates and stores the classification of a workflow. Raises RequestInvalid or Overloaded."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     workflow: str
     marks: WorkflowClassification
@@ -106,7 +106,7 @@ async def _check_names(
 class DeleteClassificationMutation(Mutation[None], frozen=True, tag=211):
     """Deletes the stored classification of a workflow. Raises NotFound."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     workflow: str
 
@@ -125,7 +125,7 @@ class GetDataFlow(Query[Plain], frozen=True, tag=2):
     """
 
     method = "engine.marks"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     workflow: str
     version: VersionPin

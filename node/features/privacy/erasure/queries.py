@@ -66,7 +66,7 @@ class ListDataClasses(Query[ViewObject], frozen=True, tag=1):
     """Lists the data classes by name, each with whether the caller may read its values."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
 
     async def execute(self, leader: Coordinator) -> ViewObject:
@@ -80,7 +80,7 @@ class CountExpiring(Query[ExpiringCounts], frozen=True, tag=2):
     """Counts, for one range of key rows, how many would lose a data class at once with this retention period."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     keep_s: float | None
@@ -110,7 +110,7 @@ class CountExpiring(Query[ExpiringCounts], frozen=True, tag=2):
 class PutDataClassMutation(Mutation[ViewObject], frozen=True, tag=180):
     """Creates or updates a data class. Raises Conflict if the tenant has too many."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     row: DataClass
@@ -123,7 +123,7 @@ class PutDataClassMutation(Mutation[ViewObject], frozen=True, tag=180):
 class DeleteDataClassMutation(Mutation[None], frozen=True, tag=181):
     """Deletes a data class. Raises NotFound or Conflict."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
 
@@ -157,7 +157,7 @@ class ListLegalHolds(Query[ErasureViewPage], frozen=True, tag=3):
     """Lists the legal holds, sorted by name."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     limit: int
     after: str
@@ -176,7 +176,7 @@ class PutLegalHoldMutation(Mutation[ViewObject], frozen=True, tag=183):
     raise Conflict.
     """
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     why: str
@@ -205,7 +205,7 @@ class PutLegalHoldMutation(Mutation[ViewObject], frozen=True, tag=183):
 class ReleaseLegalHoldMutation(Mutation[None], frozen=True, tag=184):
     """Releases a legal hold. Raises NotFound."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
 
@@ -221,7 +221,7 @@ class PreviewErasure(Query[ViewObject], frozen=True, tag=4):
     """Reports what an erasure would erase."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     subject: Plain
 
@@ -233,7 +233,7 @@ class ListErasures(Query[ErasureViewPage], frozen=True, tag=5):
     """Lists erasures without their receipts, newest first. A nonzero `below` selects only lower numbers."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     limit: int
     below: int
@@ -255,7 +255,7 @@ class GetErasure(Query[ViewObject], frozen=True, tag=6):
     """Returns an erasure. Raises NotFound."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     number: int
 
@@ -266,7 +266,7 @@ class GetErasure(Query[ViewObject], frozen=True, tag=6):
 class RequestErasureMutation(Mutation[ViewObject], frozen=True, tag=186):
     """Requests the erasure of a data subject. Raises Conflict if too many erasures are open."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_remembered = False
     tenant: str
     subject: Plain
@@ -292,7 +292,7 @@ class RequestErasureMutation(Mutation[ViewObject], frozen=True, tag=186):
 class WithdrawErasureMutation(Mutation[ViewObject], frozen=True, tag=187):
     """Withdraws an erasure. Raises NotFound, or Conflict if it has already started to erase."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     number: int
 
@@ -316,7 +316,7 @@ class GetScrub(Query[ViewObject], frozen=True, tag=7):
     """Returns the latest scrub."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
 
     async def execute(self, leader: Coordinator) -> ViewObject:
         return scrub_object(leader.state, leader.cluster_clock.now(), scrub_failures_of(leader))
@@ -325,7 +325,7 @@ class GetScrub(Query[ViewObject], frozen=True, tag=7):
 class StartScrubMutation(Mutation[ViewObject], frozen=True, tag=193):
     """Starts a new scrub."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ViewObject:
         await leader.propose(c.StartScrub())

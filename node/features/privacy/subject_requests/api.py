@@ -227,7 +227,7 @@ async def export(call: Call) -> AnyReply:
     await anext(parts)
     headers = b'Content-Disposition: attachment; filename="export.zip"\r\n'
     reply = StreamReply(parts, content_type="application/zip", headers=headers)
-    # The server sets these limits only for calls without an approval. `Opening` still authorizes each value.
+    # The server sets these limits only for calls without an approval. `ValueCrypto` still authorizes each value.
     if call.caller.carries:
         stall_s = call.node.settings.stall_timeout_s
         reply.set_limits(lambda: asyncio.sleep(0, result=True), every_s=stall_s, stall_timeout_s=stall_s)

@@ -1,7 +1,7 @@
 """Exports the values of a person, or the audit records of a login.
 
 Values are filtered while they are still encrypted, so other people's values are never decrypted. The rest goes through
-the node's `Opening` in batches, because each call waits until the read is audited.
+the node's `ValueCrypto` in batches, because each call waits until the read is audited.
 """
 
 from __future__ import annotations

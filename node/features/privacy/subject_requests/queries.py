@@ -66,7 +66,7 @@ class GetDataLocations(Query[DataLocationPage], frozen=True, tag=1):
     """Returns one page of the locations of a data subject's data. See `find_locations`."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     digest: Plain
     after: Plain
     limit: int
@@ -81,7 +81,7 @@ class GetRowOwnership(Query[list[Ownership]], frozen=True, tag=2):
     """Returns, for each key row, whether it is about the data subject, about others, or both."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     digest: Plain
     rows: list[Plain]
 
@@ -103,7 +103,7 @@ class GetExecutionValues(Query[ExecutionValuesPage], frozen=True, tag=3):
     """Returns the values of these executions, except the first `skip` values of the first one."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     ids: list[str]
     skip: int = 0
 
@@ -152,7 +152,7 @@ class ListExecutionIds(Query[tuple[list[tuple[str, str]], str | None]], frozen=T
     """Returns a page of (execution id, workflow) pairs and a cursor, newest first, including hidden executions."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     workflow: str | None
     cursor: str | None
     limit: int
@@ -169,7 +169,7 @@ class GetKvValues(Query[list[LocatedValue]], frozen=True, tag=5):
     """Returns the key-value entries after a key, or an empty list if the caller may not read them."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     after: str
 
     async def execute(self, leader: Coordinator) -> list[LocatedValue]:
@@ -187,7 +187,7 @@ class GetValueByKeyRow(Query[list[LocatedValue]], frozen=True, tag=9):
     """
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     row: Plain
 
     async def execute(self, leader: Coordinator) -> list[LocatedValue]:
@@ -215,7 +215,7 @@ class AuthorizeExport(Query[RetentionPeriods], frozen=True, tag=6):
     """
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     classes: list[str]
     is_barred: bool = False
 
@@ -223,7 +223,7 @@ class AuthorizeExport(Query[RetentionPeriods], frozen=True, tag=6):
         caller = current_caller()
 
         def may(permission: Permission, thing: PolicyResource) -> bool:
-            # as in `unlock`, an approval grants no access to a data class
+            # as in `release_keys`, an approval grants no access to a data class
             with acting_as(caller and replace(caller, agreed=())):
                 return leader.authorizer.may(permission, thing)
 
@@ -258,7 +258,7 @@ class GetDataReads(Query[list[list[ClassifiedDataRead]]], frozen=True, tag=8):
     """
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     rows: list[Plain]
 
     async def execute(self, leader: Coordinator) -> list[list[ClassifiedDataRead]]:
@@ -284,7 +284,7 @@ class GetLoginRecords(Query[LoginRecordPage], frozen=True, tag=7):
     """Returns the audit records of a login, under any of its names. An `of_tenant` of None means all tenants."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     login: str
     of_tenant: str | None
     below: int = (1 << 63) - 1

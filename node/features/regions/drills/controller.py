@@ -204,7 +204,7 @@ class _DrillSession:
             unheard={id: now - since for id, since in self._unheard_since.items()},
             spoke={id: response.why_not for id, response in responses.items() if response.why_not},
             tasks=sum(self._tasks.values()),
-            have_all_told=self._tasks.keys() >= set(drill.up_before),
+            have_all_reported=self._tasks.keys() >= set(drill.up_before),
             away=away,
             may_lead_again=previous_leader is not None
             and previous_leader.id in node.voters()

@@ -63,7 +63,7 @@ class DrillObservation:
     """The seconds for which each live node of the region has not acknowledged this phase's message."""
     spoke: Mapping[str, RejoinReason] = field(default_factory=dict)  # Nodes that have ended their isolation.
     tasks: int = 0  # Open tasks that the isolated nodes reported.
-    have_all_told: bool = False
+    have_all_reported: bool = False
     away: tuple[str, ...] = ()  # Nodes that were up before, and have not rejoined.
     may_lead_again: bool = False  # The previous leader is up and eligible.
     is_heir_ready: bool = False  # The previous leader is caught up and connected to all workers.
@@ -127,7 +127,7 @@ def _keep_silent(drill: Drill, observed: DrillObservation) -> DrillAction:
     released = sorted(id for id, why in observed.spoke.items() if why == "told")
     expired = sorted(id for id, why in observed.spoke.items() if why == "no_word")
     # A new leader polls the nodes before it assumes that the isolation has lasted.
-    has_polled = observed.have_all_told or observed.now - observed.led_since >= TASK_REPORT_WAIT_S
+    has_polled = observed.have_all_reported or observed.now - observed.led_since >= TASK_REPORT_WAIT_S
     if observed.faltering:
         early = observed.faltering
     elif released:
@@ -154,7 +154,7 @@ def _report(drill: Drill, observed: DrillObservation) -> Command | None:
     """Return a command that records the next measurement of the isolation, if one is ready."""
     assert drill.silent_at is not None
     if (
-        not observed.have_all_told
+        not observed.have_all_reported
         and observed.now - max(drill.silent_at, observed.led_since) < TASK_REPORT_WAIT_S
     ):
         return None

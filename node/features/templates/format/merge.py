@@ -69,7 +69,7 @@ class UpdateConflict(NamedTuple):
 class TemplateUpdate(NamedTuple):
     """The result of merging a newer template into a workflow.
 
-    Merged trees hold numbers as `Number` (layout.py). `workflow` has the user's side of unresolved conflicts. `plain`
+    Merged numbers are `SourceNumber` (layout.py). `workflow` has the user's side of unresolved conflicts. `plain`
     is the new template with the answers filled in. `schedule` is the template's suggested schedule, if it has changed.
     """
 

@@ -30,7 +30,7 @@ class ListTemplateOrigins(Query[tuple[list[WorkflowTemplateOrigin], str | None]]
     """Returns the template origins in one page of the caller's workflows, and the next cursor."""
 
     method = "engine.made_from_templates"
-    asked_by = "any node"
+    allowed_callers = "any node"
     limit: int
     cursor: str | None = None
 

@@ -26,7 +26,7 @@ class GetExecutionSample(Query[ExecutionSampleResponse], frozen=True):
     """
 
     method = "engine.drawn_sample"
-    asked_by = "any node"
+    allowed_callers = "any node"
     execution_id: str
 
     async def execute(self, leader: Coordinator) -> ExecutionSampleResponse:

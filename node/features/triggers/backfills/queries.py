@@ -39,7 +39,7 @@ class PlanBackfill(Query[BackfillView], frozen=True, tag=7):
     """Computes the runs that a backfill of a time range would start. Raises `NotFound` or `RequestInvalid`."""
 
     method = "engine.schedules"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     first: float
@@ -96,7 +96,7 @@ class ListBackfills(Query[list[BackfillView]], frozen=True, tag=8):
     """Lists the backfills of a schedule, newest first. Raises `NotFound`."""
 
     method = "engine.schedules"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
 
@@ -110,7 +110,7 @@ class ListBackfills(Query[list[BackfillView]], frozen=True, tag=8):
 class PutBackfill(Mutation[BackfillView], frozen=True, tag=126):
     """Starts a planned backfill. Raises `NotFound` or `Overloaded`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     id: str
@@ -127,7 +127,7 @@ class PutBackfill(Mutation[BackfillView], frozen=True, tag=126):
 class ChangeBackfill(Mutation[BackfillView], frozen=True, tag=127):
     """Pauses, resumes or cancels a backfill. Raises `NotFound` or `Conflict`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     id: str

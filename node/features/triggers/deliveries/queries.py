@@ -49,7 +49,7 @@ class GetWebhook(Query[WebhookView], frozen=True, tag=9):
     """Returns the webhook of a schedule. Raises `NotFound`."""
 
     method = "engine.schedules"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
 
@@ -91,7 +91,7 @@ class FindSchedulesByEvent(Query[list[EventMatch]], frozen=True, tag=10):
     """
 
     method = "engine.schedules"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     events: list[tuple[str, str]]
 
@@ -120,7 +120,7 @@ class GetDelivery(Query[Value], frozen=True, tag=11):
     """Returns the content of a stored webhook delivery. Raises `NotFound`."""
 
     method = "engine.schedules"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     id: str
@@ -152,7 +152,7 @@ _QUOTING_ERROR_PREFIXES: Final = (
 class RecordRejectedDelivery(Mutation[None], frozen=True, tag=131):
     """Logs and stores a rejected delivery."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     id: str

@@ -38,7 +38,7 @@ _NAME_CHARS_MAX, _MESSAGE_CHARS_MAX = 500, 1000
 
 
 class MessageSources(Protocol):
-    """The interface for listing and reading partitions. `Hosts` implements it."""
+    """The interface for listing and reading partitions. `HostManager` implements it."""
 
     async def partitions(self, source: PackageTrigger) -> list[str]: ...
 

@@ -55,7 +55,7 @@ class GetConsumerConfig(Query[ConsumerConfig], frozen=True, tag=1):
     """Returns a trigger's configuration. Raises `Conflict` if its stamp has changed."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     stamp: int
@@ -86,7 +86,7 @@ class GetReadSessionProgress(Query[ReadSessionProgress | None], frozen=True, tag
     """Returns the progress of a read session, or None if the session has been superseded."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     partition: str
@@ -122,7 +122,7 @@ class GetReadSessionProgress(Query[ReadSessionProgress | None], frozen=True, tag
 class OpenReadSession(Mutation[tuple[PartitionLedger, str]], frozen=True, tag=350):
     """Opens a read session. Raises `Conflict` if the partition is not assigned to the node."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_remembered = False
     tenant: str
     name: str
@@ -143,7 +143,7 @@ class OpenReadSession(Mutation[tuple[PartitionLedger, str]], frozen=True, tag=35
 class AdvanceLedger(Mutation[None], frozen=True, tag=351):
     """Commits a ledger step that starts nothing. Raises `Conflict` if it is not the next step."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_remembered = False
     tenant: str
     name: str
@@ -158,7 +158,7 @@ class AdvanceLedger(Mutation[None], frozen=True, tag=351):
 class ReleaseMessages(Mutation[None], frozen=True, tag=352):
     """Records acknowledgements in the ledger. Raises `Conflict` if the session has been superseded."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_remembered = False
     tenant: str
     name: str
@@ -173,7 +173,7 @@ class ReleaseMessages(Mutation[None], frozen=True, tag=352):
 class UpdatePartitions(Mutation[None], frozen=True, tag=353):
     """Stores the current partitions of a trigger. Raises `Conflict`, `TooLarge` or `Overloaded`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     stamp: int
@@ -187,7 +187,7 @@ class UpdatePartitions(Mutation[None], frozen=True, tag=353):
 class SeekTrigger(Mutation[ScheduleView], frozen=True, tag=354):
     """Moves a trigger to another position. Raises `NotFound` or `Conflict`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     partition: str | None
@@ -244,7 +244,7 @@ class PeekMessages(Query[PeekResult], frozen=True, tag=3):
     """
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     definition: Plain
@@ -281,7 +281,7 @@ class ValidateTriggerInputs(Query[str], frozen=True, tag=4):
     """
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     workflow: str
     version: VersionPin
@@ -299,7 +299,7 @@ class GetRejectedMessage(Query[BigValue], frozen=True, tag=5):
     """Returns the inputs of the failed execution that holds a rejected message. Raises `NotFound` or `Conflict`."""
 
     method = _METHOD
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_whole = True
     tenant: str
     name: str

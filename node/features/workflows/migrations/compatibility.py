@@ -75,7 +75,7 @@ class MigrationFit:
             for attempt in scope.attempts.values():
                 self._check_failures(scope, attempt, resend_unknown)
         self.unsaved_state_step = self._check_state()
-        """The step whose change to the shared state was not saved, if any. See `Migrated`."""
+        """The step whose change to the shared state was not saved, if any. See `MigrationState`."""
         self._check_signals()
         self._check_classification()
 

@@ -105,7 +105,7 @@ class MigrationLayout:
         self.ready: list[int] = []
         """Segments that may run."""
         self.given: list[int] = []
-        """Steps of ready segments that already have a result. See `Migrated`."""
+        """Steps of ready segments that already have a result. See `MigrationState`."""
         self.skipped: set[int] = set()
         """Steps that are skipped."""
         self._waits_for: dict[int, int] = {}  # Maps a segment to an upstream step that has yet to run.

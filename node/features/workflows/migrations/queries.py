@@ -63,7 +63,7 @@ class DryRunMigration(Query[MigrationView], frozen=True, tag=1):
     """Previews a migration. It raises the same errors as `StartMigration`."""
 
     method = "engine.migrations"
-    asked_by = "any node"
+    allowed_callers = "any node"
     wanted: MigrationRequest
 
     async def execute(self, leader: Coordinator) -> MigrationView:
@@ -100,7 +100,7 @@ class ListMigrations(Query[list[MigrationView]], frozen=True, tag=2):
     """Returns the migrations of a workflow, newest first."""
 
     method = "engine.migrations"
-    asked_by = "any node"
+    allowed_callers = "any node"
     workflow_id: str
 
     async def execute(self, leader: Coordinator) -> list[MigrationView]:
@@ -116,7 +116,7 @@ class GetMigration(Query[MigrationView], frozen=True, tag=3):
     """Returns one migration. Raises `NotFound`."""
 
     method = "engine.migrations"
-    asked_by = "any node"
+    allowed_callers = "any node"
     workflow_id: str
     id: str
 
@@ -130,7 +130,7 @@ class StartMigration(Mutation[MigrationView], frozen=True, tag=320):
     Raises `NotFound`, `Conflict`, `RequestInvalid` or `Overloaded`.
     """
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     id: str
     wanted: MigrationRequest
 
@@ -147,7 +147,7 @@ class StartMigration(Mutation[MigrationView], frozen=True, tag=320):
 class StopMigration(Mutation[MigrationView], frozen=True, tag=321):
     """Stops a migration, unless it has already ended. Raises `NotFound`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     workflow_id: str
     id: str
 

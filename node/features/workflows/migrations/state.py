@@ -37,7 +37,7 @@ migration_held_max: Final = 100
 """The most executions that a migration pauses at once. The others keep running until their turn."""
 migrations_running_max: Final = 10
 """The most running migrations of a tenant. Each workflow may have one. Further ones are refused."""
-migrations_kept_max: Final = 100
+migrations_retained_max: Final = 100
 """The most stored migrations of a tenant. Above it, the oldest finished one is deleted."""
 migration_groups_max: Final = 100
 """The most distinct findings that a migration counts. Further ones share one group."""
@@ -195,7 +195,7 @@ class CreateMigration(Command, frozen=True, tag=320):
             raise Refusal("conflict", text)
         if len(running) >= migrations_running_max:
             raise Refusal("overloaded", f"{len(running)} migrations run", "migrations_running_max")
-        if len(own) >= migrations_kept_max:
+        if len(own) >= migrations_retained_max:
             del rows[self.tenant, min([(row.ended_at, row.id) for row in own if row.status != RUNNING])[1]]
         rows[self.tenant, new.id] = replace(new, started_at=t.now)
         t.fx.timers.append(TimerSet(TimerKey(f"{MIGRATIONS.name}/", ROW_TIMER, (), 0), t.now))

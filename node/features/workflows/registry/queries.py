@@ -45,7 +45,7 @@ class GetVersionUpTo(Query[WorkflowView], frozen=True):
     """
 
     method = "engine.version_up_to"
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_near = True
     workflow_id: str
     version: int
@@ -65,7 +65,7 @@ class ListSigningKeys(Query[list[SigningKeyView]], frozen=True, tag=1):
     """Returns a tenant's signing keys, sorted by name."""
 
     method = "engine.signers"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
 
     async def execute(self, leader: Coordinator) -> list[SigningKeyView]:
@@ -75,7 +75,7 @@ class ListSigningKeys(Query[list[SigningKeyView]], frozen=True, tag=1):
 class AddSigningKeyMutation(Mutation[SigningKeyView], frozen=True, tag=173):
     """Adds a signing key. Raises `Conflict`, `Overloaded` or `AgreementNeeded`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     fingerprint: str
@@ -112,7 +112,7 @@ def _check_approved(leader: Coordinator) -> None:
 class RemoveSigningKeyMutation(Mutation[None], frozen=True, tag=174):
     """Removes a key, or all keys of the name if `fingerprint` is empty. Raises `NotFound`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     fingerprint: str
@@ -129,7 +129,7 @@ class VerifySignatures(Query[tuple[str, ...]], frozen=True, tag=2):
     """Returns the names of a file's signers. Raises `RequestInvalid` unless every signature is valid."""
 
     method = "engine.signers"
-    asked_by = "any node"
+    allowed_callers = "any node"
     file: Plain
     signatures: tuple[str, ...]
 
@@ -144,7 +144,7 @@ class RegisterSigned(Mutation[WorkflowView], frozen=True, tag=175):
     """
 
     feature_level = SIGNED_WORKFLOWS_LEVEL
-    asked_by = "any node"
+    allowed_callers = "any node"
     file: Plain
     signatures: tuple[str, ...]
     name: str = ""

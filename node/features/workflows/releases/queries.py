@@ -56,7 +56,7 @@ class GetLabels(Query[LabelsView], frozen=True, tag=1):
     """Returns the labels of a workflow. Raises `NotFound`."""
 
     method = "engine.releases"
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_near = True
     workflow_id: str
 
@@ -69,7 +69,7 @@ class GetVersionUsage(Query[WorkflowNodeUsage], frozen=True, tag=2):
     """Returns the versions and node labels that a workflow still uses. Raises `NotFound`."""
 
     method = "engine.releases"
-    asked_by = "any node"
+    allowed_callers = "any node"
     is_near = True
     workflow_id: str
 
@@ -85,7 +85,7 @@ class GetCompatibility(Query[Compatibility], frozen=True, tag=3):
     """
 
     method = "engine.releases"
-    asked_by = "any node"
+    allowed_callers = "any node"
     workflow_id: str
     payload: Plain
     version: VersionPin
@@ -107,7 +107,7 @@ class SetLabelMutation(Mutation[LabelsView], frozen=True, tag=301):
     Raises `NotFound`, `Conflict`, or `RequestInvalid` if callers would break and `force` is not set.
     """
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     asked: LabelMoveRequest
     version: int | str
     force: bool
@@ -124,7 +124,7 @@ class SetLabelMutation(Mutation[LabelsView], frozen=True, tag=301):
 class StartReleaseMutation(Mutation[LabelsView], frozen=True, tag=302):
     """Starts a release. It raises the same errors as `SetLabelMutation`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     asked: LabelMoveRequest
     version: int | str
     terms: ReleaseTerms
@@ -145,7 +145,7 @@ class StartReleaseMutation(Mutation[LabelsView], frozen=True, tag=302):
 class SteerReleaseMutation(Mutation[LabelsView], frozen=True, tag=303):
     """Pauses or advances the running release, whichever label it moves. Raises `NotFound` or `Conflict`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     asked: LabelMoveRequest
     hold: bool
     seen_move: int | None
@@ -168,7 +168,7 @@ class SteerReleaseMutation(Mutation[LabelsView], frozen=True, tag=303):
 class RollBackMutation(Mutation[LabelsView], frozen=True, tag=304):
     """Rolls a label back, without checking callers or nodes. Raises `NotFound` or `Conflict`."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     asked: LabelMoveRequest
     key: OnceKey = ""
 

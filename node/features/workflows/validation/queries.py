@@ -59,7 +59,7 @@ class GetClusterReadiness(Query[ClusterReadiness], frozen=True):
     """Returns the cluster's readiness for the caller's tenant."""
 
     method = "engine.situation"
-    asked_by = "any node"
+    allowed_callers = "any node"
 
     async def execute(self, leader: Coordinator) -> ClusterReadiness:
         state, members = leader.state, leader.state.membership.members

@@ -30,7 +30,7 @@ def is_analytics_step(step: Step, level: int) -> bool:
 
 
 def check_analytics_data(data: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
-    """See `Shape.check`."""
+    """See `StepShape.check`."""
     sql, params = data.get("sql"), data.get("params")
     if type(sql) is str and len(sql) > sql_chars_max:
         yield "sql", f"has {len(sql)} characters (limit: {sql_chars_max})"

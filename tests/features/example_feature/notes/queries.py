@@ -26,7 +26,7 @@ class GetNote(Query[NoteView], frozen=True):
     """Reads a note. Raises `NotFound` if it does not exist."""
 
     method = "engine.note"
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
 
@@ -41,7 +41,7 @@ class GetNote(Query[NoteView], frozen=True):
 class PutNote(Mutation[NoteView], frozen=True, tag=1000):
     """Asks the leader to create or replace a note."""
 
-    asked_by = "any node"
+    allowed_callers = "any node"
     tenant: str
     name: str
     text: Value

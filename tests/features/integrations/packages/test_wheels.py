@@ -70,7 +70,7 @@ def gather(tmp_path_factory, monkeypatch):
             tmp_path_factory.mktemp("scratch"), url, url is None if is_off is None else is_off
         )
         found = WheelCollector(str(source), index, folders=folders, lock=lock).wheels(
-            machines, kept=kept or {}, partial=partial
+            machines, stored_pins=kept or {}, partial=partial
         )
         return {path.name: names for path, names in found.items()}
 

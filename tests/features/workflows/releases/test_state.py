@@ -123,7 +123,7 @@ def test_after_thirty_days_only_a_version_that_has_all_starts_stays(shares, live
 
 
 def test_the_tenant_that_deletes_most_forgets_its_oldest_numbers(monkeypatch):
-    monkeypatch.setattr(workflows, "deleted_kept_max", 3)
+    monkeypatch.setattr(workflows, "deleted_retained_max", 3)
     m, _ = releasing(10_000)
     for id in ("quiet/a", "busy/a", "busy/b", "busy/c"):
         register(m, 0, id=id)

@@ -65,20 +65,22 @@ class ParseMemoryBudget:
 def _size_of(text: bytes) -> int:
     """Estimate the parsed size of JSON. Commas and brackets inside strings do not count as elements."""
     size, within = len(text), 0
-    begun, is_wide = 0, False  # the part that continues in the next piece
+    partial_length, is_wide = 0, False  # the part that continues in the next piece
     for escape, plain in ((b"\\\\", b"__"), (b'\\"', b"__"), (b"\\u", b"\xff_")):
         text = text.replace(escape, plain)
     for at in range(0, len(text), _PIECE_BYTES):
         pieces = text[at : at + _PIECE_BYTES].split(b'"')
         size += _ITEM_BYTES * len(b"".join(pieces[within::2]).translate(None, _NON_STRUCTURAL_BYTES))
         within = (within + len(pieces) - 1) % 2
-        begun, is_wide = begun + len(pieces[0]), is_wide or not pieces[0].isascii()
+        partial_length, is_wide = partial_length + len(pieces[0]), is_wide or not pieces[0].isascii()
         if len(pieces) > 1:
-            size += (_WIDE - 1) * (begun * is_wide + sum(map(len, filterfalse(bytes.isascii, pieces[1:-1]))))
-            begun, is_wide = len(pieces[-1]), not pieces[-1].isascii()
+            size += (_WIDE - 1) * (
+                partial_length * is_wide + sum(map(len, filterfalse(bytes.isascii, pieces[1:-1])))
+            )
+            partial_length, is_wide = len(pieces[-1]), not pieces[-1].isascii()
         if size > limits.parsed_bytes_max:
             break
-    return size + (_WIDE - 1) * begun * is_wide
+    return size + (_WIDE - 1) * partial_length * is_wide
 
 
 def parse_document(name: str, content: bytes, memory: ParseMemoryBudget) -> Any:

@@ -50,7 +50,7 @@ class FieldContent(Enum):
     BEGINNING = auto()  # the preview of a loop item
     RECORD = auto()  # an encoded execution
     USAGE = auto()  # encoded
-    TOLD = auto()  # a journal entry's text; depends on the entry's kind
+    ENTRY_TEXT = auto()  # a journal entry's text; depends on the entry's kind
     ANSWER = auto()  # a response from `outside`; depends on the request
 
 
@@ -126,7 +126,7 @@ FIELDS: Final[dict[str, dict[FieldContent, str]]] = {
     "ApprovalActivity": {FieldContent.OURS: "kind", FieldContent.TEXT: "by to", FieldContent.VALUE: "text"},
     "JournalEntry": {
         FieldContent.OURS: "timings steps",
-        FieldContent.TOLD: "text",
+        FieldContent.ENTRY_TEXT: "text",
         FieldContent.USAGE: "usage",
         FieldContent.TEXT: "node",
     },
@@ -393,7 +393,7 @@ _SPECIAL: Final[dict[FieldContent, Mapper]] = {
     FieldContent.POLICY_KEYS: RecordingVisitor._policy_keys,
     FieldContent.RECORD: RecordingVisitor._record,
     FieldContent.USAGE: RecordingVisitor._usage,
-    FieldContent.TOLD: RecordingVisitor._entry_text,
+    FieldContent.ENTRY_TEXT: RecordingVisitor._entry_text,
     FieldContent.ANSWER: RecordingVisitor._outside_response,
 }
 

@@ -31,7 +31,7 @@ class GetVerdict(Query[VerdictResponse], frozen=True):
     """
 
     method = "engine.verdict"
-    asked_by = "any node"
+    allowed_callers = "any node"
     execution_id: str
 
     async def execute(self, leader: Coordinator) -> VerdictResponse:

@@ -88,14 +88,14 @@ class PathBuilder:
         step = self._add_merge_step([(cursor, self.pack(cursor)) for cursor in cursors], name_hint)
         return self.unpack(step, "", f"node.{step}")
 
-    def merge_with_outcome(self, outcomes: Outcomes, wish: str, **more: str) -> str:
+    def merge_with_outcome(self, outcomes: Outcomes, name_hint: str, **more: str) -> str:
         """Merge all outcomes in a step whose result names the one that occurred, and return its id."""
         branches = [
             (cursor, self.pack(cursor, outcome=f'"{kind}"', **more))
             for kind, cursors in outcomes.items()
             for cursor in cursors
         ]
-        return self._add_merge_step(branches, wish)
+        return self._add_merge_step(branches, name_hint)
 
     def _add_merge_step(self, branches: list[tuple[FlowCursor, str]], name_hint: str) -> str:
         if len(branches) == 1:
