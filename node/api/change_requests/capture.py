@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from hashlib import sha256
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, runtime_checkable
 
 from node.api.responses.problems import ApiError
@@ -35,6 +36,14 @@ class CapturedCall(NamedTuple):
     content_type: str
     body: bytes
     headers: tuple[tuple[str, str], ...] = ()
+
+    def fingerprint(self) -> str:
+        """Return the digest that identifies a resent call. It is stored, so the hashed text must never change."""
+        text = (
+            f"Kept(operation={self.operation!r}, method={self.method!r}, target={self.target!r}, "
+            f"content_type={self.content_type!r}, body=b'', headers={self.headers!r})"
+        )
+        return sha256(text.encode("utf-8", "replace") + self.body).hexdigest()
 
 
 async def capture_call(call: Call) -> CapturedCall:

@@ -57,7 +57,7 @@ __all__ = [
     "run_segment_now",
 ]
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("workflow.execute")  # Step logs show this name, and replays filter by it.
 
 _NO_SERVICES: Final = Services()
 _NO_OUTER: Final = codec.encode("outer") + codec.encode(None)

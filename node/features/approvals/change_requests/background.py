@@ -13,7 +13,6 @@ import logging
 import secrets
 from collections.abc import Callable
 from contextlib import suppress
-from hashlib import sha256
 from typing import Final, Self
 
 import msgspec
@@ -106,9 +105,7 @@ class ChangeRequestService(BackgroundService):
             node = str(call.node.facts().get("node_id", ""))
             headers = (("Node", node),) if route.is_node_local else ()
             shown = stored_call._replace(body=await _shown_body(call, stored_call.body), headers=headers)
-        fingerprint = sha256(
-            repr(shown._replace(body=b"")).encode("utf-8", "replace") + shown.body
-        ).hexdigest()
+        fingerprint = shown.fingerprint()
         body, fingerprint, encrypted_body, keys = await protect_call(call, shown, fingerprint)
         view = await self._call_leader(
             SubmitChangeRequest(
