@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import socket
 import tempfile
 from pathlib import Path
@@ -75,7 +76,7 @@ def find_local_access(address: str) -> LocalAccess | None:
 
 def is_loopback_host(host: str) -> bool:
     """Return whether connections to this host stay on this machine."""
-    return host in _LOOPBACK_HOSTS or host.startswith("127.") or host == "[::1]"
+    return host in _LOOPBACK_HOSTS or host == "[::1]" or re.fullmatch(r"127(\.[0-9]+){1,3}", host) is not None
 
 
 def is_private(directory: Path) -> bool:

@@ -394,6 +394,8 @@ def test_the_client_is_imported_when_it_is_used() -> None:
         ("[::1]:7410", "http://[::1]:7410"),
         ("[::1]", "http://[::1]:7410"),
         ("7420", "http://127.0.0.1:7420"),
+        ("127.0.0.2", "http://127.0.0.2:7410"),
+        ("127.example.com", "https://127.example.com:7410"),
     ],
 )
 def test_addresses_are_normalized(address: str, normal: str) -> None:
