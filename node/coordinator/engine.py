@@ -84,7 +84,8 @@ class StartRequest(Struct, frozen=True, kw_only=True, array_like=True):
     tenant: str = "default"
     by: Caller | None = None
     """The caller. Starts are batched, so this cannot be taken from the current task."""
-    digest: bytes = b""  # A digest of encrypted inputs, whose ciphertext differs on each retry.
+    digest: bytes = b""
+    """A digest of the inputs before encryption. It identifies a retry, whose ciphertext differs."""
     keys: dict[str, str] | None = (
         None  # For encrypted inputs: the value to use for each policy key expression.
     )

@@ -90,7 +90,7 @@ class PartialEncryptor(Encryptor):
     def encrypt_text(
         self, text: str, *, phrases: Sequence[str] = (), like: Callable[[str], str] = str
     ) -> str:
-        """Encrypt a message. Its `phrases` and its hash are those of the whole message, not of a part."""
+        """Encrypt each part of a message with its own keys. The hash and the visible `phrases` cover all parts."""
         parts = self._parts_of(text)
         if parts is None:
             return self._whole.encrypt_text(text, phrases=phrases, like=like)

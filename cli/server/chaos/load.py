@@ -53,7 +53,10 @@ class ChaosWorkload:
     operations: list[RegisterOperation] = field(default_factory=list)
 
     async def run(self) -> None:
-        """Start executions at a fixed rate, while two clients update one key. Runs until it is cancelled."""
+        """Start executions at a fixed rate, regardless of earlier outcomes, until cancelled.
+
+        Meanwhile, two clients update one key.
+        """
         async with AsyncExitStack() as opened:
             clients = [
                 await opened.enter_async_context(

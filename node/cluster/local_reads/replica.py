@@ -129,13 +129,13 @@ class LocalReadServer:
         finally:
             running_per_leader.reset(before)
 
-    async def _view(self, execution_id: str, *, wait_s: float = 0.0) -> ExecutionView:
+    async def _local_execution(self, execution_id: str, *, wait_s: float = 0.0) -> ExecutionView:
         return await self._coordinator.get(execution_id, wait_s=wait_s, stale=True, expects=False)
 
     async def _wait(self, get: engine_wire.GetCall, *, is_cut_off: bool) -> None:
         if not is_cut_off:
-            await self._lag_monitor.while_current(self._view(get.execution_id, wait_s=get.wait_s))
-        elif (await self._view(get.execution_id)).status not in TERMINAL:
+            await self._lag_monitor.while_current(self._local_execution(get.execution_id, wait_s=get.wait_s))
+        elif (await self._local_execution(get.execution_id)).status not in TERMINAL:
             raise Unavailable("its end cannot be seen here")
 
     async def _get(self, get: engine_wire.GetCall) -> bytes:
@@ -156,7 +156,7 @@ class LocalReadServer:
             return
         id, after = request.execution_id, request.after
         if call.is_cut_off:
-            has_ended = (await self._view(id)).status in TERMINAL
+            has_ended = (await self._local_execution(id)).status in TERMINAL
             while page := await coordinator.history(id, after=after):
                 after = page[-1].seq
                 yield engine_wire.encode(wire.LocalEventsPage(coordinator.replica.applied_index, page))
@@ -164,6 +164,6 @@ class LocalReadServer:
             async with contextlib.aclosing(event_pages(coordinator, id, after, stale=True)) as pages:
                 while more := await self._lag_monitor.while_current(anext(pages, None)):
                     yield engine_wire.encode(wire.LocalEventsPage(coordinator.replica.applied_index, more))
-            has_ended = (await self._view(id)).status in TERMINAL
+            has_ended = (await self._local_execution(id)).status in TERMINAL
         if has_ended:
             yield engine_wire.encode(wire.LocalEventsPage(coordinator.replica.applied_index, []))

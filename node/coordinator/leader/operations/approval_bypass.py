@@ -81,7 +81,7 @@ async def check_edit(leader: Coordinator, x: Execution, step: int, path: tuple[i
     """Raise Conflict if editing the step's input could bypass or invalidate an approval.
 
     In addition to `check_no_downstream_approval`, this looks for a decided approval outside loops or in an iteration
-    that encloses the step, in this execution and its ancestors. The approver decided on the basis of the original
+    that encloses the step, in this execution and its live ancestors. The approver decided on the basis of the original
     inputs.
     """
     state = leader.state

@@ -268,7 +268,7 @@ def expected_end(
 def time_until_all_end(tasks: Sequence[tuple[DurationQuantiles, float]]) -> EtaRange | None:
     """Estimate the seconds until all tasks have ended, given (past durations, elapsed time) for each.
 
-    Returns None if a task has already run longer than almost all past ones.
+    Returns None if a task has already run longer than almost all past ones. This function is pure.
     """
     percentiles = [times.longer_than(ran_s) for times, ran_s in tasks]
     if any(

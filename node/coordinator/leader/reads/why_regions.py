@@ -1,4 +1,4 @@
-"""Explains, for `why`, why an attempt is waiting for a region."""
+"""Pure functions that explain why an attempt is waiting for a region. The `why` command uses them."""
 
 from __future__ import annotations
 

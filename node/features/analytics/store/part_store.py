@@ -1,4 +1,4 @@
-"""The operations on a node's parts that all ingester jobs share."""
+"""Replaces, rewrites, verifies and quarantines parts, which are the immutable Parquet files of the tables."""
 
 from __future__ import annotations
 

@@ -95,7 +95,7 @@ def start_execution(t: Transition, context: ReplayContext, start: int | None) ->
         priority=record.priority,
         tags=record.tags,
         tenant=record.tenant,
-        timeout_s=_limit_s(context),
+        timeout_s=_execution_timeout_s(context),
         parent=record.parent,
         depth=record.depth,
         keys=[""] * len(program.keys),
@@ -143,12 +143,13 @@ def _without_size_limits(rules: RecordedRules, record: Execution) -> RecordedRul
     return replace(rules, loop_results_bytes_max=1 << 40, signal_bytes_max=1 << 40)
 
 
-def _limit_s(context: ReplayContext) -> float:
+def _execution_timeout_s(context: ReplayContext) -> float:
+    """Return the recorded timeout, or the new plan's if the old plan set it and the language version changed."""
     old, new = context.pairing.old, context.definition.plan
-    is_of_level = context.record.timeout_s == (context.pairing.program.plan.max_execution_time_s or 0.0)
+    is_from_plan = context.record.timeout_s == (context.pairing.program.plan.max_execution_time_s or 0.0)
     return (
         (new.max_execution_time_s or 0.0)
-        if old.level != new.level and is_of_level
+        if old.level != new.level and is_from_plan
         else context.record.timeout_s
     )
 
