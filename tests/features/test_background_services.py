@@ -16,11 +16,11 @@ from tests.transcripts import transcribed
 
 SERVICE_SOURCE = """
 import asyncio
-from node.cluster.background import BackgroundService as Part
+from node.cluster.background import BackgroundService
 
 heard = []
 
-class Notes(Part):
+class Notes(BackgroundService):
     @classmethod
     def of(cls, node):
         heard.append(f"made for {node.data_dir.name}")

@@ -16,7 +16,7 @@ from node.features.api import Api
 from tests.transcripts import Transcribed, transcribed
 
 AddFolder = Callable[..., None]
-NOTES = Path(__file__).parent / "rooms" / "notes"
+NOTES = Path(__file__).parent / "example_feature" / "notes"
 
 
 @pytest.fixture

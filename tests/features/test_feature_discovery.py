@@ -16,7 +16,7 @@ from tests.seeds import some
 from tests.support.nodes.cluster_process import Cluster
 from tests.support.nodes.node_process import ROOT, NodeProcess
 
-SAMPLE_FEATURES = Path(__file__).parent / "rooms"
+EXAMPLE_FEATURE = Path(__file__).parent / "example_feature"
 PACKAGES = ("cli", "node", "raft", "gossip", "thaiyyal", "examples")
 DEPENDENTS = {"cost": ["optimizer"], "editor": ["templates"], "importers": ["templates"]}
 CHANGED = ("cli", "node", "node/features")
@@ -51,12 +51,12 @@ def run(tree: Path, *arguments: str) -> str:
 
 def test_a_folder_is_a_feature(tmp_path: Path):
     tree = copy_of_the_tree(tmp_path / "tree")
-    shutil.copytree(SAMPLE_FEATURES / "notes", tree / "node" / "features" / "notes")
+    shutil.copytree(EXAMPLE_FEATURE / "notes", tree / "node" / "features" / "notes")
     commands = tree / "cli/notes/commands"
     commands.mkdir(parents=True)
     for package in (commands.parent, commands):
         (package / "__init__.py").touch()
-    shutil.copy(SAMPLE_FEATURES / "command.py", commands / "notes.py")
+    shutil.copy(EXAMPLE_FEATURE / "command.py", commands / "notes.py")
 
     assert "  notes " in run(tree, "cli.main", "--help")
     assert run(tree, "cli.main", "notes") == "a note\n"

@@ -82,7 +82,7 @@ def cluster(folder, **voters):
         vars(upkeep).update(
             folder=folder,
             is_open=True,
-            _readers=[],
+            _reader_start_times=[],
             _stores=node.coordinator.stores,
             catch_up=done,
             gaps=list,

@@ -396,7 +396,7 @@ async def test_a_directory_in_use_is_refused(tmp_path, backup):
     lock.release()
 
 
-@pytest.mark.parametrize("stage", ["install_live", "install_history", "begin_from_state", "_sync_all"])
+@pytest.mark.parametrize("stage", ["install_live", "install_history", "bootstrap_from_snapshot", "_sync_all"])
 async def test_no_node_starts_on_an_interrupted_restore(tmp_path, backup, stage, monkeypatch):
     def killed(*arguments, **named):
         raise KeyboardInterrupt

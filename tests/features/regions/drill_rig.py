@@ -52,7 +52,7 @@ NOTICED_S = 1.5
 
 
 class FakeSilence:
-    """A mock of one node's `Silence`."""
+    """A mock of one node's `SimulatedPartition`."""
 
     def __init__(self, world: DrillCluster, id: str) -> None:
         self.world = world
@@ -268,9 +268,9 @@ async def drill_cluster(directory: Path, seed: int = 1) -> AsyncIterator[DrillCl
         if id in VOTERS:
             ways = SimpleNamespace(
                 region=SITES[id].region,
-                is_multi_region=False,
+                is_spread=False,
                 to_region=lambda region: WAY_S,
-                latency_allowance_s=lambda: WAY_S,
+                way_s=lambda: WAY_S,
             )
             world.add_voter(id, feature_level=LEVEL).coordinator.leader.placement.latencies = ways
         else:

@@ -118,8 +118,8 @@ async def test_gossip_declares_a_silent_member_dead_and_restores_it_immediately(
 
 async def test_a_silent_node_accepts_only_valid_messages_from_voters():
     meshes = [mesh("a", tls=True), mesh("leader", tls=True), mesh("worker", tls=True, role="worker")]
-    gossip = SimpleNamespace(keep_among=lambda ids: None, get=lambda id: None)
-    a, leader, worker = (SimulatedPartition(each, gossip) for each in meshes)
+    discovery = SimpleNamespace(restrict_to=lambda ids: None, get=lambda id: None)
+    a, leader, worker = (SimulatedPartition(each, discovery) for each in meshes)
     listener = DrillParticipant(a, "eu", lambda: 5)
     a.serve(listener.handle_message)
     try:

@@ -164,8 +164,8 @@ class ScheduleDriver:
         """The leader's wall time when it proposed the latest command."""
         self.count = 0
         clocks = SystemClock(), ClusterClock(SystemClock())
-        self.rights = Authorizer(lambda: self.state, *clocks)
-        self.deferred_starts = DeferredStarts(lambda: self.state, self.rights, self.do, *clocks)
+        self.authorizer = Authorizer(lambda: self.state, *clocks)
+        self.deferred_starts = DeferredStarts(lambda: self.state, self.authorizer, self.do, *clocks)
         self.lines: dict[tuple[str, int], ScheduleLogEntry] = {}
         self.books: dict[Key, ScheduleModel] = {}
         self.runs: dict[str, str] = {}

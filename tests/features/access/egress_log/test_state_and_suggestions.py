@@ -45,7 +45,11 @@ def test_frequent_hosts_of_a_crawler_are_retained_and_the_rest_are_counted():
 
 @pytest.mark.parametrize("made_up", ["step", "workflow", "tenant"])
 def test_a_flood_of_invented_names_does_not_evict_the_entries_of_others(monkeypatch, made_up):
-    for bound, most in {"workflow_things_max": 20, "tenant_things_max": 40, "things_max": 80}.items():
+    for bound, most in {
+        "workflow_resources_max": 20,
+        "tenant_resources_max": 40,
+        "resources_max": 80,
+    }.items():
         monkeypatch.setattr(state, bound, most)
     rows = EgressLogRows()
     rows.record(seen("old:1"), 0.0)

@@ -23,7 +23,7 @@ class InProcessUpkeep:
         self.node = node
         self.queued = []
 
-    async def do(self, chore):
+    async def run_job(self, chore):
         chores_in_order, self.queued = [*self.queued, chore], []
         for each in chores_in_order:
             self.copy_request = self.node.do(each).copy_request
@@ -54,7 +54,7 @@ async def test_damage_found_during_a_comparison_causes_another_comparison(tmp_pa
             cluster_clock=SimpleNamespace(now=lambda: node.machine.now),
         )
         copying = PartReplicator(SimpleNamespace(node_id="here", calls=calls), coordinator, upkeep)
-        await upkeep.do(jobs.MaintainParts())
+        await upkeep.run_job(jobs.MaintainParts())
         assert upkeep.copy_request, "A new catalog requests copies."
 
         [part] = node.parts()

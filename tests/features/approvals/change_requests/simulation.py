@@ -134,7 +134,7 @@ class Simulation:
     def lead(self) -> None:
         """Change the leader, which loses everything that was only in memory."""
         self.cluster_clock.start(self.machine.now)
-        self.rights = Authorizer(lambda: self.state, self, self.cluster_clock)
+        self.authorizer = Authorizer(lambda: self.state, self, self.cluster_clock)
 
     async def propose(self, command: c.Command, *, size: int = 0) -> Any:
         """Apply a command, like `Coordinator.propose`."""
@@ -173,7 +173,7 @@ class Simulation:
         """Make a call that a rule turns into a change request."""
         name = self.one("art", "amy")
         caller = replace(self.caller(name), groups=("authors",), role="author")
-        verdict = self.rights.verdict(caller, Permission.WRITE, PAYOUT)
+        verdict = self.authorizer.verdict(caller, Permission.WRITE, PAYOUT)
         urgent = [said for said in self.said.values() if said.is_urgent and said.by == name]
         opened = {rule for said in urgent for rule, *_ in said.asked}
         approval_rules = tuple(
@@ -297,7 +297,7 @@ class Simulation:
         self.count += 1
         rules = tuple(asked.rule for asked in view.asked)
         caller = replace(view.caller, agreed=rules, carries=number, carrier=f"c{self.count}")
-        verdict = self.rights.verdict(caller, Permission.WRITE, PAYOUT)
+        verdict = self.authorizer.verdict(caller, Permission.WRITE, PAYOUT)
         if verdict.answer == "held":  # Rules were added since the request.
             said, more = (
                 self.said[number],

@@ -136,7 +136,7 @@ async def test_a_process_starts_in_any_folder_follows_deep_expressions_and_keeps
     bench: LanguageV2Rig, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     replays, id = bench.engine.replays, (await bench.run(SUM)).id
-    (tmp_path / "workflow.py").write_text("raise SystemExit")
+    (tmp_path / "node.py").write_text("raise SystemExit")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("sys.path", [path for path in sys.path if path])
     assert [await replays.run_job(Linger(id)) for _ in range(2)] == [0, 0]

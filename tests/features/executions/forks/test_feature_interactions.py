@@ -67,7 +67,7 @@ def test_a_fork_migrates_and_is_forked_from_before_and_after_that(seed):
         if world.executions[fork].status:
             continue
         try:
-            world.do(Migrate(fork, VersionPair(*programs, diff_plans(old.whole(), new.whole()))))
+            world.do(Migrate(fork, VersionPair(*programs, diff_plans(old.full_plan(), new.full_plan()))))
         except CannotMigrate:
             continue
         world.do(c.Resume(fork, "", "", ""))

@@ -74,7 +74,7 @@ def intervene(world, rng, id, workflow):
         world.do(c.Signal(id, "go", encoded(1)))
     elif what == "migrate" and all(each.stage != Stage.ACTIVE for _, each in open_):
         old, new = world.state.definitions[x.plan], world.put(with_random_change(rng, workflow))
-        bridge = diff_plans(world.reading.plan(old.payload), new.whole())
+        bridge = diff_plans(world.reading.plan(old.payload), new.full_plan())
         if new.plan != x.plan:
             try:
                 world.do(Migrate(id, VersionPair(program, world.state.definitions[new.plan].program, bridge)))

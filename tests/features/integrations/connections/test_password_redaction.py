@@ -72,7 +72,7 @@ async def tell(*, how: str, of: str = "", connection: Blab | None = None, ctx: S
     password = KEPT[of] if of else connection.password
     text = shout(password)
     ctx.log(text, **{"inner": [password], password: 1})
-    if of != "short":  # a short one stays in the data of others: see strays.py
+    if of != "short":  # A short password is not redacted from other data: see leak_detector.py.
         ctx.heartbeat({"text": text})
     asyncio.get_running_loop().call_later(0.01, shout, password)
     if how == "raise":

@@ -28,7 +28,7 @@ async def test_the_policy_keys_of_an_unfinished_iteration_are_masked_once(
 
     keys, loop = ClassKeys(TENANT_KEY), SimpleNamespace(id="loop", failure=item_classes)
     recipe: Any = SimpleNamespace(steps=[loop], marks=WorkflowClassification(inputs={"name": ("personal",)}))
-    sealer: Any = SimpleNamespace(keys=keys, value=unchanged)
+    sealer: Any = SimpleNamespace(keys=keys, reencrypt_value=unchanged)
     record = RecordReencryptor(SimpleNamespace(), recipe, sealer)
     kept = SavedLoopProgress(
         b"", [], spawn=Spawn(0, [codec.encode({"item": "ann"})], 1, 0, keys={expression: ["ann"]})

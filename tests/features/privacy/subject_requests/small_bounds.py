@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from node.features.privacy.subject_requests import archive, document, export, locations, queries, unclassified
 
-vars(locations).update(rows_at_once_max=4)
-vars(queries).update(answer_bytes_max=2000, _RECORDS_AT_ONCE=10)
+vars(locations).update(rows_per_query_max=4)
+vars(queries).update(answer_bytes_max=2000, _RECORDS_PAGE_SIZE=10)
 vars(unclassified).update(search_s_max=0.0)
 vars(export).update(opened_bytes_max=10_000)
 vars(document).update(page_chars_max=1500)

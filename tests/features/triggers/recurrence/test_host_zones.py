@@ -13,8 +13,9 @@ RULE = """
 import sys
 from zoneinfo import ZoneInfo
 from datetime import datetime
-from node.features.triggers.recurrence import watermark_at as mark_at, parse_rule as rule_of
-rule, mark = rule_of({"cron": "30 2 * * *", "zone": "Europe/Berlin"}), mark_at(1805500000.0, "Europe/Berlin")
+from node.features.triggers.recurrence import parse_rule, watermark_at
+rule = parse_rule({"cron": "30 2 * * *", "zone": "Europe/Berlin"})
+mark = watermark_at(1805500000.0, "Europe/Berlin")
 for _ in range(400):
     mark, moment, note = rule.after(mark)
     print(mark.local, moment, note)

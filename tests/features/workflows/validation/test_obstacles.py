@@ -46,16 +46,20 @@ def test_a_feature_level_that_all_nodes_support_only_needs_waiting_for() -> None
 def test_a_sandboxed_python_step_needs_one_node_that_has_a_sandbox() -> None:
     flow = build_workflow({"a": ("own", {})}, level=1)
     bare = WorkerCapabilities(step_types={"own": "read"}, why_no_sandbox="bwrap is not installed")
-    [(code, place, text)] = obstacles_for(flow, bare, has_walls=True)
+    [(code, place, text)] = obstacles_for(flow, bare, requires_sandbox=True)
     assert (code, place) == ("no_walls", "nodes[0].type")
     assert text == transcribed("n0", "bwrap")
-    assert obstacles_for(flow, bare) == obstacles_for(build_workflow({"a": "1"}), bare, has_walls=True) == []
+    assert (
+        obstacles_for(flow, bare)
+        == obstacles_for(build_workflow({"a": "1"}), bare, requires_sandbox=True)
+        == []
+    )
     assert (
         obstacles_for(
             flow,
             WorkerCapabilities(),
             WorkerCapabilities(step_types={"own": "read"}, has_sandbox=True),
-            has_walls=True,
+            requires_sandbox=True,
         )
         == []
     )
