@@ -1,4 +1,6 @@
-"""Access control: who may call the API, and what steps may use. Read `tokens/` first.
+"""Access control: who may call the API, and what steps may use.
+
+Read `tokens/` first.
 
 tokens/             API tokens and tenant quotas
 sso/                login through an OpenID Connect issuer

@@ -1,4 +1,6 @@
-"""The audit log and its consumers. Read `log/` first.
+"""The audit log and its consumers.
+
+Read `log/` first.
 
 log/         search, archives, time stamps and verification of the hash chain
 events/      records of events that no caller caused, such as changed settings

@@ -1,4 +1,6 @@
-"""The API for operating a cluster. The mechanisms are in `node/cluster/`. Read `status/` first.
+"""The API for operating a cluster. The mechanisms are in `node/cluster/`.
+
+Read `status/` first.
 
 status/   health, readiness, status and metrics of a node
 members/  the member list, join tokens and certificates

@@ -1,4 +1,6 @@
-"""Debugging of executions. Recordings are read by `node/coordinator/replay/`. Read `time_travel/` first.
+"""Debugging of executions. Recordings are read by `node/coordinator/replay/`.
+
+Read `time_travel/` first.
 
 time_travel/  the state at any event, and value lineage
 breakpoints/  pausing the steps of running executions

@@ -1,4 +1,6 @@
-"""The API for executions. Read `lifecycle/` first.
+"""The API for executions.
+
+Read `lifecycle/` first.
 
 lifecycle/     start, read, list and watch
 control/       cancel, pause, retry, skip, fork and signal, and explain a wait

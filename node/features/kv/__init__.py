@@ -1,1 +1,4 @@
-"""The key-value store. Read `state.py` first; `api.py` has the routes."""
+"""The key-value store.
+
+Read `state.py` first; `api.py` has the routes.
+"""

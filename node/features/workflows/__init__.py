@@ -1,4 +1,6 @@
-"""Workflow definitions and their versions. Read `registry/` first.
+"""Workflow definitions and their versions.
+
+Read `registry/` first.
 
 registry/    registration, versions and signatures
 validation/  checks of a definition, alone and against the cluster

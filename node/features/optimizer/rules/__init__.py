@@ -1,4 +1,6 @@
-"""The optimizer's rules. Read `rule.py` first.
+"""The optimizer's rules.
+
+Read `rule.py` first.
 
 Every other module is a rule, unless its name starts with an underscore. The module name is the suggestion kind.
 """
