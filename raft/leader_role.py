@@ -167,7 +167,7 @@ def tick_leader(core: Core, now: float) -> None:
             progress.last_contact_at = max(progress.last_contact_at, contact_min)
     if core.rests:
         for progress in core.progress.values():
-            if progress.rest_s:  # it replied to the last heartbeat, so its silence is expected
+            if progress.rest_s:  # it replied and got no heartbeat since, so its silence is expected
                 progress.last_contact_at = max(progress.last_contact_at, now - settings.heartbeat_interval_s)
     core._quiet_beats += 1
     core.rests = _can_go_idle(core)

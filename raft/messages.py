@@ -20,7 +20,7 @@ PROTOCOL_VERSION = 1
 
 
 class PreVoteRequest(msgspec.Struct, frozen=True, array_like=True, tag=1, gc=False):
-    """Asks whether the receiver would grant a vote in `term`, without changing it (dissertation, 9.6)."""
+    """Asks whether the receiver would grant a vote in `term`. No term or vote changes (dissertation, 9.6)."""
 
     term: int
     """The term the sender would campaign in: its own plus one."""

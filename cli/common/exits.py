@@ -9,7 +9,7 @@ import click
 from cli.ui.hints import with_node
 
 OK: Final = 0
-NOT_OK: Final = 1  # An invalid workflow, an incomplete execution, a failed `doctor` check, or a `no`.
+NOT_OK: Final = 1  # An invalid workflow, an unsuccessful execution, a failed `doctor` check, or a `no`.
 USAGE: Final = 2  # click's own status for bad arguments
 UNREACHABLE: Final = 3
 REFUSED: Final = 4

@@ -55,8 +55,9 @@ SYMBOLS: Final = {
 }
 # The most steps on screen. A longer workflow shows its active steps first.
 _shown_steps_max: Final = 24
-# Times less than this far ahead show seconds. `_items_max` limits loop items per step, on a terminal only.
+# Times less than this far ahead show seconds.
 _seconds_shown_s: Final = 300
+# The most loop items of one step on a terminal. A file or pipe gets all of them.
 _items_max: Final = 20
 # The table width for files and pipes.
 _plain_width: Final = 160

@@ -95,7 +95,10 @@ def list_folder_files(folder: Path) -> list[Path]:
 
 
 def unread_files(folder: Path) -> dict[str, Path]:
-    """Return, by id, the files that may be meant as workflows, such as `shop/eu/order.json` or `order.json.txt`."""
+    """Return, by id, the possibly misplaced or misnamed files of workflows that seem to have no file.
+
+    Examples are `shop/eu/order.json` and `order.json.txt`.
+    """
     found: dict[str, Path] = {}
     for directory, folders, names in islice(os.walk(folder, followlinks=True), _subfolders_max):
         folders[:] = sorted(name for name in folders if name[0] != ".")

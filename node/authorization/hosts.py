@@ -1,4 +1,4 @@
-"""Normalizes hosts and ports. Policies compare strings, so a `forbid` works only if every caller normalizes.
+"""Normalizes hosts and ports. Policies compare strings, so a `forbid` works only if every caller normalizes. Pure.
 
 API.Bank.example.:443   -> api.bank.example:443
 bücher.example:443      -> xn--bcher-kva.example:443

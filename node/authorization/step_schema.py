@@ -1,4 +1,4 @@
-"""The Cedar schema for step policies, and helpers that inspect policies in Cedar's JSON form."""
+"""The Cedar schema for step policies, and helpers that inspect policies in Cedar's JSON form. Pure."""
 
 from __future__ import annotations
 

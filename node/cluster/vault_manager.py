@@ -198,8 +198,8 @@ class VaultManager(VaultRows):
     async def new_data_key(self, tenant: str) -> str:
         """Create a data key for the tenant's new values and return its id. Older keys remain for decryption."""
         first = self.keys(tenant) is None
-        # The first key has a fixed id, so that only one of two concurrent creators wins. Comparisons of values depend
-        # on it.
+        # The first key has a fixed id, so that only one of two concurrent creators wins. All nodes must agree on it,
+        # because it keys the HMACs by which encrypted values are compared.
         name = "00" * KEY_ID_BYTES if first else f"{self._rng.randrange(1, _KEY_IDS):08x}"
         value = self._wrap(tenant, "key", name, self._rng.randbytes(KEY_BYTES))
         try:

@@ -1,4 +1,4 @@
-"""Finds steps whose `resources` exceed what any member could provide, even when idle.
+"""Finds steps whose `resources` exceed what any member could provide, even when idle. This module is pure.
 
 This produces warnings and not errors, because a suitable node may still join. Members that are down, paused or draining
 are included.

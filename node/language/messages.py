@@ -104,9 +104,9 @@ def steps_to_run(task: Task, steps: tuple[int, ...]) -> tuple[int, ...]:
 class StepError(Struct, frozen=True, array_like=True):
     """A step failure. `node` is the step ID, and `message` is the full text that users see.
 
-    Three fields describe a failure inside a loop, and are logged since feature level 2. `item` is a preview of the
-    item. `path` is its index in each enclosing loop. `place` is the path with step names, such as `share[137]` or
-    `orders[2].share[7]`.
+    Three fields describe a failure inside a loop. They are in the Raft log since feature level 2. `item` is a preview
+    of the item. `path` is its index in each enclosing loop. `place` is the path with step names, such as `share[137]`
+    or `orders[2].share[7]`.
     """
 
     code: str
@@ -179,7 +179,7 @@ class Wait(Struct, frozen=True, array_like=True):
     until: float | None = None  # unix seconds
     name: str | None = None
     data: bytes | None = None
-    ask: ApprovalPrompt | None = None  # Set for an approval. Logged since feature level 6.
+    ask: ApprovalPrompt | None = None  # Set for an approval. In the Raft log since feature level 6.
     key: NewDataKey | None = None  # The key of the child execution. Since feature level 8.
 
 
@@ -194,7 +194,7 @@ class Spawn(Struct, frozen=True, array_like=True):
         None  # Returned with the results: `resume` is [carry, results, failed count, last error].
     )
     digest: bytes = (
-        b""  # Identifies the items, so that a failed loop can resume. Logged since feature level 2.
+        b""  # Identifies the items, so that a failed loop can resume. In the Raft log since feature level 2.
     )
     is_bare: bool = False  # Items omit `outer`, the enclosing loop's item. Since feature level 3.
     # Each item's policy keys, by expression. Since feature level 20.
@@ -250,10 +250,10 @@ class SegmentResult(Struct, frozen=True, array_like=True):
     spawn: Spawn | None = None
     usage: Usage | None = None
     retry_after_s: int = (
-        0  # The minimum retry delay that the rejecting service set. Logged since feature level 2.
+        0  # The minimum retry delay that the rejecting service set. In the Raft log since feature level 2.
     )
     marked: ClassifiedDataUse | None = None  # Since feature level 8.
-    # (breakpoint ID, error of its condition). Never logged.
+    # (breakpoint ID, error of its condition). Never in the Raft log.
     problems: tuple[tuple[str, str], ...] = ()
 
 

@@ -5,8 +5,8 @@ those, no leader could be elected after a full shutdown. Outgoing connections ar
 member list has to get one. If no leader is heard within `patience_s`, the local member list is the best information,
 and its members are admitted.
 
-A voter learns about removals through Raft, so it delays redialling its other connections until then. When all nodes
-start together, those would otherwise be rejected repeatedly, each after a TLS handshake on a busy machine.
+A voter learns about removals through Raft, so it delays redialling its other connections until it knows them. When all
+nodes start together, those would otherwise be rejected repeatedly, each after a TLS handshake on a busy machine.
 """
 
 from __future__ import annotations

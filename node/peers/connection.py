@@ -76,7 +76,7 @@ class PeerSocket:
         return self._transport.get_write_buffer_size()
 
     def use_linear_timeouts(self) -> None:
-        """Disable TCP's exponential backoff after packet loss or a brief outage, where the OS supports that."""
+        """Postpone TCP's exponential backoff after packet loss or a brief outage, where the OS supports that."""
         found = self._transport.get_extra_info("socket")
         if found is not None and sys.platform == "linux":
             with suppress(OSError, ValueError):  # closed meanwhile

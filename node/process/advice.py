@@ -24,7 +24,7 @@ _OTHER_ADDRESS: Final = frozenset({"unreachable", "not_a_node", "address_invalid
 
 
 class StartupAdvice(NamedTuple):
-    """A diagnosis, with the commands to run in order. Capitalized words in them are placeholders.
+    """A diagnosis, with the commands to run in order. Uppercase words in them are placeholders.
 
     `topic` is one word. The advice need not be repeated while the topic stays the same.
     """

@@ -2,7 +2,7 @@
 
 Possible secrets are removed from URLs: credentials, query parameters with sensitive names, and the long path segments
 of webhook URLs, which are credentials themselves. The conventions name four sensitive parameters, and this module
-redacts more.
+redacts more. The functions are pure.
 """
 
 from __future__ import annotations

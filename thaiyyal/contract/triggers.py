@@ -74,7 +74,7 @@ class TriggerContext:
     """The information that a trigger gets in addition to its fields.
 
     Attributes:
-        name: A stable name that is unique across clusters. Use it as a client id or consumer group.
+        name: A stable name that no other trigger in any cluster has. Use it as a client id or consumer group.
         begin: The starting point if `position` is None: `earliest`, `latest`, or user input such as a time.
         prefetch: The most events that may be unacknowledged at once.
         dry_run: True for a preview. Nothing is acknowledged, and the real consumer must not be disturbed.

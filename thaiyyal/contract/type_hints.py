@@ -231,7 +231,8 @@ def _as_list(kind: str | list[str]) -> list[str]:
 def public_default(name: str, value: Any, owner: Any) -> Json:
     """Return `{"default": …}` if the default is safe to show to every user of the node, or else `{}`.
 
-    A default may be a key from the environment, so a string is shown only if it is a literal in the source of `owner`.
+    A default may be a secret from the environment, so a string is shown only if it is a literal in the source of
+    `owner`.
     """
     if isinstance(value, enum.Enum):
         return {"default": value.value} if _scalar_type(value.value) else {}

@@ -41,7 +41,7 @@ body_bytes_max: Final = 63 * 1024 * 1024
 unacknowledged_bytes_max: Final = 32 * 1024 * 1024
 """The size of unacknowledged events at which the host stops reading from a trigger."""
 message_values_max: Final = 600_000
-"""The most values in a trigger message, which block the node while it decodes them.
+"""The maximum number of values in a trigger message. The node is blocked while it decodes them.
 
 A larger message is rejected, and stored as JSON text.
 """

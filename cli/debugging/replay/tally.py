@@ -70,7 +70,10 @@ class ReplayTally:
 
     @property
     def is_all_same(self) -> bool:
-        """Whether at least one execution matched and none differed. Those without a recording are ignored."""
+        """Whether all recorded executions matched, and there was at least one.
+
+        Executions without a recording are ignored, because the change cannot have caused that.
+        """
         return 0 < self.counts["same"] == self.total - self.counts["not_recorded"]
 
     def add(self, name: str, result: ReplayJobResult) -> None:

@@ -52,7 +52,10 @@ class CallerActivityRecorder:
         self._report(ReportedCall(caller.as_logged(), "useLogin", "", DONE))
 
     def record_read(self, call: ReportedCall) -> None:
-        """Record or count a read. Reads are identical if caller, address, action and target match."""
+        """Record or count a read. Reads are identical if caller, address, action and target match.
+
+        Query parameters are ignored.
+        """
         caller = call.caller
         key = caller.subject, caller.tenant, caller.role, caller.address, call.action, call.target
         known = self._reads.get(key)

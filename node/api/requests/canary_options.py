@@ -35,7 +35,7 @@ def parse_canary_options(
     *,
     s_max: float = release_s_max,
 ) -> ReleaseTerms:
-    """Validate and convert canary options, or raise `ApiError`. `steps` are percentages, and 100 is implied."""
+    """Validate and convert canary options, or raise `ApiError`. `steps` are percentages; 100 follows the last."""
     shares = [round(step * 100) for step in steps]
     if any(one >= other for one, other in pairwise(shares)):
         raise invalid_value("steps", "each share is higher than the one before, as in 5, 25, 100")

@@ -109,7 +109,7 @@ def _duration_or_null(execution: ExecutionView | ExecutionSummary) -> float | No
 
 
 def error_json(error: StepError | None) -> bytes:
-    """Render an error as JSON, or `null` if there is none."""
+    """Render an error as JSON, with its type and loop item if known, or `null` if there is no error."""
     return b"null" if error is None else _encode(error_object(error))
 
 

@@ -10,7 +10,8 @@ from msgspec import Struct
 class StepRefusal(Struct, frozen=True):
     """The first time that a step was denied an access in its execution.
 
-    `rules` lists the rules that forbid the access, and is empty if no rule permits it. The strings may be encrypted.
+    `rules` lists the rules that forbid the access. If it is empty, the access was denied because no rule permits it.
+    The strings may be encrypted.
     """
 
     step: str

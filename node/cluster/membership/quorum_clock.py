@@ -29,7 +29,7 @@ to report.
 CLOCK_AGE_MAX_S: Final = 3600.0
 """How long an absent voter's clock still counts. Two clocks drift apart by less than half a second in this time."""
 BACKWARD_TOLERANCE_S: Final = 2.0
-"""The largest backward step during which the clock stands still instead.
+"""The agreed time stands still instead of going back by up to this many seconds.
 
 A busy leader processes reports late, which makes the other clocks look slow for a second. A time that was reached must
 stay reached.

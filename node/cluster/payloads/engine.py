@@ -441,8 +441,9 @@ class PayloadEngine(ClusterEngine):
     ) -> bytes:
         """Prepare a value for the replicated state, encrypting it if required.
 
-        If `is_big` allows any size, a large value becomes a reference. An approval decision is offloaded by field,
-        because the coordinator must read the rest. `class_encryptor` encrypts with the value's data classes.
+        With `is_big`, the value may have any size, and a large one becomes a reference. In an approval decision, only
+        the large fields do, because the coordinator must read the rest. `class_encryptor` encrypts with the value's
+        data classes.
         """
         value = self._crypto.for_members(value)
         encryptor = class_encryptor or await self._crypto.encryptor_for_new(tenant)

@@ -17,7 +17,8 @@ def is_worth_waiting(holders: Collection[str], pending: Collection[str], regions
     """Return whether to wait for `pending` voters although a majority already has the payload.
 
     A majority has a copy outside each region whose loss the cluster survives. However, replacing voters removes one
-    vote of up to six, or two of seven, and those voters may hold that copy. That many extra copies are awaited.
+    voter from a cluster of up to six, or two from a cluster of seven, and those voters may hold that copy. That many
+    extra copies are awaited.
     """
     target = 1 if len(regions) <= 3 else max(2, len(regions) - 4)
     possible = copies_outside([*holders, *pending], regions)

@@ -219,7 +219,7 @@ def named_clients(coordinator: Coordinator) -> dict[str, bytes]:
 async def put_encrypted(
     coordinator: Coordinator, tenant: str, kind: RowKind, name: str, value: bytes, *, instead_of: bytes | None
 ) -> None:
-    """Store an encrypted data key or secret (see `Vault.put`). Raises Conflict or Overloaded."""
+    """Store an encrypted data key or secret (see `VaultTable.put`). Raises Conflict or Overloaded."""
     if kind == "classes":
         coordinator.check_level(CLASSIFICATION_LEVEL)
     command = c.PutVaultRow(tenant, kind, name, value, instead_of)

@@ -1,7 +1,7 @@
 """Estimates a running execution's remaining time from what past executions had left at the same point.
 
 The point is defined by the open steps, how long they have been open, and the completed steps. The workflow graph is not
-needed, because the past times already include later branches, joins and retries.
+needed, because the past times already include later branches, joins and repeated steps.
 
 A past visit of a step counts only if it lasted longer than the current one has so far. This keeps the interval valid no
 matter when it is requested.

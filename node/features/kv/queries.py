@@ -32,7 +32,7 @@ _LIST_MAX: Final = 1000
 
 
 class KvView(Struct, frozen=True, array_like=True):
-    """A key-value entry. Its `revision` is unique across all keys."""
+    """A key-value entry. Its `revision` is never reused for another value, under this key or any other."""
 
     key: str
     value: Value

@@ -25,7 +25,10 @@ class OptimizerService(BackgroundService):
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """Create the service. The analytics service, if the node has one, must have been created already."""
+        """Create the service.
+
+        Features are created in `stable_id` order, so the analytics service already exists if the node has one.
+        """
         manager = None
         if node.coordinator is not None:
             with suppress(Unavailable):  # `optimizer_of` reports what is missing.

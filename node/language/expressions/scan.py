@@ -11,7 +11,7 @@ from node.language.values import parse_float
 
 
 def find_operator(text: str, operator: str) -> int:
-    """Return the index of the first `operator` outside parentheses, or -1. Quotes and brackets are ignored."""
+    """Return the index of the first `operator` outside parentheses, or -1. It may be in quotes or brackets."""
     start = text.find(operator)
     if start < 0:
         return -1

@@ -1,4 +1,7 @@
-"""Represents a policy's `region` and `prefer` as labels, so that the encoded plan needs no extra fields."""
+"""Represents a policy's `region` and `prefer` as labels in the plan.
+
+A policy without them is therefore encoded exactly as in older releases.
+"""
 
 from __future__ import annotations
 

@@ -77,7 +77,7 @@ def merge_definitions(base: Tree, ours: Tree, theirs: Tree) -> DefinitionMergeRe
 class _Merger:
     def __init__(self) -> None:
         self.conflicts: list[MergeConflict] = []
-        self.rescued: set[str] = set()  # steps retained although their side removed them
+        self.rescued: set[str] = set()  # steps retained although `theirs` removed them
 
     def value(self, step: str, path: tuple[str, ...], base: Any, ours: Any, theirs: Any) -> Any:
         if _identical(base, theirs) or _identical(ours, theirs):

@@ -58,7 +58,7 @@ log = logging.getLogger("thaiyyal.worker")
 connections_max: Final = 256
 """The maximum number of open connections per attempt."""
 node_connections_max: Final = 4096
-"""The maximum open connections per node. Each uses two descriptors, up to half of the node's file limit."""
+"""The maximum open connections per node. Each uses two descriptors, and together at most half the file limit."""
 refused_max: Final = 128
 """The maximum distinct refused endpoints per attempt. Each costs a policy evaluation on the node's loop."""
 policy_check_interval_s: Final = 1.0

@@ -216,7 +216,7 @@ class HostManager:
     def _reader_for(self, key: HostKey) -> PackageHost:
         """Return a host for reading a trigger.
 
-        Triggers have separate hosts, which are never evicted and cannot be killed because of a hanging step.
+        Triggers have separate hosts, which are never evicted. A step that hangs therefore cannot get them killed.
         """
         most = max(self.settings.hosts_max * 3 // 4, 1)
         readers = {

@@ -61,7 +61,7 @@ headers_max: Final = 1024  # Header lines per response. Browsers also accept mor
 
 _REDIRECTS: Final = frozenset((301, 302, 303, 307, 308))
 _BECOMES_GET: Final = {301: ("POST",), 302: ("POST",), 303: ("POST", "PUT", "PATCH", "DELETE", "OPTIONS")}
-"""The methods that become GET after a redirect (RFC 9110, section 15.4). Others keep their body."""
+"""The methods that become GET after a redirect (RFC 9110, section 15.4). Others keep their method and body."""
 _CROSS_ORIGIN_HEADERS: Final = frozenset(
     ("accept", "accept-language", "content-type", "idempotency-key", "traceparent", "tracestate")
 )

@@ -56,7 +56,7 @@ class CgroupUsage(NamedTuple):
     cpu_us: int
     peak_bytes: int  # 0 on kernels before 5.19
     is_exceeded: bool  # its processes were killed at its own limit
-    is_victim: bool  # They were killed within their limit, because a parent ran out of memory.
+    is_victim: bool  # killed within their limit, because a parent cgroup or the machine ran out of memory
 
 
 class RunnerCgroup:

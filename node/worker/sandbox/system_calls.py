@@ -1,4 +1,4 @@
-"""Builds the seccomp filters for the system calls that namespaces do not contain.
+"""Builds the seccomp filters for the system calls that namespaces do not isolate. This module does no I/O.
 
 The sandbox filter allows everything except:
 - Socket families other than Unix, IPv4 and netlink. For example, vsock escapes every network namespace.

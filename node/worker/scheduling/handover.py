@@ -40,7 +40,10 @@ class TaskHandover:
         self._given_up: set[Dispatch] = set()
 
     def give_back(self, keys: Iterable[TaskKey], *, cancelled: bool) -> None:
-        """Report unstarted tasks as lost. For an assigned task, its runner decides whether it has started."""
+        """Report unstarted tasks as lost, with `started=False`.
+
+        For an assigned task, its runner decides whether it has started.
+        """
         runners = []
         for dispatch in self._known(keys):
             if dispatch.stop is not None:

@@ -171,7 +171,7 @@ class ScheduleCalls:
     async def list(
         self, *, limit: int = 100, cursor: str | None = None
     ) -> tuple[tuple[Schedule, ...], str | None]:
-        """Return a page of schedules by name, each with its next scheduled time, and the next page's cursor."""
+        """Return a page of schedules sorted by name, each with its next scheduled time, and the next page's cursor."""
         response = await self._connection.call("GET", "/v1/schedules", query=_page_query(limit, cursor))
         return tuple(map(_parse_schedule, response["items"])), response["cursor"]
 

@@ -43,7 +43,10 @@ def inline_workflow_identity(
 def _registered_identity(
     coordinator: Coordinator, request: StartRequest, compiled: CompiledDefinition
 ) -> tuple[str, int] | None:
-    """Return the identical registered version, or the workflow that this is a draft of, if the caller may use it."""
+    """Return the identical registered version, or the workflow that this is a draft of, if the caller may use it.
+
+    This matters only if the access rules mention steps.
+    """
     tenant, draft_of = request.tenant, request.draft_of
     id = draft_of or compiled.workflow_id
     version = _version_of(coordinator, tenant, id, compiled.plan)

@@ -1,7 +1,7 @@
 """Creates forks: validates the request like a start, builds the fork's record, and proposes it.
 
 A fork from a step is built here, from the record of the original execution. If that record is not enough, or the fork
-starts from an event, another process computes it from the recording (see replay/forking/).
+starts from an event, another process computes it from the recording (see replay/forks/).
 """
 
 from __future__ import annotations

@@ -484,8 +484,9 @@ class SignalHandler:
             raise RequestInvalid(text, code="not_an_approver", status=403)
 
     def token_objection(self, caller: Caller, approvers: Sequence[str]) -> VoteObjection | None:
-        """Object to a user-created token that is not a listed approver, because its creator could vote
-        twice with it.
+        """Object to a user-created token unless `approvers` lists it by its id.
+
+        This is for approvals that need distinct people: the token may be its creator under another login.
         """
         token = self._coordinator.authorizer.token_of(caller.subject)
         if token is None or not token.external_creator or login_of(caller.subject) in approvers:

@@ -242,7 +242,10 @@ def is_blocked(state: State, x: Execution) -> bool:
 def expected_end(
     x: Execution, program: Program, usual: DurationStats, *, now: float, wall: float
 ) -> EtaRange | None:
-    """Estimate the execution's end from its finished steps and from how long the others have been running."""
+    """Estimate the execution's end from its finished steps and from how long the others have been running.
+
+    This function is pure.
+    """
     began_at, scheduled_at = _start_times(x)
     open, least_s = [], 0.0
     for attempt in sorted(x.attempts.values(), key=lambda each: scheduled_at.get(each.segment, now))[

@@ -102,8 +102,9 @@ class BreakerController:
         return allowed, refused
 
     def has_active_breaker(self, ready: ReadyAttempt) -> bool:
-        """Return whether the attempt's destination has a breaker row. Optional calls are not sent to such a
-        destination.
+        """Return whether the attempt's destination counts as unhealthy, because its breaker has a row.
+
+        Optional calls are not sent to such a destination.
         """
         name = self.name_of(ready)
         return name is not None and name.id in self._state.breakers.rows

@@ -1,4 +1,4 @@
-"""Orders the lanes during one scheduling pass.
+"""Orders the lanes during one scheduling pass. This module does no I/O.
 
 A dispatch advances its queue's turn, which changes the rank of all lanes of that queue equally. There can be many,
 since each tenant with a quota has its own lane. Lanes are therefore ranked within their queue without the turn, and

@@ -182,7 +182,7 @@ def runners_for_backlog(waiting: int, *, busy: float, slots: int, done_per_s: fl
     """Return how many extra runners would clear the backlog within `BACKLOG_CLEAR_S`, at most one per task.
 
     The cost of a task is the number of busy runners divided by the task rate. If either is zero, the cost is unknown,
-    and the result doubles the current slots.
+    and the result is the current number of slots, or 1 if there are none.
     """
     if not done_per_s or not busy:
         return float(min(waiting, max(slots, 1)))

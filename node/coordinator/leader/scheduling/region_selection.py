@@ -6,8 +6,8 @@ would start sooner in the next region, round trip included, and so on outwards.
 A worker's assigned tasks determine whether it has a free slot in time. Each task counts only up to that time, because
 even a very long task occupies just one slot. When all slots are taken, the prefetch windows fill evenly.
 
-A nearby worker whose window is full of short tasks will soon accept more. An attempt is held back for it as long as it
-could finish the whole backlog before a remote result would arrive, but for at most `HOLD_S_MAX`.
+A nearby worker whose window is full of short tasks will soon accept more. An attempt waits for that worker as long as
+the worker could finish the whole backlog before a remote result would arrive, but for at most `HOLD_S_MAX`.
 """
 
 from __future__ import annotations

@@ -151,7 +151,7 @@ class Worker:
         self.left = 0  # The part of `free` that remains during a scheduling pass.
         self.slots = 1  # The number of runners.
         self.busy: float | None = None  # Mean number of busy runners, if reported.
-        self.votes = False  # Whether it is a voter, and so is needed for more than its runners.
+        self.votes = False  # Whether it may vote, and so is needed for more than its runners.
 
     @property
     def prefetch_limit(self) -> int:

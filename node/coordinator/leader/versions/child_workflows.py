@@ -1,4 +1,4 @@
-"""Finds the workflows that a definition's `sub_workflow` steps start."""
+"""Finds the workflows that a definition's `sub_workflow` steps start. This module is pure."""
 
 from __future__ import annotations
 

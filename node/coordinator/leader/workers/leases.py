@@ -1,4 +1,4 @@
-"""Extends worker leases in a multi-region cluster.
+"""Extends worker leases in a multi-region cluster. This module is pure.
 
 If the leader's region is lost, the next leader responds to the workers about 3 s after their last acknowledged
 heartbeat. With a single-site lease, every write in the surviving regions would be stopped and end in doubt.

@@ -149,7 +149,7 @@ class PrepareForkJob(RecordingJob[PreparedFork], frozen=True, tag="MakeFork"):
 
 
 class ForecastForkJob(RecordingJob[ForkPreview], frozen=True, tag="ForecastRecord"):
-    """Forecasts a fork from a step, which needs no recording. `record` is built by `run.operations.forked`."""
+    """Forecasts a fork from a step, which needs no recording. `record` is built by `build_fork`."""
 
     record: bytes
     results: list[str]

@@ -510,7 +510,7 @@ def _is_too_large(t: Transition, loop: LoopState) -> bool:
 
 
 def _too_large(t: Transition, program: Program, attempt: Attempt, loop: LoopState) -> StepError:
-    """Return the error for oversized results. It is raised early, before the remaining items have effects."""
+    """Return the error for oversized results. The loop fails early, before the remaining items have effects."""
     text = (
         f"the results of {loop.done} of {len(loop.items)} items take {loop.size} bytes, and together they may take "
         f"{t.state.limits.loop_results_bytes_max} (limit loop_results_bytes_max): let the last step of the loop's body "

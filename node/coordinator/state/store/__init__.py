@@ -1,4 +1,6 @@
-"""The SQLite stores of the state machine. They are written after the log, in batches, each with its own index.
+"""The SQLite stores of the state machine.
+
+They are written after the Raft log, in batches. Each store has its own applied index.
 
 - `stores.py`: Opens both stores, flushes them in the background, and reports their progress. Read this first.
 - `flush.py`: One flush, which is encoded in slices on the event loop and written in a thread.

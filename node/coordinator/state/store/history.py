@@ -180,8 +180,10 @@ class HistoryStore:
         row = self._connection.execute("SELECT log_index, since, below FROM gap").fetchone()
         self.gap: HistoryGap | None = HistoryGap(*row) if row else None
         self.copies: WeakSet[object] = WeakSet()  # weak: a cancelled caller never closes its copy
-        """The copies in progress. While there are any, the table `replaced` retains the old rows of retried
-        executions.
+        """The copies in progress.
+
+        While there are any, the table `replaced` retains the old rows of executions that were retried and ended again,
+        because a copy at an earlier index needs them.
         """
         self.analytics_backlog = analytics_backlog.AnalyticsBacklogStore(self._connection)
         self.recordings = RecordingStore(self._connection, recordings)

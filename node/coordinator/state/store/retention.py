@@ -1,7 +1,7 @@
 """Deletes executions and feature records from `history.db` when they are too old or too many.
 
 Executions under legal hold and those in the analytics backlog (analytics_backlog.py) are exempt. Each flush deletes a
-bounded number, within its own transaction.
+bounded number, in the same transaction as its writes.
 """
 
 from __future__ import annotations

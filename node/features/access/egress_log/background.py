@@ -156,7 +156,7 @@ class EgressLogRecorder(BackgroundService):
 
     def _redact(self, use: AccessEvent, text: str) -> str:
         secrets = self._secrets_of(use.session)
-        if use.action in ("secret", "use"):  # Such a name often contains the name of its database.
+        if use.action in ("secret", "use"):  # A secret or connection is often named after its database.
             secrets = [(name, value) for name, value in secrets if value == use.resource]
         return redact_secrets(text, secrets)
 

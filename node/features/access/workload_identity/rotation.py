@@ -1,6 +1,7 @@
 """The pure state machine that rotates workload identity keys without invalidating any token.
 
-    on a majority ──► next ── notice_s ──► now ── key_life_s ──► before ── 2 × life_s ──► removed
+    created, and stored on
+    a majority    ──► next ── notice_s ──► now ── key_life_s ──► before ── 2 × life_s ──► removed
                       └────────────────── published ──────────────────────┘
 
 Unlike cluster members (`node/cluster/pki/rotation.py`), verifiers cannot be asked whether they know a key, so rotation

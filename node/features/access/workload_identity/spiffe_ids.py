@@ -1,4 +1,4 @@
-"""Builds the SPIFFE ID of a step: `spiffe://DOMAIN/TENANT/WORKFLOW/STEP`."""
+"""Builds the SPIFFE ID of a step: `spiffe://DOMAIN/TENANT/WORKFLOW/STEP`. This module is pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Assembles the report that the API returns and the files are rendered from. Equal findings give equal reports."""
+"""Assembles the report that the API returns and the files are rendered from.
+
+This module is pure: equal findings give equal reports.
+"""
 
 from __future__ import annotations
 

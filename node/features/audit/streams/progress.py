@@ -1,4 +1,4 @@
-"""The immutable delivery progress of a stream, stored in its replicated row.
+"""The immutable delivery progress of a stream, stored in its replicated row. This module is pure.
 
 Every record after `began` and up to `up_to` is in exactly one state: in the backlog (`owed`), lost (`gone`), filtered
 out, refused or sent. The counts and the position change together, so reverting to an earlier `StreamProgress` counts

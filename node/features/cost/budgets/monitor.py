@@ -52,7 +52,8 @@ class BudgetMonitor:
     async def run(self) -> None:
         """Check budgets until cancelled.
 
-        Releases run in a separate task, because many of them take a while and a budget may be used up again meanwhile.
+        Blocked executions are released in a separate task, because releasing a large number takes a while, and a budget
+        may be used up again meanwhile.
         """
         async with asyncio.TaskGroup() as group:
             group.create_task(self._release_loop(), name="cost.held")

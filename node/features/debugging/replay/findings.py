@@ -65,7 +65,10 @@ class ReplayFindings:
             self._entries = sorted(self._entries)[:differences_max]
 
     def differences(self) -> tuple[ReplayDifference, ...]:
-        """Return the differences in order. Those that depend on an inconclusive one become inconclusive too."""
+        """Return the differences in order.
+
+        Those after the first inconclusive one become inconclusive too, except independent ones and blocked effects.
+        """
         return tuple(
             [
                 each

@@ -107,7 +107,7 @@ def _report(
 
 
 def _downstream(program: Program, segments: list[int]) -> tuple[set[int], set[int]]:
-    """Return the segments that depend on these segments, and the loop bodies that enclose them."""
+    """Return `segments` with everything downstream of them, and the loop bodies that enclose `segments`."""
     downstream, enclosing, pending = set(segments), set(), list(segments)
     for segment in segments:
         while scope := program.scope_of[segment]:

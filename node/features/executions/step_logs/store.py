@@ -4,7 +4,7 @@ Methods block, and only one thread may call them at a time. There are three limi
 
 - An execution can have `execution_bytes_max` of lines. A final line then says that the rest is dropped.
 - All executions together can have `bytes_max`.
-- Lines are retained for `keep_s`.
+- An execution's lines expire `keep_s` after the last one was written.
 
 An execution's lines are evicted together, and the least recently written execution goes first. An execution under legal
 hold becomes **exempt** instead: its `newest` is set to 0, and its bytes no longer count.

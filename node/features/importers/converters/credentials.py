@@ -1,7 +1,7 @@
 """Removes hard-coded credentials from imported workflows.
 
 In an `http` step, a credential becomes `{{ secrets.NAME }}`. No other step may read a secret, so there it becomes
-`[secret NAME]`, and a failing step is inserted first. The same placeholder is used in `_source`, the report and
+`[secret NAME]`, and a failing step is inserted before it. The same placeholder is used in `_source`, the report and
 generated files.
 
 Credentials are detected by name, by location and by a few well-known formats. One that matches none of these is missed.

@@ -26,7 +26,8 @@ SLOWDOWN_S: Final = 0.05
 """Any experiment fails if the median is significantly slower by both this time and `SLOWDOWN_SHARE`."""
 SAMPLE_SIZE_MIN: Final = 10
 """The executions that each version needs before any conclusion is drawn."""
-_AFFECTED: Final = 5  # The expected affected executions that a rare gain needs.
+_AFFECTED: Final = 5
+"""The sample must be large enough that a rare gain is expected to affect this many of its executions."""
 _Z: Final = 2.576
 _COLD_CACHE_KINDS: Final = frozenset({"cache"})
 """The suggestion kinds whose gain is smaller while the version gets only a share of the starts."""

@@ -115,6 +115,9 @@ WHERE {context.executions_filter()}"""  # noqa: S608
 
 
 def _lead_sql(steps: Sequence[str], others: Sequence[str]) -> str:
-    """Return SQL for how long after `others` the steps ended. It is NULL if none ran, which `least` ignores."""
+    """Return SQL for how long after `others` the steps ended.
+
+    The value is NULL if none of `others` ran, and `least` ignores NULL.
+    """
     ends = (f"epoch(max(ended_at) FILTER (step IN ({sql_list(some)})))" for some in (steps, others))
     return " - ".join(ends)

@@ -56,5 +56,5 @@ async def run_simulation(
         workflow, version, payload, since, until, scenario, inputs.nodes, control, background.value
     )
     response = await query_analytics(call, query)
-    gaps = response.freshness.gaps or background.freshness.gaps  # Different voters may have answered.
+    gaps = response.freshness.gaps or background.freshness.gaps  # Different voters may have responded.
     return AnalyticsResult(response.value, replace(response.freshness, gaps=gaps))

@@ -1,6 +1,6 @@
 """Helpers for `apply` that change the key rows of loop items separately from that of their execution.
 
-A loop can have a million items, but one `apply` may take only a few milliseconds.
+A loop can have a million items, but one `apply` must finish within a few milliseconds.
 """
 
 from __future__ import annotations

@@ -85,7 +85,8 @@ def ownership_of(rows: KeyRows, id: bytes, digest: bytes) -> Ownership:
 def _has_items_about_others(rows: KeyRows, id: bytes, row: KeyRow) -> bool:
     """Return whether an execution has loop items whose data subjects differ from its own.
 
-    Even a single recipient is a different person from the sender. The row is not shared, so it has few item rows.
+    One such item is enough: a batch with a single recipient is still not the sender's own data. The row is not shared,
+    so it has few item rows.
     """
     return len(id) == ROW_BYTES and any(item.subjects != row.subjects for _, item in rows.items(id))
 

@@ -39,7 +39,7 @@ Such a node is not isolated. A crashed node is marked as down before this time.
 TASK_REPORT_WAIT_S: Final = 3.0
 """The time that a leader waits for all isolated nodes to report their tasks."""
 NEW_LEADER_GRACE_S: Final = 5.0
-"""The time that a new leader gets to learn which nodes are up."""
+"""The time that a node gets to learn which nodes are up, after it has gained or regained leadership."""
 _NAMES_SHOWN: Final = 5
 
 

@@ -13,10 +13,10 @@ Keys move through four lists:
                   └──── new session ───> left ─ sweep ─> forgotten
                               └── ID keys ─> astray
 
-An acknowledgement cannot reach the Raft log and the server atomically. If the server is first, a crash leaves the key
-of a message that is never redelivered, and an equal message is mistaken for it. If the log is first, a crash starts a
-message twice. The server is therefore first as long as contents are unique, and the log is first once the partition
-`has_equals`.
+An acknowledgement cannot reach the Raft log and the server atomically. If the server is first, an interruption leaves
+the key of a message that is never redelivered, and an equal message is mistaken for it. If the log is first, an
+interruption starts a message twice. The server is therefore first as long as contents are unique, and the log is first
+once the partition `has_equals`.
 """
 
 from __future__ import annotations

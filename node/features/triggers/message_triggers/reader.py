@@ -36,12 +36,15 @@ from node.worker.hosts.interfaces import HostFailed, TriggerEventStream, Trigger
 from thaiyyal.contract.triggers import TriggerContext, position_bytes_max
 
 SWEEP_S: Final = 300.0
-"""The reading time between two sweeps of the ledger. A broker needs up to three minutes to notice a stall."""
+"""The reading time between two sweeps of the ledger.
+
+A broker needs up to three minutes to notice that a holder has stalled.
+"""
 _IDLE_S: Final = 35.0  # Longer than a broken connection takes to fail.
 _QUIET_S: Final = 3.0
 """The time after which a silent session counts as healthy, unless the previous session failed."""
 _RELEASE_S: Final = 0.01
-"""The time that a release waits for a step to carry it, before it is sent separately."""
+"""The time that acknowledgements wait for a step to carry them to the Raft log, before they are sent separately."""
 _BACKOFF_S, _BACKOFF_S_MAX = 0.02, 1.0
 _RELEASE_RETRY_S: Final = 0.2
 

@@ -175,7 +175,7 @@ class MigrationFit:
             self.effects[MigrationFinding("begins_anew", id)] = None
 
     def _map_queued(self) -> None:
-        """An unchanged step keeps its place in the line for a slot, and its moment by a rate."""
+        """Preserve an unchanged step's queue position for a concurrency slot, and its start time under a rate limit."""
         free = set(self.layout.ready).difference(self.segment_map.values())
         for segment, attempt in self._x.attempts.items():
             step = self._main_step(segment)

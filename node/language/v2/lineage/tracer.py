@@ -27,7 +27,7 @@ from node.language.values import Value
 TRACED_CALLS_MAX: Final = 20_000
 """The most lambda calls that one scope traces. Each creates traces, and is about 20 times slower than normal."""
 TRACED_WORK_MAX: Final = 1_000_000
-"""The most elements that functions may process in one tracing scope."""
+"""The most elements that functions may process in one tracing scope, because each one creates traces."""
 _CACHE_MAX: Final = 256
 _DATA_CHARS_MAX: Final = 500
 

@@ -12,7 +12,10 @@ from node.features.audit.log.state import StoreTimestamp
 from node.features.audit.log.timestamps.tsa_client import fetch_timestamp
 
 _AGE_MS_MAX: Final = 23 * 3_600_000
-"""An older segment gets no timestamp, because verification would report it as late. The next timestamp covers it."""
+"""The maximum age at which a segment gets its own timestamp.
+
+Verification would report the timestamp of an older segment as late. The next timestamp covers that segment.
+"""
 _CLOCK_SKEW_MS_MAX: Final = 240_000
 """The limit on how far the authority's clock may lag. Verification rejects a timestamp that is five minutes early."""
 

@@ -32,7 +32,7 @@ _KEYWORD_DETECTOR: Final = KeywordDetector()
 _KEYWORD: Final = re.compile(
     rf"""(?:{"|".join(DENYLIST)})\w{{0,30}}+[]'"]{{0,2}}\s{{0,9}}[:=]""", re.IGNORECASE
 )
-"""The keyword detector only gets the text at these matches, because it takes cubic time on long words."""
+"""The keyword detector gets only each match and the text just after it, because it takes cubic time on long words."""
 _ASSIGNED: Final = re.compile(r"\b(?:password|passwd|pwd)=([^\s;&\"'(),]{4,}+)(?![(),])", re.IGNORECASE)
 _PLACEHOLDER: Final = re.compile(r"\{\{|\[secret |^\$|^<.*>$|^%\(?\w*\)?s$|^[\W_]*$|^[xX]+$")
 _DIGEST_FIELD: Final = re.compile(
