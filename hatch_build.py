@@ -1,5 +1,7 @@
-"""Puts the commit and the console's packages into wheel and sdist, for `thaiyyal-node version` and `sbom`. A wheel that
-is made from an sdist keeps its."""
+"""A build hook that records the commit and the console's packages in the wheel and the sdist.
+
+`thaiyyal-node version` and `sbom` read them. A wheel that is built from an sdist reuses the files of the sdist.
+"""
 
 from __future__ import annotations
 
@@ -12,11 +14,11 @@ from typing import Any
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 
-class BuildFile(BuildHookInterface):  # type: ignore[misc]  # hatchling is there at a build only
-    """hatchling calls it before and after it collects the files."""
+class BuildFile(BuildHookInterface):  # type: ignore[misc]  # hatchling is a build dependency.
+    """Adds the generated files to an archive. Hatchling calls it before and after it collects the files."""
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        """An editable install is a checkout, and asks git when it runs."""
+        """Generate the files, except for an editable install, which queries git at run time."""
         if version == "editable":
             return
         self._directory = tempfile.TemporaryDirectory()
@@ -34,6 +36,6 @@ class BuildFile(BuildHookInterface):  # type: ignore[misc]  # hatchling is there
                 build_data["force_include"][str(file)] = place
 
     def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
-        """The files are in the archive."""
+        """Delete the temporary files, which are now in the archive."""
         if hasattr(self, "_directory"):
             self._directory.cleanup()

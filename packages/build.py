@@ -1,4 +1,4 @@
-"""Builds the wheels of the step packages: `python packages/build.py FOLDER [NAME …]`, without names of all."""
+"""Builds the wheels of the step packages: `python packages/build.py FOLDER [NAME …]`. The default is all packages."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def names() -> list[str]:
 
 
 def build(name: str, folder: Path) -> Path:
-    """The same sources give the same bytes."""
+    """Build the wheel of one package, and return its path. The build is reproducible."""
     (wheel,) = WheelBuilder(str(HERE / name)).build(directory=str(folder.resolve()), versions=["standard"])
     return Path(wheel)
 

@@ -135,7 +135,11 @@ async def mutate(
 
 
 def _request(kind: str, document: str, variables: Json) -> Json:
-    """A read is repeated without asking, so it must be none that writes. Services ignore a misspelt variable."""
+    """Validate the operation and its variables, and return the request body.
+
+    A query step is retried automatically, so it must not contain a mutation. Variable names are checked here, because
+    services ignore a misspelt variable.
+    """
     try:
         operation = get_operation_ast(parse(document, max_tokens=100_000))
     except (GraphQLSyntaxError, RecursionError) as error:

@@ -1,4 +1,4 @@
-"""Computes a value in JavaScript. `engines.py` keeps the processes in which scripts run, `engine.py` is one."""
+"""The step `javascript.run`. Scripts run in `engine.py`, and `engines.py` manages a pool of those processes."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ async def run(value: Any = None, *, code: Code, input: Any = _OF_THE_STEP, time_
     """
     if not 0 < time_limit <= time_limit_s_max:
         raise invalid(f"time_limit is {time_limit}: give seconds above 0, up to {time_limit_s_max}")
-    mark = secrets.token_hex(8)  # the key under which bytes travel: no value has it
+    mark = secrets.token_hex(8)  # This key tags encoded bytes. It is random, so that no input contains it.
 
     def written(each: Any) -> Any:
         return each.isoformat() if isinstance(each, date) else {mark: base64.b64encode(each).decode()}

@@ -1,6 +1,7 @@
-"""`python -I -S engine.py LIBRARIES`: runs the scripts that come on its standard input, a socket, until that closes.
+"""The process that runs scripts, started as `python -I -S engine.py LIBRARIES`.
 
-It imports nothing of ours. When memory is used up it ends without an answer.
+It reads requests from its standard input, a socket, until that closes. It imports nothing from this project. If it runs
+out of memory, it exits without a response.
 """
 
 from __future__ import annotations
@@ -15,12 +16,12 @@ import struct
 import sys
 from typing import Any, Final
 
-HEAD: Final = struct.Struct("!I")  # the size of the JSON behind it
+HEAD: Final = struct.Struct("!I")  # The length prefix of each JSON message.
 
 memory_bytes_max: Final = 512 << 20
-kept_bytes_max: Final = 200 << 20  # a process that has once had more is not used again
+kept_bytes_max: Final = 200 << 20  # A process with a higher memory peak is not reused.
 
-# Without a compiler to machine code, which is where most holes of V8 have been; that leaves out WebAssembly.
+# The JIT compiler is disabled, because it has caused most V8 vulnerabilities. This also disables WebAssembly.
 _FLAGS: Final = ("--single-threaded", "--jitless", f"--max-old-space-size={memory_bytes_max >> 20}")
 _FILE: Final = "script.js"
 _AROUND: Final = r"""
@@ -69,14 +70,14 @@ def main() -> None:
         if not (head := questions.read(HEAD.size)):
             return
         question = json.loads(questions.read(*HEAD.unpack(head)))
-        signal.alarm(int(question["time_limit_s"]) + 5)  # ends it even if the host is gone
+        signal.alarm(int(question["time_limit_s"]) + 5)  # Ends this process even if the host has died.
         answer = asyncio.run(_answer(question))
         answer["is_spent"] = _peak_bytes() > kept_bytes_max
         signal.alarm(0)
 
 
 def _peak_bytes() -> int:
-    """On Linux `getrusage` has that of the host too, from before this program began."""
+    """Return the peak memory use. On Linux, `getrusage` would include the host's peak from before `exec`."""
     try:
         with open("/proc/self/status", "rb") as status:
             return next(int(line.split()[1]) for line in status if line.startswith(b"VmHWM:")) << 10
@@ -85,7 +86,7 @@ def _peak_bytes() -> int:
 
 
 def _limit_memory() -> None:
-    """The limit of V8's heap does not count typed arrays; this one does."""
+    """Limit the memory of the whole process, because V8's heap limit does not count typed arrays."""
     with open("/proc/self/statm") as sizes:
         wanted = int(sizes.read().split()[5]) * resource.getpagesize() + memory_bytes_max
     hard = resource.getrlimit(resource.RLIMIT_DATA)[1]
@@ -99,7 +100,7 @@ async def _answer(question: dict[str, Any]) -> dict[str, Any]:
     lines_count = question["code"].count("\n") + 1
     with mini_racer() as isolate:
         around: Any = await isolate.eval_cancelable(_AROUND)
-        try:  # the code begins in the first line, so that V8 counts as its author does
+        try:  # The code starts on line 1, so that V8's line numbers match the author's.
             script = await isolate.eval_cancelable(
                 f"(async function (input) {{{question['code']}\n}})\n//# sourceURL={_FILE}"
             )
@@ -122,7 +123,7 @@ async def _answer(question: dict[str, Any]) -> dict[str, Any]:
 
 
 def _whole(text: object) -> str:
-    """A cut may have gone through a pair of surrogates."""
+    """Replace the unpaired surrogates that truncation may have left in the text."""
     return str(text).encode(errors="replace").decode()
 
 

@@ -1,5 +1,8 @@
-"""The processes in which scripts run. V8 cannot be stopped everywhere, and ends its process when memory is refused:
-so it never runs in the host. A process serves one script at a time, and further ones only after a proper answer."""
+"""Manages the pool of processes that run scripts.
+
+V8 never runs in the package host, because it cannot always be interrupted, and it aborts its process when an allocation
+fails. A process runs one script at a time, and is reused only after a complete response.
+"""
 
 from __future__ import annotations
 
@@ -19,17 +22,20 @@ from weakref import WeakKeyDictionary
 from thaiyyal import StepFailed
 from thaiyyal_javascript.engine import HEAD, memory_bytes_max
 
-engines_max: Final = 4  # then scripts wait; an idle one has some 70 MB
+engines_max: Final = 4  # Further scripts wait. An idle process uses about 70 MB.
 start_timeout_s: Final = 60.0
 
-_ADDRESSES_BYTES_MIN: Final = 1 << 36  # with fewer, V8 ends its process as it starts
+_ADDRESSES_BYTES_MIN: Final = 1 << 36  # With less address space, V8 aborts at startup.
 
 _idle: list[_Engine] = []
 _turns: WeakKeyDictionary[asyncio.AbstractEventLoop, asyncio.Semaphore] = WeakKeyDictionary()
 
 
 async def answer_to(question: dict[str, Any], time_limit_s: float) -> dict[str, Any]:
-    """What `engine.py` says. Raises StepFailed; then, and after a cancellation, the process is gone."""
+    """Send a request to an `engine.py` process, and return its response.
+
+    Raises StepFailed. The process is killed after such a failure, and after a cancellation.
+    """
     async with _turns.setdefault(asyncio.get_running_loop(), asyncio.Semaphore(engines_max)):
         engine = await _ready()
         try:
@@ -62,7 +68,7 @@ class _Engine:
         assert library is not None
         assert library.origin is not None
         program, libraries = Path(__file__).with_name("engine.py"), Path(library.origin).parent.parent
-        # A host of another user has its package by a descriptor.
+        # A host that runs as another user accesses its package through a file descriptor, which the child also needs.
         held = map(int, re.findall(r"^/proc/self/fd/(\d+)/", str(program)))
         self._line, theirs = socket.socketpair()
         self._line.setblocking(False)
@@ -81,7 +87,7 @@ class _Engine:
         await asyncio.get_running_loop().sock_sendall(self._line, HEAD.pack(len(body)) + body)
 
     async def receive(self) -> dict[str, Any]:
-        """Raises ConnectionError when the process has ended."""
+        """Return the next message. Raises ConnectionError if the process has exited."""
         (size,) = HEAD.unpack(await self._read(HEAD.size))
         return dict(json.loads(await self._read(size)))
 

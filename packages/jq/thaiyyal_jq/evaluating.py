@@ -1,4 +1,4 @@
-"""Runs in a process of its own, which has no environment: see `thaiyyal_apart`."""
+"""Evaluates jq programs in a separate process without environment variables. See `thaiyyal_apart`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any, Final
 import jq
 
 _CHARS_MAX: Final = 8 << 20
-"""Beyond, the result is refused anyway; a program with outputs for ever ends here."""
+"""The output size at which a program is stopped, so that endless output ends. A larger result is rejected anyway."""
 _BEFORE: Final = (
     'def modulemeta: error("there are no modules"); def halt_error: error; def halt_error($status): error; '
 )
@@ -19,8 +19,11 @@ _PLACE: Final = re.compile(r"jq: error: (.*) at <top-level>, line (\d+)(, column
 
 @lru_cache(maxsize=256)
 def _compiled(program: str, names: tuple[str, ...]) -> Any:
-    """In brackets `import` and `include`, which read files, are no syntax. `tojson` keeps all digits of a number,
-    which the library's own conversion does not."""
+    """Compile a program with its variables. Raises SyntaxError.
+
+    The program is wrapped in parentheses, where `import` and `include`, which read files, are syntax errors. `tojson`
+    preserves all digits of a number, unlike the library's own conversion.
+    """
     bound = "".join(f'.[1]["{name}"] as ${name} | ' for name in names)
     if "\0" in program:
         raise SyntaxError("the program has a character NUL")
@@ -48,7 +51,7 @@ def _explained(error: str, program: str) -> str:
 
 
 def evaluate(program: str, input: Any, variables: dict[str, Any]) -> str:
-    """The array of all outputs."""
+    """Run the program, and return all its outputs as a JSON array."""
     outputs, size = [], 0
     for output in _compiled(program, tuple(variables)).input_text(json.dumps([input, variables])):
         outputs.append(output)

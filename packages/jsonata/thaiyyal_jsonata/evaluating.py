@@ -1,4 +1,4 @@
-"""Runs in a process of its own: see `thaiyyal_apart`."""
+"""Evaluates JSONata expressions in a separate process. See `thaiyyal_apart`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 from jsonata import JException, Jsonata, Utils
 
-sys.setrecursionlimit(10_000)  # a call of the language takes about ten of Python
+sys.setrecursionlimit(10_000)  # One JSONata call uses about ten Python frames.
 
 
 def _no_value(found: object) -> None:
@@ -21,7 +21,7 @@ def _with_place(error: JException) -> str:
 
 
 def evaluate(expression: str, input: Any, variables: dict[str, Any]) -> str:
-    """To the library None is what is not there, and null has a value of its own."""
+    """Return the expression's value as JSON. The library uses None for undefined, and `NULL_VALUE` for null."""
     try:
         parsed = Jsonata(expression)
     except JException as error:

@@ -1,4 +1,7 @@
-"""Kafka: `connection.py`, the step in `publishing.py`, the trigger in `reading.py`; `clients.py` has the threads."""
+"""The Kafka integration. Start with `connection.py`.
+
+`publishing.py` has the step, `reading.py` has the trigger, and `clients.py` has the threads that they use.
+"""
 
 from thaiyyal_kafka.connection import Kafka
 from thaiyyal_kafka.publishing import publish

@@ -1,4 +1,4 @@
-"""The producer and the consumers of librdkafka, each served by a thread. Only here do threads meet the loop."""
+"""Runs each librdkafka producer and consumer in a thread, and passes their results to the event loop."""
 
 from __future__ import annotations
 
@@ -12,20 +12,21 @@ from typing import Any, Final
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
-waiting_messages_max: Final = 2000  # of one partition; then it is not fetched until they are taken
+waiting_messages_max: Final = 2000  # Per partition. Fetching pauses until the buffer is read.
 waiting_bytes_max: Final = 1 << 20
 
-_POLL_S: Final = 0.2  # how long a thread may take to notice an order
+_POLL_S: Final = 0.2  # The longest time until a thread notices a command.
 
 _PRODUCER: Final = {
-    "enable.idempotence": True,  # all replicas in sync confirm, and the library's own retries write nothing twice
-    "partitioner": "murmur2_random",  # a key goes where Java's clients put it
+    # All in-sync replicas must acknowledge, and the library's own retries write no duplicates.
+    "enable.idempotence": True,
+    "partitioner": "murmur2_random",  # Maps keys to the same partitions as the Java client.
     "linger.ms": 1,
-    "message.max.bytes": 64 << 20,  # the topic's limit decides
+    "message.max.bytes": 64 << 20,  # High, so that the topic's own limit applies.
     "queue.buffering.max.kbytes": 128 << 10,
 }
 _CONSUMER: Final = {
-    "group.id": "thaiyyal",  # the library wants one; it is never joined
+    "group.id": "thaiyyal",  # The library requires a group, but it is never joined.
     "enable.auto.commit": False,
     "enable.auto.offset.store": False,
     "enable.partition.eof": True,
@@ -34,7 +35,7 @@ _CONSUMER: Final = {
     "check.crcs": True,
     "queued.min.messages": waiting_messages_max,
     "queued.max.messages.kbytes": 8 << 10,
-    "max.partition.fetch.bytes": 128 << 10,  # what was fetched ahead is thrown away at each pause
+    "max.partition.fetch.bytes": 128 << 10,  # Small, because each pause discards prefetched data.
     "fetch.queue.backoff.ms": 20,
 }
 
@@ -54,7 +55,7 @@ class _Served:
         raise NotImplementedError
 
     def _tell(self, call: Callable[..., object], *arguments: object) -> None:
-        with suppress(RuntimeError):  # the loop has ended
+        with suppress(RuntimeError):  # The event loop is closed.
             self._loop.call_soon_threadsafe(call, *arguments)
 
 
@@ -66,7 +67,7 @@ class Sender(_Served):
         super().__init__()
 
     def send(self, topic: str, **parts: Any) -> asyncio.Future[tuple[Any, Any]]:
-        """The future has an error or None, and the message. If this raises, nothing was sent."""
+        """Queue a message, and return a future of `(error or None, message)`. If this raises, nothing was sent."""
         report = self._loop.create_future()
 
         def settle(*told: object) -> None:
@@ -80,7 +81,7 @@ class Sender(_Served):
         while not self._is_closing:
             with suppress(
                 KafkaException, SystemError
-            ):  # a fatal one: reports and the next `send` have it too
+            ):  # A fatal error also appears in the delivery reports and in the next `send`.
                 self._producer.poll(_POLL_S)
         self._producer.purge()
         self._producer.flush(0)
@@ -88,7 +89,7 @@ class Sender(_Served):
 
 
 class Feed:
-    """What has been fetched of one partition, and not taken. `end` is the offset behind its last known message."""
+    """Buffers the fetched messages of one partition. `end` is the offset after its last known message."""
 
     def __init__(self, topic: str, partition: int) -> None:
         self.key = (topic, partition)
@@ -100,21 +101,26 @@ class Feed:
 
 
 class Fetcher(_Served):
-    """One consumer for many partitions, each of them once: a consumer has a thread for each broker, and a host has
-    not the address space for one a partition."""
+    """Shares one consumer among many partitions, with at most one feed for each partition.
+
+    A consumer starts a thread for each broker, so one consumer per partition would exhaust the host's address space.
+    """
 
     def __init__(self, settings: dict[str, Any]) -> None:
         self._consumer = Consumer(settings | _CONSUMER)
         self.keys: set[tuple[str, int]] = set()
         self._topic_ids: dict[str, str] = {}
         self._orders: queue.SimpleQueue[Callable[[], object]] = queue.SimpleQueue()
-        self._assigned: dict[tuple[str, int], Feed] = {}  # the thread's own
+        self._assigned: dict[tuple[str, int], Feed] = {}  # Only the consumer thread uses this.
         self._feeds_lock = threading.Lock()
         self._failure: Exception | None = None
         super().__init__()
 
     def takes(self, feed: Feed, topic_id: str) -> bool:
-        """Not of a topic that was made anew: the library remembers the leaders of the old one."""
+        """Return whether this consumer can serve the feed.
+
+        It cannot serve a recreated topic, because the library caches the partition leaders of the old one.
+        """
         is_same = self._topic_ids.get(feed.key[0], topic_id) == topic_id
         return is_same and feed.key not in self.keys and self._failure is None
 
@@ -128,7 +134,10 @@ class Fetcher(_Served):
         self._orders.put(partial(self._unassign, feed))
 
     async def take(self, feed: Feed, wait_s: float) -> list[Any]:
-        """Messages, and the library's errors as messages; none if the time is over. Raises KafkaException."""
+        """Return the buffered messages, or an empty list after `wait_s`. Raises KafkaException.
+
+        The library also reports errors as messages.
+        """
         with suppress(TimeoutError):
             async with asyncio.timeout(wait_s):
                 await feed.has_news.wait()
@@ -148,7 +157,8 @@ class Fetcher(_Served):
 
     def _unassign(self, feed: Feed) -> None:
         del self._assigned[feed.key]
-        self._consumer.resume([TopicPartition(*feed.key)])  # or it is paused for its next reader
+        # Otherwise the partition would stay paused for its next reader.
+        self._consumer.resume([TopicPartition(*feed.key)])
         self._consumer.incremental_unassign([TopicPartition(*feed.key)])
 
     def _serve(self) -> None:

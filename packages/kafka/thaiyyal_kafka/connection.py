@@ -1,4 +1,4 @@
-"""The connection to a Kafka cluster, and what it is asked about topics."""
+"""The connection to a Kafka cluster, and its requests for topic metadata."""
 
 from __future__ import annotations
 
@@ -21,7 +21,8 @@ from thaiyyal_kit.bounds import invalid
 from thaiyyal_kit.brokers import _Broker, wrong
 from thaiyyal_kit.tls import SAID, authorities
 
-topic_age_s_max: Final = 1.0  # of what is known about one; nobody deletes, makes and fills a topic so fast
+# How long topic metadata is cached. A topic is not deleted, recreated and filled within this time.
+topic_age_s_max: Final = 1.0
 
 _FIRST_WAIT_S: Final = 2.0
 _TOPIC: Final = re.compile(r"[\w.\-]{1,249}", re.ASCII)
@@ -30,14 +31,14 @@ _FORBIDDEN: Final = (KafkaError.TOPIC_AUTHORIZATION_FAILED, KafkaError.CLUSTER_A
 
 
 class Topic(NamedTuple):
-    """`id` changes when it is made anew; it is empty before Kafka 2.8."""
+    """A topic's metadata. `id` changes when the topic is recreated, and is empty before Kafka 2.8."""
 
     id: str
     partitions: int
 
 
 class _NoAnswer(ConnectionFailed):
-    """Another broker may give one."""
+    """A broker did not respond. The request may succeed with another broker."""
 
 
 class Kafka(_Broker):
@@ -87,7 +88,7 @@ class Kafka(_Broker):
         if self._sender is not None:
             await self._sender.close()
         last = [vars(self).pop("_admin")]
-        await asyncio.to_thread(last.clear)  # its end waits for its threads
+        await asyncio.to_thread(last.clear)  # The client's destructor blocks until its threads end.
 
     async def test(self) -> str:
         found = await self._cluster()
@@ -95,7 +96,7 @@ class Kafka(_Broker):
         return f"Kafka cluster {found.cluster_id}, {brokers}, {SAID[self.tls]}"
 
     async def topic(self, name: str) -> Topic:
-        """Its brokers may be reached. Raises StepFailed."""
+        """Return a topic's metadata, after checking that its brokers' addresses are allowed. Raises StepFailed."""
         if not _TOPIC.fullmatch(name):
             raise invalid(
                 f"{name[:300]!r} is no name of a topic: up to 249 letters, digits, `.`, `_` and `-`"
@@ -111,7 +112,10 @@ class Kafka(_Broker):
         return await asyncio.shield(self._topics[name][1])
 
     async def offset(self, topic: str, partition: int, which: Any, *, committed: bool = False) -> int:
-        """`which` is an OffsetSpec. With `committed` the latest is that of the oldest open transaction."""
+        """Return the offset that the OffsetSpec `which` selects.
+
+        With `committed`, the latest offset is that of the oldest open transaction.
+        """
         level = IsolationLevel.READ_COMMITTED if committed else IsolationLevel.READ_UNCOMMITTED
         place = TopicPartition(topic, partition)
         found = await self._ask(
@@ -138,7 +142,7 @@ class Kafka(_Broker):
                 await fetcher.close()
 
     async def _explore(self) -> None:
-        """Before the library dials anything: all brokers are allowed, and one answers under the name that it gives."""
+        """Check that all advertised brokers are allowed and that one responds, before the library connects."""
         named = await self._greet_any(self.addresses())
         if not named:
             raise ConnectionFailed("Kafka names no broker: it may just be starting")
@@ -197,15 +201,19 @@ class Kafka(_Broker):
                 await self.reach(host, port)
                 self._reached.add((host, port))
             except ConnectionFailed as error:
-                if error.code == "address_refused":  # a broker that is down may have lost its name
+                # Other errors are ignored, because the name of a broker that is down may not resolve.
+                if error.code == "address_refused":
                     refused.append((f"{host}:{port}", error))
         if refused:
             text = f"Kafka names brokers at {', '.join(name for name, _ in refused)}: {refused[0][1].message}"
             raise ConnectionFailed(text, code="address_refused", retryable=False)
 
     async def _ask(self, question: Callable[..., Future[Any]], topic: str = "") -> Any:
-        """The library waits for the one broker that it has chosen, also a dead one. A list of the brokers, which any
-        of them gives, lets it choose again."""
+        """Send an admin request, and retry it until `timeout_s` has passed.
+
+        The library keeps waiting for the broker that it chose, even a dead one. A metadata request, which any broker
+        can serve, makes it choose again.
+        """
         left_s, wait_s = self.timeout_s, _FIRST_WAIT_S
         while left_s > 2 * wait_s:
             with suppress(TimeoutError, _NoAnswer):
@@ -224,7 +232,8 @@ class Kafka(_Broker):
             while not (await asyncio.wait([answer], timeout=0.2))[0]:
                 self._admin.poll(0)
                 for each in self._errors:
-                    if each.code() == KafkaError._AUTHENTICATION:  # it would try until the time is over
+                    # The library would retry the login until the timeout.
+                    if each.code() == KafkaError._AUTHENTICATION:
                         raise ConnectionFailed(f"Kafka lets us in no longer: {each.str()}")
             return answer.result()
         except KafkaException as error:
@@ -260,7 +269,7 @@ class Kafka(_Broker):
 
 
 def refusal(error: KafkaError, topic: str) -> StepFailed | None:
-    """Of an error that is about the topic, and not about the way to it."""
+    """Return the step error for a missing or forbidden topic, or None for any other error."""
     if error.code() in _UNKNOWN:
         return StepFailed(f"Kafka has no topic {topic}: make it, or correct the name", code="not_found")
     if error.code() in _FORBIDDEN:

@@ -1,7 +1,7 @@
-"""Logs in at one broker and asks it for the others, without the library.
+"""Logs in to one broker and requests the broker list, without using librdkafka.
 
-librdkafka dials the brokers that it is told of, with the password, before it lets us see their names; and of a wrong
-field it only says that all brokers are down. The requests here are understood from Kafka 1.0 on.
+librdkafka connects to advertised brokers with the password before their addresses can be checked. It also reports a
+wrong field only as "all brokers are down". The requests in this module work with Kafka 1.0 and later.
 """
 
 from __future__ import annotations
@@ -18,18 +18,18 @@ from typing import Any, Final
 from thaiyyal_kit.brokers import wrong
 
 answer_bytes_max: Final = 1 << 20
-iterations_max: Final = 1_000_000  # of SCRAM; Kafka itself allows 16,384
+iterations_max: Final = 1_000_000  # The limit for SCRAM. Kafka itself allows 16,384.
 
-_METADATA, _HANDSHAKE, _AUTHENTICATE = (3, 4), (17, 1), (36, 0)  # key and version
+_METADATA, _HANDSHAKE, _AUTHENTICATE = (3, 4), (17, 1), (36, 0)  # API key and version.
 _VERSIONS: Final = (18, 0)
 _UNSUPPORTED_MECHANISM: Final = 33
 
 NO_KAFKA: Final = (OSError, EOFError, ValueError, KeyError, struct.error)
-"""What a greeting raises if the other side hangs up, or says something else."""
+"""The errors that `Greeting` raises if the server disconnects or does not speak the Kafka protocol."""
 
 
 class NotLetIn(Exception):
-    """User or password are wrong, or missing."""
+    """The user or the password is wrong or missing."""
 
 
 class Greeting:
@@ -37,7 +37,7 @@ class Greeting:
         self._reader, self._writer = reader, writer
 
     async def brokers(self, mechanism: str, *, user: str, password: str) -> list[tuple[str, int]]:
-        """Raises NotLetIn, ConnectionFailed, and NO_KAFKA."""
+        """Log in, and return the brokers' addresses. Raises NotLetIn, ConnectionFailed or one of NO_KAFKA."""
         await self._ask(_VERSIONS, b"")
         if user:
             await self._choose(mechanism)
@@ -50,7 +50,7 @@ class Greeting:
         except (EOFError, ConnectionError):
             if user:
                 raise
-            raise NotLetIn from None  # it has told its versions, as it does to everybody
+            raise NotLetIn from None  # The broker served only the version request, which needs no login.
         self._number("i")  # throttle time
         listed = [
             (self._number("i"), self._text(), self._number("i"), self._text())
@@ -70,7 +70,7 @@ class Greeting:
             )
 
     async def _scram(self, digest: str, *, user: str, password: str) -> None:
-        """RFC 5802, section 3. The server's own proof is left to the library, which logs in anew."""
+        """Log in with SCRAM (RFC 5802, section 3). The library verifies the server's proof during its own login."""
         name, nonce = user.replace("=", "=3D").replace(",", "=2C"), secrets.token_hex(16)
         challenge = await self._show(f"n,,n={name},r={nonce}")
         told = dict(part.split("=", 1) for part in challenge.split(","))
@@ -88,7 +88,7 @@ class Greeting:
         await self._ask(_AUTHENTICATE, _sized("i", text))
         if self._number("h"):
             raise NotLetIn
-        self._text()  # of the error
+        self._text()  # Skip the error message.
         return self._text("i")
 
     async def _ask(self, request: tuple[int, int], body: bytes) -> None:

@@ -18,7 +18,7 @@ from thaiyyal_kit.messages import Format, read_body, text_or_bytes, warning
 
 OffsetSpec: Any = admin.OffsetSpec  # type: ignore[attr-defined]
 
-quiet_s_max: Final = 5.0  # then Kafka is asked whether the topic is still there
+quiet_s_max: Final = 5.0  # After this idle time, the trigger checks that the topic still exists.
 
 _POSITION: Final = re.compile(r"(\d{1,18})(?:@(\w+)\.(\w*))?")
 _YEAR_9999_MS: Final = 253_370_764_800_000
@@ -80,7 +80,7 @@ async def messages(
                     if error.code() != KafkaError._PARTITION_EOF:
                         text = f"partition {partition} of {topic} cannot be read at {offset}: {error.str()}"
                         raise refusal(error, topic) or StepFailed(text, code="read_failed")
-                    offset = max(offset, each.offset())  # behind the marks of transactions
+                    offset = max(offset, each.offset())  # Skip transaction markers.
                 elif each.offset() >= offset:
                     offset = each.offset() + 1
                     if tombstones or each.value() is not None:

@@ -1,6 +1,6 @@
-"""Programs of another language, in processes of their own: what does not end, or eats memory, ends only itself.
+"""Runs programs of another language in subprocesses, so that endless loops and memory use cannot harm the host.
 
-`process.py` is the other side. A process serves one program after the other, and ends with its host.
+`process.py` is the subprocess. It runs one program at a time, and exits with its host.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from thaiyyal_kit.bounds import invalid, result_bytes_max
 from thaiyyal_kit.values import json_text
 
 processes_max: Final = 4
-"""More programs wait."""
+"""The number of programs that can run at once. Further programs wait."""
 memory_bytes_max: Final = 1 << 30
 time_limit_s_max: Final = 300
 
@@ -31,8 +31,11 @@ _SERVING: Final = str(Path(__file__).with_name("process.py"))
 
 
 class Language:
-    """Owner of the processes of one language. `script` has `evaluate(**request) -> str`, which gives JSON, and raises
-    SyntaxError for a program that cannot be read; it imports only the standard library and the language's."""
+    """Manages the pool of processes for one language.
+
+    `script` defines `evaluate(**request) -> str`, which returns JSON and raises SyntaxError for an invalid program. It
+    imports only the standard library and the language's library.
+    """
 
     def __init__(self, name: str, script: Path) -> None:
         self._name, self._script = name, script
@@ -41,7 +44,7 @@ class Language:
         atexit.register(self.close)
 
     def evaluate(self, time_limit_s: float, *, variables: dict[str, Any], **request: Any) -> Any:
-        """Blocks. Raises StepFailed."""
+        """Run a program, and block until its result is available. Raises StepFailed."""
         if not 0 < time_limit_s <= time_limit_s_max:
             raise invalid(f"time_limit is {time_limit_s:g}: give seconds above 0, up to {time_limit_s_max}")
         for name in variables:
@@ -89,7 +92,7 @@ class Language:
 
 
 def _answer(process: subprocess.Popen[bytes], asked: bytes) -> bytes:
-    """Nothing, when the process has ended."""
+    """Send a request, and return the response line, or empty bytes if the process has exited."""
     assert process.stdin is not None
     assert process.stdout is not None
     try:

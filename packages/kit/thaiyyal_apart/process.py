@@ -1,4 +1,4 @@
-"""The process of a `Language`, run by its path: a request on each line of stdin, its answer on a line of stdout."""
+"""The subprocess of a `Language`, run as a script. Each request is a line on stdin, each response a line on stdout."""
 
 from __future__ import annotations
 
@@ -15,10 +15,11 @@ _ERROR_CHARS_MAX: Final = 2000
 
 
 def _answer(evaluate: Callable[..., str], line: bytes, result_bytes_max: int) -> bytes:
-    """A kind, which is `value`, `memory` or the code of an error; a space; JSON."""
+    """Evaluate one request, and return `KIND JSON`. The kind is `value`, `memory` or an error code."""
     try:
         time_limit_s, request = json.loads(line)
-        signal.setitimer(signal.ITIMER_PROF, time_limit_s)  # nothing handles it, so it ends code in C too
+        # The signal has no handler, so it also terminates a process that is running C code.
+        signal.setitimer(signal.ITIMER_PROF, time_limit_s)
         result = evaluate(**request).encode(errors="replace")
         if len(result) <= result_bytes_max:
             return b"value " + result

@@ -1,6 +1,8 @@
-"""What the packages of this repository share. It is built into each of their wheels.
+"""Shared code for the packages in this repository. It is included in each of their wheels.
 
-`tls.py` has the fields `tls` and `ca`, `bounds.py` the size of results, `values.py` exact numbers and dates.
-`pools.py` keeps sessions, `keys.py` names writes, `sql/` has what all SQL databases have in common.
-`sockets.py` dials, `files.py` has contents. Only `web.py` (HTTP) and `webhooks.py` need a library.
+`tls.py` handles the fields `tls` and `ca`, `bounds.py` limits result sizes, and `values.py` converts numbers and dates
+exactly. `pools.py` pools sessions, `keys.py` derives idempotency keys, and `sql/` has the code for SQL databases.
+`sockets.py` opens sockets, and `files.py` converts file contents.
+
+Only `web.py` (HTTP) and `webhooks.py` need a third-party library.
 """

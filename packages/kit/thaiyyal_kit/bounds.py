@@ -1,4 +1,4 @@
-"""How much one result holds. What is more comes as pages or is refused; it is never cut silently."""
+"""Limits the size of a result. A larger result is paginated or rejected, and never silently truncated."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ result_bytes_max: Final = 8 << 20
 
 
 def invalid(text: str) -> StepFailed:
-    """A field is wrong, and nothing has been sent."""
+    """Return the error for an invalid field, detected before anything was sent."""
     return StepFailed(text, code="invalid_data", retryable=False)
 
 
@@ -26,7 +26,7 @@ def check_limit(limit: int | None) -> None:
 
 
 def size_of(value: Any) -> int:
-    """About the bytes that plain data takes between steps, and rather more."""
+    """Estimate the serialized size of a value in bytes, erring on the high side."""
     if isinstance(value, str):
         return 5 + (len(value) if value.isascii() else len(value.encode(errors="replace")))
     if isinstance(value, bytes):
@@ -39,14 +39,14 @@ def size_of(value: Any) -> int:
 
 
 class Room:
-    """What is left in one result of at most `limit` rows."""
+    """Tracks the remaining rows and bytes of a result that has at most `limit` rows."""
 
     def __init__(self, limit: int | None = None) -> None:
         check_limit(limit)
         self._rows, self._bytes = limit or rows_max, result_bytes_max
 
     def takes(self, row: Any) -> bool:
-        """Counts the row. False from the first one on that does not fit."""
+        """Count the row, and return whether it fits. Once a row does not fit, no later row does."""
         self._rows -= 1
         self._bytes -= size_of(row)
         return self._rows >= 0 and self._bytes >= 0

@@ -1,4 +1,4 @@
-"""What connections to message brokers have in common: their fields, the dialling, and acknowledgements in rounds."""
+"""Shared code for message brokers: connection fields, connecting, and batched acknowledgements."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class _Broker(Connection):
     timeout_s: float = 30
 
     def prepare(self) -> None:
-        """Check the fields, before anything is dialled. Raises ConnectionFailed."""
+        """Validate the fields and load the TLS settings before connecting. Raises ConnectionFailed."""
         if not 1 <= self.timeout_s <= 300:
             raise wrong("timeout_s", f"timeout_s is {self.timeout_s}: give a number from 1 to 300")
         if self.password and not self.user:
@@ -56,7 +56,7 @@ class _Broker(Connection):
             raise wrong("private_key" if self.certificate else "certificate", text) from None
 
     async def streams(self, host: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        """To a checked address, with TLS. Raises ConnectionFailed."""
+        """Open streams to an allowed address, with TLS if it is enabled. Raises ConnectionFailed."""
         made, name = await dial(self, host, port, self.timeout_s), host if self.tls_context else None
         try:
             async with asyncio.timeout(self.timeout_s):
@@ -65,7 +65,7 @@ class _Broker(Connection):
             raise no_handshake(host, error) from None
 
     def hung_up(self) -> ConnectionFailed:
-        """Something listens, but has not let us as far as the login."""
+        """Return the error for a server that accepted the connection but failed before the login."""
         field, wanted = (
             ("tls", "TLS") if self.tls == "off" else ("certificate", "a certificate that it trusts")
         )
@@ -87,23 +87,25 @@ def no_handshake(host: str, error: OSError) -> ConnectionFailed:
         return not_trusted(host, error.verify_message)
     if isinstance(error, ssl.SSLError) and "ALERT" in (error.reason or ""):
         return wrong("certificate", f"{host} refuses TLS ({error.reason}): it may want a certificate")
-    return ConnectionFailed(not_offered(host).message, field="tls")  # so looks one that is just ending, too
+    # The error is retryable, because a broker that is shutting down fails in the same way.
+    return ConnectionFailed(not_offered(host).message, field="tls")
 
 
 class Rounds:
-    """Brokers do not answer acknowledgements, but they answer a question that is sent behind them.
+    """Confirms acknowledgements in batches, with one round trip for each batch.
 
-    One such round serves all who began to wait before it.
+    Brokers do not respond to acknowledgements, but they respond to a request that is sent after them. One such round
+    trip serves all callers that were waiting when it started.
     """
 
     def __init__(self, ask: Callable[[], Awaitable[object]]) -> None:
         self._ask = ask
         self._next: asyncio.Task[None] | None = None
-        self._tasks: set[asyncio.Task[None]] = set()  # the one under way, and the next
+        self._tasks: set[asyncio.Task[None]] = set()  # The running round trip and the next one.
         self._turn = asyncio.Lock()
 
     def next(self) -> Awaitable[None]:
-        """Ends with a round that has not begun yet, and raises what that raises."""
+        """Wait for a round trip that starts after this call, and raise its error if it fails."""
         if self._next is None:
             self._next = asyncio.create_task(self._run(), name="acknowledgements")
             self._tasks.add(self._next)
@@ -118,7 +120,7 @@ class Rounds:
 
 @contextmanager
 def _as_file(text: str | None) -> Iterator[str]:
-    """A pipe: `ssl` takes keys only by a path, and none shall lie on a disk."""
+    """Yield the path of a pipe that holds the text. `ssl` loads keys only by path, and they must stay off the disk."""
     out, into = os.pipe()
     with open(out, "rb"):
         with open(into, "wb") as writer:

@@ -1,4 +1,4 @@
-"""What steps that read and write files have in common."""
+"""Shared code for steps that read and write files."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from typing import Any, Final
 from thaiyyal import File, StepFailed
 from thaiyyal_kit.bounds import invalid
 
-file_bytes_max: Final = 24 << 20  # with room to spare in what a task link carries to the next step
+file_bytes_max: Final = 24 << 20  # Well below the message size limit between workers and the leader.
 
 INPUT: Final[Any] = object()
-"""The default of a field for which the step's input stands in. A template that gives null does not mean the input."""
+"""A default that means "use the step's input". It is not None, because a template can evaluate to null."""
 
 _OFFICE: Final = "application/vnd.openxmlformats-officedocument"
 _TYPES: Final = mimetypes.types_map | {
@@ -30,14 +30,17 @@ def type_of(name: str) -> str:
 
 
 def what_was_read(value: Any) -> Any:
-    """Of the result of a `read` its file or text; any other value as it is."""
+    """Return the file or text from the result of a `read` step. Any other value is returned unchanged."""
     if isinstance(value, dict) and {"file", "text", "size", "next"} <= value.keys():
         return value["text"] if value["file"] is None else value["file"]
     return value
 
 
 def content_of(value: Any) -> bytes:
-    """A file as it is, also the `file` of a step that has read one; a text as UTF-8; anything else as JSON."""
+    """Return the bytes to write: a file unchanged, a string as UTF-8, and any other value as JSON.
+
+    The result of a `read` step is replaced with its file or text first.
+    """
     if (value := what_was_read(value)) is None:
         raise invalid("there is nothing to write: give content, or lead an edge to this step")
     if isinstance(value, bytes):
@@ -46,7 +49,7 @@ def content_of(value: Any) -> bytes:
 
 
 def as_json(value: Any, field: str) -> str:
-    """With dates as ISO 8601."""
+    """Return the value as JSON, with dates in ISO 8601 format."""
 
     def shown(part: Any) -> str:
         if isinstance(part, date):
@@ -67,7 +70,7 @@ def file_too_large(name: str) -> StepFailed:
 
 
 def file_or_text(file: File, encoding: str | None) -> tuple[File | None, str | None]:
-    """The text where an encoding is given."""
+    """Return `(None, text)` if an encoding is given, and `(file, None)` otherwise."""
     try:
         return (None, file.decode(encoding)) if encoding else (file, None)
     except LookupError:

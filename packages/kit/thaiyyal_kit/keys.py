@@ -1,4 +1,4 @@
-"""By what a server recognises a write that it has had before."""
+"""Idempotency keys, which let a server recognize a repeated write, and the errors of such writes."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ from thaiyyal_kit.sockets import writing
 
 
 def key_of(ctx: StepContext) -> str:
-    """Steps that are handed out together have one idempotency key, so the step's id is part of it."""
+    """Return the key of a write.
+
+    It includes the step id, because steps dispatched together share an idempotency key.
+    """
     return hashlib.sha256(f"{ctx.idempotency_key}\0{ctx.step_id}".encode()).hexdigest()
 
 
@@ -24,16 +27,22 @@ def kept_s(keys_days: int) -> int:
 
 
 def not_begun(error: StepFailed) -> ConnectionFailed:
-    """For a failure before the key was looked up. With any other code the cluster would take it as proof that no
-    earlier attempt has written, and a redrive would get a new key."""
-    is_passing = error.retryable or error.code == "read_only"  # as during a failover
+    """Wrap a failure that occurred before the idempotency key was looked up.
+
+    The cluster would treat any other error code as proof that no earlier attempt has written, and a redrive would get a
+    new key.
+    """
+    # A server can be read-only briefly during a failover.
+    is_passing = error.retryable or error.code == "read_only"
     return ConnectionFailed(f"the write was not begun: {error.message}", retryable=is_passing)
 
 
 @contextmanager
 def repeating(what: str, ctx: StepContext) -> Iterator[None]:
-    """`writing`, for a write that leaves no key. That a later attempt is turned away says nothing of those before it,
-    unless it has seen other content: see `not_begun`."""
+    """Handle errors like `writing`, for a repeatable write that stores no idempotency key.
+
+    A rejected retry does not prove that earlier attempts failed, unless it found different content. See `not_begun`.
+    """
     try:
         with writing(what):
             yield

@@ -1,4 +1,4 @@
-"""One shape for the messages of all brokers. Reading never raises: a message must not block those behind it."""
+"""The message format that all brokers share. Decoding never raises, so a bad message cannot block later ones."""
 
 from __future__ import annotations
 
@@ -21,15 +21,16 @@ Format = Literal["auto", "json", "text", "bytes"]
 
 KEY_HEADER: Final = "idempotency-key"
 
-depth_max: Final = 64  # deeper JSON comes as text: a node would refuse it, and not keep it
-values_max: Final = 500_000  # so does JSON of more: with its headers it stays below what a host refuses
+depth_max: Final = 64  # Deeper JSON is delivered as text, because a node would reject and drop it.
+# JSON with more values is delivered as text, so that the message and its headers stay within the host's limit.
+values_max: Final = 500_000
 
 _QUOTED: Final = re.compile(r'"(?:[^"\\]++|\\.)*+"?', re.DOTALL)
 _SURROGATE: Final = re.compile(r"\\u[dD][89a-fA-F]")
 
 
 class Body(TypedDict):
-    """`format` is what `value` was read as; `problem` says why that is not what was asked for."""
+    """A decoded message body. `format` is the actual format, and `problem` says why the requested one was not used."""
 
     value: Any
     format: Literal["json", "text", "bytes", "none"]
@@ -37,7 +38,7 @@ class Body(TypedDict):
 
 
 def read_body(body: bytes | None, wanted: Format) -> Body:
-    """`auto` is the first of JSON, text and bytes that fits."""
+    """Decode a message body. `auto` tries JSON, text and bytes, in that order."""
     if body is None:
         return {"value": None, "format": "none", "problem": None}
     text = body if wanted == "bytes" else text_or_bytes(body)
@@ -52,7 +53,7 @@ def read_body(body: bytes | None, wanted: Format) -> Body:
         value = _JSON.decode(text.removeprefix("\ufeff"))
         if text.count("[") + text.count("{") > depth_max:
             check_depth(value)
-        if _SURROGATE.search(text):  # half a pair cannot be stored
+        if _SURROGATE.search(text):  # An unpaired surrogate cannot be stored.
             json.dumps(value, ensure_ascii=False).encode()
     except (ValueError, RecursionError) as error:
         problem = f"it is not JSON: {error}" if wanted == "json" else None
@@ -61,14 +62,14 @@ def read_body(body: bytes | None, wanted: Format) -> Body:
 
 
 def _has_too_many_values(text: str) -> bool:
-    """Before it is parsed, which takes some twenty times its size."""
+    """Return whether the JSON exceeds `values_max`, without parsing it. Parsing needs about 20 times its size."""
     if not re.match(r"\ufeff?\s*[\[{]", text) or sum(map(text.count, ",[{")) <= values_max:
         return False
     return sum(map(_QUOTED.sub("", text, count=2 * values_max).count, ",[{")) > values_max
 
 
 def check_depth(value: Any) -> None:
-    """Raises ValueError."""
+    """Raise ValueError if the value is nested more than `depth_max` levels deep."""
     level = [value]
     for _ in range(depth_max + 1):
         inner = [
@@ -88,7 +89,10 @@ def text_or_bytes(raw: bytes) -> str | bytes:
 
 
 def write_body(value: Any, wanted: Format = "auto", *, field: str = "value") -> tuple[bytes, str]:
-    """With its content type. `auto` sends bytes and texts as they are, and the rest as JSON. Raises StepFailed."""
+    """Return the encoded message body and its content type. Raises StepFailed.
+
+    `auto` sends bytes and strings unchanged, and other values as JSON.
+    """
     try:
         if isinstance(value, bytes) and wanted in ("auto", "bytes"):
             return bytes(value), getattr(value, "type", None) or "application/octet-stream"
@@ -103,13 +107,13 @@ def write_body(value: Any, wanted: Format = "auto", *, field: str = "value") -> 
 
 
 def headers_of(ctx: StepContext, given: Mapping[str, Any] | None) -> dict[str, Any]:
-    """Those of the step, its idempotency key and its trace."""
+    """Return the step's headers, plus its idempotency key and trace context."""
     ours = {KEY_HEADER: ctx.idempotency_key, "traceparent": ctx.traceparent, "tracestate": ctx.tracestate}
     return {**(given or {}), **{name: value for name, value in ours.items() if value}}
 
 
 def identity(name: object, body: bytes, *more: object) -> str | None:
-    """The `id` of an event whose sender has given it a name. Senders reuse names, so the content is part of it."""
+    """Return an event `id`, or None if the sender set no message id. Senders reuse ids, so the body is hashed too."""
     return hashlib.sha256(ascii((name, more)).encode() + body).hexdigest()[:32] if name else None
 
 
@@ -131,7 +135,7 @@ def _for_json(value: Any) -> Any:
 
 
 def _whole(text: str) -> int | str:
-    return int(text) if len(text) <= 1000 else text  # the digits that a workflow's number may have
+    return int(text) if len(text) <= 1000 else text  # A workflow number has at most 1,000 digits.
 
 
 def _fraction(text: str) -> float | str:

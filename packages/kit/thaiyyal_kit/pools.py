@@ -1,4 +1,4 @@
-"""Sessions with one server: each serves one step at a time, and is kept for the next."""
+"""Pools the sessions with one server. A session serves one step at a time, and is then reused."""
 
 from __future__ import annotations
 
@@ -9,24 +9,25 @@ from typing import Final, Generic, Protocol, TypeVar
 
 from thaiyyal import ConnectionFailed
 
-idle_s_max: Final = 50.0  # an older session is not used again: a firewall may have forgotten it
+# A session that was idle longer is not reused, because a firewall may have dropped it.
+idle_s_max: Final = 50.0
 age_s_max: Final = 300.0  # Reconnecting resolves the host name again, which may now lead to another server.
 size_max: Final = 100
 
 
 class Kept(Protocol):
     def is_alive(self) -> bool:
-        """As far as can be told without waiting."""
+        """Return whether the session appears usable, without blocking."""
 
     async def close(self) -> None:
-        """Also stops what it is running. Raises nothing."""
+        """Close the session, and cancel any running operation. This never raises."""
 
 
 _S = TypeVar("_S", bound=Kept)
 
 
 class Sessions(Generic[_S]):
-    """At most `size`; further steps wait."""
+    """A pool of at most `size` sessions. Steps wait when all are in use."""
 
     def __init__(self, connect: Callable[[], Awaitable[_S]], size: int) -> None:
         if not 1 <= size <= size_max:
@@ -46,7 +47,7 @@ class Sessions(Generic[_S]):
         await self.drop_idle()
 
     async def take(self) -> _S:
-        """It has to be given back. Raises ConnectionFailed."""
+        """Return a session, which the caller must pass to `give_back`. Raises ConnectionFailed."""
         await self._free.acquire()
         try:
             while self._idle and time.monotonic() - self._idle[0][0] > idle_s_max:

@@ -1,4 +1,4 @@
-"""Dialling an address that the node has checked, and what is said when the other side is silent."""
+"""Connects to addresses that the node allows, and builds the errors for servers that do not respond."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _T = TypeVar("_T")
 
 
 class Unanswered(StepFailed):
-    """Something was sent, and no answer says what has become of it."""
+    """A request was sent, but no response confirmed its outcome."""
 
     def __init__(self, message: str) -> None:
         super().__init__(message, code="unavailable")
@@ -26,7 +26,7 @@ class Unanswered(StepFailed):
 
 @contextmanager
 def writing(what: str) -> Iterator[None]:
-    """Within it, an answer that is missing or too large becomes `outcome_unknown`, after which a step keeps its key."""
+    """Convert a missing or oversized response to `outcome_unknown`, so that the step retains its idempotency key."""
     try:
         yield
     except StepFailed as error:
@@ -38,7 +38,7 @@ def writing(what: str) -> Iterator[None]:
 
 
 async def dial(connection: Connection, host: str, port: int, timeout_s: float) -> socket.socket:
-    """A socket that does not block. Raises ConnectionFailed."""
+    """Connect to an allowed address, and return a non-blocking socket. Raises ConnectionFailed."""
 
     async def connect(address: str) -> socket.socket:
         made = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET)
@@ -59,7 +59,7 @@ async def dial(connection: Connection, host: str, port: int, timeout_s: float) -
 
 
 async def first_of(addresses: list[str], connect: Callable[[str], Awaitable[_T]], timeout_s: float) -> _T:
-    """Each address gets its share of the time. Raises the OSError of the last."""
+    """Try each address in turn with an equal share of the timeout. Raises the last OSError if all fail."""
     failure = OSError("it has no address")
     for address in addresses:
         try:
@@ -71,7 +71,7 @@ async def first_of(addresses: list[str], connect: Callable[[str], Awaitable[_T]]
 
 
 def unreached(host: str, port: int, error: BaseException, *, field: str) -> ConnectionFailed:
-    """Of a failure to dial, of TLS, or of the greeting."""
+    """Return the error for a failed TCP connection, TLS handshake or protocol greeting."""
     for cause in _causes(error):
         if isinstance(cause, ssl.SSLCertVerificationError):
             return tls.not_trusted(host, cause.verify_message)
@@ -82,7 +82,7 @@ def unreached(host: str, port: int, error: BaseException, *, field: str) -> Conn
 
 
 def reason_of(error: BaseException) -> str:
-    """In a few words, however a library has wrapped it."""
+    """Return a short description of the error's cause, even if a library has wrapped it."""
     for cause in _causes(error):
         if isinstance(cause, TimeoutError):
             return "no answer within timeout_s"
@@ -94,7 +94,7 @@ def reason_of(error: BaseException) -> str:
 
 
 def excerpt(said: str | bytes) -> str:
-    """What a server has said, as one short line. It is cut between words: half a secret would not be recognised."""
+    """Shorten a server's message to one line. It is cut between words, because a partial secret would not be masked."""
     text = said.decode(errors="replace") if isinstance(said, bytes) else said
     words = text[:1000].encode(errors="replace").decode().split()
     return " ".join(words if len(text) <= 1000 else [*words[:-1], "…"])

@@ -11,11 +11,14 @@ from thaiyyal import ConnectionFailed
 Tls = Literal["verify", "unverified", "off"]
 
 SAID: Final = {"verify": "TLS verified", "unverified": "TLS not verified", "off": "no TLS"}
-"""For the line that `test` gives."""
+"""The description of each TLS mode in the result of a connection test."""
 
 
 def context(tls: Tls, ca: str | None) -> ssl.SSLContext | None:
-    """None for `off`. It trusts `ca` alone, or without one the system's authorities. Raises ConnectionFailed."""
+    """Return the TLS context, or None for `off`. Raises ConnectionFailed.
+
+    The context trusts only `ca` if that is given, and the system's certificate authorities otherwise.
+    """
     if tls == "off":
         return None
     made = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -33,8 +36,10 @@ def context(tls: Tls, ca: str | None) -> ssl.SSLContext | None:
 
 
 def authorities(ca: str) -> str:
-    """Its certificates as OpenSSL wants them: editors put a mark before them, bundles have comments that are not
-    ASCII, and forms drop the ends of lines."""
+    """Return the certificates in `ca` as PEM that OpenSSL accepts.
+
+    Editors add byte order marks, bundles contain non-ASCII comments, and forms remove line breaks.
+    """
     lines = []
     for begin, body, end in re.findall(
         r"(-----BEGIN [A-Z0-9 ]*CERTIFICATE-----)([^-]*)(-----END [A-Z0-9 ]+-----)", ca
@@ -44,7 +49,7 @@ def authorities(ca: str) -> str:
 
 
 def not_trusted(host: str, reason: object) -> ConnectionFailed:
-    """The server's certificate has not passed."""
+    """Return the error for a server certificate that failed verification."""
     return ConnectionFailed(
         f"the certificate of {host} is not trusted ({reason}): give its authority's certificate as ca, "
         "and as host a name that it is made out to",
@@ -54,7 +59,7 @@ def not_trusted(host: str, reason: object) -> ConnectionFailed:
 
 
 def not_offered(host: str) -> ConnectionFailed:
-    """The server speaks no TLS."""
+    """Return the error for a server that does not support TLS."""
     text = (
         f'{host} offers no TLS: turn it on there, or set tls to "off" if the network between can be trusted'
     )

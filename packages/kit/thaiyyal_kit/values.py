@@ -1,4 +1,4 @@
-"""Values of other systems as plain data, without losing a digit."""
+"""Converts values from other systems to plain data without losing precision."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from zoneinfo import ZoneInfo
 from thaiyyal import ConnectionFailed
 from thaiyyal.files import in_json
 
-whole_digits_max: Final = 1000  # as in the workflow language
+whole_digits_max: Final = 1000  # The same limit as in the workflow language.
 
 
 def number(text: str) -> int | float | str:
-    """A whole number, or the float64 that is written with the same digits; else the text."""
+    """Parse an integer or a float. Return the text unchanged if neither preserves all its digits."""
     exact = Decimal(text)
     if not exact.is_finite() or exact.adjusted() >= whole_digits_max:
         return text
@@ -26,7 +26,7 @@ def number(text: str) -> int | float | str:
 
 
 def zone_named(name: str) -> tzinfo:
-    """Of a connection's `time_zone`."""
+    """Return the time zone for a connection's `time_zone` field. Raises ConnectionFailed."""
     try:
         return ZoneInfo(name)
     except (KeyError, ValueError, OSError):
@@ -53,12 +53,12 @@ def json_text(value: Any) -> str:
 
 
 def packed(value: Any) -> str:
-    """JSON of which `unpacked` makes the same again, also bytes and dates."""
+    """Serialize a value, including bytes and dates, as JSON that `unpacked` can restore."""
     return json_text(_tagged(value))
 
 
 def unpacked(text: str) -> Any:
-    """Raises ValueError."""
+    """Restore a value that `packed` serialized. Raises ValueError."""
     return _untagged(json.loads(text))
 
 

@@ -1,6 +1,7 @@
-"""HTTP for a connection: to checked addresses only, with no proxy, redirect or cookie, and an answer of bounded size.
+"""An HTTP client that connects only to allowed addresses, and limits the response size.
 
-A package that imports this depends on httpcore2. Errors name the host, never the path: it may be a secret.
+It uses no proxies, redirects or cookies. Errors name the host but never the path, which may be secret. A package that
+imports this module must depend on httpcore2.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from thaiyyal_kit.retry_after import is_quota_exhausted, requested_delay_s, with
 from thaiyyal_kit.sockets import Unanswered, excerpt, first_of, reason_of, unreached
 from thaiyyal_kit.tls import SAID, Tls, context
 
-requests_max: Final = 32  # at once on one connection; more wait
+requests_max: Final = 32  # Concurrent requests per connection. Further requests wait.
 
 _NAME: Final = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
 _VALUE: Final = re.compile(r"([!-~]([ -~]*[!-~])?)?")
@@ -30,7 +31,7 @@ _GITHUB_DEFAULT_DELAY_S: Final = 60  # GitHub asks for at least a minute if its 
 
 class Answer(NamedTuple):
     status: int
-    headers: dict[str, str]  # by names in lower case
+    headers: dict[str, str]  # The names are in lower case.
     body: bytes
 
     @property
@@ -45,7 +46,7 @@ class Answer(NamedTuple):
 
 
 class Web:
-    """The open sockets of one connection, whose field `url` is the address."""
+    """The HTTP client and socket pool for a connection that has a `url` field."""
 
     def __init__(
         self, connection: Connection, url: str, *, tls: Tls, ca: str | None, timeout_s: float
@@ -65,7 +66,8 @@ class Web:
         self._pool = httpcore2.AsyncConnectionPool(
             ssl_context=context(tls, ca),
             max_connections=requests_max,
-            keepalive_expiry=2,  # before servers close it: a write into a closing socket would be in doubt
+            # Close idle sockets before the server does, because a write to a closing socket would be in doubt.
+            keepalive_expiry=2,
             network_backend=_Checked(connection, timeout_s),
         )
 
@@ -80,7 +82,11 @@ class Web:
         body: bytes,
         bytes_max: int = result_bytes_max,
     ) -> Answer:
-        """Raises ConnectionFailed while nothing is sent, later Unanswered, or `result_too_large`."""
+        """Send a request, and return the response.
+
+        Raises ConnectionFailed if nothing was sent. Later failures raise Unanswered or have the code
+        `result_too_large`.
+        """
         parts = urlsplit(url)
         host, port = parts.hostname or "", parts.port or (443 if parts.scheme == "https" else 80)
         path = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
@@ -126,7 +132,7 @@ class Web:
         return Answer(response.status, headers, bytes(body))
 
     def failure(self, answer: Answer, *, credential: str) -> StepFailed:
-        """Of an answer that is no success. `credential` is the field that lets us in."""
+        """Return the error for an unsuccessful response. `credential` names the field that is used to authenticate."""
         said = f"{self.host} answers {answer.status}" + (f" ({excerpt(answer.body)})" if answer.body else "")
         match answer.status:
             case status if 300 <= status < 400:
@@ -155,7 +161,7 @@ def rate_limited(message: str, answer: Answer, default_s: int = 0) -> StepFailed
 
 
 def checked_headers(headers: Mapping[str, str], *, field: str) -> dict[str, str]:
-    """By names in lower case. Raises ConnectionFailed, without the value."""
+    """Return the validated headers with lower-case names. Raises ConnectionFailed, without revealing a value."""
     for name, value in headers.items():
         is_ours = name.lower() in ("host", "content-length", "transfer-encoding", "accept-encoding")
         if is_ours or not _NAME.fullmatch(name) or not _VALUE.fullmatch(value):
@@ -169,12 +175,12 @@ def checked_headers(headers: Mapping[str, str], *, field: str) -> dict[str, str]
 
 
 def header_key(ctx: StepContext) -> str:
-    """The idempotency key as a header can hold it: ids of steps may be any text."""
+    """Return the idempotency key percent-encoded for a header, because step ids can contain any character."""
     return quote(ctx.idempotency_key, safe=string.punctuation.replace("%", ""))
 
 
 class _Checked(httpcore2.AsyncNetworkBackend):
-    """Dials what `reach` has looked up, so that a name cannot lead elsewhere after its check."""
+    """Connects to the addresses that `reach` resolved and checked, which prevents DNS rebinding."""
 
     def __init__(self, connection: Connection, timeout_s: float) -> None:
         self._connection = connection

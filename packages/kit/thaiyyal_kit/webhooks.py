@@ -1,4 +1,4 @@
-"""A connection whose address is its secret, and that takes JSON."""
+"""The base class for connections that post JSON to a secret URL."""
 
 from __future__ import annotations
 
@@ -36,7 +36,10 @@ class _Webhook(Connection):
         await self.web.close()
 
     async def post(self, message: Mapping[str, Any]) -> Answer:
-        """Pages of errors repeat parts of the address, which the node knows only as a whole: they are taken out."""
+        """Post a message, and mask parts of the URL in the response.
+
+        Error pages can echo parts of the secret URL, and the node masks only the complete URL.
+        """
         headers = {"content-type": "application/json; charset=utf-8"}
         answer = await self.web.request(
             "POST", self.url, headers, as_json(message, "the message").encode(), 1 << 20

@@ -1,4 +1,7 @@
-"""Text, structured values and embeddings from a language model. The steps are reads: they change nothing but a bill."""
+"""Steps that get text, structured values and embeddings from a language model.
+
+The steps count as reads, because their only side effect is their cost.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ from thaiyyal_kit.bounds import invalid
 from thaiyyal_kit.sockets import excerpt
 from thaiyyal_llm.connection import Llm
 
-texts_max: Final = 256  # of one llm.embed: with 4,096 numbers for each they fill a result
+texts_max: Final = 256  # Per `llm.embed` step. This many vectors of 4,096 numbers fill a result.
 
 _FORMATS: Final = FormatChecker(("date", "email", "uuid"))
 
@@ -161,7 +164,7 @@ async def extract(
     )
     try:
         value = json.loads(reply["text"].strip().removeprefix("```json").strip("`"), parse_constant=int)
-        # An empty registry fetches nothing.
+        # The empty registry prevents remote references from being fetched.
         Draft202012Validator(schema, registry=Registry(), format_checker=_FORMATS).validate(value)
     except ValidationError as error:
         raise _unusable(

@@ -1,4 +1,7 @@
-"""A service with OpenAI's API. The library makes the bodies; address and headers come from the connection alone."""
+"""The connection to an OpenAI-compatible service.
+
+The `openai` library builds the request bodies. The URL and the headers come only from the connection.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ from thaiyyal_kit.web import Answer, Web, checked_headers, header_key
 from thaiyyal_llm import ollama
 from thaiyyal_llm.metering import meter_tokens
 
-answer_bytes_max: Final = 24 << 20  # numbers in JSON take some three times what they take in a result
+answer_bytes_max: Final = 24 << 20  # Numbers are about three times larger in JSON than in a result.
 _PROBE_TIMEOUT_S: Final = 10
 _PROBE_BYTES_MAX: Final = 4096
 
@@ -66,7 +69,10 @@ class Llm(Connection):
         await self.web.close()
 
     async def test(self) -> str:
-        """A chat without messages costs nothing and tries the token, which a list of models often does not."""
+        """Send an empty chat request, which is free and checks the token.
+
+        Listing the models often does not check it.
+        """
         url = self._url.copy_with(path=f"{self._url.path.rstrip('/')}/chat/completions")
         answer = await self.web.request("POST", str(url), self._headers, b"{}")
         if answer.status < 300:
@@ -108,7 +114,7 @@ class Llm(Connection):
 
 
 class _Transport(httpx2.AsyncBaseTransport):
-    """Drops the library's headers, into which it puts what it finds in the environment."""
+    """Sends requests without the library's headers, which can contain values from environment variables."""
 
     def __init__(self, web: Web, url: httpx2.URL, headers: dict[str, str]) -> None:
         self._web = web

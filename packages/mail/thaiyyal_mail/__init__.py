@@ -1,5 +1,8 @@
-"""Mail. `smtp.py` sends what `composing.py` makes. `imap.py` fetches what `parsing.py` reads, for the trigger
-(`arrivals.py`) and the steps on one mail (`folders.py`)."""
+"""The email integration.
+
+`composing.py` builds messages, and `smtp.py` sends them. `imap.py` fetches messages, and `parsing.py` parses them.
+`arrivals.py` has the trigger, and `folders.py` has the steps that act on one message.
+"""
 
 from thaiyyal_mail.arrivals import received
 from thaiyyal_mail.folders import mark, move, read

@@ -1,4 +1,4 @@
-"""The trigger. It goes by UIDs, which rise as mails come into a folder, and changes nothing on the server."""
+"""The trigger `mail.received`. It follows the increasing UIDs of a folder, and changes nothing on the server."""
 
 from __future__ import annotations
 
@@ -14,18 +14,19 @@ from thaiyyal_kit.bounds import invalid
 from thaiyyal_mail.imap import Imap, Mail, Place, Session
 from thaiyyal_mail.parsing import parse_head
 
-event_bytes_max: Final = 4 << 20  # a larger mail comes without its body
-uids_max: Final = 20_000  # in one answer: imaplib reads lines of up to 1 MB
-tries_max: Final = 3  # for a mail that the server fails on, each in a new session
+event_bytes_max: Final = 4 << 20  # A larger mail is delivered without its body.
+uids_max: Final = 20_000  # Per response, because imaplib limits a line to 1 MB.
+tries_max: Final = 3  # Tries to fetch one mail, each in a new session.
 
 
 @dataclass(frozen=True)
 class Position:
     validity: int
-    uid: int  # the last that was dealt with
-    time: str  # when the last mail that started something had arrived: for a person, should UIDs become void
-    since: str | None = None  # a beginning by time: what has arrived earlier is passed over …
-    until: int = 0  # … up to this UID. An old mail that is moved into the folder later does count.
+    uid: int  # The last processed UID.
+    # The arrival time of the last delivered mail. It is shown to the user if the UIDs become invalid.
+    time: str
+    since: str | None = None  # The start time, if any. Mail that arrived earlier is skipped.
+    until: int = 0  # `since` applies only up to this UID, so old mail that is moved in later is delivered.
 
     def __str__(self) -> str:
         return json.dumps({name: value for name, value in asdict(self).items() if value is not None})
@@ -75,16 +76,16 @@ async def received(
 
 
 class _Reader:
-    """Owns the position in one folder, through many sessions."""
+    """Tracks the position in one folder across sessions."""
 
     def __init__(self, folder: str, sender: str | None, subject: str | None, at: Position | None) -> None:
         self._folder = folder
         self._sender, self._subject = (sender or "").lower(), (subject or "").casefold()
-        self._failures: dict[int, int] = {}  # of the one UID that has failed last
+        self._failures: dict[int, int] = {}  # The failure count of the UID that failed last.
         self.at = at
 
     def look(self, session: Session, begin: str) -> tuple[list[int], int, int]:
-        """The next UIDs, the UID up to which they are all, and the folder's last. Blocks."""
+        """Return the next UIDs, the end of the searched UID range, and the folder's last UID. This blocks."""
         folder = session.select(self._folder)
         validity, count = folder[b"UIDVALIDITY"], folder[b"EXISTS"]
         last = max(session.client.search("UID *"), default=folder.get(b"UIDNEXT", 1) - 1) if count else 0
@@ -100,7 +101,7 @@ class _Reader:
             return [], last, last
         end = last if count <= uids_max else min(last, at.uid + uids_max)
         dated = []
-        if at.since and at.uid < at.until:  # SINCE knows only days, in the server's zone
+        if at.since and at.uid < at.until:  # SINCE compares only dates, in the server's time zone.
             end, dated = (
                 min(end, at.until),
                 ["SINCE", datetime.fromisoformat(at.since).date() - timedelta(days=2)],
@@ -108,14 +109,14 @@ class _Reader:
         return sorted(session.client.search(["UID", f"{at.uid + 1}:{end}", *dated])), end, last
 
     async def take(self, session: Session, uid: int) -> tuple[Mail | None, bool]:
-        """The mail if it is to start something, and whether the session can go on."""
+        """Return the mail, or None if there is none to deliver, and whether the session is still usable."""
         assert self.at is not None
         place = Place(self._folder, self.at.validity, uid)
         try:
             mail, is_sound = await session.run(self._fetch, session, place, self.at), True
         except (StepFailed, ValueError, OverflowError) as error:
             self._failures = {uid: self._failures.get(uid, 0) + 1}
-            if "[UNAVAILABLE]" in str(error):  # the fault is not this mail's
+            if "[UNAVAILABLE]" in str(error):  # The problem is the server, not this mail.
                 raise
             if self._failures[uid] < tries_max:
                 return None, False

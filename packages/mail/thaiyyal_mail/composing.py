@@ -1,7 +1,7 @@
-"""The bytes of a mail, all in ASCII.
+"""Encodes an email message as ASCII bytes.
 
-`EmailMessage` is not used: it decodes `=?utf-8?q?=0A?=` in what it is given, and some versions of Python then write the
-line break out, so that a subject can add headers.
+`EmailMessage` is not used, because it decodes `=?utf-8?q?=0A?=` in its input. Some Python versions then write the line
+break, which allows header injection through the subject.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class Mailbox(NamedTuple):
 
 
 def mailboxes(given: str | Sequence[str] | None, field: str) -> list[Mailbox]:
-    """One text is one address, so that a value from outside cannot add recipients."""
+    """Parse addresses. Each string is exactly one address, so that untrusted input cannot add recipients."""
     return [mailbox(each, field) for each in ([given] if given and isinstance(given, str) else given or ())]
 
 
@@ -63,7 +63,7 @@ def mailbox(text: str, field: str) -> Mailbox:
         coded = domain.encode("idna")
         is_same = (
             domain.isascii() or coded.decode("idna") == domain.lower()
-        )  # ß would become ss, another domain
+        )  # IDNA would turn ß into ss, which is a different domain.
     except UnicodeError:
         coded, is_same = b"", False
     if not is_same or not _LOCAL.fullmatch(local) or "=?" in local or not _DOMAIN.fullmatch(coded.decode()):
@@ -75,7 +75,7 @@ def mailbox(text: str, field: str) -> Mailbox:
 
 
 def header(name: str, text: str) -> str:
-    """A value that a reader decodes to this very text."""
+    """Encode a header value so that mail clients decode it to exactly this text."""
     is_plain = _is_plain(_one_line(text, name.lower()))
     return text if is_plain else Header(text, "utf-8", 76, name).encode()
 
@@ -90,7 +90,7 @@ def further_headers(given: Mapping[str, str]) -> dict[str, str]:
 
 
 def filled(html: str | None, parameters: Mapping[str, Any] | None) -> str | None:
-    """Each `%(name)s` becomes its value, escaped. Without parameters it is left alone, as in a forwarded mail."""
+    """Replace each `%(name)s` with its escaped value. Without parameters, as in a forwarded mail, change nothing."""
     if parameters is None:
         return html
     if not html:
@@ -112,7 +112,10 @@ def filled(html: str | None, parameters: Mapping[str, Any] | None) -> str | None
 def compose(
     headers: Mapping[str, str], text: str | None, html: str | None, attachments: Sequence[Any]
 ) -> bytes:
-    """`headers` are encoded already. Of two with one name the later counts; empty ones are left out."""
+    """Return the encoded message.
+
+    `headers` must already be encoded. A later header replaces one with the same name, and empty headers are omitted.
+    """
     files = [_file(each, at) for at, each in enumerate(attachments, 1)]
     _check_size(sum(map(len, files)) + len(text or "") + len(html or ""))
     bodies = [_text(text or "", "plain")] if text or not html else []
@@ -175,7 +178,7 @@ def _file(given: Any, at: int) -> File:
     if content is None and isinstance(named.get("text"), str):
         content = File(
             named["text"].encode(), None, str(named.get("key", "")).rpartition("/")[2]
-        )  # as of s3.read
+        )  # A result of `s3.read` has its name in `key`.
         charsets = ["utf-8"]
     if not isinstance(content, bytes):
         raise invalid(
@@ -189,8 +192,8 @@ def _file(given: Any, at: int) -> File:
     kind = (getattr(content, "type", None) or type_of(name)).partition(";")[0].strip().lower()
     is_leaf = re.fullmatch(
         r"(?!multipart/|message/)[\w.+-]+/[\w.+-]+", kind, re.ASCII
-    )  # those take no base64
-    if charsets and kind.startswith("text/"):  # without it a text is ASCII
+    )  # Multipart and message types do not allow base64.
+    if charsets and kind.startswith("text/"):  # Text without a charset is read as ASCII.
         kind += f"; charset={charsets[0]}"
     return File(content, kind if is_leaf else "application/octet-stream", name)
 

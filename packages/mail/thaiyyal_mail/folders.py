@@ -1,4 +1,4 @@
-"""Steps on one mail, which is named by the `id` that the trigger has given it."""
+"""Steps that act on one mail, identified by the `id` from the trigger."""
 
 from __future__ import annotations
 
@@ -92,12 +92,13 @@ async def move(*, mail: str, to: str, connection: Imap) -> Moved:
     def work(session: Session, place: Place) -> None:
         client = session.client
         if to == place.folder or to.upper() == place.folder.upper() == "INBOX":
-            return  # it would arrive anew, and start the same workflow without end
+            return  # The mail would arrive again, and trigger the same workflow forever.
         if not client.has_capability("MOVE"):
             text = f"{connection.host} cannot move mail (IMAP MOVE): mark it instead"
             raise StepFailed(text, code="refused", retryable=False)
         if not client.folder_exists(to):
-            with suppress(imaplib.IMAP4.error):  # another step was quicker; or else the move says why
+            # Another step may have created the folder. For any other cause, the move reports the error.
+            with suppress(imaplib.IMAP4.error):
                 client.create_folder(to)
                 client.subscribe_folder(to)
         client.move([place.uid], to)

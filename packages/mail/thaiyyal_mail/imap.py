@@ -1,4 +1,4 @@
-"""An account with IMAP. IMAPClient blocks, so a session does its work in a thread of its own."""
+"""The connection to an IMAP account. IMAPClient blocks, so each session has its own thread."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from thaiyyal_kit.sockets import Unanswered, dial, excerpt, reason_of, unreached
 from thaiyyal_kit.tls import SAID, Tls, context, not_offered
 from thaiyyal_mail.parsing import Content, head_bytes_max, parse, parse_head
 
-sessions_max: Final = 4  # of steps at once, and more wait: servers allow an account some ten
+sessions_max: Final = 4  # Further steps wait. Servers allow about ten sessions per account.
 
 _T = TypeVar("_T")
 
@@ -44,7 +44,7 @@ class Mail(Content):
 
 
 class Place(NamedTuple):
-    """A UID means a mail only together with the UIDVALIDITY of its folder."""
+    """Identifies a mail. A UID is unique only together with the UIDVALIDITY of its folder."""
 
     folder: str
     validity: int
@@ -88,7 +88,7 @@ class Imap(Connection):
 
     @asynccontextmanager
     async def session(self) -> AsyncIterator[Session]:
-        """Raises ConnectionFailed."""
+        """Yield a new, logged-in session. Raises ConnectionFailed."""
         session = Session(self, await dial(self, self.host, self.port, self.timeout_s))
         try:
             await session.run(session.sign_in)
@@ -98,17 +98,21 @@ class Imap(Connection):
 
 
 class Session:
-    """One socket. Methods other than `run` and `close` block, and are called by way of `run`."""
+    """One IMAP session. All methods except `run` and `close` block, and must be called through `run`."""
 
     def __init__(self, account: Imap, dialled: socket.socket) -> None:
         dialled.settimeout(account.timeout_s)
         self._account = account
-        self._dialled, self._handle = dialled, dialled.dup()  # TLS takes the first one over
+        self._dialled, self._handle = dialled, dialled.dup()  # TLS takes ownership of the first socket.
         self._thread = ThreadPoolExecutor(1, "imap")
         self.client: Any = None
 
     async def run(self, work: Callable[..., _T], *arguments: Any) -> _T:
-        """Raises Unanswered where the session is lost, and `refused` where the server says no."""
+        """Run `work` in the session's thread.
+
+        Raises Unanswered if the session is lost, and StepFailed with the code `refused` if the server rejects a
+        command.
+        """
         host = self._account.host
         try:
             return await asyncio.get_running_loop().run_in_executor(self._thread, work, *arguments)
@@ -118,7 +122,7 @@ class Session:
             raise StepFailed(f"{host} refuses: {excerpt(str(error))}", code="refused") from error
 
     def close(self) -> None:
-        """Also wakes the thread where it waits for the server."""
+        """Close the session, and wake its thread if that is waiting for the server."""
         with self._handle, suppress(OSError):
             self._handle.shutdown(socket.SHUT_RDWR)
         self._thread.submit(self._release)
@@ -175,7 +179,7 @@ class Session:
             raise StepFailed(text, code="not_found", retryable=False) from None
 
     def head(self, place: Place) -> Mail | None:
-        """A mail of the selected folder without its body; None if it is gone. Nothing is marked as seen."""
+        """Return a mail of the selected folder without its body, or None if it is gone. It is not marked as seen."""
         asked = ["INTERNALDATE", "RFC822.SIZE", f"BODY.PEEK[HEADER]<0.{head_bytes_max}>"]
         got = self.client.fetch([place.uid], asked).get(place.uid, {})
         if b"RFC822.SIZE" not in got:
@@ -189,7 +193,10 @@ class Session:
         }
 
     def whole(self, place: Place, head: Mail, bytes_max: int) -> Mail | None:
-        """None if it has more bytes, on the server or as a value. Some servers only estimate sizes."""
+        """Return the mail with its body, or None if its raw or parsed size exceeds `bytes_max`.
+
+        The size is checked again after fetching, because some servers only estimate it.
+        """
         if (head["size"] or 0) > bytes_max:
             return None
         raw = _literal(self.client.fetch([place.uid], [f"BODY.PEEK[]<0.{bytes_max + 1}>"]).get(place.uid, {}))
@@ -215,7 +222,10 @@ def _literal(fetched: dict[bytes, Any]) -> bytes:
 
 
 def _client(host: str, dialled: socket.socket, tls: ssl.SSLContext | None) -> Any:
-    """On the socket whose address was checked: both libraries would look the name up again."""
+    """Return a client on the socket whose address was checked.
+
+    Both libraries would otherwise resolve the name again.
+    """
 
     class Wire(imaplib.IMAP4):
         def _create_socket(self, timeout: float | None) -> socket.socket:

@@ -1,4 +1,4 @@
-"""A mail as plain data. Anybody can send anything: nothing here raises, and `problems` names what was not read."""
+"""Parses untrusted email into plain data. Parsing never raises, and `problems` lists the unreadable parts."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ from thaiyyal import File
 
 head_bytes_max: Final = 256 << 10
 parts_max: Final = 500
-lines_max: Final = 1_000_000  # the parser keeps an object for each
-depth_max: Final = 20  # it compares every line with the boundary of each level
-headers_max: Final = 2000  # of one part: it goes through them for each part within
-people_chars_max: Final = 32_000  # of To and its kin, whose groups it reads in quadratic time
-parameter_chars_max: Final = 4000  # of Content-Type and its kin, which it reads in quadratic time
+lines_max: Final = 1_000_000  # The parser holds an object for each line.
+depth_max: Final = 20  # The parser compares every line with the boundary of each level.
+headers_max: Final = 2000  # Per part. The parser scans them again for each nested part.
+people_chars_max: Final = 32_000  # For headers such as To, whose groups parse in quadratic time.
+parameter_chars_max: Final = 4000  # For headers such as Content-Type, which parse in quadratic time.
 
-# What mail programs mean by these names.
+# Maps declared charsets to the encodings that mail clients actually use.
 _CHARSETS: Final = {
     "ascii": "utf-8",
     "iso8859-1": "cp1252",
@@ -37,7 +37,8 @@ _CHARSETS: Final = {
     "windows-31j": "cp932",
     "windows-874": "cp874",
     "iso-8859-8-i": "iso8859-8",
-    **dict.fromkeys(("punycode", "idna", "unicode-escape", "raw-unicode-escape"), "utf-8"),  # only Python's
+    # These are Python codecs, not mail charsets.
+    **dict.fromkeys(("punycode", "idna", "unicode-escape", "raw-unicode-escape"), "utf-8"),
 }
 _WORD: Final = re.compile(r"=\?([\w.:-]+)(?:\*[\w-]+)?\?([bqBQ])\?([^?]*)\?=")
 _WORDS: Final = re.compile(rf"{_WORD.pattern}(?:\s*{_WORD.pattern})*")
@@ -65,10 +66,10 @@ class Content(TypedDict):
 
 
 class _AsItCame(Compat32):
-    """Headers as texts in one line, also those with eight bits."""
+    """A policy that returns each header as one line of text, even if it contains 8-bit characters."""
 
     def fold_binary(self, name: str, value: str) -> bytes:
-        """For attached mails. Folding anew would take quadratic time."""
+        """Write a header of an attached mail unchanged, because refolding takes quadratic time."""
         return f"{name}: {value}\r\n".encode("utf-8", "surrogateescape")
 
     def header_fetch_parse(self, name: str, value: str) -> str:
@@ -97,7 +98,7 @@ def parse(raw: bytes) -> Content:
                     or f"attachment-{len(content['attachments']) + 1}{'.eml' if kind == 'message/rfc822' else ''}"
                 )
                 content["attachments"].append(File(body, kind, name))
-    except Exception as error:  # the parser has no list of what it raises
+    except Exception as error:  # The parser does not document its exceptions.
         problems.append(f"its body was not read to the end ({ascii(str(error))[1:-1][:200]})")
     content["html"] = "\n".join(pages) if pages else None
     content["text"] = "\n".join(texts) if any(map(str.strip, texts)) else _without_tags(content["html"] or "")
@@ -106,7 +107,7 @@ def parse(raw: bytes) -> Content:
 
 
 def parse_head(raw: bytes) -> Content:
-    """Without the body."""
+    """Parse the headers of a mail, and leave the body fields empty."""
     head = re.split(rb"(?:^|\n)\r?\n", raw[:head_bytes_max], maxsplit=1)[0]
     problems = (
         [f"only {head_bytes_max >> 10} KiB of its headers were read"] if len(head) == head_bytes_max else []
@@ -160,7 +161,7 @@ def _tree(raw: bytes) -> Message:
 
 
 def _leaves(part: Any, problems: list[str]) -> Iterator[Message]:
-    """An attached mail is one leaf."""
+    """Yield the leaf parts of a MIME tree. An attached mail counts as one leaf."""
     if part.is_multipart() and part.get_content_maintype() == "multipart":
         problems += [f"a part is malformed ({type(each).__name__})" for each in part.defects]
         for inner in part.get_payload():
@@ -172,14 +173,14 @@ def _leaves(part: Any, problems: list[str]) -> Iterator[Message]:
 def _body(part: Any) -> bytes:
     if part.is_multipart():
         raw = b"".join(inner.as_bytes() for inner in part.get_payload())
-        # An attached mail must not be in base64, and yet some programs send it so; others only say that they do.
+        # An attached mail must not use base64, but some clients use it anyway, and others declare it without using it.
         is_coded = part.get("content-transfer-encoding", "").lower() == "base64" and b":" not in raw
         return binascii.a2b_base64(raw + b"==") if is_coded else raw
     return part.get_payload(decode=True) or b""
 
 
 def _file_name(part: Message) -> str:
-    """Without folders: workflows put it behind a path of theirs."""
+    """Return the file name without directories, because workflows append it to their own paths."""
     name = re.split(r"[/\\]", _words(_clean(part.get_filename() or "")))[-1].strip()
     return name.encode()[-255:].decode(errors="ignore") if name.strip(".") else ""
 
@@ -199,7 +200,7 @@ def _decoded(raw: bytes, charset: str, problems: list[str]) -> str:
 
 
 def _clean(text: str) -> str:
-    """Halves of surrogate pairs fit into no JSON, and NUL into no database."""
+    """Replace unpaired surrogates, which break JSON, and NUL characters, which databases reject."""
     return re.sub("[\0\ud800-\udfff]", "\ufffd", text)
 
 
@@ -208,7 +209,7 @@ def _unfolded(value: bytes) -> str:
 
 
 def _words(value: str) -> str:
-    """Decodes the words of RFC 2047 into one line. Neighbours are joined first: programs split within a letter."""
+    """Decode RFC 2047 words into one line. Adjacent words are joined first, as clients can split inside a character."""
 
     def bytes_of(kind: str, text: str) -> bytes:
         return (
@@ -228,7 +229,7 @@ def _words(value: str) -> str:
 
 
 def _people(header: str, values: list[str], problems: list[str]) -> list[Person]:
-    """Names are decoded after the addresses are found, so that no name passes for one."""
+    """Parse an address header. Names are decoded last, so that a name cannot be mistaken for an address."""
     if sum(map(len, values)) > people_chars_max:
         problems.append(
             f"its header {header} has more than {people_chars_max:,} characters, and is only in headers"
@@ -244,12 +245,15 @@ def _people(header: str, values: list[str], problems: list[str]) -> list[Person]
 
 
 def _pairs(value: str) -> list[tuple[str, str]]:
-    """Names and addresses. Programs leave out the quotes of `Shop [DE]`, and put `;` between addresses: of such a
-    header Python gives nothing."""
+    """Return the (name, address) pairs of a header.
+
+    Some clients do not quote a name such as `Shop [DE]`, or separate addresses with `;`. Python's parser alone returns
+    nothing for such a header.
+    """
     one = re.fullmatch(r'([^"<>]*)<([^\s"<>@,:]+@[^\s"<>@,:]+)>', value)
     if one and not ("@" in one[1] and re.search("[,;]", one[1])):
         return [(one[1].strip(), one[2])]
-    if ":" not in value:  # else it may end a group
+    if ":" not in value:  # After a colon, `;` may end an address group.
         value = re.sub(r'("[^"]*")|;', lambda found: found[1] or ",", value)
     return getaddresses([value.strip(", ")])
 
@@ -264,7 +268,7 @@ def _date(text: str) -> datetime | None:
 
 
 def _without_tags(page: str) -> str:
-    """The words of a mail that has only HTML, in linear time."""
+    """Extract the plain text from an HTML body in linear time."""
     page = re.sub(r"(?is)<(style|script|title)\b.*?(?:</\1\s*>|\Z)|<!--.*?(?:-->|\Z)", "", page)
     page = re.sub(
         r"(?i)<(?:br|/?(?:p|div|tr|li|h\d))\b[^<>]*>", "\n", re.sub(r"(?i)(?:\s|</t[dh]>)++", " ", page)

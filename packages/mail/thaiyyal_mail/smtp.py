@@ -1,4 +1,7 @@
-"""Sending. Each mail has a session of its own: one that a server has closed while it was idle would leave doubt."""
+"""The SMTP connection and the step `mail.send`.
+
+Each mail uses a new session, because sending on an idle session that the server has closed would be an in-doubt write.
+"""
 
 from __future__ import annotations
 
@@ -17,8 +20,8 @@ from thaiyyal_kit.sockets import Unanswered, dial, excerpt, reason_of, unreached
 from thaiyyal_kit.tls import SAID, Tls, context, not_offered
 from thaiyyal_mail.composing import compose, filled, further_headers, header, mailbox, mailboxes
 
-sessions_max: Final = 3  # at once, and more wait: providers allow an account only a few
-recipients_max: Final = 100  # what every server has to take
+sessions_max: Final = 3  # Further steps wait. Providers allow only a few sessions per account.
+recipients_max: Final = 100  # Every SMTP server must accept this many.
 
 _BROKEN: Final = (aiosmtplib.SMTPException, OSError)
 
@@ -62,7 +65,7 @@ class Smtp(Connection):
 
     @asynccontextmanager
     async def session(self) -> AsyncIterator[aiosmtplib.SMTP]:
-        """Raises ConnectionFailed."""
+        """Yield a new session, logged in if a user is set. Raises ConnectionFailed."""
         starttls = self.port != 465 if self.starttls is None else self.starttls
         async with self._turns:
             socket = await dial(self, self.host, self.port, self.timeout_s)
@@ -180,7 +183,8 @@ async def send(
         "Date": formatdate(usegmt=True),
         "Message-ID": message_id,
         **dict.fromkeys(("In-Reply-To", "References"), header("in_reply_to", in_reply_to or "")),
-        "Auto-Submitted": "auto-replied" if in_reply_to else "auto-generated",  # no program answers it
+        # This header suppresses automatic replies.
+        "Auto-Submitted": "auto-replied" if in_reply_to else "auto-generated",
         **further_headers(headers or {}),
     }
     mail = await asyncio.to_thread(compose, head, text, filled(html, parameters), attachments or ())
@@ -207,7 +211,7 @@ async def send(
 async def _address(
     client: aiosmtplib.SMTP, sender: str, recipients: list[str], size: int, *, partial: bool
 ) -> dict[str, str]:
-    """Gives the envelope, and returns who is refused. Until the mail itself follows, nothing is sent."""
+    """Send the envelope, and return the rejected recipients. Nothing is delivered until the message follows."""
     refused = {}
     try:
         await client.mail(sender, options=[f"SIZE={size}"] if client.supports_extension("size") else [])

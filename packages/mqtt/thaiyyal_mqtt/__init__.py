@@ -1,4 +1,7 @@
-"""MQTT: `connection.py`, the step in `publishing.py`, the trigger in `reading.py`; `link.py` drives paho."""
+"""The MQTT integration. Start with `connection.py`.
+
+`publishing.py` has the step, `reading.py` has the trigger, and `link.py` runs the paho client.
+"""
 
 from thaiyyal_mqtt.connection import Mqtt
 from thaiyyal_mqtt.publishing import publish

@@ -60,12 +60,12 @@ class Mqtt(_Broker):
         return self._shared
 
     def link(self, session: str = "", session_s: int = 0) -> Link:
-        """Not connected yet. The same `session` gives the same client id."""
+        """Return an unconnected client. The same `session` always gives the same client id."""
         name = self.client_prefix + hashlib.sha256(session.encode() or uuid.uuid4().bytes).hexdigest()[:15]
         return Link(name, is_v5=self.is_v5, session_s=session_s, timeout_s=self.timeout_s)
 
     async def connect(self, link: Link, prefetch: int = 1) -> Link:
-        """Raises ConnectionFailed."""
+        """Connect the client to the broker, and return it. Raises ConnectionFailed."""
         link.client.username_pw_set(self.user or None, self.password or None)
         dialled = await dial(self, *self.addresses()[0], self.timeout_s)
         if self.tls_context is not None:
@@ -102,7 +102,7 @@ class Mqtt(_Broker):
 
 
 def checked_text(text: str, field: str) -> str:
-    """For any other a broker hangs up, on all steps that share the client."""
+    """Return the text if MQTT allows it. An invalid string makes the broker disconnect the client that steps share."""
     if _FORBIDDEN.search(text) or len(text.encode()) > 65_535:
         raise invalid(f"{field}: MQTT takes texts of up to 65,535 bytes without control characters")
     return text

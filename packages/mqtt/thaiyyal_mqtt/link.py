@@ -1,4 +1,4 @@
-"""One client of paho on the event loop, for the life of one socket: no thread, and it never connects again."""
+"""Runs a paho client on the event loop for the lifetime of one socket. It uses no thread, and never reconnects."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from paho.mqtt.client import Client, MQTTv5, MQTTv311
 from paho.mqtt.enums import CallbackAPIVersion
 from paho.mqtt.packettypes import PacketTypes
 
-unconfirmed_max: Final = 20  # messages on their way to the broker, unless it takes fewer; further steps wait
+unconfirmed_max: Final = 20  # In-flight messages, unless the broker allows fewer. Further steps wait.
 
 _KEEPALIVE_S: Final = 30
 _CONNECT: Final = 0  # no packet has this id
@@ -27,12 +27,12 @@ class _Client(Client):
     dialled: socket.socket
 
     def _create_socket(self) -> socket.socket:
-        """Instead of its own, for which it would resolve the name again, and ask the environment for a proxy."""
+        """Return the connected socket. paho would resolve the name again, and use a proxy from the environment."""
         return self.dialled
 
 
 class Link:
-    """`ended` has the reason once it is of no more use."""
+    """One MQTT client connection. The future `ended` resolves to the reason when the connection closes."""
 
     def __init__(self, client_id: str, *, is_v5: bool, session_s: int, timeout_s: float) -> None:
         properties.readUTF = _read_text
@@ -59,7 +59,7 @@ class Link:
         client.on_socket_close = self._on_socket_close
 
     async def connect(self, dialled: socket.socket, prefetch: int) -> Any:
-        """The broker's reason code; `offers` has its limits. Raises Broken."""
+        """Connect, store the broker's limits in `offers`, and return its reason code. Raises Broken."""
         self.client.dialled, self._fd = dialled, dialled.fileno()
         wishes = properties_of(
             PacketTypes.CONNECT, SessionExpiryInterval=self._session_s, ReceiveMaximum=prefetch
@@ -73,7 +73,7 @@ class Link:
         return await self.answer(_CONNECT)
 
     async def answer(self, packet_id: int | None) -> Any:
-        """To what was just given to the client. Raises Broken."""
+        """Wait for the response to the packet that was just queued. Raises Broken."""
         answer = self._answers[packet_id] = self._loop.create_future()
         try:
             await asyncio.wait([answer, self.ended], timeout=self._timeout_s, return_when="FIRST_COMPLETED")
@@ -92,7 +92,7 @@ class Link:
         if self.client.socket() is not None:
             self.client.disconnect()
             self.client.loop_write()
-            self.client._sock_close()  # also if that could not be written
+            self.client._sock_close()  # Close even if DISCONNECT could not be written.
         self.client.dialled.close()
 
     def _do(self, work: Callable[[], object]) -> None:
@@ -134,7 +134,7 @@ class Link:
 
 
 def properties_of(packet: int, **values: object) -> Any:
-    """Without those that are None."""
+    """Build the properties of a packet, omitting values that are None."""
     made = properties.Properties(packet)  # type: ignore[no-untyped-call]
     for name, value in values.items():
         if value is not None:
@@ -143,7 +143,10 @@ def properties_of(packet: int, **values: object) -> Any:
 
 
 def _read_text(buffer: bytes, maxlen: int) -> tuple[str, int]:
-    """For paho's own, which raises at a byte order mark. Brokers pass one on, and its message would come for ever."""
+    """Decode an MQTT string. This replaces paho's decoder, which raises on a byte order mark.
+
+    Brokers forward such strings, so the message would be redelivered forever.
+    """
     end = 2 + int.from_bytes(buffer[:2])
     if end > maxlen:
         raise ValueError("a text is longer than its packet")

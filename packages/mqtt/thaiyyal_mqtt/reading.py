@@ -1,6 +1,6 @@
 """The trigger `mqtt.messages`.
 
-It subscribes with QoS 1: with 2, paho takes a message over from the broker before it has shown it to us.
+It subscribes with QoS 1, because with QoS 2 paho acknowledges a message before it passes it to the trigger.
 """
 
 from __future__ import annotations
@@ -22,9 +22,10 @@ from thaiyyal_kit.messages import KEY_HEADER, Format, identity, read_body, text_
 from thaiyyal_mqtt.connection import Mqtt, checked_text
 from thaiyyal_mqtt.link import Broken, Link
 
-waiting_bytes_max: Final = 64 << 20  # then messages of QoS 0 are dropped, and others are left to the broker
+# Above this buffer size, QoS 0 messages are dropped, and the broker has to redeliver the others.
+waiting_bytes_max: Final = 64 << 20
 
-_OVERHEAD_BYTES: Final = 4096  # what paho's objects take for a message
+_OVERHEAD_BYTES: Final = 4096  # The memory that paho's objects use for each message.
 _FILTER: Final = re.compile(r"(?:(?:\+|[^+#/]*)/)*(?:[+#]|[^+#/]*)")
 _SHARED: Final = re.compile(r"^\$(?:share/[^/]+|queue)/")
 
@@ -69,9 +70,9 @@ async def messages(
         raise invalid(f"session_s is {session_s}: give a number of seconds from 1")
     if ctx.begin not in ("earliest", "latest"):
         raise invalid("MQTT has no history to begin in: leave begin out")
-    if ctx.dry_run:  # a client of its own, which takes no share from anybody
+    if ctx.dry_run:  # Use a separate client that takes no messages from a shared subscription.
         link, topic = connection.link(), _SHARED.sub("", topic)
-    else:  # a session never tells its subscriptions, so another filter gets another session
+    else:  # A session's subscriptions cannot be listed, so each filter gets its own session.
         link = connection.link(f"{ctx.name} {topic}", session_s)
     subscription = _Subscription(connection, link, retained=retained or ctx.begin == "earliest")
     await connection.connect(link, ctx.prefetch)
@@ -135,7 +136,7 @@ class _Subscription:
             await self._has_news.wait()
         message = self._inbox.popleft()
         self._size -= _OVERHEAD_BYTES + len(message.payload)
-        if message.qos and self._link.ended.done():  # another reader may have it by now
+        if message.qos and self._link.ended.done():  # Another reader may have received it by now.
             raise self._ended(self._link.ended.result())
         return message
 
@@ -157,7 +158,7 @@ class _Subscription:
             self._has_news.set()
 
     def _takes_retained(self, message: MQTTMessage) -> bool:
-        """MQTT 3.1.1 sends them at every subscription, wanted or not."""
+        """Return whether to deliver a retained message. MQTT 3.1.1 always resends them on every subscription."""
         return self._wants_retained and (self._connection.is_v5 or message.dup or not self._link.had_session)
 
     async def _answer(self, packet_id: int | None) -> Any:
@@ -184,5 +185,5 @@ def _event(message: MQTTMessage, wanted: Format, **more: Any) -> Event:
         "reply_to": getattr(message.properties, "ResponseTopic", None),
     }
     name = identity(headers.get(KEY_HEADER), body, message.topic)
-    # A broker that was killed does not know what it has sent since it last saved: an id is always looked up.
+    # A broker that crashed forgets what it sent since its last save, so a message with an id is always deduplicated.
     return Event({**read_body(body, wanted), **about}, id=name, redelivered=bool(message.dup or name), **more)

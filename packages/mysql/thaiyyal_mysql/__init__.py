@@ -1,4 +1,4 @@
-"""Queries, writes and new rows of MySQL and MariaDB."""
+"""Query and write steps, and a trigger for new rows, for MySQL and MariaDB."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reaching MySQL or MariaDB, and which field is wrong when that fails."""
+"""Connects to MySQL or MariaDB, and maps connection errors to the field that caused them."""
 
 from __future__ import annotations
 
@@ -107,8 +107,8 @@ class Mysql(Connection):
             charset="utf8mb4",
             conv=readers(self._zone),
             autocommit=True,
-            client_flag=CLIENT.FOUND_ROWS,  # an update counts the rows that it meets, as in other databases
-            # The transaction of a node that is cut off would hold its key against the next attempt.
+            client_flag=CLIENT.FOUND_ROWS,  # UPDATE counts matched rows, as in other databases.
+            # Without the timeout, a disconnected node would hold its key's lock and block the next attempt.
             init_command=f"set time_zone = '{zone}', wait_timeout = 60, {_NOTHING_CUT}",
             program_name="thaiyyal",
             defer_connect=True,

@@ -1,4 +1,4 @@
-"""The SQL of MySQL and MariaDB."""
+"""The SQL dialect of MySQL and MariaDB."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _IN_TRANSACTIONS: Final = ("insert", "update", "delete", "replace", "select", "w
 class _Mysql(Dialect):
     name = "mysql"
     quoted = r"""'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|`[^`]*`"""
-    comment = r"(?:--(?=\s|\Z)|#)[^\n]*|/\*(?!M?!).*?\*/"  # the server runs what stands in /*! */
+    comment = r"(?:--(?=\s|\Z)|#)[^\n]*|/\*(?!M?!).*?\*/"  # The server executes the contents of /*! */.
     quote = "`"
     text_type = "char"
     begin_reading = ("start transaction read only",)
@@ -22,7 +22,7 @@ class _Mysql(Dialect):
         "create table {0} (id char(64) character set ascii primary key, kept_until bigint not null, "
         "result longtext character set utf8mb4, index (kept_until)) engine = InnoDB",
     )
-    # It also forgets the id that the step before has made.
+    # `last_insert_id(0)` clears the id that the previous step generated.
     claim_key = f"insert ignore into {{0}} values (%(id)s, {now} + %(kept)s + last_insert_id(0), null)"
     drop_keys = f"delete from {{0}} where kept_until < {now} order by kept_until, id limit %(count)s"
 

@@ -1,7 +1,8 @@
-"""Who may still commit a row below the greatest one that is seen.
+"""Waits for transactions that may still commit a row below the highest visible id.
 
-Where no number is missing, nobody. A missing one is uncommitted, given up, or drawn by a statement that has not written
-it yet. No view tells the last two apart; but a read lock on the table is granted only when its writers have ended.
+If the ids have no gap, there are none. A missing id is uncommitted, rolled back, or allocated but not yet written. No
+system view distinguishes the last two cases, but a read lock on the table is granted only after its writers have
+finished.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from thaiyyal_kit.bounds import invalid
 from thaiyyal_kit.sql.rising import Rising, no_column
 from thaiyyal_kit.sql.sessions import Pool, Refused
 
-lock_pause_s: Final = 9.0  # writers queue behind a lock that waits, for its one second
+lock_pause_s: Final = 9.0  # The pause between lock attempts. Each one can block writers for a second.
 
 _COLUMNS: Final = """
 select column_name as name, extra as extra from information_schema.columns
@@ -24,7 +25,7 @@ where table_schema = coalesce(nullif(%(schema)s, ''), database()) and table_name
 
 
 async def examine(pool: Pool, table: str, column: str) -> Rising:
-    """Raises StepFailed where rows could be passed over."""
+    """Inspect the table for the trigger. Raises StepFailed if the trigger could miss rows."""
     schema, _, name = table.rpartition(".")
     columns = {row["name"]: row["extra"] for row in await pool.ask(_COLUMNS, schema=schema, table=name)}
     if column not in columns:
@@ -35,7 +36,7 @@ async def examine(pool: Pool, table: str, column: str) -> Rising:
         )
     await _check_primary(pool)
     quoted = pool.dialect.table(table)
-    await _is_unwritten(pool, quoted, 0)  # a missing right is said now, and not at the first gap
+    await _is_unwritten(pool, quoted, 0)  # Report a missing privilege now, not at the first gap.
     waits = partial(_waits, pool, quoted, pool.dialect.named(column))
     return Rising(table, [column], list(columns), waits=waits, check_primary=partial(_check_primary, pool))
 
@@ -63,7 +64,7 @@ async def _waits(pool: Pool, table: str, column: str, low: int | None, top: int)
 
 
 async def _is_unwritten(pool: Pool, table: str, timeout_s: int) -> bool:
-    """Whether all who were writing to it have ended in time."""
+    """Return whether all current writers of the table finished within the timeout."""
     statements = (f"set lock_wait_timeout = {timeout_s}", f"lock tables {table} read", "unlock tables")
     try:
         async with pool.session() as session:

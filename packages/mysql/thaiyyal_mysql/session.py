@@ -1,4 +1,4 @@
-"""One session of PyMySQL, in its thread."""
+"""A PyMySQL session that runs in its own thread."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ _CODES: Final = {
 
 
 def readers(zone: tzinfo) -> dict[Any, Any]:
-    """By the type of a column. All others are texts, or bytes."""
+    """Return the converters by column type. Other types are read as strings or bytes."""
     kinds: dict[str, Callable[[Any], Any]] = {
         "TINY SHORT INT24 LONG LONGLONG YEAR": int,
         "FLOAT DOUBLE": float,
@@ -52,17 +52,18 @@ def readers(zone: tzinfo) -> dict[Any, Any]:
 
 
 class Session:
-    """`log_in` makes a connection over a socket."""
+    """A MySQL session. `log_in` creates a PyMySQL connection on a connected socket."""
 
     def __init__(self, log_in: Callable[[socket.socket], Any], zone: tzinfo) -> None:
         self.is_spent = False
         self._log_in, self._zone = log_in, zone
         self._thread = Thread()
         self._connection: Any = None
-        self._socket: socket.socket | None = None  # a second handle, by which the loop wakes the thread
+        # A second handle, which the event loop shuts down to wake the thread.
+        self._socket: socket.socket | None = None
 
     async def open(self, address: tuple[str, int], timeout_s: float) -> None:
-        """Raises OSError and pymysql.Error."""
+        """Connect and log in. Raises OSError or pymysql.Error."""
         self._address = address
         try:
             async with asyncio.timeout(timeout_s):
@@ -79,7 +80,7 @@ class Session:
         await self._ask(self._connection.rollback)
 
     def is_alive(self) -> bool:
-        """The server says nothing unasked but that it ends."""
+        """Return whether the socket is quiet. The server sends unsolicited data only when it disconnects."""
         assert self._socket is not None
         watched = select.poll()
         watched.register(self._socket, select.POLLIN)
@@ -122,7 +123,7 @@ class Session:
         made = self._socket = socket.create_connection(self._address, timeout_s)
         made.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         options = {"NODELAY": 1, "KEEPIDLE": 30, "KEEPINTVL": 10, "KEEPCNT": 3, "USER_TIMEOUT": 60_000}
-        for name, value in options.items():  # a server that has vanished is noticed within a minute
+        for name, value in options.items():  # Detect an unreachable server within a minute.
             if hasattr(socket, f"TCP_{name}"):
                 made.setsockopt(socket.IPPROTO_TCP, getattr(socket, f"TCP_{name}"), value)
 
@@ -146,7 +147,7 @@ class Session:
                 while cursor.nextset():
                     _take(cursor, call)
                 call.answer.calls += 1
-        finally:  # else PyMySQL reads the rest of an answer that was given up, however long it is
+        finally:  # Prevent PyMySQL from reading the rest of an abandoned result, which can be huge.
             cursor.connection = None
             if self._connection._result is not None:
                 self._connection._result.unbuffered_active = False
@@ -170,7 +171,7 @@ class Session:
         if isinstance(value, datetime):
             value = str(value.astimezone(self._zone).replace(tzinfo=None))
         text = value if isinstance(value, str) else dump_json(value)
-        if "\\" in text or "\0" in text:  # what a backslash means depends on the session
+        if "\\" in text or "\0" in text:  # The meaning of a backslash depends on the SQL mode.
             return f"_utf8mb4 X'{text.encode().hex()}'"
         return "'" + text.replace("'", "''") + "'"
 

@@ -1,4 +1,4 @@
-"""Queries, writes and new rows of PostgreSQL."""
+"""Query and write steps, and a trigger for new rows, for PostgreSQL."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reaching PostgreSQL, and which field is wrong when that fails."""
+"""Connects to PostgreSQL, and maps connection errors to the field that caused them."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ _NO_FILE: Final = "/dev/null/none"
 _FIXED: Final[dict[str, Any]] = {
     "application_name": APPLICATION_NAME,
     "client_encoding": "UTF8",
-    # A server that has vanished is noticed within a minute.
+    # Detect an unreachable server within a minute.
     "keepalives_idle": 30,
     "keepalives_interval": 10,
     "keepalives_count": 3,
     "tcp_user_timeout": 60_000,
-    # Without these, libpq takes passwords, keys and tickets of the machine's user.
+    # Without these, libpq would use the passwords, keys and Kerberos tickets of the operating system user.
     "passfile": _NO_FILE,
     "sslcert": _NO_FILE,
     "sslcrl": _NO_FILE,
@@ -101,7 +101,7 @@ class Postgres(Connection):
     async def _connect(self) -> Session:
         if self.tls != "verify":
             return await self._dial("disable" if self.tls == "off" else "require", _NO_FILE)
-        if not self.ca:  # the OpenSSL in psycopg's wheel does not know where this system keeps them
+        if not self.ca:  # The OpenSSL in psycopg's wheel cannot find the system's CA certificates.
             return await self._dial("verify-full", ssl.get_default_verify_paths().cafile or "system")
         with tempfile.NamedTemporaryFile("w", suffix=".pem") as file:
             file.write(authorities(self.ca))

@@ -1,4 +1,4 @@
-"""The SQL of PostgreSQL."""
+"""The SQL dialect of PostgreSQL."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _TIDY: Final = (
 
 
 def _comment(depth: int) -> str:
-    """Comments may stand in comments."""
+    """Return a pattern for a block comment with up to `depth` levels of nested comments."""
     return rf"/\*(?:(?!/\*|\*/).{'|' + _comment(depth - 1) if depth else ''})*\*/"
 
 
@@ -58,7 +58,7 @@ class PostgresDialect(Dialect):
         # A server with `extra_float_digits = 0` rounds floats.
         settings = {"TimeZone": time_zone.replace("'", "''"), "DateStyle": "ISO", "extra_float_digits": "3"}
         self.begin_reading = ("begin read only", _set_config(settings, is_local=True))
-        # The transaction of a node that is cut off would hold its key against the next attempt.
+        # Without the timeout, a disconnected node would hold its key's lock and block the next attempt.
         timeout = {"idle_in_transaction_session_timeout": "60s"}
         self.begin_writing = ("begin", _set_config(settings | timeout, is_local=True))
         # A command such as VACUUM runs outside a transaction, so it needs session settings in the same request.
@@ -74,5 +74,8 @@ class PostgresDialect(Dialect):
         return ""
 
     def as_key(self, value: Any) -> Any:
-        """A text takes the type of its column: 0.1 as a `real` is not the number 0.1."""
+        """Send a float untyped, so that it takes its column's type.
+
+        The `real` 0.1 is not equal to the `numeric` 0.1.
+        """
         return Untyped(value) if isinstance(value, float) else value

@@ -1,7 +1,8 @@
-"""Who may still commit a row below the greatest one that is seen.
+"""Waits for transactions that may still commit a row below the highest visible value.
 
-`pg_locks` tells. Every user may read it, while the times of others in `pg_stat_activity` are hidden; and it has a
-transaction that has drawn a number and written nothing yet, which has no id and so is in no snapshot.
+They are found in `pg_locks`, which every user can read, whereas `pg_stat_activity` hides the times of other users.
+`pg_locks` also lists a transaction that has allocated a number but written nothing yet. Such a transaction has no id,
+so it appears in no snapshot.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ _PREPARED: Final = "select transaction::text as id from pg_prepared_xacts where 
 
 
 async def examine(pool: Pool, table: str, column: str, delay_s: float) -> Rising:
-    """Raises StepFailed where rows could be passed over."""
+    """Inspect the table for the trigger. Raises StepFailed if the trigger could miss rows."""
     quoted, name = pool.dialect.table(table), pool.dialect.named(column)
     columns = {row["name"]: row for row in await pool.ask(_COLUMNS, table=quoted)}
     if column not in columns:
@@ -101,8 +102,13 @@ async def _check_primary(pool: Pool) -> None:
 
 
 async def _waits(pool: Pool, relations: str, low: Any, top: Any) -> AsyncIterator[float]:
-    """Whoever draws from a sequence keeps a lock on it. Any transaction may hold a value such as `now()`."""
-    for sql in (_WRITERS if relations else _ALL, _PREPARED):  # in this order: an open one may become prepared
+    """Yield delays until the transactions that may commit a lower value have ended.
+
+    A transaction that uses a sequence holds a lock on it. Without a sequence, any transaction may hold a value such as
+    `now()`.
+    """
+    # The order matters, because an open transaction can become a prepared one.
+    for sql in (_WRITERS if relations else _ALL, _PREPARED):
         waited_for, wait_s = {row["id"] for row in await pool.ask(sql, relations=relations)}, 0.005
         while waited_for:
             yield wait_s

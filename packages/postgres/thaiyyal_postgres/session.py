@@ -1,5 +1,8 @@
-"""One session, on psycopg's layer over libpq: its cursors can send statements together or take rows in chunks, but
-not both. With both, a query and its read-only transaction are sent together, and no large result is held."""
+"""A PostgreSQL session on psycopg's low-level libpq wrapper.
+
+psycopg's cursors support pipelining or chunked rows, but not both. This session uses both, so it sends a query together
+with its read-only transaction, and never buffers a large result.
+"""
 
 from __future__ import annotations
 
@@ -60,8 +63,8 @@ class Session:
 
     def is_alive(self) -> bool:
         try:
-            self._wire.consume_input()  # a server's last words
-            self._wire.consume_input()  # and the end behind them
+            self._wire.consume_input()  # Reads any final message from the server.
+            self._wire.consume_input()  # Detects the end of the stream after that message.
         except psycopg.OperationalError:
             return False
         return True
@@ -144,7 +147,8 @@ class Session:
         self._wire.pipeline_sync()
         failure, results = None, []
         for call in calls:
-            with suppress(psycopg.OperationalError):  # of what is described, or skipped after an error
+            # This fails for a statement that is only described, or is skipped after an error.
+            with suppress(psycopg.OperationalError):
                 self._wire.set_chunked_rows_mode(chunk_rows_max)
             last = None
             while result := await self._result():
@@ -158,7 +162,7 @@ class Session:
             results.append(last)
             call.answer.calls += not failure
         result = await self._result()
-        if result and result.status == ExecStatus.FATAL_ERROR:  # of a commit that no statement has asked for
+        if result and result.status == ExecStatus.FATAL_ERROR:  # An implicit commit failed.
             failure = error_of(result, None)
             raise StepFailed(failure.message, code=failure.code, retryable=failure.retryable)
         self._is_running = False
@@ -187,7 +191,7 @@ class Session:
                 loop.add_writer(socket, ready.set)
             loop.add_reader(socket, ready.set)
             try:
-                if self._wire.is_busy():  # a flush reads too
+                if self._wire.is_busy():  # A flush can also read input.
                     await ready.wait()
             finally:
                 loop.remove_reader(socket)

@@ -1,4 +1,4 @@
-"""Values on their way to and from PostgreSQL. A type without a workflow equivalent is read as text."""
+"""Converts values to and from PostgreSQL. A type without a workflow equivalent is read as text."""
 
 from __future__ import annotations
 
@@ -47,7 +47,10 @@ def adapters(zone: tzinfo) -> AdaptersMap:
 
 
 def _local(text: str, zone: tzinfo) -> datetime | Unsupported:
-    """Of an hour that comes twice PostgreSQL means the second. As the first, a value would be less than its own row."""
+    """Parse a local timestamp. If a clock change makes it ambiguous, use the later instant, as PostgreSQL does.
+
+    With the earlier instant, the value would compare as less than the row that it came from.
+    """
     first = read_timestamp(text, zone)
     return (
         first if isinstance(first, Unsupported) else max(first, first.replace(fold=1), key=datetime.timestamp)
@@ -63,7 +66,7 @@ def _loader(reader: Callable[[str], Any]) -> type[Loader]:
 
 
 def type_of(value: Any) -> int:
-    """That of the same value written in SQL; 0 lets its place decide."""
+    """Return the type OID that the value would have as an SQL literal, or 0 to let the server infer it."""
     if isinstance(value, Untyped):
         return 0
     if isinstance(value, bool):

@@ -1,4 +1,4 @@
-"""RabbitMQ: `connection.py`, the step in `publishing.py`, the trigger in `reading.py`."""
+"""The RabbitMQ integration. Start with `connection.py`. `publishing.py` has the step, and `reading.py` the trigger."""
 
 from thaiyyal_rabbitmq.connection import RabbitMQ
 from thaiyyal_rabbitmq.publishing import publish

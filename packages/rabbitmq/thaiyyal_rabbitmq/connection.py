@@ -1,4 +1,7 @@
-"""The connection to RabbitMQ. Steps share one socket; each trigger has its own, which no full broker blocks."""
+"""The connection to RabbitMQ.
+
+Steps share one socket. Each trigger has its own, so that it can still read when a full broker blocks publishers.
+"""
 
 from __future__ import annotations
 
@@ -20,9 +23,9 @@ from thaiyyal_kit.brokers import _Broker
 from thaiyyal_kit.tls import SAID
 from thaiyyal_rabbitmq.decoding import read_leniently
 
-channels_max: Final = 64  # messages that wait for their confirmation; further steps wait
+channels_max: Final = 64  # The limit for unconfirmed messages. Further steps wait.
 
-_HEARTBEAT_S: Final = 15  # after two or three the broker takes back what a silent node holds
+_HEARTBEAT_S: Final = 15  # After two or three missed heartbeats, the broker requeues a node's messages.
 _BROKEN: Final = (exceptions.AMQPError, OSError, RuntimeError, StopAsyncIteration)
 
 
@@ -63,7 +66,7 @@ class RabbitMQ(_Broker):
 
     @asynccontextmanager
     async def own(self, name: str) -> AsyncIterator[aio_pika.Connection]:
-        """`name` is shown in the broker's list of connections."""
+        """Yield a dedicated connection, which the broker lists under `name`."""
         link = await self._connect(name)
         try:
             yield link
@@ -72,7 +75,7 @@ class RabbitMQ(_Broker):
 
     @asynccontextmanager
     async def channel(self) -> AsyncIterator[AbstractChannel]:
-        """For one step alone: a wrong exchange closes a channel, with all that waits on it."""
+        """Lend a channel to a single step, because a wrong exchange closes it and fails all its pending messages."""
         async with self._room:
             try:
                 async with self.asking():
@@ -87,7 +90,10 @@ class RabbitMQ(_Broker):
 
     @asynccontextmanager
     async def asking(self) -> AsyncIterator[None]:
-        """Within `timeout_s`. Raises StepFailed for what the broker refuses, and Broken."""
+        """Apply `timeout_s` to the block.
+
+        Raises StepFailed if the broker refuses, and Broken if it does not respond.
+        """
         try:
             async with asyncio.timeout(self.timeout_s):
                 yield
@@ -101,7 +107,8 @@ class RabbitMQ(_Broker):
         except asyncio.CancelledError:
             if (task := asyncio.current_task()) and task.cancelling():
                 raise
-            raise Broken("the connection has ended") from None  # so the library tells those who wait
+            # The library cancels waiting callers when the connection closes.
+            raise Broken("the connection has ended") from None
 
     async def _free_channel(self) -> AbstractChannel:
         async with self._renewing:

@@ -1,7 +1,7 @@
-"""Properties and headers as plain data.
+"""Decodes message properties and headers leniently into plain data.
 
-RabbitMQ passes on what pamqp refuses to read, such as an id that is not UTF-8 or a time in nanoseconds. The library
-then ends the connection, the message comes again, and its queue is blocked for good.
+RabbitMQ forwards values that pamqp rejects, such as an id that is not UTF-8 or a time in nanoseconds. The library would
+then close the connection, and the redelivered message would block its queue forever.
 """
 
 from __future__ import annotations
@@ -14,18 +14,19 @@ from pamqp import decode
 
 from thaiyyal_kit.messages import check_depth, text_or_bytes
 
-UNREADABLE: Final = "thaiyyal-unreadable"  # the one header of a message whose own cannot be read
+UNREADABLE: Final = "thaiyyal-unreadable"  # This header replaces headers that cannot be decoded.
 
 
 def read_leniently() -> None:
-    """For the whole process, which is this package's own."""
+    """Patch pamqp's decoders globally, which is safe because this package has its own process."""
     decode.METHODS.update(shortstr=_short_text, timestamp=_time, table=_table)
     decode.TABLE_MAPPING[b"T"] = _time
 
 
 def plain(value: Any) -> Any:
     if isinstance(value, dict):
-        return {name: plain(value[name]) for name in sorted(value)}  # a redelivery may have another order
+        # The keys are sorted, because a redelivery can have them in a different order.
+        return {name: plain(value[name]) for name in sorted(value)}
     if isinstance(value, list):
         return list(map(plain, value))
     if isinstance(value, bytes | bytearray):

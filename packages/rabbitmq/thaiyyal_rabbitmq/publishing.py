@@ -16,7 +16,7 @@ from thaiyyal_rabbitmq.connection import Broken, RabbitMQ, check_names
 
 headers_bytes_max: Final = (
     64 << 10
-)  # they go in one frame; too large a one would end the connection of all steps
+)  # Headers are sent in one frame. An oversized frame would close the connection that steps share.
 
 
 class Published(TypedDict):

@@ -1,4 +1,4 @@
-"""The trigger `rabbitmq.messages`. It never connects again by itself: the node must know that deliveries begin anew."""
+"""The trigger `rabbitmq.messages`. It never reconnects, because the node must know when deliveries restart."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from thaiyyal_kit.messages import Format, identity, read_body
 from thaiyyal_rabbitmq.connection import Broken, RabbitMQ, check_names
 from thaiyyal_rabbitmq.decoding import UNREADABLE, plain
 
-_QUIET_S: Final = 1.0  # without a delivery; then the queue is counted again, until it is empty
+_QUIET_S: Final = 1.0  # After this idle time, the backlog is counted again, until it is zero.
 _OF_A_DELIVERY: Final = ("x-delivery-count", "x-acquired-count")
 
 
@@ -59,11 +59,12 @@ async def messages(
 
 
 class _Consumer:
-    """One channel, of the layer below aio-pika: its messages raise for properties that they cannot read."""
+    """Consumes a queue on one channel of the layer below aio-pika, because aio-pika raises on unreadable properties."""
 
     def __init__(self, connection: RabbitMQ, queue: str) -> None:
         self._connection, self._queue = connection, queue
-        self._inbox: asyncio.Queue[DeliveredMessage | StepFailed] = asyncio.Queue()  # prefetch bounds it
+        # The prefetch count limits the size of this queue.
+        self._inbox: asyncio.Queue[DeliveredMessage | StepFailed] = asyncio.Queue()
         self._rounds = Rounds(self._settle)
         self._started_tag = self._settled_tag = self._ready = self._consumers = 0
 
@@ -82,7 +83,10 @@ class _Consumer:
             yield
 
     async def borrow(self, count: int) -> list[DeliveredMessage]:
-        """AMQP cannot look without taking; they go back when the connection ends."""
+        """Fetch messages for a dry run.
+
+        AMQP cannot peek, so they are taken, and requeued when the connection closes.
+        """
         if self._consumers and self._ready:
             text = f"{self._queue} is being read, and a look would change its order: pause its readers first"
             raise StepFailed(text, code="queue_in_use", retryable=False)
@@ -134,7 +138,7 @@ class _Consumer:
         return found
 
     def acknowledge(self, delivery: DeliveredMessage) -> Awaitable[None]:
-        """And all before it."""
+        """Acknowledge this delivery and all earlier ones."""
         self._started_tag = delivery.delivery_tag or 0
         return self._rounds.next()
 
@@ -143,7 +147,8 @@ class _Consumer:
             if self._started_tag > self._settled_tag:
                 self._settled_tag = self._started_tag
                 await self._channel.basic_ack(self._settled_tag, multiple=True)
-            found = await self._channel.queue_declare(self._queue, passive=True)  # the queue itself answers
+            # The queue itself responds to this request, which confirms that it has received the acknowledgement.
+            found = await self._channel.queue_declare(self._queue, passive=True)
         self._ready, self._consumers = found.message_count, found.consumer_count
 
     async def _on_delivery(self, delivery: DeliveredMessage) -> None:
@@ -151,7 +156,7 @@ class _Consumer:
         self._inbox.put_nowait(delivery)
 
     def _on_closed(self, closing: asyncio.Future[object]) -> None:
-        while not self._inbox.empty():  # the broker has taken them back
+        while not self._inbox.empty():  # The broker has requeued these messages.
             self._inbox.get_nowait()
         self._inbox.put_nowait(self._ended("closed" if closing.cancelled() else closing.exception()))
 

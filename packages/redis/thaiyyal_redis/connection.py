@@ -1,4 +1,4 @@
-"""Reaching Redis, directly or by its sentinels."""
+"""Connects to Redis, directly or through its sentinels."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ from thaiyyal_kit.tls import SAID, Tls, context
 from thaiyyal_redis.session import Refused, Session
 from thaiyyal_redis.values import pairs
 
-primary_known_s: Final = 5.0  # then the sentinels are asked again: a primary that is cut off still answers
+# After this time, the sentinels are queried again, because an isolated former primary still responds.
+primary_known_s: Final = 5.0
 
 
 class Redis(Connection):
@@ -59,7 +60,7 @@ class Redis(Connection):
         await self._sessions.open()
 
     def addresses(self) -> list[tuple[str, int]]:
-        """A sentinel is checked when it is asked: the name of one that is down may be gone too."""
+        """Return the addresses to check in advance. Sentinels are checked on use, as a stopped one may not resolve."""
         return [] if self.sentinel_service else [(self.host, self.port)]
 
     async def close(self) -> None:
@@ -85,7 +86,7 @@ class Redis(Connection):
         return answer
 
     async def connect(self) -> Session:
-        """Raises ConnectionFailed."""
+        """Open a session with the server, or with the primary that the sentinels report. Raises ConnectionFailed."""
         host, port = await self._primary() if self.sentinel_service else (self.host, self.port)
         session, about = await self._log_in(host, port, self.user, "password")
         try:
@@ -121,7 +122,7 @@ class Redis(Connection):
             except ConnectionFailed as error:
                 failures.append(error)
             else:
-                self._sentinels.sort(key=each.__ne__)  # it is asked first the next time
+                self._sentinels.sort(key=each.__ne__)  # Try this sentinel first next time.
                 return found
         raise min(failures, key=lambda error: error.retryable)
 
@@ -140,7 +141,7 @@ class Redis(Connection):
         return found[0].decode(), int(found[1])
 
     async def _log_in(self, host: str, port: int, user: str, field: str) -> tuple[Session, dict[str, Any]]:
-        """`field` has the password."""
+        """Log in, and return the session and the HELLO response. `field` names the field that holds the password."""
         session, password = Session(self.timeout_s), getattr(self, field)
         try:
             await session.open(await dial(self, host, port, self.timeout_s), host, self._tls)
@@ -162,7 +163,7 @@ def _login_failure(error: Refused, where: str, field: str) -> ConnectionFailed:
     if error.kind in ("NOAUTH", "WRONGPASS"):
         why = "wants a password" if error.kind == "NOAUTH" else "does not know this user with this password"
         return ConnectionFailed(f"{where} {why}", field=field, retryable=False)
-    if "unknown command" in error.message:  # the rest of it repeats the password
+    if "unknown command" in error.message:  # The rest of this message would reveal the password.
         return ConnectionFailed(
             f"{where} is too old: Redis 7 or Valkey is needed", field="host", retryable=False
         )

@@ -1,4 +1,4 @@
-"""One connection of redis-py, over a socket that was dialled for it, and with a bound on each answer."""
+"""A redis-py connection on an already connected socket, with a size limit for each response."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class _Bounded(asyncio.StreamReader):
 
 
 class _Wire(Connection):
-    """It never dials, and sends nothing again."""
+    """A redis-py connection that never opens a socket or resends a command."""
 
     def take_over(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader, self._writer = reader, writer
@@ -67,7 +67,7 @@ class Session:
         self._reader = _Bounded()
 
     async def open(self, dialled: socket.socket, host: str, tls: ssl.SSLContext | None) -> None:
-        """Raises OSError."""
+        """Take over the connected socket, and start TLS if it is enabled. Raises OSError."""
         loop, protocol = asyncio.get_running_loop(), asyncio.StreamReaderProtocol(self._reader)
         async with asyncio.timeout(self._timeout_s):
             self._transport, _ = await loop.create_connection(
@@ -78,7 +78,7 @@ class Session:
         )
 
     async def ask(self, *words: bytes | str | int, blocks_s: float = 0) -> Any:
-        """Raises StepFailed. After any other than Refused the session is of no more use."""
+        """Send a command, and return its response. Raises StepFailed. Only Refused leaves the session usable."""
         self._reader.room = result_bytes_max
         try:
             async with asyncio.timeout(self._timeout_s + blocks_s):

@@ -1,4 +1,4 @@
-"""Forms for what is done most, and two steps for any command."""
+"""Steps for the most common Redis operations, and two steps for arbitrary commands."""
 
 from __future__ import annotations
 
@@ -12,9 +12,10 @@ from thaiyyal_redis.connection import Redis
 from thaiyyal_redis.values import answer_to, bounded, plain, words_of
 from thaiyyal_redis.writing import once
 
-scans_max: Final = 100  # for one page of keys
+scans_max: Final = 100  # SCAN calls per page of keys.
 
-_HARMLESS: Final = ("info", "ping", "time")  # they read no key, and so are not marked as reading
+# These commands read no key, so Redis does not flag them as read-only.
+_HARMLESS: Final = ("info", "ping", "time")
 
 
 class Command(TypedDict):
@@ -190,7 +191,7 @@ async def query(*, connection: Redis, command: Code, arguments: list[Any] | None
     names = [
         command.lower(),
         b"|".join(words[:2])[:100].decode(errors="replace").lower(),
-    ]  # as in XINFO STREAM
+    ]  # The second name is for subcommands, such as XINFO STREAM.
     if names[0] not in _HARMLESS and connection.reading_commands.isdisjoint(names):
         known = [each for each in await connection.ask("COMMAND", "INFO", *names) if each]
         if not known:

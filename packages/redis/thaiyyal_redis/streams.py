@@ -15,7 +15,7 @@ from thaiyyal_redis.session import Session
 from thaiyyal_redis.trimming import TrimDetector
 from thaiyyal_redis.values import pairs
 
-entries_max: Final = 256  # of one read; fewer while they are too large together
+entries_max: Final = 256  # Per read. Fewer are requested after an oversized response.
 block_s: Final = 5
 
 
@@ -65,7 +65,7 @@ async def stream(
 
 
 async def _beginning(session: Session, key: str, begin: str) -> str:
-    """The id before the first that is wanted."""
+    """Return the id just before the first entry to deliver."""
     if begin == "earliest":
         return "0-0"
     if begin == "latest":

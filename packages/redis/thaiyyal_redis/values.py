@@ -1,4 +1,4 @@
-"""Values on their way to and from Redis, which knows only bytes."""
+"""Converts values to and from Redis, which stores only bytes."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from thaiyyal_kit.bounds import invalid, rows_max
 from thaiyyal_kit.values import json_text, text_or_bytes
 from thaiyyal_redis.session import too_much
 
-arguments_max: Final = 5000  # of one command: Lua passes on no more than 8,000
+arguments_max: Final = 5000  # Per command. Lua can pass at most 8,000 arguments.
 
 
 def written(value: Any) -> bytes:
-    """Texts and bytes as they are, all else as JSON."""
+    """Encode a value: bytes unchanged, strings as UTF-8, dates in ISO 8601 format, and other values as JSON."""
     if isinstance(value, bytes):
         return bytes(value)
     if isinstance(value, datetime):
@@ -40,7 +40,7 @@ def words_of(command: str, arguments: Sequence[Any]) -> list[bytes]:
 
 
 def plain(answer: Any) -> Any:
-    """Texts where they are UTF-8."""
+    """Decode the byte strings in a response that are valid UTF-8."""
     if isinstance(answer, list):
         return [plain(each) for each in answer]
     return text_or_bytes(answer) if isinstance(answer, bytes) else answer

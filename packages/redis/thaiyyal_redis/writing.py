@@ -1,4 +1,4 @@
-"""Commands that happen once: one script looks for the step's key, runs them, and leaves their answers under it."""
+"""Runs commands exactly once. One script checks the idempotency key, runs them, and stores their responses in it."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from thaiyyal_redis.connection import Redis
 from thaiyyal_redis.session import Refused
 from thaiyyal_redis.values import answer_to
 
-# ARGV: seconds to keep the key; then for each command the number of its words, and these.
-# The key is written first, so that nothing happens where it cannot be. Counters are read again as texts, since Lua's
-# numbers are float64.
+# ARGV holds the key's lifetime in seconds, followed by the word count and the words of each command. The key is written
+# first, so that no command runs if it cannot be stored. Counters are read back as strings, because Lua's numbers are
+# float64.
 _ONCE: Final = """
 local first = redis.call('GET', KEYS[1])
 if first then return cmsgpack.unpack(first) end
@@ -40,7 +40,7 @@ _COUNTERS: Final = (b"INCR", b"INCRBY", b"DECR", b"DECRBY", b"HINCRBY")
 
 
 async def once(connection: Redis, commands: list[list[bytes]], ctx: StepContext) -> list[Any]:
-    """The answer to each."""
+    """Run the commands unless an earlier attempt has run them, and return the response to each."""
     if len(commands) > rows_max:
         raise invalid(f"there are {len(commands):,} commands: give one step at most {rows_max:,}")
     if any(words[0] == b"SELECT" for words in commands):
@@ -56,7 +56,7 @@ async def once(connection: Redis, commands: list[list[bytes]], ctx: StepContext)
             text = too_large("the answer", f"the commands have taken effect, and it is kept in {key}").message
             raise StepFailed(
                 text, code="outcome_unknown", retryable=False
-            ) from error  # a redrive keeps the key
+            ) from error  # With this code, a redrive reuses the idempotency key.
         raise
     if failure:
         refused = Refused(failure.decode(errors="replace"))
@@ -73,7 +73,7 @@ async def once(connection: Redis, commands: list[list[bytes]], ctx: StepContext)
 async def _ask(connection: Redis, script: list[Any]) -> Any:
     try:
         return await connection.ask(*script)
-    except Refused as error:  # of the script itself, not of a command in it
+    except Refused as error:  # The script itself was rejected, not one of its commands.
         if error.code == "permission_denied":
             error.message += f"; writes need EVAL, and GET, SET and DEL of {connection.keys_prefix}*"
         raise not_begun(error) from error

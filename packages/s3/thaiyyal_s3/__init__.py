@@ -1,4 +1,4 @@
-"""Objects in a bucket. Writes are repeatable: the same content under the same key is the same object."""
+"""Steps for the objects in an S3 bucket. Writes are repeatable, because rewriting the same content changes nothing."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from thaiyyal_kit.sockets import excerpt
 from thaiyyal_s3.connection import S3
 
 key_bytes_max: Final = 1024
-link_s_max: Final = 7 * 86400  # of Signature Version 4
+link_s_max: Final = 7 * 86400  # The limit of Signature Version 4.
 
 
 class Named(TypedDict):
@@ -136,7 +136,7 @@ async def write(
                 Body=body,
                 ContentType=kind,
                 ContentMD5=b64encode(md5.digest()).decode(),
-                # The ETag of an encrypted object says nothing of its content.
+                # The ETag of an encrypted object is not a hash of its content.
                 Metadata=(metadata or {}) | ({} if overwrite else {"thaiyyal-sha256": sha256}),
                 IfNoneMatch=None if overwrite else "*",
             )
@@ -171,7 +171,7 @@ async def list_objects(
     check_limit(limit)
     found: Listed = {"objects": [], "folders": [], "next": after or None}
     left, size = limit or rows_max, 0
-    while left > 0 and size < result_bytes_max - (2 << 20):  # one more answer has to fit
+    while left > 0 and size < result_bytes_max - (2 << 20):  # Leave space for one more response.
         got = await connection.call(
             "list_objects_v2",
             Prefix=prefix,
@@ -247,7 +247,7 @@ async def link(
 
 
 def _checked(key: str) -> str:
-    """Stores and proxies that tidy paths would take `a/../b` for another object, and `/` for the bucket."""
+    """Validate an object key. A server that normalizes paths would read `a/../b` as `b`, and `/` as the bucket."""
     if not key.strip("/") or len(key.encode()) > key_bytes_max or {".", ".."}.intersection(key.split("/")):
         raise invalid(
             f"{excerpt(key)!r} is no key: give 1 to {key_bytes_max} bytes, without . or .. between slashes"

@@ -1,4 +1,7 @@
-"""A bucket. botocore signs and parses, in threads; it reads nothing of the machine, and opens no socket."""
+"""The connection to an S3 bucket.
+
+botocore signs requests and parses responses in threads. It reads no local configuration, and opens no socket.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ from thaiyyal_kit.sockets import Unanswered, excerpt
 from thaiyyal_kit.tls import Tls
 from thaiyyal_kit.web import Web, checked_headers
 
-calls_max: Final = 8  # at once on one connection; more wait
+calls_max: Final = 8  # Concurrent calls per connection. Further calls wait.
 
 _FIELDS: Final = {
     "InvalidAccessKeyId": "access_key",
@@ -68,7 +71,8 @@ _THROTTLING_CODES: Final = frozenset(
         "TransactionInProgressException",
     }
 )
-_MODELS: Final = Loader([Loader.BUILTIN_DATA_PATH], include_default_search_paths=False)  # not ~/.aws/models
+# Ignore ~/.aws/models.
+_MODELS: Final = Loader([Loader.BUILTIN_DATA_PATH], include_default_search_paths=False)
 
 
 class S3(Connection):
@@ -99,7 +103,7 @@ class S3(Connection):
     timeout_s: float = 120
 
     def addresses(self) -> Sequence[tuple[str, int]]:
-        """A host with the bucket in it is checked when it is dialled."""
+        """Return the addresses to check in advance. A host name that includes the bucket is checked on connecting."""
         return () if self.bucket_in == "host" else super().addresses()
 
     async def open(self) -> None:
@@ -124,7 +128,7 @@ class S3(Connection):
         return f"bucket {self.bucket} at {self._web.host}, {self._web.security}"
 
     async def call(self, operation: str, **fields: Any) -> Any:
-        """Fields that are None are left out. Raises StepFailed."""
+        """Call an S3 operation on the bucket, omitting fields that are None. Raises StepFailed."""
         given = {name: value for name, value in fields.items() if value is not None}
         method = getattr(self.client, operation)
         try:
@@ -180,7 +184,8 @@ class S3(Connection):
                 s3={"addressing_style": "virtual" if is_in_host else "path"},
                 retries={"total_max_attempts": 1},
                 proxies={},
-                request_checksum_calculation="when_required",  # many stores know no trailing checksums
+                # Many stores do not support trailing checksums.
+                request_checksum_calculation="when_required",
                 response_checksum_validation="when_required",
             ),
         )
@@ -188,7 +193,7 @@ class S3(Connection):
         return client
 
     def _send(self, request: Any, **_: Any) -> Any:
-        """In a thread. What it returns takes the place of botocore's own HTTP."""
+        """Send a request through `Web` instead of botocore's HTTP client. This runs in a thread."""
         headers = {
             name: value.decode() if isinstance(value, bytes) else value
             for name, value in request.headers.items()

@@ -1,4 +1,4 @@
-"""Messages to a channel of Slack, by an incoming webhook."""
+"""Posts messages to a Slack channel through an incoming webhook."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class Slack(Webhook):
     """An incoming webhook of Slack, which belongs to one channel."""
 
     async def test(self) -> str:
-        answer = await self.post({})  # a valid webhook misses the text, and posts nothing
+        answer = await self.post({})  # A valid webhook reports the missing text, and posts nothing.
         if answer.status != 400 or not re.match(rb"no_text|missing_text|invalid_payload", answer.body):
             raise self.failure(answer)
         return f"{self.web.host} knows the webhook, {self.web.security}"

@@ -1,4 +1,4 @@
-"""Queries, writes and new rows of SQLite files."""
+"""Query and write steps, and a trigger for new rows, for SQLite files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A file of SQLite on the node's machine."""
+"""The connection to an SQLite file on the node's machine."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from thaiyyal_kit.sql.writing import Writer
 from thaiyyal_sqlite.dialect import SQLITE
 from thaiyyal_sqlite.session import Session
 
-sessions_max: Final = 4  # that read
+sessions_max: Final = 4  # The number of read-only sessions.
 
 _MODES: Final = {"read": "ro", "write": "rw", "create": "rwc"}
 
@@ -39,7 +39,8 @@ class Sqlite(Connection):
             text = f"{self.path!r} is no whole path, such as /srv/shop/shop.db"
             raise ConnectionFailed(text, field="path", retryable=False)
         self.pool = Pool(SQLITE, lambda: self._connect(only_reads=True), sessions_max)
-        self._writing = Pool(SQLITE, lambda: self._connect(only_reads=False), 1)  # a second would only poll
+        # SQLite allows one writer, so a second session would only poll for the lock.
+        self._writing = Pool(SQLITE, lambda: self._connect(only_reads=False), 1)
         self.writer = Writer(self._writing, self.keys_table, self.keys_days)
         await self.pool.open()
 

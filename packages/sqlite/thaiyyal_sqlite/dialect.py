@@ -1,4 +1,4 @@
-"""The SQL of SQLite."""
+"""The SQL dialect of SQLite."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from thaiyyal_kit.sql.statements import Dialect, Statement
 class _Sqlite(Dialect):
     name = "sqlite"
     quoted = r"""'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]"""
-    quote = "`"  # between double quotes, a misspelt name is a text
-    begin_reading = ("begin",)  # in sessions of their own, which only read
+    quote = "`"  # SQLite treats a misspelt name in double quotes as a string.
+    begin_reading = ("begin",)  # Queries use separate, read-only sessions.
     begin_writing = ("begin immediate",)
     now = "cast(strftime('%s', 'now') as integer)"
     create_keys = (

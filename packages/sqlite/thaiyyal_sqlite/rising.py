@@ -1,4 +1,4 @@
-"""SQLite has one writer at a time, so ids are committed in their order."""
+"""Checks a table for the trigger. SQLite has one writer at a time, so ids are committed in order."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from thaiyyal_kit.sql.statements import read
 
 
 async def examine(pool: Pool, table: str, column: str) -> Rising:
-    """Raises StepFailed where rows could be passed over."""
+    """Inspect the table for the trigger. Raises StepFailed if the trigger could miss rows."""
     found = await pool.ask("select name, pk from pragma_table_xinfo(%(table)s)", table=table)
     is_key = {row["name"]: row["pk"] for row in found}
     if column not in is_key:

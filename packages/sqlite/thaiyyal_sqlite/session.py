@@ -1,4 +1,4 @@
-"""One session of sqlite3, in its thread. It opens no file but the one that it is given, and that file's journal."""
+"""An sqlite3 session that runs in its own thread. It opens only the given file and its journal."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class Session:
         self._is_closed = False
 
     async def open(self, mode: str, timeout_s: float) -> None:
-        """Raises sqlite3.Error."""
+        """Open the database file. Raises sqlite3.Error."""
         try:
             await self._thread.run(self._open, mode, timeout_s)
         except BaseException:
@@ -63,7 +63,7 @@ class Session:
         await self._thread.run(self._database.rollback)
 
     def is_alive(self) -> bool:
-        """False once another file has been put in its place."""
+        """Return False if the file has been replaced or deleted."""
         try:
             return os.path.samestat(self._opened, os.stat(self._path))
         except OSError:
@@ -122,7 +122,7 @@ def _authorize(action: int, first: str | None, second: str | None, *_: str | Non
 
 
 def _bound(name: str, value: Any) -> Any:
-    if isinstance(value, datetime):  # as CURRENT_TIMESTAMP writes it, so that the two can be compared
+    if isinstance(value, datetime):  # Use the format of CURRENT_TIMESTAMP, so that comparisons work.
         return str(value.astimezone(UTC).replace(tzinfo=None))
     if isinstance(value, int) and not -(2**63) <= value < 2**63:
         raise Refused(

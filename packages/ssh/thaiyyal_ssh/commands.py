@@ -1,4 +1,4 @@
-"""A command on the server. Values reach it as arguments, never as a part of its text."""
+"""The step `ssh.run`. Values are passed as arguments, and are never interpolated into the command."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from thaiyyal_kit.files import content_of
 from thaiyyal_kit.sockets import Unanswered, reason_of, writing
 from thaiyyal_ssh.connection import Ssh
 
-line_bytes_max: Final = 120_000  # Linux takes 128 KiB as one argument of the shell
-error_chars_max: Final = 1000  # of the output, in the text of a failure
+line_bytes_max: Final = 120_000  # Linux limits one argument of the shell to 128 KiB.
+error_chars_max: Final = 1000  # The amount of output to include in an error message.
 
 
 class Ran(TypedDict):
@@ -63,7 +63,7 @@ async def _run(connection: Ssh, line: str, stdin: bytes) -> tuple[int, _Output]:
     try:
         await connection.begin(lambda: link.create_session(lambda: output, line, encoding=None))
         assert output.channel is not None
-        with contextlib.suppress(BrokenPipeError):  # it has ended already
+        with contextlib.suppress(BrokenPipeError):  # The command has already exited.
             output.channel.write(stdin)
             output.channel.write_eof()
         await output.channel.wait_closed()
@@ -81,8 +81,11 @@ async def _run(connection: Ssh, line: str, stdin: bytes) -> tuple[int, _Output]:
 
 
 def _line(command: str, arguments: list[str | float]) -> str:
-    """Quotes of POSIX protect nothing in cmd.exe, and not all in fish or csh. So the quoted arguments travel as octal
-    escapes, which mean nothing to any shell but one that also reads the quotes rightly."""
+    """Return the command line that sets the arguments and runs the command.
+
+    POSIX quoting is unsafe in cmd.exe, and partly unsafe in fish and csh. The quoted arguments are therefore sent as
+    octal escapes, which are decoded only by a shell that also handles the quotes correctly.
+    """
     if not command.strip() or "\0" in command or any("\0" in str(each) for each in arguments):
         raise invalid("command is empty, or it or an argument has a NUL character: such data goes into stdin")
     if arguments:
@@ -97,7 +100,7 @@ def _line(command: str, arguments: list[str | float]) -> str:
 
 
 class _Output(asyncssh.SSHClientSession[bytes]):
-    """What a command prints, up to the size of a result."""
+    """Collects a command's output, up to the size limit of a result."""
 
     def __init__(self) -> None:
         self.channel: asyncssh.SSHClientChannel[bytes] | None = None
@@ -115,7 +118,7 @@ class _Output(asyncssh.SSHClientSession[bytes]):
             (self.stdout if datatype is None else self.stderr).extend(data)
 
     def eof_received(self) -> bool:
-        return True  # it may still read
+        return True  # Leave the channel open, because the command may still read its input.
 
     def stop(self) -> None:
         if self.channel is not None:

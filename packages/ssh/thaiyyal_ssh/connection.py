@@ -1,4 +1,4 @@
-"""One SSH connection that steps share. Nothing of the machine is used: no ~/.ssh, agent or Kerberos ticket."""
+"""An SSH connection that steps share. It does not use the machine's ~/.ssh, SSH agent or Kerberos tickets."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from thaiyyal import Connection, ConnectionFailed, Secret
 from thaiyyal_kit.sockets import dial, excerpt, reason_of, unreached
 
 commands_max: Final = (
-    6  # at once, and more wait: OpenSSH allows 10 sessions, of which SFTP and closing ones take some
+    6  # Further commands wait. OpenSSH allows 10 sessions, including SFTP and sessions that are closing.
 )
-transfers_max: Final = 8  # at once; more wait
+transfers_max: Final = 8  # Further transfers wait.
 
 _T = TypeVar("_T")
 
@@ -62,14 +62,14 @@ class Ssh(Connection):
         return f"{excerpt(version).removeprefix('SSH-2.0-')}, host key verified"
 
     async def link(self) -> asyncssh.SSHClientConnection:
-        """Made anew where the server has ended it. Raises ConnectionFailed."""
+        """Return the SSH connection, and reconnect first if it was closed. Raises ConnectionFailed."""
         async with self._connecting:
             if self._link.is_closed():
                 self._link, self._sftp = await self._connect(), None
             return self._link
 
     async def sftp(self) -> asyncssh.SFTPClient:
-        """Raises ConnectionFailed."""
+        """Return the shared SFTP client, and start it if necessary. Raises ConnectionFailed."""
         async with self._starting:
             link = await self.link()
             if self._sftp is not None:
@@ -83,7 +83,10 @@ class Ssh(Connection):
             return sftp
 
     async def begin(self, session: Callable[[], Awaitable[_T]]) -> _T:
-        """Waits for room: a server may allow fewer sessions, and OpenSSH frees those that have ended a little later."""
+        """Open a session, and retry while the server has no free slot.
+
+        A server may allow fewer sessions than usual, and OpenSSH frees closed sessions after a short delay.
+        """
         async with asyncio.timeout(self.timeout_s):
             while True:
                 try:
@@ -144,7 +147,7 @@ class Ssh(Connection):
         return ConnectionFailed(text, field="host_key", retryable=False)
 
     def _host_keys(self) -> list[asyncssh.SSHKey]:
-        """Lines of a .pub file or of ssh-keyscan."""
+        """Parse `host_key`, which holds lines from a .pub file or from ssh-keyscan."""
         try:
             return [
                 asyncssh.import_public_key(re.sub(r"^[^@\s]\S*\s+(?=\S+\s+AAAA)", "", line))
@@ -162,9 +165,7 @@ class Ssh(Connection):
             return None
         text = "\n".join(_lines(self.private_key)).strip()
         if flat := re.fullmatch(r"(-----[A-Z ]+-----)([\w+/= ]+)(-----[A-Z ]+-----)", text):
-            text = "\n".join(
-                [flat[1], *flat[2].split(), flat[3]]
-            )  # a field for passwords drops the ends of lines
+            text = "\n".join([flat[1], *flat[2].split(), flat[3]])  # A password input removes line breaks.
         try:
             return [asyncssh.import_private_key(text, self.passphrase or None)]
         except ValueError as error:
@@ -177,12 +178,12 @@ class Ssh(Connection):
 
 
 def _lines(text: str) -> list[str]:
-    """Without what editors put around them."""
+    """Return the lines without a byte order mark or surrounding whitespace."""
     return [line.strip() for line in text.removeprefix("\ufeff").splitlines()]
 
 
 class _Witness(asyncssh.SSHClient):
-    """Is asked about a key that is not among the trusted: it notes it, and says no."""
+    """Rejects an untrusted host key, and records it for the error message."""
 
     key: asyncssh.SSHKey | None = None
 

@@ -1,4 +1,4 @@
-"""Files on the server. They need no shell there."""
+"""Steps that access files over SFTP. They need no shell on the server."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ async def read(
     start, wanted = after or 0, limit or files.file_bytes_max
     async with _session(connection, path) as sftp:
         entry = _entry(path, await sftp.stat(path))
-        if entry["kind"] != "file":  # opening a pipe would hold up every step of the connection
+        if entry["kind"] != "file":  # Opening a pipe would block every step of the connection.
             raise invalid(f"{path} is no plain file: ssh.list shows what is in a folder")
         if limit is None and entry["size"] - start > wanted:
             raise files.file_too_large(path)
@@ -201,7 +201,10 @@ async def delete(*, path: str, connection: Ssh, ctx: StepContext) -> Named:
 
 @asynccontextmanager
 async def _session(connection: Ssh, *paths: str) -> AsyncIterator[asyncssh.SFTPClient]:
-    """`..` is refused: a name from outside, in a template behind a folder, stays in that folder."""
+    """Validate the paths, yield the SFTP client, and convert its errors.
+
+    `..` is rejected, so that an untrusted name that is appended to a folder cannot escape from it.
+    """
     for path in paths:
         if (
             not 0 < len(path) <= 4096
@@ -229,7 +232,7 @@ async def _session(connection: Ssh, *paths: str) -> AsyncIterator[asyncssh.SFTPC
 
 
 async def _prepare(sftp: asyncssh.SFTPClient, path: str) -> asyncssh.SFTPAttrs | None:
-    """Makes the folder of a file to come, and gives the file that is there now."""
+    """Create the parent folder if necessary, and return the attributes of the existing file, if any."""
     folder, name = posixpath.split(path)
     try:
         old = await sftp.stat(path)
@@ -243,7 +246,7 @@ async def _prepare(sftp: asyncssh.SFTPClient, path: str) -> asyncssh.SFTPAttrs |
 
 
 async def _read(sftp: asyncssh.SFTPClient, path: str, start: int, bytes_max: int) -> bytes:
-    """Up to the end, whatever size was told: files grow, and those of /proc tell none."""
+    """Read up to `bytes_max` bytes, ignoring the reported size. Files can grow, and those in /proc report no size."""
     content = bytearray()
     async with sftp.open(path, "rb") as file:
         while left := bytes_max - len(content):
@@ -257,7 +260,7 @@ async def _read(sftp: asyncssh.SFTPClient, path: str, start: int, bytes_max: int
 async def _write(sftp: asyncssh.SFTPClient, path: str, body: bytes, mode: int | None) -> None:
     async with sftp.open(path, "wb", asyncssh.SFTPAttrs(permissions=mode)) as file:
         await file.write(body)
-        if mode is not None:  # the umask may have taken some of it
+        if mode is not None:  # The umask may have cleared some bits.
             with suppress(asyncssh.SFTPOpUnsupported, asyncssh.SFTPPermissionDenied):
                 await file.chmod(mode)
         with suppress(asyncssh.SFTPOpUnsupported):
@@ -269,7 +272,7 @@ async def _replace(sftp: asyncssh.SFTPClient, path: str, to: str) -> None:
         await sftp.posix_rename(path, to)
     except (
         asyncssh.SFTPOpUnsupported
-    ):  # plain SFTP replaces nothing: the old file stands aside until the new is there
+    ):  # A plain SFTP rename cannot overwrite, so move the old file aside until the new one is in place.
         old = posixpath.join(
             posixpath.dirname(to), f"{_ASIDE}{hashlib.sha256(to.encode()).hexdigest()[:32]}.old"
         )

@@ -1,4 +1,4 @@
-"""Calamine gives the cells of a workbook. What they mean as a table is left to the code of the built-in `parse`."""
+"""Reads a workbook's cells with calamine, and converts them to a table with the code of the built-in `parse` step."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def table(
 
 
 class Sheet:
-    """As much of a sheet of openpyxl as `read_sheet` uses."""
+    """Implements the part of openpyxl's worksheet interface that `read_sheet` uses."""
 
     def __init__(self, file: bytes, book: CalamineWorkbook, about: SheetMetadata) -> None:
         self.title = about.name
@@ -57,7 +57,7 @@ class Sheet:
         self._file, self._book = file, book
 
     def reset_dimensions(self) -> None:
-        """Calamine goes by the cells anyway."""
+        """Do nothing, because calamine derives the dimensions from the cells."""
 
     def iter_rows(
         self, *, min_row: int = 1, max_row: int | None = None, values_only: bool
@@ -69,13 +69,14 @@ class Sheet:
         height, width = cells.end[0] + 1, cells.end[1] + 1
         check_extent(self.title, height, width)
         for line, row in islice(enumerate(cells.iter_rows(), 1), min_row - 1, max_row):
-            whole = enumerate([*[""] * (width - len(row)), *row], 1)  # empty columns at the left are left out
+            # Restore the empty leading columns, which calamine omits.
+            whole = enumerate([*[""] * (width - len(row)), *row], 1)
             yield [exact.get((line, column), None if cell == "" else cell) for column, cell in whole]
 
 
 @contextmanager
 def sheets_of(file: object) -> Iterator[list[Sheet]]:
-    """Raises ValueError, also for damage that shows within it."""
+    """Yield the sheets of a workbook. Raises ValueError, including for corruption that is found inside the block."""
     if not isinstance(file, bytes):
         raise InvalidTable("the input is no file")
     try:
@@ -91,7 +92,7 @@ def sheets_of(file: object) -> Iterator[list[Sheet]]:
     except BaseException as error:
         if (
             isinstance(error, _DAMAGED) or type(error).__name__ == "PanicException"
-        ):  # of Rust; no module has it
+        ):  # The exception class for a Rust panic cannot be imported.
             raise InvalidTable(
                 f"it is no workbook, a damaged one, or one with a password ({error})"
             ) from None

@@ -1,5 +1,8 @@
-"""A look into an .xlsx before calamine reads it. Calamine holds every cell between a sheet's corners, also empty ones,
-and its binding gives `#DIV/0!` as an empty cell, and every number as a float64."""
+"""Scans an .xlsx file for oversized sheets, and for cells that calamine would misread.
+
+Calamine allocates every cell in a sheet's range, including empty ones. Its Python binding returns `#DIV/0!` as an empty
+cell, and every number as a float64.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ _ERROR: Final = re.compile(rb"v>(#[^<]{1,20})<")
 _LONG: Final = re.compile(rb"<(?:\w{1,20}:)?v>(-?\d{16,100})<")
 _NO_NUMBER: Final = re.compile(rb' t="(?!n")')
 _CHUNK: Final = 1 << 20
-_CELL: Final = 1 << 16  # more than one with the longest formula takes
+_CELL: Final = 1 << 16  # The overlap between chunks. It exceeds a cell with the longest formula.
 
 
 def check_size(file: bytes) -> None:
@@ -45,7 +48,10 @@ def check_extent(sheet: str, height: int, width: int) -> None:
 
 
 def misread_cells(file: bytes, sheet: str) -> dict[tuple[int, int], str | int]:
-    """By line and column, from 1; of other formats nothing. Raises TableWrong for a sheet that reaches too far."""
+    """Return the error values and long integers of a sheet, keyed by 1-based row and column.
+
+    The result is empty for formats other than .xlsx. Raises InvalidTable if the sheet is too large.
+    """
     if not file.startswith(b"PK"):
         return {}
     found: dict[tuple[int, int], str | int] = {}

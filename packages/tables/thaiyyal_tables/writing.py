@@ -1,4 +1,7 @@
-"""Files of rows. They hold no time of their making, and no text becomes a formula, a number or a link."""
+"""Writes rows as Excel or CSV files.
+
+The files do not record when they were created, and strings are not converted to formulas, numbers or links.
+"""
 
 from __future__ import annotations
 
@@ -22,16 +25,16 @@ from node.language.v2.formats.parsing import named_delimiter
 from node.language.values import Bytes, Value, from_json
 from thaiyyal import File
 
-cells_max: Final = 2_000_000  # of one file
+cells_max: Final = 2_000_000  # Per file.
 sheets_max: Final = 1000
-column_chars_max: Final = 60  # of its width
+column_chars_max: Final = 60  # The maximum column width.
 
-_ROWS_MAX, _COLUMNS_MAX, _CELL_CHARS_MAX = 1_048_576, 16_384, 32_767  # Excel's own
+_ROWS_MAX, _COLUMNS_MAX, _CELL_CHARS_MAX = 1_048_576, 16_384, 32_767  # Excel's limits.
 _DAY: Final = re.compile(r"\d{4}-\d\d-\d\d")
 
 
 class Table:
-    """Raises ValueError for what is none."""
+    """The rows and options of one table to write. Raises ValueError if the input is not a table."""
 
     def __init__(
         self,
@@ -41,7 +44,8 @@ class Table:
         include_headers: bool = True,
         formats: dict[str, str] | None = None,
     ) -> None:
-        if isinstance(rows, dict) and isinstance(rows.get("rows"), list) and "count" in rows:  # of a query
+        # Accept the result of a query step.
+        if isinstance(rows, dict) and isinstance(rows.get("rows"), list) and "count" in rows:
             rows, columns = rows["rows"], columns or rows.get("columns")
         self.sheet, self.has_header, self.formats = sheet, include_headers, formats or {}
         self.rows, self.columns = table_of(_value(rows), columns)
@@ -108,7 +112,7 @@ def _fill(sheet: Any, table: Table, look: Callable[..., Any]) -> None:
         sheet.freeze_panes(1, 0)
         sheet.autofilter(0, 0, height - 1, width - 1)
     for column, name in enumerate(table.columns):
-        chars = len(name) + 2  # and the button of the filter
+        chars = len(name) + 2  # Leave space for the filter button.
         if table.has_header:
             sheet.write_string(0, column, _whole(name), look(bold=True))
         for line, row in enumerate(table.rows, int(table.has_header)):
@@ -118,7 +122,7 @@ def _fill(sheet: Any, table: Table, look: Callable[..., Any]) -> None:
 
 
 def _cell(sheet: Any, at: tuple[int, int], value: Value, shown: str, look: Callable[..., Any]) -> int:
-    """About how many characters wide it is: in too narrow a column Excel shows a number as ####."""
+    """Write a cell, and return its approximate width in characters. Excel shows #### if a column is too narrow."""
     text = scalar_text(value)
     text = json_text(value) if text is None else text
     if isinstance(value, str) and "yy" in shown.lower() and _DAY.match(value):
@@ -131,15 +135,16 @@ def _cell(sheet: Any, at: tuple[int, int], value: Value, shown: str, look: Calla
     if isinstance(value, bool):
         sheet.write_boolean(*at, value)
     elif isinstance(value, float) and math.isfinite(value) and not 1e15 <= abs(value) <= 2**53:
-        shown = shown or "0" * (value.is_integer() and 1e11 <= abs(value) < 1e15)  # else it is shown as 1E+11
+        # Without a format, Excel would show such an integer as 1E+11.
+        shown = shown or "0" * (value.is_integer() and 1e11 <= abs(value) < 1e15)
         sheet.write_number(*at, _AllDigits(value), look(num_format=shown) if shown else None)
-    else:  # a long whole number too: Excel would lose its last digits
+    else:  # Long integers are also written as text, because Excel would lose their last digits.
         sheet.write_string(*at, _whole(text))
     return len(text) + len(shown)
 
 
 class _AllDigits(float):
-    """XlsxWriter writes 16 of the 17."""
+    """A float that is formatted with up to 17 significant digits. XlsxWriter would write only 16."""
 
     def __format__(self, how: str) -> str:
         return repr(self).removesuffix(".0")

@@ -1,4 +1,4 @@
-"""Messages to a channel or chat of Microsoft Teams, as Adaptive Cards to a webhook."""
+"""Posts Adaptive Cards to a Microsoft Teams channel or chat through a webhook."""
 
 from __future__ import annotations
 
@@ -12,8 +12,9 @@ from thaiyyal_kit.files import as_json
 from thaiyyal_kit.sockets import writing
 from thaiyyal_kit.webhooks import Webhook, checked_links, shown
 
-card_bytes_max: Final = 27_000  # of some 28 KB for a message; a webhook may accept more, and fail later
-links_max: Final = 6  # buttons that a card shows
+# A message is limited to about 28 KB. A webhook may accept a larger one, and fail later.
+card_bytes_max: Final = 27_000
+links_max: Final = 6  # The number of buttons that a card shows.
 
 Json = dict[str, Any]
 
@@ -24,7 +25,7 @@ class Teams(Webhook):
     async def test(self) -> str:
         await self.web.request(
             "HEAD", urljoin(self.url, "/"), {}, b""
-        )  # a call of the webhook would run its flow
+        )  # Calling the webhook itself would run its flow.
         return f"{self.web.host} answers, {self.web.security}; only a message can try the webhook itself"
 
 
@@ -96,7 +97,8 @@ async def post_card(*, card: dict[str, Any], connection: Teams) -> Posted:
     attachment = {"contentType": "application/vnd.microsoft.card.adaptive", "content": card}
     with writing("the message"):
         answer = await connection.post({"type": "message", "attachments": [attachment]})
-        if within := re.search(rb"returned HTTP error (\d{3})", answer.body):  # connectors say so with a 200
+        # Connectors report errors in the body of a 200 response.
+        if within := re.search(rb"returned HTTP error (\d{3})", answer.body):
             answer = answer._replace(status=int(within[1]))
         if answer.status >= 300:
             raise connection.web.failure(answer, credential="url")
@@ -107,7 +109,7 @@ async def post_card(*, card: dict[str, Any], connection: Teams) -> Posted:
 
 
 def _runs(text: str, **style: str) -> list[Json]:
-    """A TextRun knows no Markdown. `{{DATE(…)}}` and `<at>` are spread over two, so that neither is recognised."""
+    """Return TextRuns, which ignore Markdown. `{{DATE(…)}}` and `<at>` are split across two runs to stay literal."""
     return [
         {"type": "TextRun", "text": part, **style} for part in re.split(r"(?<=\{)(?=\{)|(?<=<)(?=at>)", text)
     ]

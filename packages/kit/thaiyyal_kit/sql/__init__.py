@@ -1,6 +1,6 @@
-"""What is the same for all SQL databases. A package brings a `Session` and a `Dialect`.
+"""Shared code for SQL databases. Each package provides a `Session` and a `Dialect`.
 
-`statements.py` reads SQL, `sessions.py` has the pool, `reading.py` queries and pages, `writing.py` transactions that
-happen once, `rising.py` the trigger for new rows, `threads.py` a session over a library that blocks.
-`columns.py` and `json_values.py` convert the values of columns.
+`statements.py` parses SQL, and `sessions.py` has the pool. `reading.py` runs and paginates queries, `writing.py` runs
+exactly-once transactions, and `rising.py` has the trigger for new rows. `threads.py` runs a blocking driver in a
+thread. `columns.py` and `json_values.py` convert column values.
 """

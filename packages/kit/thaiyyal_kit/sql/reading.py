@@ -1,4 +1,4 @@
-"""Queries, and their pages. A page begins at the values of a row, so rows that come or go before it shift nothing."""
+"""Runs queries with keyset pagination, so that inserting or deleting earlier rows does not shift a page."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class Rows(TypedDict):
 
 @dataclass(frozen=True)
 class Order:
-    """Columns that tell each row from all others."""
+    """A sort order whose columns identify each row uniquely."""
 
     dialect: Dialect
     columns: Sequence[str]
@@ -49,7 +49,10 @@ class Order:
         return [row[name] for name in self.columns]
 
     def beyond(self, key: Sequence[Any], *, including: bool) -> tuple[str, Row]:
-        """The condition for rows behind these values of the first columns, in a form that uses indexes."""
+        """Return an index-friendly condition, with its parameters, for the rows after `key`.
+
+        `key` holds the values of the leading sort columns.
+        """
         condition = ""
         for at in reversed(range(len(key))):
             name, value = self.dialect.named(self.columns[at]), f"%(key:{at})s"
@@ -93,7 +96,7 @@ async def query(
 
 
 async def first_rows(pool: Pool, sql: str, values: Row, limit: int) -> Answer:
-    """At least one row, if there is one."""
+    """Return up to `limit` rows. Raises StepFailed if even the first row is too large."""
     call = pool.call(f"{sql} limit {limit + 1:d}", **values)
     answer = call.answer = Answer(limit)
     await pool.read(call)
@@ -132,7 +135,7 @@ async def _page(pool: Pool, source: str, values: Row, order: Order, limit: int, 
 
 
 async def _is_shared(pool: Pool, source: str, values: Row, order: Order, key: list[Any]) -> bool:
-    """Only the database knows which texts are equal: to many collations `ada` is `Ada`."""
+    """Return whether several rows have this key. The database decides, because many collations ignore case."""
     if not any(isinstance(each, str) for each in key):
         return False
     same = " and ".join(f"{pool.dialect.named(name)} = %(key:{at})s" for at, name in enumerate(order.columns))

@@ -1,7 +1,7 @@
-"""The new rows of a table, by a column whose values rise.
+"""Polls a table for new rows, using a column whose values increase.
 
-Values are drawn in one order and committed in another. So a round first notes the greatest value that it sees, then
-waits until nobody can still commit a smaller one, and only then reads up to it.
+Values can be committed in a different order than they were allocated. Each poll therefore notes the highest visible
+value, waits until no transaction can still commit a lower one, and only then reads up to it.
 """
 
 from __future__ import annotations
@@ -20,22 +20,22 @@ from thaiyyal_kit.sql.statements import read
 from thaiyyal_kit.values import packed, unpacked
 
 page_rows_max: Final = 1000
-behind_max: Final = 100_000  # more are not counted
+behind_max: Final = 100_000  # The backlog is counted only up to this number.
 
 
 @dataclass(frozen=True)
 class Rising:
-    """What a package has found out about a table.
+    """Describes a table and how to poll it safely.
 
     Attributes:
-        key: The rising column, then those that tell rows with the same value apart.
+        key: The increasing column, followed by the columns that break ties.
         columns: The names of all columns.
-        is_integer: Whether the rising column has an integer type.
+        is_integer: Whether the increasing column has an integer type.
         check_primary: Raises StepFailed if the server is no longer the primary.
-        present: The condition for rows that `latest` passes over.
-        closed: The condition for values that no transaction will draw which begins from now on.
-        waits: Of the value last read (or None) and a greater one. It yields how many seconds to wait, until all that
-            lies between them has been committed or given up.
+        present: The condition for rows that `latest` skips.
+        closed: The condition for values that no future transaction can allocate.
+        waits: Takes the last value that was read (or None) and a higher one. Yields delays in seconds until all
+            rows between the two have been committed or rolled back.
     """
 
     table: str
@@ -57,7 +57,7 @@ def no_column(table: str, column: str, columns: list[str]) -> StepFailed:
 
 
 class Follower:
-    """Owns the place in the table."""
+    """Yields the new rows of a table, and tracks the trigger's position."""
 
     def __init__(
         self,
@@ -122,7 +122,7 @@ class Follower:
             for count, row in enumerate(answer.rows, 1):
                 self._key, self._including = self._order.of(row), False
                 yield Event(row, position=self._position(), behind=behind - count)
-        if self._key != [top] or self._including:  # what `where` has left out is not looked at again
+        if self._key != [top] or self._including:  # Advance past the rows that `where` excluded.
             self._key, self._including = [top], False
             yield Progress(position=self._position(), behind=0)
 

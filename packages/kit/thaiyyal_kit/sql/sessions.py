@@ -1,4 +1,4 @@
-"""What is asked of a session with a database, and what it answers."""
+"""The interface of a database session, with its requests, results, errors and pool."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ Row = dict[str, Any]
 
 
 class Refused(StepFailed):
-    """The database has answered with an error; the session still works."""
+    """The database returned an error. The session is still usable."""
 
     def __init__(self, message: str, code: str) -> None:
         super().__init__(message, code=code, retryable=code in ("conflict", "database_busy"))
@@ -33,24 +33,24 @@ class Lost(Unanswered):
 
 
 class Full(Exception):
-    """More rows come than anybody wants."""
+    """A statement returned more rows than the result can hold."""
 
 
 class Answer:
-    """What statements have given. `following` is the first row that had no room."""
+    """Collects the results of statements. `following` is the first row that did not fit."""
 
     def __init__(self, limit: int | None = None) -> None:
         self.columns: list[str] = []
-        self.unordered: set[str] = set()  # columns whose values do not compare as they are sorted
+        self.unordered: set[str] = set()  # Columns whose comparison order differs from their sort order.
         self.rows: list[Row] = []
         self.following: Row | None = None
         self.changed = 0
-        self.calls = 0  # that have ended well
+        self.calls = 0  # The number of successful calls.
         self.last_id: int | None = None
         self._room = Room(limit)
 
     def name_columns(self, names: Iterable[str]) -> None:
-        """Of two with one name the second is `name_2`."""
+        """Set the column names. A duplicate gets a suffix, as in `name_2`."""
         given = list(names)
         found: dict[str, None] = {}
         for name in given:
@@ -83,10 +83,10 @@ class Call:
 
 
 class Session(Kept, Protocol):
-    is_spent: bool  # it is not to be used again
+    is_spent: bool  # True if the session must not be reused.
 
     async def run(self, calls: Sequence[Call]) -> None:
-        """In their order, up to the first that fails. Raises Refused, Lost, Full."""
+        """Run the calls in order, and stop at the first failure. Raises Refused, Lost or Full."""
 
     async def roll_back(self) -> None:
         """End the transaction, if one is open, and undo the changes to the session."""
@@ -101,13 +101,13 @@ class Pool(Sessions[Session]):
         return Call(read(sql, self.dialect, whole=True)[0], values, Answer())
 
     async def ask(self, sql: str, /, **values: Any) -> list[Row]:
-        """For short answers to statements of our own."""
+        """Run an internal query that has a small result, and return its rows."""
         call = self.call(sql, **values)
         await self.read(call)
         return call.answer.rows
 
     async def read(self, call: Call) -> None:
-        """In a transaction that cannot write."""
+        """Run the call in a read-only transaction."""
         with suppress(Full):
             async with self.session() as session:
                 session.is_spent = call.statement.may_last

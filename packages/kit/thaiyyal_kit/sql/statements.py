@@ -1,4 +1,4 @@
-"""Reads as much of SQL as it takes to find where statements end, their first words, and their `%(name)s`."""
+"""Parses just enough SQL to find statement boundaries, keywords and `%(name)s` placeholders."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ _LASTING: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Statement:
-    """`texts` stand around `names`: len(texts) == len(names) + 1."""
+    """A statement that is split at its placeholders, so that `len(texts) == len(names) + 1`."""
 
     texts: tuple[str, ...]
     names: tuple[str, ...]
-    words: tuple[str, ...]  # outside of quotes and comments, in lower case
-    may_last: bool  # it may leave a setting, a lock or a table in its session
+    words: tuple[str, ...]  # The words outside quotes and comments, in lower case.
+    may_last: bool  # True if a setting, lock or temporary table may remain in the session.
 
     def filled(self, place: Callable[[str], str]) -> str:
         pairs = zip(self.names, self.texts[1:], strict=True)
@@ -40,10 +40,10 @@ class Statement:
 
 
 class Dialect:
-    """How one database writes things. In the statements about keys, `{0}` is their table."""
+    """The SQL syntax of one database. In the statements for idempotency keys, `{0}` is the name of their table."""
 
-    name: str  # of the package
-    quoted: str  # a pattern of texts and names in quotes
+    name: str  # The package name.
+    quoted: str  # A regular expression for string literals and quoted identifiers.
     comment = r"--[^\n]*|/\*.*?\*/"
     quote = '"'
     text_type = "text"
@@ -52,14 +52,14 @@ class Dialect:
     begin_writing: tuple[str, ...]
     before_command: tuple[str, ...] = ()
     after_command: tuple[str, ...] = ()
-    restore: tuple[str, ...] = ()  # undoes what would keep a transaction from finding its key
+    restore: tuple[str, ...] = ()  # Resets the settings that could hide the table of keys.
     # These statements reset the session. They are sent in one request with the end of the transaction, because a
     # connection pooler may send the next request to another server session.
     tidy: tuple[str, ...] = ()
-    now: str  # in seconds since 1970
+    now: str  # An expression for the Unix time in seconds.
     create_keys: tuple[str, ...]
-    claim_key: str  # changes no row if %(id)s is there; waits for a transaction that has it
-    drop_keys: str  # at most %(count)s old ones
+    claim_key: str  # Inserts the key %(id)s unless it exists. Waits for any transaction that holds the key.
+    drop_keys: str  # Deletes at most %(count)s expired keys.
 
     def named(self, name: str) -> str:
         if not name or "\0" in name:
@@ -70,25 +70,25 @@ class Dialect:
         return ".".join(map(self.named, name.split(".", 1)))
 
     def is_complete(self, text: str, words: list[str]) -> bool:
-        """Whether a `;` behind this ends the statement."""
+        """Return whether the `;` at the end of this text ends the statement."""
         return True
 
     def only_reads(self, statement: Statement) -> bool:
-        """Whether a read-only transaction keeps it from writing."""
+        """Return whether a read-only transaction is enough to prevent the statement from writing."""
         return statement.words[0] in ("select", "with", "values", "table", "show", "explain", "describe")
 
     def refusal(self, statement: Statement) -> str:
-        """Why it cannot be part of a transaction; "" if it can."""
+        """Return the reason why the statement cannot run in a transaction, or "" if it can."""
         return ""
 
     def as_key(self, value: Any) -> Any:
-        """The parameter that is equal to a value which a column has given."""
+        """Convert a value that was read from a column to a parameter that compares equal to it."""
         return value
 
 
 @lru_cache(maxsize=256)
 def read(sql: str, dialect: Dialect, *, whole: bool = False) -> tuple[Statement, ...]:
-    """At least one statement; with `whole` no `;` divides. Raises StepFailed."""
+    """Split SQL into one or more statements, or treat it as one if `whole` is set. Raises StepFailed."""
     if len(sql) > sql_chars_max or "\0" in sql:
         raise invalid("sql is longer than 1 MiB, or has a character NUL: give values as parameters")
     found = tuple(_statements(sql, dialect, whole))

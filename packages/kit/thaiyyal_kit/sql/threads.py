@@ -1,5 +1,7 @@
-"""A thread for one session of a library that blocks. In a shared pool, sessions that wait for a lock could take all
-threads from the one that holds it."""
+"""A dedicated thread for one session of a blocking driver.
+
+In a shared pool, sessions that wait for a lock could occupy all threads and starve the session that holds it.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +27,10 @@ class Thread:
         return await asyncio.wrap_future(running)
 
     async def end(self, last: Callable[[], None]) -> None:
-        """`last` runs in any case, behind what is running; it is waited for briefly."""
+        """Run `last` after the current call, and stop the thread.
+
+        This waits at most a second, but `last` always runs.
+        """
         ending = asyncio.wrap_future(self._executor.submit(last))
         self._executor.shutdown(wait=False)
         await asyncio.wait([ending], timeout=1.0)

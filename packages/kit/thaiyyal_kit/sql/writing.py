@@ -1,6 +1,6 @@
-"""Transactions that happen once: each inserts its key first, and commits it with its result.
+"""Runs transactions exactly once. Each one inserts its idempotency key first, and commits it with its result.
 
-A second attempt waits at that insert until the first has ended. Then it finds the result, or has the key itself.
+A second attempt blocks at that insert until the first ends. It then either finds the result or claims the key.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from thaiyyal_kit.sql.sessions import Answer, Call, Full, Lost, Pool, Refused, R
 from thaiyyal_kit.sql.statements import Dialect, Statement, read
 from thaiyyal_kit.values import packed, unpacked
 
-tries_max: Final = 4  # of a transaction that the database gives up in favour of another
-calls_max: Final = 100_000  # statements times their rows
+tries_max: Final = 4  # Applies to transactions that the database aborts because of a conflict.
+calls_max: Final = 100_000  # The limit for statements multiplied by rows.
 sweep_keys_max: Final = 2000
-sweep_every_writes: Final = 500  # fewer than a sweep takes away
+sweep_every_writes: Final = 500  # Lower than `sweep_keys_max`, so that cleanup outpaces writes.
 sweep_every_s: Final = 3600.0
 
 Plan = list[tuple[Statement, Sequence[Mapping[str, Any]]]]
@@ -113,7 +113,7 @@ class Writer:
         return replace(self._pool.call(sql, **values), may_take_json=False)
 
     async def _claim(self, session: Session, plan: Plan, key: str) -> bool:
-        """Begins the transaction. False if one with this key has been committed."""
+        """Start the transaction and insert its key. Return False if the key has already been committed."""
         claim = self._key_call(self._dialect.claim_key.format(self._table), id=key, kept=self._kept_s)
         calls = [*map(self._pool.call, self._dialect.begin_writing), claim]
         try:
@@ -141,7 +141,8 @@ class Writer:
         try:
             await session.run([self._pool.call(sql.format(self._table)) for sql in self._dialect.create_keys])
         except Refused as error:
-            if error.code not in ("constraint_violated", "sql_failed"):  # as when another session was first
+            # These two codes can mean that another session created the table first.
+            if error.code not in ("constraint_violated", "sql_failed"):
                 raise
             await session.roll_back()
 
@@ -153,7 +154,7 @@ class Writer:
         look = self._pool.call(f"select 1 from {self._table} where kept_until < {self._dialect.now} limit 1")
         drop = self._pool.call(self._dialect.drop_keys.format(self._table), count=sweep_keys_max)
         try:
-            await session.run([look])  # a delete that finds nothing may still wait for others
+            await session.run([look])  # Check first, because even a DELETE that matches nothing can block.
             if look.answer.rows:
                 await session.run([drop])
         except Refused:
@@ -173,7 +174,7 @@ class Writer:
 
 
 async def command(pool: Pool, sql: str, parameters: Row | None) -> Written:
-    """One statement, without a transaction and without a key."""
+    """Run one statement without a transaction or an idempotency key."""
     (statement,) = read(sql, pool.dialect, whole=True)
     statement.check(parameters or {})
     with writing("the statement"):
