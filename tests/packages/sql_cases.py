@@ -87,14 +87,14 @@ class AnyDatabase:
     numbers: str  # a query for `n` from 1 to {}
     megabyte: str  # an SQL expression for a megabyte of text
 
-    async def test_a_parameter_is_a_value_whatever_it_holds(self, db):
+    async def test_parameters_are_never_interpreted_as_sql(self, db):
         assert (await db.insert(*ODD))["count"] == len(ODD)
         assert await db.column() == ODD
         for name in ODD:
             sql = "/* it's; %(x)s */ select name from items where name = %(v)s and ';' like '%'; -- it's"
             assert await db.column(sql, v=name) == [name]
 
-    async def test_columns_are_named_without_rows_and_none_hides_another(self, db):
+    async def test_an_empty_result_lists_its_columns_with_unique_names(self, db):
         result = await db.query("select id, name, n as id, n as id_2 from items")
         assert result == {"rows": [], "columns": ["id", "name", "id_3", "id_2"], "count": 0, "next": None}
 
@@ -105,7 +105,7 @@ class AnyDatabase:
         await failure(db.query("with x as (select 1) delete from items"))
         assert await db.column() == ["a"]
 
-    async def test_wrong_fields_say_what_to_do(self, db):
+    async def test_errors_for_invalid_fields_explain_the_fix(self, db):
         every = "select * from items"
         for running, expected in (
             (db.query("select '%(a)s'", {"a": 1}), transcribed()),
@@ -124,7 +124,7 @@ class AnyDatabase:
         assert (await failure(db.query("select * from nothing_here"))).code == "not_found"
         assert (await failure(db.query(every, order_by=["idd"]))).code == "sql_failed"
 
-    async def test_a_result_over_the_bound_is_refused_without_being_read(self, db):
+    async def test_an_oversized_result_is_rejected_without_being_read_in_full(self, db):
         assert (await db.query(self.numbers.format(10_000)))["count"] == 10_000
         for count in (10_001, 10**11):
             assert (await failure(db.query(self.numbers.format(count)))).code == "result_too_large"
@@ -135,7 +135,7 @@ class AnyDatabase:
         second = await db.query(wide, order_by=["n"], after=first["next"])
         assert (first["count"], second["count"], second["next"]) == (8, 2, None)
 
-    async def test_pages_have_each_row_once_while_the_ones_before_are_deleted(self, db):
+    async def test_pagination_returns_each_row_once_while_earlier_rows_are_deleted(self, db):
         await db.execute("insert into items (n) values (%(n)s)", rows=[{"n": n % 3} for n in range(20)])
         wanted, found, page = await db.column("select id from items order by n desc, id"), [], {"next": None}
         while not found or page["next"]:
@@ -145,7 +145,7 @@ class AnyDatabase:
             await db.execute("delete from items where id = %(id)s", rows=page["rows"][:1])
         assert found == wanted
 
-    async def test_pages_by_columns_that_would_lose_rows_are_refused(self, db):
+    async def test_pagination_rejects_sort_columns_with_duplicates_or_nulls(self, db):
         await db.execute("insert into items (name, n) values ('a', 1), ('b', 1), (null, 1)")
         for column in ("n", "name"):
             error = await failure(db.query("select * from items", order_by=[column], limit=1))
@@ -167,7 +167,7 @@ class AnyDatabase:
         )
         assert (await db.insert())["count"] == 0
 
-    async def test_attempts_that_overlap_write_once_and_all_give_the_first_result(self, db, connect):
+    async def test_concurrent_attempts_write_once_and_return_the_same_result(self, db, connect):
         """The attempts come from two nodes, before the table of idempotency keys exists."""
         sql = "insert into items (n) values (%(n)s) returning id, n, %(file)s as file"
         async with opened(connect()) as second:
@@ -183,13 +183,13 @@ class AnyDatabase:
         await db.insert("other step", ctx=Context(idempotency_key="k", step_id="other"))
         assert await db.column() == [None, "other step"]
 
-    async def test_a_failed_attempt_leaves_its_key_to_the_next(self, db):
+    async def test_a_failed_attempt_releases_its_idempotency_key(self, db):
         ctx = Context()
         await failure(db.insert("a", "a", ctx=ctx))
         await db.insert("a", ctx=ctx)
         assert await db.column() == ["a"]
 
-    async def test_old_keys_go_away(self, db, monkeypatch):
+    async def test_expired_idempotency_keys_are_deleted(self, db, monkeypatch):
         monkeypatch.setattr(writing, "sweep_every_writes", 1)
         await db.insert("a")
         await db.execute("update thaiyyal_keys set kept_until = kept_until - 30 * 86400 - 1")
@@ -197,11 +197,11 @@ class AnyDatabase:
         await db.insert("c")
         assert await db.column("select count(*) from thaiyyal_keys") == [2]
 
-    async def test_a_temporary_table_ends_with_its_step(self, db):
+    async def test_a_temporary_table_is_dropped_after_its_step(self, db):
         for _ in range(2):
             await db.execute("create temporary table scratch (n int)")
 
-    async def test_new_rows_come_in_order_and_go_on_behind_a_position(self, db, monkeypatch):
+    async def test_a_trigger_delivers_rows_in_order_and_resumes_after_a_position(self, db, monkeypatch):
         monkeypatch.setattr(rising, "page_rows_max", 2)
         await db.insert(*"abcde")
         async with db.rows() as rows:
@@ -218,7 +218,7 @@ class AnyDatabase:
                 {"id": 4, "name": "d"},
             ]
 
-    async def test_latest_is_a_position_at_once_also_in_an_empty_table(self, db):
+    async def test_latest_reports_a_position_immediately_even_for_an_empty_table(self, db):
         for name in "ab":
             async with db.rows("latest") as first:
                 await until(lambda: first.position)
@@ -226,7 +226,7 @@ class AnyDatabase:
             async with db.rows("latest", position=first.position) as rows:
                 assert await names(rows, 1) == [name]
 
-    async def test_a_wrong_trigger_says_what_is_wrong(self, db):
+    async def test_errors_for_invalid_triggers_name_the_problem(self, db):
         assert await db.refused_rows(table="itms") == transcribed("itms")
         assert await db.refused_rows(column="nr") == transcribed("id, name, n")
         assert await db.refused_rows(begin="soon") == transcribed("soon")
@@ -291,7 +291,7 @@ class AnyServer(AnyDatabase):
         await db.insert("b")
         assert await db.column() == ["a", "b"]
 
-    async def test_tls_is_verified_unless_said_otherwise(self, connect, server):
+    async def test_the_connection_test_reports_each_tls_mode(self, connect, server):
         for tls, expected in (
             ("verify", "TLS verified"),
             ("unverified", "TLS not verified"),
@@ -300,7 +300,7 @@ class AnyServer(AnyDatabase):
             async with opened(connect(tls=tls, ca=server.ca * (tls == "verify"))) as connection:
                 assert (await connection.test()).endswith(f", {expected}")
 
-    async def test_an_authority_is_taken_as_editors_and_forms_leave_it(self, connect, server):
+    async def test_a_ca_bundle_is_accepted_with_a_bom_or_altered_line_breaks(self, connect, server):
         both = certificates().ca + server.ca
         for ca in (
             f"\ufeff# Főtanúsítvány\n{both}",
@@ -309,7 +309,7 @@ class AnyServer(AnyDatabase):
             async with opened(connect(tls="verify", ca=ca)):
                 pass
 
-    async def test_what_is_wrong_is_said_at_its_field(self, connect, server):
+    async def test_a_connection_error_names_the_invalid_field(self, connect, server):
         with socket.socket() as closed:
             closed.bind(("127.0.0.1", 0))
             for field, fields in (
@@ -338,7 +338,7 @@ class AnyServer(AnyDatabase):
             await failure(few.query("select nothing_here"))
             assert len({each for (each,) in [*found, await few.column(sql)]}) == 3
 
-    async def test_a_cancelled_step_is_stopped_at_the_server_and_the_attempt_behind_it_writes(self, db):
+    async def test_a_cancelled_step_is_stopped_on_the_server_and_the_next_attempt_writes(self, db):
         async def sleeping(count):
             return await db.column(self.sleepers) == [count]
 
@@ -352,7 +352,7 @@ class AnyServer(AnyDatabase):
         await asyncio.wait([first])
         assert await db.column() == ["second"]
 
-    async def test_a_deadlock_is_tried_again(self, db):
+    async def test_a_deadlocked_transaction_is_retried(self, db):
         await db.execute("insert into items (n) values (0), (0)")
         add = "update items set n = n + 1 where id ="
         sql = f"{add} %(a)s; select {self.sleep}(0.1); {add} 3 - %(a)s"
@@ -360,7 +360,7 @@ class AnyServer(AnyDatabase):
         assert await db.column("select n from items") == [2, 2]
 
     @pytest.mark.parametrize("then", ["cut", "refuse"])
-    async def test_a_commit_without_an_answer_is_looked_up(self, db, connect, server, then):
+    async def test_a_lost_commit_response_is_resolved_by_key_lookup(self, db, connect, server, then):
         ctx = Context()
         async with (
             lossy_proxy(server.port, b"commit", then) as proxy,
@@ -375,9 +375,7 @@ class AnyServer(AnyDatabase):
             assert proxy.lost.is_set()
         assert await db.column() == ["a"]
 
-    async def test_a_repetition_that_cannot_look_up_its_key_says_nothing_of_the_attempt_before(
-        self, db, connect, server
-    ):
+    async def test_a_retry_that_cannot_look_up_its_key_reports_connection_failed(self, db, connect, server):
         ctx = Context()
         await db.insert("a", ctx=ctx)
         for word in (b"insert", b"select result"):
@@ -388,7 +386,7 @@ class AnyServer(AnyDatabase):
                 error = await failure(Db(db.package, connection).insert("a", ctx=ctx))
             assert (error.code, error.retryable) == ("connection_failed", True)
 
-    async def test_a_command_without_an_answer_has_an_unknown_outcome(self, db, connect, server):
+    async def test_a_command_without_a_response_has_an_unknown_outcome(self, db, connect, server):
         async with (
             lossy_proxy(server.port, b"truncate") as proxy,
             opened(connect(port=proxy.port)) as connection,
@@ -400,14 +398,14 @@ class AnyServer(AnyDatabase):
     async def test_a_command_that_returns_too_much_has_an_unknown_outcome(self, db):
         assert (await failure(db.command(self.numbers.format(10_001)))).code == "outcome_unknown"
 
-    async def test_a_query_without_an_answer_has_the_code_of_all_packages(self, db, connect, server):
+    async def test_a_query_without_a_response_fails_as_unavailable(self, db, connect, server):
         async with (
             lossy_proxy(server.port, b"items") as proxy,
             opened(connect(port=proxy.port)) as connection,
         ):
             assert (await failure(Db(db.package, connection).column())).code == "unavailable"
 
-    async def test_steps_go_on_after_a_restart_of_the_server(self, db, connect, server):
+    async def test_steps_reconnect_after_a_server_restart(self, db, connect, server):
         ctx = Context()
         first = await db.insert("a", ctx=ctx)
         async with opened(connect(tls="unverified")) as idle:
@@ -419,7 +417,7 @@ class AnyServer(AnyDatabase):
             assert await Db(db.package, idle).insert("a", ctx=ctx) == first
         assert await db.column() == ["a"]
 
-    async def test_a_user_who_may_not_make_the_table_of_keys_is_told_its_statement(self, watcher):
+    async def test_the_error_shows_the_sql_if_the_user_cannot_create_the_keys_table(self, watcher):
         error = await failure(watcher.insert("a"))
         assert (error.code, "create table" in error.message) == ("connection_failed", True)
 
@@ -435,7 +433,7 @@ class AnyServer(AnyDatabase):
             wanted = ["slow", "fast"] if end == "commit" else ["fast"]
             assert await names(rows, len(wanted)) == wanted
 
-    async def test_no_row_of_concurrent_writers_is_passed_over(self, db, watcher):
+    async def test_a_trigger_misses_no_rows_from_concurrent_writers(self, db, watcher):
         await self.follow_writers(db, watcher, "select id from items order by id")
 
     async def follow_writers(self, db, watcher, all_ids, ahead_max=10, **fields):

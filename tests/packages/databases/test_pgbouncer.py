@@ -70,7 +70,7 @@ async def other_client(db, server, port):
 
 class TestAsWithoutAPooler(PostgresSql, AnyDatabase):
     test_a_cancelled_step_is_stopped_at_the_server = (
-        AnyServer.test_a_cancelled_step_is_stopped_at_the_server_and_the_attempt_behind_it_writes
+        AnyServer.test_a_cancelled_step_is_stopped_on_the_server_and_the_next_attempt_writes
     )
 
 

@@ -70,7 +70,7 @@ class PostgresSql:
 
 
 class TestAsOtherDatabases(PostgresSql, AnyServer):
-    async def test_no_row_is_passed_over_among_many_of_the_same_second(self, db, watcher):
+    async def test_a_trigger_misses_no_rows_with_equal_timestamps(self, db, watcher):
         await db.command(
             "alter table items drop id, add id uuid primary key default gen_random_uuid(), "
             "add at timestamptz(0) default now()"
