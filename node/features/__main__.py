@@ -40,7 +40,7 @@ def _next_command_tag() -> int:
 
 
 if __name__ == "__main__":
-    lines = [_feature_row(feature) for feature in features()]
+    lines = sorted(_feature_row(feature) for feature in features())
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
     for line in lines:
         cells = [cell.ljust(width) for cell, width in zip(line, widths, strict=True)]

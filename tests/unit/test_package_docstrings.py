@@ -22,3 +22,9 @@ def test_every_file_that_a_folder_names_exists(folder: Path) -> None:
     named = re.findall(r"[\w/.-]+\.py\b", text)
     missing = [name for name in named if not ((ROOT / folder / name).exists() or (ROOT / name).exists())]
     assert not missing, f"{folder}/__init__.py names {missing}"
+
+
+def test_every_package_has_a_docstring_and_at_most_30_modules():
+    for folder in FOLDERS:
+        assert ast.get_docstring(ast.parse((ROOT / folder / "__init__.py").read_text())), folder
+        assert len(list((ROOT / folder).glob("*.py"))) <= 30, f"Group the modules of {folder} by job."

@@ -1,1 +1,4 @@
-"""A tenant's saved queries and dashboards. Start with `state.py`."""
+"""A tenant's saved queries and dashboards.
+
+Start with `state.py`.
+"""

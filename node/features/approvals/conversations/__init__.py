@@ -1,3 +1,6 @@
-"""Conversations about an open approval: delegate it, ask its initiator for details, or reply. Start at `api.py`."""
+"""Conversations about an open approval: delegate it, ask its initiator for details, or reply.
+
+Start at `api.py`.
+"""
 
 STABLE_ID = "asking"

@@ -1,1 +1,4 @@
-"""Cost reports and the FOCUS export. Start with `api.py`."""
+"""Cost reports and the FOCUS export.
+
+Start with `api.py`.
+"""
