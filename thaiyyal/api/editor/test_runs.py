@@ -71,6 +71,8 @@ class TestRun:
     value was supplied without running them. `took` has the durations in milliseconds.
     """
 
+    __test__ = False  # Otherwise, pytest tries to collect this class when a test module imports it.
+
     id: str
     step: str | None
     status: str
@@ -111,6 +113,8 @@ def parse_verdict(answer: Mapping[str, Any]) -> SampleVerdict:
 
 class TestRunCalls:
     """The methods of `client.test_runs`. Each can raise `ApiError` or `Unreachable`."""
+
+    __test__ = False  # Otherwise, pytest tries to collect this class when a test module imports it.
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
