@@ -56,7 +56,7 @@ nav: # An entry without a title uses the first heading of its page.
           - guides/slos.md
           - guides/process-mining.md
           - how-to/query-elsewhere.md
-          - optimizing.md
+          - optimizer.md
           - guides/automatic-optimization.md
           - predictions.md
       - Cost:

@@ -33,7 +33,7 @@ def functions() -> str:
     """Return the table of the functions of language version 2."""
     lines = ["| function | arguments | gives |", "| --- | --- | --- |"]
     for name, arguments, gives in described_functions():
-        more = " ([links](../../features/links.md))" if name == "link" else ""
+        more = " ([links](../../features/signed_links.md))" if name == "link" else ""
         lines.append(f"| `{name}` | {f'`{arguments}`' if arguments else 'none'} | {_cell(gives)}{more} |")
     return "\n".join(lines) + "\n"
 
