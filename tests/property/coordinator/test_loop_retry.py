@@ -106,6 +106,7 @@ class Sink:
         self.room = room  # free history entries when a loop starts
         self.acts_before = acts_before  # actions before the feature level is raised
         self.is_upgraded = acts_before > 0
+        self.may_lose_progress = self.is_upgraded or kept_bytes <= ITEMS
         self.machine.do(c.RaiseLevel(2 if acts_before else LEVEL))
         self.limits = Limits(loop_results_bytes_max=kept_bytes)
         self.machine.do(c.Configure(self.limits))
@@ -120,15 +121,18 @@ class Sink:
     def run(self) -> Execution:
         """Run the execution until it completes, with a retry or a fork after each failure."""
         machine = self.machine
-        x = machine.start(self.plan)
+        x, was_lost = machine.start(self.plan), False
         for number in range(400):
             while not x.status:
                 self.act(x)
             if x.status == "completed":
                 return x
-            if x.status == "cancelled" or self.byte(16) == 0:
-                x = self.fork(x, f"x{number}")
+            # A loop whose progress could not be stored refuses every retry, and its error recommends a fork.
+            is_lost = self.may_lose_progress and x.retry_state is not None and x.retry_state.lost_loops
+            if x.status == "cancelled" or self.byte(16) == 0 or (is_lost and was_lost):
+                x, was_lost = self.fork(x, f"x{number}"), False
                 continue
+            was_lost = bool(is_lost)  # Retry once first, to check that the refusal sends nothing.
             del machine.finished[x.id]
             machine.do(c.Revive(x.id, encode_execution(x), "ann", "", f"k{number}"))
             x = machine.state.executions.get(x.id) or machine.finished[x.id]
@@ -285,4 +289,18 @@ def test_writes_whose_results_are_too_large_to_store_are_resent_with_the_same_ke
     assume(len(plan.bodies) == 1)
     sink = Sink(plan, script, kept_bytes=ITEMS)
     sink.run()
+    assert sink.machine.state.held == 0
+
+
+@pytest.mark.parametrize(
+    ("plan", "script", "options"),
+    [
+        (9, b"\x00\x01\x01\x01\x01\x01\x01\x00\x01\x01\x01\x00", {"kept_bytes": ITEMS}),
+        (3, b"Rs\xc26\xeb<{\x84,d\x81\xe7\xf2\x91:])q$)", {"acts_before": 5}),
+    ],
+    ids=["too large", "upgraded"],
+)
+def test_a_loop_that_has_lost_its_progress_completes_only_in_a_fork(plan, script, options) -> None:
+    sink = Sink(PLANS[plan], script, **options)
+    assert sink.run().id != "x"
     assert sink.machine.state.held == 0
