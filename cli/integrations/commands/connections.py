@@ -40,7 +40,7 @@ def _field_options(function: F) -> F:
         click.option("--unset", multiple=True, metavar="FIELD", help="Take this field away."),
         click.option(
             "--ask",
-            "asked",
+            "prompted",
             multiple=True,
             metavar="FIELD",
             help="Ask for it without showing it; without a terminal, read it from standard input.",

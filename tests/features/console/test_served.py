@@ -35,7 +35,9 @@ def test_all_referenced_assets_exist_and_are_within_the_size_limits() -> None:
     sizes = {name: len(file.compressed or file.content) for name, file in files.items()}
     later = sum(size for name, size in sizes.items() if name.endswith((".js", ".css")) and name not in named)
     assert sum(sizes.values()) - later <= COMPRESSED_BYTES_MAX
-    api_page = sum(size for name, size in sizes.items() if name.startswith("Api-") and name not in named)
+    api_page = sum(
+        size for name, size in sizes.items() if name.startswith("GraphQLExplorer-") and name not in named
+    )
     assert later - api_page <= LATER_BYTES_MAX
     assert 0 < api_page <= API_PAGE_BYTES_MAX
 
