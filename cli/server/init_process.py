@@ -30,7 +30,7 @@ _TERMINAL_SIGNALS: Final[set[int]] = {signal.SIGTTIN, signal.SIGTTOU}
 
 
 def fork_if_pid_1() -> None:
-    """As PID 1, fork and return only in the child. Otherwise, do nothing. Call this before starting any thread."""
+    """Fork and return only in the child, if this process is PID 1. Call this before starting any thread."""
     if os.getpid() != 1:
         return
     before = signal.pthread_sigmask(signal.SIG_BLOCK, _handled_signals())
