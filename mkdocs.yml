@@ -12,120 +12,171 @@ hooks: [docs/hooks.py]
 nav: # An entry without a title uses the first heading of its page.
   - Home: index.md
   - Get started:
-      - tutorial.md
-      - installing.md
+      - get-started/tutorial.md
+      - get-started/install.md
       - get-started/first-cluster.md
-      - examples.md
+      - get-started/examples.md
+      - get-started/features.md
   - Guides:
-      - how-to/README.md
+      - guides/README.md
       - Build workflows:
-          - how-to/pay-once.md
-          - how-to/approval.md
-          - guides/approval-reminders.md
-          - how-to/fan-out.md
-          - how-to/files.md
-          - how-to/database.md
+          - guides/editor.md
+          - guides/drafts.md
+          - guides/fan-out.md
+          - guides/delays-and-polling.md
+          - guides/payloads.md
+          - guides/http-files.md
+          - guides/key-value-store.md
           - guides/step-resources.md
-      - Triggers:
-          - how-to/schedule.md
-          - guides/webhooks.md
+      - Handle failures:
+          - guides/payments.md
+          - guides/execution-control.md
+          - guides/dead-letter-queue.md
+          - guides/circuit-breakers.md
           - guides/failure-notifications.md
+      - Approvals and signals:
+          - guides/approvals.md
+          - guides/approval-reminders.md
+          - guides/signals.md
+          - guides/signed-links.md
+      - Triggers:
+          - guides/schedules.md
+          - guides/webhooks.md
+          - guides/message-triggers.md
+      - Integrations:
+          - guides/integrations.md
+          - guides/connections.md
+          - guides/database.md
+          - guides/write-an-integration.md
       - Templates:
-          - templates.md
+          - guides/templates.md
           - guides/update-from-template.md
           - guides/publish-templates.md
           - guides/template-catalogues.md
-      - Test and release:
-          - how-to/test-a-workflow.md
+      - Test:
+          - guides/unit-testing.md
+          - guides/test-runs.md
           - guides/editor-testing.md
-          - how-to/try-a-change.md
-          - replay.md
+          - guides/test-a-change.md
+          - guides/replay.md
+      - Release:
+          - guides/versions.md
+          - guides/git.md
           - guides/canary-release.md
-          - how-to/release-code.md
+          - guides/deploy-python-code.md
+          - guides/migrations.md
       - Debug:
-          - how-to/why-it-waits.md
-          - how-to/find-a-wrong-value.md
-          - debugging.md
+          - guides/stuck-executions.md
+          - guides/step-logs.md
+          - guides/find-a-wrong-value.md
+          - guides/time-travel.md
           - guides/fork-an-execution.md
-          - breakpoints.md
-          - editor.md
-          - bundles.md
+          - guides/breakpoints.md
+          - guides/ide-debugging.md
+          - guides/debug-bundles.md
       - Analyze and optimize:
-          - analytics.md
+          - guides/analytics.md
           - guides/slow-workflows.md
           - guides/slos.md
           - guides/process-mining.md
-          - how-to/query-elsewhere.md
-          - optimizer.md
+          - guides/external-query-engines.md
+          - guides/optimization-suggestions.md
           - guides/automatic-optimization.md
-          - predictions.md
+          - guides/eta.md
       - Cost:
-          - cost.md
+          - guides/cost-reports.md
           - guides/budgets.md
           - guides/right-sizing.md
       - Web console:
+          - guides/console.md
           - guides/console-debugging.md
           - guides/console-workflows.md
           - guides/console-administration.md
       - Migrate:
-          - importing.md
-          - migration.md
-  # docs/hooks.py finds these two sections by name, and needs them at the top level.
-  - Features: [features/README.md] # and every other page in that folder, by docs/hooks.py
-  - Packages: [packages/README.md] # and the README of each, by docs/hooks.py
+          - guides/importing.md
+          - guides/migrate-from-thaiyyal.md
   - Concepts:
       - concepts/executions.md
       - concepts/guarantees.md
       - concepts/idempotency.md
       - concepts/versions.md
       - concepts/tenants.md
-      - failures.md
-      - scaling.md
-      - comparison.md
+      - concepts/failures.md
+      - concepts/scaling.md
+      - concepts/comparison.md
       - concepts/glossary.md
   - Operations:
-      - operations.md
+      - operations/README.md
       - operations/production-checklist.md
-      - operations/high-availability.md
-      - operations/sizing.md
-      - operations/networking.md
-      - operations/reverse-proxy.md
-      - operations/systemd.md
-      - operations/docker.md
-      - operations/kubernetes.md
-      - operations/adding-nodes.md
-      - operations/removing-nodes.md
-      - operations/upgrades.md
-      - operations/backpressure.md
-      - operations/clocks.md
-      - operations/data-directory.md
-      - operations/analytics-storage.md
-      - operations/resource-limits.md
-      - operations/spot-nodes.md
-      - observability.md
-      - runbooks.md
-      - regions.md
-      - operations/multi-region-deployment.md
-      - what-if.md
+      - Deploy:
+          - operations/high-availability.md
+          - operations/networking.md
+          - operations/reverse-proxy.md
+          - operations/systemd.md
+          - operations/docker.md
+          - operations/kubernetes.md
+          - operations/clocks.md
+      - Maintain:
+          - operations/adding-nodes.md
+          - operations/removing-nodes.md
+          - operations/upgrades.md
+          - operations/backup.md
+          - operations/data-directory.md
+          - operations/analytics-storage.md
+      - Capacity:
+          - operations/sizing.md
+          - operations/capacity-planning.md
+          - operations/autoscaling.md
+          - operations/spot-nodes.md
+          - operations/resource-limits.md
+          - operations/backpressure.md
+      - Monitor:
+          - operations/monitoring.md
+          - operations/runbooks.md
+          - operations/blocked-starts.md
+          - operations/resource-usage.md
+      - Regions:
+          - operations/regions.md
+          - operations/multi-region-deployment.md
   - Security and compliance:
-      - security.md
-      - security/sso.md
-      - security/rbac.md
-      - security/step-permissions.md
-      - security/encryption-at-rest.md
-      - security/access-reviews.md
-      - how-to/four-eyes.md
-      - how-to/hand-out-data.md
-      - how-to/erase-a-person.md
-      - how-to/hold-data.md
-      - how-to/check-an-audit-log.md
-      - audit-format.md
-      - threat-model.md
-      - asvs.md
-      - reporting.md
+      - security/README.md
+      - Users and access:
+          - security/authentication.md
+          - security/sessions.md
+          - security/sso.md
+          - security/rbac.md
+          - security/access-reviews.md
+          - security/four-eyes.md
+          - security/signed-workflows.md
+      - Step isolation:
+          - security/step-permissions.md
+          - security/sandbox.md
+          - security/egress-policy.md
+          - security/egress-log.md
+          - security/workload-identity.md
+      - Secrets and encryption:
+          - security/secrets.md
+          - security/encryption-at-rest.md
+      - Personal data:
+          - security/personal-data.md
+          - security/data-classification.md
+          - security/subject-requests.md
+          - security/export-personal-data.md
+          - security/erase-personal-data.md
+          - security/legal-holds.md
+          - security/data-retention.md
+      - Audit:
+          - security/audit-log.md
+          - security/audit-streams.md
+          - security/verify-audit-log.md
+          - security/compliance.md
+      - Assessments:
+          - security/threat-model.md
+          - security/asvs.md
+          - security/reporting.md
   - Reference:
       - Workflow language:
-          - language.md
+          - reference/language/README.md
           - reference/language/workflow-definition.md
           - reference/language/execution-order.md
           - reference/language/expressions.md
@@ -148,12 +199,12 @@ nav: # An entry without a title uses the first heading of its page.
           - reference/language/python-steps.md
           - reference/language/package-steps.md
           - reference/language/version-1.md
-      - cli.md
-      - api.md
-      - openapi.md
-      - graphql.md
-      - client.md
-      - configuration.md
+      - reference/cli.md
+      - reference/api.md
+      - reference/openapi.md
+      - reference/graphql.md
+      - reference/client.md
+      - reference/configuration.md
       - reference/installation.md
       - Authoring:
           - reference/console.md
@@ -186,9 +237,10 @@ nav: # An entry without a title uses the first heading of its page.
           - reference/change-requests.md
           - reference/secret-stores.md
           - reference/audit-log.md
+          - reference/audit-format.md
           - reference/compliance-checks.md
       - Limits:
-          - limits.md
+          - reference/limits/README.md
           - reference/limits/node.md
           - reference/limits/api.md
           - reference/limits/graphql.md
@@ -215,21 +267,21 @@ nav: # An entry without a title uses the first heading of its page.
           - reference/limits/network.md
           - reference/limits/raft.md
           - reference/limits/regions.md
-      - metrics.md
-      - compatibility.md
+      - reference/metrics.md
+      - reference/compatibility.md
       - reference/old-names.md
-      - changelog.md
+      - reference/changelog.md
   - Internals:
-      - architecture.md
-      - raft.md
-      - gossip.md
-      - verification.md
-      - benchmarks.md
+      - internals/architecture.md
+      - internals/raft.md
+      - internals/gossip.md
+      - internals/verification.md
+      - internals/benchmarks.md
       - Architecture decision records:
-          - adr/README.md
-      - contributing.md
+          - internals/adr/README.md
+      - internals/contributing.md
 
-not_in_nav: /adr/0*.md
+not_in_nav: /internals/adr/0*.md
 
 validation: # with --strict, each of these fails the build
   nav: {omitted_files: warn, not_found: warn, absolute_links: warn}

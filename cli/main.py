@@ -250,7 +250,7 @@ def _report_client_error(error: Exception) -> int:
         click.echo(f"Error: {error}", err=True)
         click.echo(
             "Name its CA by THAIYYAL_CA=FILE: `security/ca.crt` in the data directory of any node, or "
-            "`curl -k https://HOST:PORT/v1/ca.crt` (compare the fingerprint: docs/features/access.md).",
+            "`curl -k https://HOST:PORT/v1/ca.crt` (compare the fingerprint: docs/security/authentication.md).",
             err=True,
         )
         return exits.UNREACHABLE

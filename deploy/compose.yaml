@@ -6,14 +6,14 @@
 #
 # node1 founds the cluster; `invite` then makes a join token for the other two, at each `up` a new one, since they expire.
 # A node that has joined needs it no more: while all of them start again nobody can make one, and the old one will do.
-# For nodes on several machines: docs/installing.md.
+# For nodes on several machines: docs/operations/docker.md.
 name: thaiyyal
 
 x-node: &node
   image: thaiyyal-node # node1 builds it, for all: built by several at once it "already exists"
   restart: on-failure
   stop_grace_period: 30s
-  # Else each node would offer steps with `resources` all memory of the machine. Their limits are watched: docs/cost.md.
+  # Else each node would offer steps with `resources` all memory of the machine. Their limits are watched: docs/operations/resource-limits.md.
   mem_limit: 4g
   read_only: true
   cap_drop: [ALL]

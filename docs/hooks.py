@@ -24,21 +24,28 @@ sys.path.insert(0, str(ROOT))
 from tests.unit.docs.openapi import document  # noqa: E402
 
 PACKAGES: Final = {
-    f"packages/{page.parent.name}/README.md": f"packages/{page.parent.name}.md"
+    f"packages/{page.parent.name}/README.md": f"reference/packages/{page.parent.name}.md"
     for page in sorted(ROOT.glob("packages/*/README.md"))
 }
 
 BESIDE: Final = {
-    "CHANGELOG.md": "changelog.md",
-    "CONTRIBUTING.md": "contributing.md",
-    "SECURITY.md": "reporting.md",
-    "examples/README.md": "examples.md",
-    "packages/README.md": "packages/README.md",
+    "CHANGELOG.md": "reference/changelog.md",
+    "CONTRIBUTING.md": "internals/contributing.md",
+    "SECURITY.md": "security/reporting.md",
+    "examples/README.md": "get-started/examples.md",
+    "packages/README.md": "reference/packages/README.md",
     **PACKAGES,
 }
 """Maps the repository path of each page outside docs/ to its path on the site."""
 
-_BACKGROUND: Final = ("adr/", "asvs.md", "changelog.md", "openapi.md", "reference/limits/", "threat-model.md")
+_BACKGROUND: Final = (
+    "internals/adr/",
+    "reference/changelog.md",
+    "reference/limits/",
+    "reference/openapi.md",
+    "security/asvs.md",
+    "security/threat-model.md",
+)
 """Pages that mention many topics in passing. The search lists them after the pages that explain a topic."""
 
 _LINK: Final = re.compile(r"(!?)\[([^\]]*)\]\(([^)#\s:]+)(#[^)]*)?\)")
@@ -49,27 +56,23 @@ _CODE: Final = re.compile(r"`[^`]+`")
 
 
 def on_config(config: MkDocsConfig) -> MkDocsConfig:
-    """Add the feature pages and package READMEs to the navigation, so that mkdocs.yml need not list them."""
-    pages = sorted(f"features/{page.name}" for page in (ROOT / "docs" / "features").glob("[!R]*.md"))
-    for section in config.nav or ():
-        if "Features" in section:
-            section["Features"] += pages
-        if "Packages" in section:
-            section["Packages"] += PACKAGES.values()
+    """Add the package READMEs to the navigation, so that mkdocs.yml need not list them."""
+    [reference] = [section["Reference"] for section in config.nav or () if "Reference" in section]
+    reference.append({"Integration packages": [BESIDE["packages/README.md"], *PACKAGES.values()]})
     return config
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
     for name, page in BESIDE.items():
         files.append(File.generated(config, page, content=for_site((ROOT / name).read_text(), name)))
-    files.append(File.generated(config, "openapi.md", content=document()))
+    files.append(File.generated(config, "reference/openapi.md", content=document()))
     return files
 
 
 def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Files) -> str:
     if not page.file.generated_by:
         markdown = for_site(markdown, f"docs/{page.file.src_uri}")
-    if page.file.src_uri == "adr/README.md":
+    if page.file.src_uri == "internals/adr/README.md":
         markdown += "\n" + "".join(decisions())
     if page.file.src_uri.startswith(_BACKGROUND):
         page.meta["search"] = {"boost": 0.4}
@@ -92,7 +95,7 @@ def on_post_build(config: MkDocsConfig) -> None:
 
 def decisions() -> Iterator[str]:
     """Yield a Markdown list item for each architecture decision record (ADR), based on its heading."""
-    for path in sorted((ROOT / "docs" / "adr").glob("0*.md")):
+    for path in sorted((ROOT / "docs/internals/adr").glob("0*.md")):
         number, _, title = path.read_text().partition("\n")[0].removeprefix("# ").partition(": ")
         yield f"- [{number}]({path.name}): {title}\n"
 

@@ -1,7 +1,7 @@
 """One node's view of all members, and the rules for state transitions.
 
 `TRANSITIONS` maps (current state, claimed state) to the condition for accepting the claim and the events to emit.
-`diagram()` generates the diagram in docs/gossip.md.
+`diagram()` generates the diagram in docs/internals/gossip.md.
 
 Tables can share immutable base rows and store only their differences. A real node starts with an empty base. The
 simulation shares one base among 10,000 tables, so that 10,000 x 10,000 rows fit in memory.

@@ -19,5 +19,5 @@ A layer does not import from the layers above it. All layers share the modules i
 `caller.py` (the authenticated caller), `tenants.py` (tenant isolation), `clocks.py` and `analytics_query.py`.
 
 To follow a request, read `features/executions/lifecycle/`, then `cluster/` (any node accepts it, and the leader
-decides), `coordinator/`, `peers/` and `worker/`. docs/architecture.md has diagrams.
+decides), `coordinator/`, `peers/` and `worker/`. docs/internals/architecture.md has diagrams.
 """

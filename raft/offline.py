@@ -1,7 +1,7 @@
 """Offline operations on a stopped member's log: inspection, quorum recovery, and bootstrap from a snapshot.
 
 Read `OfflineLog` first. The operations block, hold the directory lock, and leave a log that `Raft.open` can open
-normally. Fencing off the former members is handled elsewhere (docs/adr/0010).
+normally. Fencing off the former members is handled elsewhere (ADR 0010).
 """
 
 from __future__ import annotations

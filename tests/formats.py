@@ -2,7 +2,7 @@
 
 `python -m tests.formats` adds the missing samples to tests/data/formats. Each family has one JSON file, which maps a
 struct name to `{"bytes": hex, "is": decoded fields}`. Existing entries are never changed. If an entry now decodes
-differently, the format is broken and the code must be fixed (docs/adr/0011-versions-and-upgrades.md).
+differently, the format is broken and the code must be fixed (docs/internals/adr/0011-versions-and-upgrades.md).
 
 A sample is generated from the types alone. Each field's value is derived from its name, so the bytes also capture the
 order of the fields.

@@ -4,7 +4,7 @@
     python -m benchmarks.peers --only thaiyyal,restate --seconds 3 --rounds 1
 
 The peers are first installed into build/peers. Repeat the same command to resume an interrupted run. The table is also
-written to build/peers/table.md and, with --docs, to docs/comparison.md.
+written to build/peers/table.md and, with --docs, to docs/concepts/comparison.md.
 
 Thaiyyal Node runs as the single-file executable named by THAIYYAL_BENCH_FILE. By default, one is built into
 build/single-file.
@@ -44,7 +44,7 @@ SYSTEMS: Final = {
 DIRECTORY: Final = Path("build/peers")
 RESULTS: Final = DIRECTORY / "results.json"
 UNANSWERED: Final = f"requests without an answer {OVERTIME_S:g} s after the load had ended"
-DOCS: Final = Path("docs/comparison.md")
+DOCS: Final = Path("docs/concepts/comparison.md")
 
 
 async def run_all(systems: list[System], settings: dict[str, Any]) -> dict[str, Any]:

@@ -6,7 +6,7 @@ delay.
 
     API on a host → leader: start → commit → worker: task → leader: outcome → commit → response
 
-docs/scaling.md lists what the model omits.
+docs/concepts/scaling.md lists what the model omits.
 """
 
 from __future__ import annotations

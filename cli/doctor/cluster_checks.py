@@ -238,7 +238,7 @@ def examine(facts: HealthFacts) -> list[HealthFinding]:
                 facts.cluster_error or "nothing is known",
                 f"{caution}Start the missing voters; a majority of them has to reach each other. When they are gone "
                 "for good: `thaiyyal-node recover --single` on the node with the newest data "
-                "(docs/features/backup.md).",
+                "(docs/operations/backup.md).",
             )
         )
     else:
@@ -322,7 +322,7 @@ def _check_leader(cluster: Cluster, caution: str) -> HealthFinding:
             f"nobody leads; {seen}",
             f"{caution}Start the missing voters, and look whether they reach each other on their cluster ports (TCP "
             "and UDP). When they are gone for good: `thaiyyal-node recover --single` on the node with the newest data "
-            "(docs/features/backup.md).",
+            "(docs/operations/backup.md).",
         )
     return HealthFinding("leader", "ok", f"{cluster.leader_id} leads in term {cluster.term}")
 
@@ -491,7 +491,7 @@ def _check_python(facts: HealthFacts) -> HealthFinding:
             "built without optimisation: the node is about 1.3 times "
             "as fast on Debian's or in the single file",
             "Run the single file, which brings a fast one. Or install into an environment of the distribution's "
-            "Python, or compile yours with --enable-optimizations (docs/installing.md).",
+            "Python, or compile yours with --enable-optimizations (docs/get-started/install.md).",
         )
     return HealthFinding("python", "ok", f"{_builds(interpreters)}, built with optimisation")
 

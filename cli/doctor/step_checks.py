@@ -49,7 +49,7 @@ def check_python_steps(
         f"{whose}they reach every address that their machine does: {', '.join(loading)}",
         "What http steps are refused, such as loopback and metadata services, is open to them. A first `connect` rule "
         "puts them behind walls: `thaiyyal-node access reach` prints rules "
-        "for what they use (docs/features/egress_log.md). "
+        "for what they use (docs/security/egress-log.md). "
         "Else load only modules that you would run as the node's user, or close it by a firewall.",
     )
 
@@ -90,7 +90,7 @@ def check_sandbox(
             *(f"not on {abbreviate_list(ids)}: {why}" for why, ids in lacking.items()),
         ]
     )
-    advice = "Give a node that takes steps what it lacks, and start it again (docs/features/sandbox.md)."
+    advice = "Give a node that takes steps what it lacks, and start it again (docs/security/sandbox.md)."
     if egress_log["nodes_with_walls"]:
         return [HealthFinding("walls", "ok", text)]
     if not sandboxed_tenants:

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 NO_REGIONS_HINT: Final = (
     "no node names a region. To begin, restart the nodes one by one with --region NAME; with two voters in each of "
-    "two regions and one --role witness in a third, any region may be lost (docs/regions.md)"
+    "two regions and one --role witness in a third, any region may be lost (docs/operations/regions.md)"
 )
 _GAP: Final = "  "
 _PHASES: Final = {"preparing": "is being prepared", "returning": "is ending"}

@@ -55,7 +55,7 @@ _OPTIONS: Final = (
         metavar="DIR|URL",
         callback=_archive,
         help="Where the audit log is kept for years: a directory that all voters share, or s3://BUCKET/PREFIX. Give "
-        "all voters the same (docs/features/audit.md).",
+        "all voters the same (docs/security/audit-log.md).",
     ),
     click.option(
         "--audit-tsa",

@@ -19,7 +19,7 @@ _OPTIONS: Final = (
         "--identity-issuer",
         metavar="URL",
         help="Where others find the keys of steps' tokens, such as https://flows.example.org; one for the cluster "
-        "(docs/features/workload_identity.md).",
+        "(docs/security/workload-identity.md).",
     ),
     click.option(
         "--identity-life",

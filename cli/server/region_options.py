@@ -43,7 +43,7 @@ _OPTIONS: Final = (
         metavar="NAME",
         callback=read_region,
         help="Where this node stands, such as eu-west; it keeps that. With three regions any one may be lost "
-        "(docs/regions.md).",
+        "(docs/operations/regions.md).",
     ),
     click.option(
         "--home",

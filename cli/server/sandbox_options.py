@@ -1,4 +1,4 @@
-"""Options of `start` for the sandbox (`docs/features/sandbox.md`)."""
+"""Options of `start` for the sandbox (`docs/security/sandbox.md`)."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def sandbox_options(command: _F) -> _F:
             multiple=True,
             callback=_readable,
             help="A file or folder that steps behind walls may read, beside the system, Python and the modules "
-            "(docs/features/sandbox.md).",
+            "(docs/security/sandbox.md).",
         ),
         click.option(
             "--wall-write",

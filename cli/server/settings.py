@@ -69,7 +69,8 @@ config_option: Final = click.option(
     envvar=CONFIG_VARIABLE,
     is_eager=True,
     callback=_read_file,
-    help="Settings as TOML; every option here can stand in it, or in the environment (docs/configuration.md).  "
+    help="Settings as TOML; every option here can stand in it, or in the environment "
+    "(docs/reference/configuration.md).  "
     f"[default: the first of ~/.config/thaiyyal-node/config.toml and {SYSTEM_FILE} that exists]",
 )
 

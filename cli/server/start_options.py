@@ -261,7 +261,7 @@ class StartOptionsCommand(ConfiguredCommand):
     multiple=True,
     callback=_public_urls,
     help="How browsers call the cluster through a proxy, such as https://flows.example.org; its pages may then change "
-    "things (docs/operations.md).",
+    "things (docs/operations/reverse-proxy.md).",
 )
 @click.option(
     "--drain-time",
@@ -303,7 +303,7 @@ class StartOptionsCommand(ConfiguredCommand):
     multiple=True,
     callback=_resources,
     help="What steps with `resources` may reserve here: things to count, such as gpu=1; cpu=8 and memory=24GiB in "
-    "place of what the node finds (docs/cost.md).",
+    "place of what the node finds (docs/operations/resource-limits.md).",
 )
 @click.option(
     "--load", "modules", metavar="MODULE", multiple=True, help="A Python module with step types of your own."
@@ -329,7 +329,8 @@ class StartOptionsCommand(ConfiguredCommand):
     metavar="NAME=VALUE",
     multiple=True,
     callback=_language_settings,
-    help="A limit of the language, such as max_execution_time=10m or max_variables=5000 (docs/cli.md lists them).",
+    help="A limit of the language, such as max_execution_time=10m or max_variables=5000 "
+    "(docs/reference/cli.md lists them).",
 )
 @click.option(
     "--limit",
@@ -337,19 +338,21 @@ class StartOptionsCommand(ConfiguredCommand):
     metavar="NAME=VALUE",
     multiple=True,
     callback=_flow_limits,
-    help="How much is let in, and how long things are kept, such as history_keep_s=7776000 (docs/limits.md).",
+    help="How much is let in, and how long things are kept, such as history_keep_s=7776000 "
+    "(docs/reference/limits/README.md).",
 )
 @click.option(
     "--http-clients",
     metavar="FILE",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="Named clients of http steps: base URLs, headers, secrets from the environment (docs/language.md).",
+    help="Named clients of http steps: base URLs, headers, secrets from the environment "
+    "(docs/reference/language/http-requests.md).",
 )
 @click.option(
     "--secret-stores",
     metavar="FILE",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="Where linked secrets may live: Vault, folders, programs (docs/features/secrets.md).",
+    help="Where linked secrets may live: Vault, folders, programs (docs/security/secrets.md).",
 )
 @click.option(
     "--http-proxy",
@@ -361,7 +364,7 @@ class StartOptionsCommand(ConfiguredCommand):
     "--encrypt-payloads",
     is_flag=True,
     help="Seal inputs, results, signals and error texts: the log, the stores and backups hold nothing that can be read "
-    "(docs/features/secrets.md). Needs a master key.",
+    "(docs/security/secrets.md). Needs a master key.",
 )
 @click.option(
     "--master-key-file",

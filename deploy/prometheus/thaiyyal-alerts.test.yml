@@ -49,14 +49,14 @@ tests:
           - exp_labels: {severity: page, job: thaiyyal}
             exp_annotations:
               summary: "thaiyyal: nobody leads, so nothing is accepted and no task is handed out"
-              runbook: docs/runbooks.md#thaiyyalnoleader
+              runbook: docs/operations/runbooks.md#thaiyyalnoleader
       - eval_time: 3m
         alertname: ThaiyyalNodeDown
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal, instance: b}
             exp_annotations:
               summary: "b does not answer"
-              runbook: docs/runbooks.md#thaiyyalnodedown
+              runbook: docs/operations/runbooks.md#thaiyyalnodedown
 
   - name: one of three voters is gone, and a cluster of one, or one in a drill, has none to spare by its nature
     interval: 30s
@@ -75,7 +75,7 @@ tests:
           - exp_labels: {severity: page, job: thaiyyal}
             exp_annotations:
               summary: "thaiyyal: the loss of one more voter stops the cluster"
-              runbook: docs/runbooks.md#thaiyyalquorumatrisk
+              runbook: docs/operations/runbooks.md#thaiyyalquorumatrisk
 
   - name: of three regions one is lost and one is drained, and two regions survive no loss by their nature
     interval: 1m
@@ -96,7 +96,7 @@ tests:
           - exp_labels: {severity: page, job: thaiyyal, region: us}
             exp_annotations:
               summary: "thaiyyal: no node of the region us is up"
-              runbook: docs/runbooks.md#thaiyyalregionlost
+              runbook: docs/operations/runbooks.md#thaiyyalregionlost
       - {eval_time: 20m, alertname: ThaiyyalRegionLossNotSurvived}
       - eval_time: 35m
         alertname: ThaiyyalRegionLossNotSurvived
@@ -104,7 +104,7 @@ tests:
           - exp_labels: {severity: ticket, job: thaiyyal}
             exp_annotations:
               summary: "thaiyyal: the loss of a region would stop the cluster"
-              runbook: docs/runbooks.md#thaiyyalregionlossnotsurvived
+              runbook: docs/operations/runbooks.md#thaiyyalregionlossnotsurvived
 
   - name: commits that go to another region and back are not slow, unless that is near
     interval: 1m
@@ -124,7 +124,7 @@ tests:
           - exp_labels: {severity: ticket, job: thaiyyal-near}
             exp_annotations:
               summary: "thaiyyal-near: one commit in a hundred takes more than 248.5ms"
-              runbook: docs/runbooks.md#thaiyyalcommitsslow
+              runbook: docs/operations/runbooks.md#thaiyyalcommitsslow
 
   - name: leaders change again and again, and nodes are suspected that live
     interval: 1m
@@ -138,14 +138,14 @@ tests:
           - exp_labels: {severity: ticket, job: thaiyyal}
             exp_annotations:
               summary: "thaiyyal: 5 elections in 15 minutes"
-              runbook: docs/runbooks.md#thaiyyalelectionsoften
+              runbook: docs/operations/runbooks.md#thaiyyalelectionsoften
       - eval_time: 20m
         alertname: ThaiyyalGossipFlaps
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal}
             exp_annotations:
               summary: "thaiyyal: nodes that live are taken for dead again and again"
-              runbook: docs/runbooks.md#thaiyyalgossipflaps
+              runbook: docs/operations/runbooks.md#thaiyyalgossipflaps
 
   - name: work that does not go on, or fails
     interval: 1m
@@ -163,28 +163,28 @@ tests:
           - exp_labels: {severity: page, job: thaiyyal}
             exp_annotations:
               summary: "thaiyyal: 2 executions have no next step; this must never be"
-              runbook: docs/runbooks.md#thaiyyalexecutionsstuck
+              runbook: docs/operations/runbooks.md#thaiyyalexecutionsstuck
       - eval_time: 10m
         alertname: ThaiyyalQueueWaits
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal, queue: gpu}
             exp_annotations:
               summary: "thaiyyal: a task of queue gpu has waited 6m 0s"
-              runbook: docs/runbooks.md#thaiyyalqueuewaits
+              runbook: docs/operations/runbooks.md#thaiyyalqueuewaits
       - eval_time: 15m
         alertname: ThaiyyalDeadLettersGrow
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal}
             exp_annotations:
               summary: "thaiyyal: steps have failed for good and wait for somebody to decide"
-              runbook: docs/runbooks.md#thaiyyaldeadlettersgrow
+              runbook: docs/operations/runbooks.md#thaiyyaldeadlettersgrow
       - eval_time: 25m
         alertname: ThaiyyalExecutionsFail
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal}
             exp_annotations:
               summary: "thaiyyal: 25% of the executions fail"
-              runbook: docs/runbooks.md#thaiyyalexecutionsfail
+              runbook: docs/operations/runbooks.md#thaiyyalexecutionsfail
 
   - name: a slow disk and a busy loop
     interval: 1m
@@ -202,14 +202,14 @@ tests:
           - exp_labels: {severity: ticket, job: thaiyyal}
             exp_annotations:
               summary: "thaiyyal: one commit in a hundred takes more than 248.5ms"
-              runbook: docs/runbooks.md#thaiyyalcommitsslow
+              runbook: docs/operations/runbooks.md#thaiyyalcommitsslow
       - eval_time: 20m
         alertname: ThaiyyalLoopLags
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal, instance: a}
             exp_annotations:
               summary: "a: its event loop is 992.5ms late"
-              runbook: docs/runbooks.md#thaiyyallooplags
+              runbook: docs/operations/runbooks.md#thaiyyallooplags
 
   - name: a disk that fills, one that is full, and a certificate that ends
     interval: 5m
@@ -225,21 +225,21 @@ tests:
           - exp_labels: {severity: ticket, job: thaiyyal, instance: a}
             exp_annotations:
               summary: "a: the disk is nearly full, or will be within a day"
-              runbook: docs/runbooks.md#thaiyyaldiskfills
+              runbook: docs/operations/runbooks.md#thaiyyaldiskfills
       - eval_time: 10m
         alertname: ThaiyyalDiskFull
         exp_alerts:
           - exp_labels: {severity: page, job: thaiyyal, instance: a}
             exp_annotations:
               summary: "a: the disk has no room for the log"
-              runbook: docs/runbooks.md#thaiyyaldiskfull
+              runbook: docs/operations/runbooks.md#thaiyyaldiskfull
       - eval_time: 0m
         alertname: ThaiyyalCertificateEnds
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal, instance: a}
             exp_annotations:
               summary: "a: its certificate ends in 3d 0h 0m 0s"
-              runbook: docs/runbooks.md#thaiyyalcertificateends
+              runbook: docs/operations/runbooks.md#thaiyyalcertificateends
 
   - name: one request in twenty fails; one in two hundred and fifty
     interval: 1m
@@ -255,18 +255,18 @@ tests:
           - exp_labels: {severity: page, job: thaiyyal}
             exp_annotations:
               summary: "thaiyyal: 5% of the requests fail; the month's budget is gone within days"
-              runbook: docs/runbooks.md#thaiyyalerrorbudgetburnsfast
+              runbook: docs/operations/runbooks.md#thaiyyalerrorbudgetburnsfast
       - eval_time: 2h
         alertname: ThaiyyalErrorBudgetBurnsSlowly
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal}
             exp_annotations:
               summary: "thaiyyal: more requests fail than the objective of 99.9 % allows"
-              runbook: docs/runbooks.md#thaiyyalerrorbudgetburnsslowly
+              runbook: docs/operations/runbooks.md#thaiyyalerrorbudgetburnsslowly
           - exp_labels: {severity: ticket, job: thaiyyal-two}
             exp_annotations:
               summary: "thaiyyal-two: more requests fail than the objective of 99.9 % allows"
-              runbook: docs/runbooks.md#thaiyyalerrorbudgetburnsslowly
+              runbook: docs/operations/runbooks.md#thaiyyalerrorbudgetburnsslowly
 
   - name: an erasure is overdue, as each voter says
     interval: 1m
@@ -283,7 +283,7 @@ tests:
           - exp_labels: {severity: ticket, job: thaiyyal}
             exp_annotations:
               summary: "thaiyyal: erasures that should have been done a day ago: 1"
-              runbook: docs/runbooks.md#thaiyyalerasuresoverdue
+              runbook: docs/operations/runbooks.md#thaiyyalerasuresoverdue
 
   - name: the stream siem of the audit log is down
     interval: 1m
@@ -297,7 +297,7 @@ tests:
           - exp_labels: {severity: ticket, job: thaiyyal, stream: siem}
             exp_annotations:
               summary: "thaiyyal: the stream siem of the audit log is down"
-              runbook: docs/runbooks.md#thaiyyalauditstreamdown
+              runbook: docs/operations/runbooks.md#thaiyyalauditstreamdown
 
   - name: the stream siem of the audit log is 1h 0m 0s behind
     interval: 1m
@@ -313,7 +313,7 @@ tests:
           - exp_labels: {severity: ticket, job: thaiyyal, stream: siem}
             exp_annotations:
               summary: "thaiyyal: the stream siem of the audit log is 1h 0m 0s behind"
-              runbook: docs/runbooks.md#thaiyyalauditstreambehind
+              runbook: docs/operations/runbooks.md#thaiyyalauditstreambehind
 
   - name: 3 records have not reached the receiver of the stream siem
     interval: 1m
@@ -328,7 +328,7 @@ tests:
           - exp_labels: {severity: ticket, job: thaiyyal, stream: siem}
             exp_annotations:
               summary: "thaiyyal: 3 records have not reached the receiver of the stream siem"
-              runbook: docs/runbooks.md#thaiyyalauditstreamleavesout
+              runbook: docs/operations/runbooks.md#thaiyyalauditstreamleavesout
 
   - name: records that no archive has take 60% of the audit log's room
     interval: 1m
@@ -343,7 +343,7 @@ tests:
           - exp_labels: {severity: ticket, job: thaiyyal, instance: a}
             exp_annotations:
               summary: "a: records that no archive has take 60% of the audit log's room"
-              runbook: docs/runbooks.md#thaiyyalauditdiskfills
+              runbook: docs/operations/runbooks.md#thaiyyalauditdiskfills
 
   - name: records of the audit log were dropped before their time
     interval: 1m
@@ -357,7 +357,7 @@ tests:
           - exp_labels: {severity: page, job: thaiyyal}
             exp_annotations:
               summary: "thaiyyal: records of the audit log were dropped before their time"
-              runbook: docs/runbooks.md#thaiyyalauditrecordslost
+              runbook: docs/operations/runbooks.md#thaiyyalauditrecordslost
 
   - name: the archive of the audit log lacks 500 sealed records
     interval: 1m
@@ -371,7 +371,7 @@ tests:
           - exp_labels: {severity: ticket, job: thaiyyal}
             exp_annotations:
               summary: "thaiyyal: the archive of the audit log lacks 500 sealed records"
-              runbook: docs/runbooks.md#thaiyyalauditarchivebehind
+              runbook: docs/operations/runbooks.md#thaiyyalauditarchivebehind
 
   - name: no outside time covers the last 3h 0m 0s of the audit log
     interval: 1m
@@ -385,7 +385,7 @@ tests:
           - exp_labels: {severity: ticket, job: thaiyyal}
             exp_annotations:
               summary: "thaiyyal: no outside time covers the last 3h 0m 0s of the audit log"
-              runbook: docs/runbooks.md#thaiyyalauditunstamped
+              runbook: docs/operations/runbooks.md#thaiyyalauditunstamped
 
   - name: segments of the audit log cannot be kept (disk)
     interval: 1m
@@ -400,7 +400,7 @@ tests:
           - exp_labels: {severity: ticket, job: thaiyyal, instance: a, work: disk}
             exp_annotations:
               summary: "a: segments of the audit log cannot be kept (disk)"
-              runbook: docs/runbooks.md#thaiyyalauditsegmentsfail
+              runbook: docs/operations/runbooks.md#thaiyyalauditsegmentsfail
 
   - name: a budget holds executions
     interval: 1m
@@ -414,4 +414,4 @@ tests:
           - exp_labels: {severity: ticket, job: thaiyyal}
             exp_annotations:
               summary: "thaiyyal: executions that a budget holds: 12"
-              runbook: docs/runbooks.md#thaiyyalbudgetholds
+              runbook: docs/operations/runbooks.md#thaiyyalbudgetholds

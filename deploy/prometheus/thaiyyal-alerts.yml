@@ -1,5 +1,5 @@
 # Alerts of Thaiyyal Node; they need thaiyyal-rules.yml. `page`: somebody must act now. `ticket`: within days.
-# Each has a section in docs/runbooks.md and a test in thaiyyal-alerts.test.yml that makes it fire.
+# Each has a section in docs/operations/runbooks.md and a test in thaiyyal-alerts.test.yml that makes it fire.
 groups:
   - name: thaiyyal-cluster
     rules:
@@ -9,14 +9,14 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.job }}: nobody leads, so nothing is accepted and no task is handed out"
-          runbook: docs/runbooks.md#thaiyyalnoleader
+          runbook: docs/operations/runbooks.md#thaiyyalnoleader
       - alert: ThaiyyalNodeDown
         expr: up{job=~".*thaiyyal.*"} == 0
         for: 2m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          runbook: docs/runbooks.md#thaiyyalnodedown
+          runbook: docs/operations/runbooks.md#thaiyyalnodedown
       - alert: ThaiyyalQuorumAtRisk
         expr: >-
           thaiyyal:voters_to_spare < 1 and on (job) max by (job) (thaiyyal_voters) > 1
@@ -25,7 +25,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.job }}: the loss of one more voter stops the cluster"
-          runbook: docs/runbooks.md#thaiyyalquorumatrisk
+          runbook: docs/operations/runbooks.md#thaiyyalquorumatrisk
       - alert: ThaiyyalRegionLost
         expr: >-
           max by (job, region) (thaiyyal_region_nodes_up) == 0
@@ -34,7 +34,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.job }}: no node of the region {{ $labels.region }} is up"
-          runbook: docs/runbooks.md#thaiyyalregionlost
+          runbook: docs/operations/runbooks.md#thaiyyalregionlost
       - alert: ThaiyyalRegionLossNotSurvived
         expr: >-
           max by (job) (thaiyyal_region_loss_survived) == 0
@@ -44,20 +44,20 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.job }}: the loss of a region would stop the cluster"
-          runbook: docs/runbooks.md#thaiyyalregionlossnotsurvived
+          runbook: docs/operations/runbooks.md#thaiyyalregionlossnotsurvived
       - alert: ThaiyyalElectionsOften
         expr: max by (job) (changes(thaiyyal_raft_term[15m])) > 3
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.job }}: {{ $value }} elections in 15 minutes"
-          runbook: docs/runbooks.md#thaiyyalelectionsoften
+          runbook: docs/operations/runbooks.md#thaiyyalelectionsoften
       - alert: ThaiyyalGossipFlaps
         expr: sum by (job) (increase(thaiyyal_gossip_refutations_total[10m])) > 5
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.job }}: nodes that live are taken for dead again and again"
-          runbook: docs/runbooks.md#thaiyyalgossipflaps
+          runbook: docs/operations/runbooks.md#thaiyyalgossipflaps
 
   - name: thaiyyal-work
     rules:
@@ -67,20 +67,20 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.job }}: {{ $value }} executions have no next step; this must never be"
-          runbook: docs/runbooks.md#thaiyyalexecutionsstuck
+          runbook: docs/operations/runbooks.md#thaiyyalexecutionsstuck
       - alert: ThaiyyalQueueWaits
         expr: max by (job, queue) (thaiyyal_queue_oldest_age_seconds) > 300
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.job }}: a task of queue {{ $labels.queue }} has waited {{ $value | humanizeDuration }}"
-          runbook: docs/runbooks.md#thaiyyalqueuewaits
+          runbook: docs/operations/runbooks.md#thaiyyalqueuewaits
       - alert: ThaiyyalDeadLettersGrow
         expr: max by (job) (increase(thaiyyal_dead_letter_changes_total{change="made"}[15m])) > 0
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.job }}: steps have failed for good and wait for somebody to decide"
-          runbook: docs/runbooks.md#thaiyyaldeadlettersgrow
+          runbook: docs/operations/runbooks.md#thaiyyaldeadlettersgrow
       - alert: ThaiyyalExecutionsFail
         expr: |
           sum by (job) (rate(thaiyyal_executions_ended_total{status="failed"}[10m]))
@@ -89,21 +89,21 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.job }}: {{ $value | humanizePercentage }} of the executions fail"
-          runbook: docs/runbooks.md#thaiyyalexecutionsfail
+          runbook: docs/operations/runbooks.md#thaiyyalexecutionsfail
       - alert: ThaiyyalErasuresOverdue
         expr: max by (job) (thaiyyal_erasures_overdue) > 0
         for: 10m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.job }}: erasures that should have been done a day ago: {{ $value }}"
-          runbook: docs/runbooks.md#thaiyyalerasuresoverdue
+          runbook: docs/operations/runbooks.md#thaiyyalerasuresoverdue
       - alert: ThaiyyalBudgetHolds
         expr: max by (job) (thaiyyal_budget_held_executions) > 0
         for: 10m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.job }}: executions that a budget holds: {{ $value }}"
-          runbook: docs/runbooks.md#thaiyyalbudgetholds
+          runbook: docs/operations/runbooks.md#thaiyyalbudgetholds
 
   - name: thaiyyal-node
     rules:
@@ -115,20 +115,20 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.job }}: one commit in a hundred takes more than {{ $value | humanizeDuration }}"
-          runbook: docs/runbooks.md#thaiyyalcommitsslow
+          runbook: docs/operations/runbooks.md#thaiyyalcommitsslow
       - alert: ThaiyyalLoopLags
         expr: thaiyyal:loop_lag_seconds:p99 > 0.2
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }}: its event loop is {{ $value | humanizeDuration }} late"
-          runbook: docs/runbooks.md#thaiyyallooplags
+          runbook: docs/operations/runbooks.md#thaiyyallooplags
       - alert: ThaiyyalDiskFull
         expr: thaiyyal_raft_storage_full == 1
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }}: the disk has no room for the log"
-          runbook: docs/runbooks.md#thaiyyaldiskfull
+          runbook: docs/operations/runbooks.md#thaiyyaldiskfull
       - alert: ThaiyyalDiskFills
         expr: |
           thaiyyal_disk_free_bytes / thaiyyal_disk_size_bytes < 0.1
@@ -137,13 +137,13 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }}: the disk is nearly full, or will be within a day"
-          runbook: docs/runbooks.md#thaiyyaldiskfills
+          runbook: docs/operations/runbooks.md#thaiyyaldiskfills
       - alert: ThaiyyalCertificateEnds
         expr: thaiyyal_certificate_expiry_timestamp_seconds - time() < 5 * 86400
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }}: its certificate ends in {{ $value | humanizeDuration }}"
-          runbook: docs/runbooks.md#thaiyyalcertificateends
+          runbook: docs/operations/runbooks.md#thaiyyalcertificateends
 
   # Two windows each: the long one says that it matters, the short one that it still goes on. 14.4 times the budget's rate for an
   # hour uses 2 % of a month's budget, 6 times for six hours 5 %, 3 times for a day 10 %, and once for three days 10 %.
@@ -155,14 +155,14 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.job }}: the stream {{ $labels.stream }} of the audit log is down"
-          runbook: docs/runbooks.md#thaiyyalauditstreamdown
+          runbook: docs/operations/runbooks.md#thaiyyalauditstreamdown
       - alert: ThaiyyalAuditStreamBehind
         expr: max by (job, stream) (thaiyyal_audit_stream_behind_seconds unless thaiyyal_audit_stream_down > 0) > 900
         for: 15m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.job }}: the stream {{ $labels.stream }} of the audit log is {{ $value | humanizeDuration }} behind"
-          runbook: docs/runbooks.md#thaiyyalauditstreambehind
+          runbook: docs/operations/runbooks.md#thaiyyalauditstreambehind
       - alert: ThaiyyalAuditStreamLeavesOut
         expr: >-
           max by (job, stream) (thaiyyal_audit_stream_refused_records + thaiyyal_audit_stream_gone_records)
@@ -170,41 +170,41 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.job }}: {{ $value }} records have not reached the receiver of the stream {{ $labels.stream }}"
-          runbook: docs/runbooks.md#thaiyyalauditstreamleavesout
+          runbook: docs/operations/runbooks.md#thaiyyalauditstreamleavesout
       - alert: ThaiyyalAuditDiskFills
         expr: thaiyyal_audit_unarchived_bytes / thaiyyal_audit_disk_bytes_max > 0.5
         for: 30m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }}: records that no archive has take {{ $value | humanizePercentage }} of the audit log's room"
-          runbook: docs/runbooks.md#thaiyyalauditdiskfills
+          runbook: docs/operations/runbooks.md#thaiyyalauditdiskfills
       - alert: ThaiyyalAuditRecordsLost
         expr: sum by (job) (increase(thaiyyal_audit_records_lost_total[1h])) > 0
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.job }}: records of the audit log were dropped before their time"
-          runbook: docs/runbooks.md#thaiyyalauditrecordslost
+          runbook: docs/operations/runbooks.md#thaiyyalauditrecordslost
       - alert: ThaiyyalAuditArchiveBehind
         expr: min by (job) (thaiyyal_audit_archive_behind_records) > 0
         for: 2h
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.job }}: the archive of the audit log lacks {{ $value }} sealed records"
-          runbook: docs/runbooks.md#thaiyyalauditarchivebehind
+          runbook: docs/operations/runbooks.md#thaiyyalauditarchivebehind
       - alert: ThaiyyalAuditUnstamped
         expr: min by (job) (thaiyyal_audit_unstamped_seconds) > 7200
         for: 10m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.job }}: no outside time covers the last {{ $value | humanizeDuration }} of the audit log"
-          runbook: docs/runbooks.md#thaiyyalauditunstamped
+          runbook: docs/operations/runbooks.md#thaiyyalauditunstamped
       - alert: ThaiyyalAuditSegmentsFail
         expr: thaiyyal_audit_failing{work=~"disk|cutting"} > 0
         for: 30m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }}: segments of the audit log cannot be kept ({{ $labels.work }})"
-          runbook: docs/runbooks.md#thaiyyalauditsegmentsfail
+          runbook: docs/operations/runbooks.md#thaiyyalauditsegmentsfail
 
   - name: thaiyyal-budget
     rules:
@@ -216,7 +216,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.job }}: {{ $value | humanizePercentage }} of the requests fail; the month's budget is gone within days"
-          runbook: docs/runbooks.md#thaiyyalerrorbudgetburnsfast
+          runbook: docs/operations/runbooks.md#thaiyyalerrorbudgetburnsfast
       - alert: ThaiyyalErrorBudgetBurnsSlowly
         expr: |
           (thaiyyal:api_errors:ratio1d > 3 * 0.001 and thaiyyal:api_errors:ratio2h > 3 * 0.001)
@@ -225,4 +225,4 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.job }}: more requests fail than the objective of 99.9 % allows"
-          runbook: docs/runbooks.md#thaiyyalerrorbudgetburnsslowly
+          runbook: docs/operations/runbooks.md#thaiyyalerrorbudgetburnsslowly

@@ -1,5 +1,5 @@
 # Recording rules of Thaiyyal Node: what alerts and dashboards share. Give each cluster a `job` of its own, with `thaiyyal` in
-# its name. Checked by `promtool check rules` and tests/unit/deploy; docs/observability.md says how to use them.
+# its name. Checked by `promtool check rules` and tests/unit/deploy; docs/operations/monitoring.md says how to use them.
 groups:
   - name: thaiyyal-recordings
     interval: 30s

@@ -13,7 +13,7 @@ from lab.record import Failed, Unknown
 
 TIMEOUT_S: Final = 5.0
 DEFINITE_503: Final = frozenset({"not_leader", "unavailable"})
-"""Error codes that guarantee that the request had no effect. Other 5xx errors do not (see Errors in docs/api.md)."""
+"""Error codes that guarantee that the request had no effect. Other 5xx errors do not (docs/reference/api.md)."""
 
 
 class ApiFailed(Failed):

@@ -18,7 +18,7 @@ SLOTS = 3
 WAIT_S = 90.0
 ORDERED = 120
 OVERTAKEN_MAX = 12
-"""The tolerated priority inversions per worker, which runs eight tasks per slot concurrently (docs/adr/0013)."""
+"""The tolerated priority inversions per worker, which runs eight tasks per slot concurrently (ADR 0013)."""
 
 REDRIVE = ("/v1/dead-letters:redrive", {"code": "curable", "all": True})
 
@@ -127,7 +127,7 @@ class Queue:
         rng = run.rng(self.name, "order")
         await run.ask("POST", "/v1/queues/ordered/pause", {})
         accepted = {}
-        # not writes, of which a queue grants 64 in arrival order (docs/adr/0005)
+        # not writes, of which a queue grants 64 in arrival order (ADR 0005)
         policy = {
             "queue": "ordered",
             "effect": "read",

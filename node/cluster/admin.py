@@ -166,5 +166,5 @@ class ClusterAdmin(Protocol):
     def backup(
         self, *, with_keys: bool = False, with_audit: bool = False, with_logs: bool = False
     ) -> AsyncIterator[bytes]:
-        """Stream a consistent backup of the cluster (docs/features/backup.md)."""
+        """Stream a consistent backup of the cluster (docs/operations/backup.md)."""
         ...

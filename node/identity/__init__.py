@@ -3,7 +3,7 @@
 Start with `identity.py`, which defines the files that a node stores and the order in which they are written.
 `authority.py` signs certificates, `tls_contexts.py` builds TLS contexts, and `manager.py` updates the identity of a
 running node. `join_tokens.py`, `join_client.py` and `join_server.py` implement joining.
-docs/adr/0008-cluster-identity.md explains the design.
+docs/internals/adr/0008-cluster-identity.md explains the design.
 
 Membership is in node/coordinator/state/cluster/members.py, and API authentication is in
 node/api/auth/authentication.py.

@@ -188,8 +188,8 @@ class NodeSettings:
     ) -> NodeSettings:
         """Build the settings from the options of `start`. All other settings keep their defaults.
 
-        `language` has the language's limits by name, and `flow_limits` the admission limits (docs/cli.md). Raises
-        `ValueError` for an unknown name or an invalid value.
+        `language` has the language's limits by name, and `flow_limits` the admission limits (docs/reference/cli.md).
+        Raises `ValueError` for an unknown name or an invalid value.
         """
         limits = LanguageSettings.from_config(
             {

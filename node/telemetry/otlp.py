@@ -1,8 +1,8 @@
 """Exports spans to a collector with OTLP 1.x over HTTP, using OpenTelemetry's protobuf messages.
 
 This is the only module that imports `opentelemetry`, and it is loaded only with `--otlp`. It avoids the SDK, which
-creates several objects per span and is many times slower (docs/benchmarks.md). Here, a span stays a tuple until it is
-written into the request.
+creates several objects per span and is many times slower (docs/internals/benchmarks.md). Here, a span stays a tuple
+until it is written into the request.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Takes the screenshots for docs/features/console.md: every page, light and dark, on a cluster with demo data.
+"""Takes the screenshots for docs/guides/console.md: every page, light and dark, on a cluster with demo data.
 
-    python -m tests.browser.screenshots [docs/console [cost|moment|suggestions|templates]]   # one page only
+    python -m tests.browser.screenshots [docs/assets/console [cost|moment|suggestions|templates]]   # one page only
 
 The screenshots are documentation, not a test. Look at each one before you commit it.
 """
@@ -97,7 +97,7 @@ def master_key(folder: Path) -> tuple[str, str]:
 
 
 def main() -> None:
-    folder = Path(sys.argv[1] if len(sys.argv) > 1 else "docs/console")
+    folder = Path(sys.argv[1] if len(sys.argv) > 1 else "docs/assets/console")
     folder.mkdir(parents=True, exist_ok=True)
     makers = {
         "shop": capture_shop,

@@ -1,4 +1,4 @@
-"""The table of deliberate differences from the original engine. docs/compatibility.md describes them for users.
+"""The table of deliberate differences from the original engine. docs/reference/compatibility.md describes them.
 
 Each entry says which cases it applies to, why it exists, and what must hold instead of the recorded result.
 """

@@ -77,7 +77,7 @@ NOTES = [
     'list for each. To send an item to the second output, return `{"json": {…}, "output": 1}`. `$(\'Node\').item` '
     "works after the new step if it returns its input items, receives one item, or returns one item for each input "
     "item in the same order. If an item takes a connection that leads back to a placeholder, the execution fails. "
-    "Rebuild such a loop with [`for_each` or `while_loop`](reference/language/loops.md).",
+    "Rebuild such a loop with [`for_each` or `while_loop`](../reference/language/loops.md).",
     "A node that uses `$now` reads the time once, in a step of its own, so all its items and retries see the same "
     "time. Dates have their calendar fields, such as `year` and `weekday`, and the methods `plus`, `minus`, "
     "`startOf`, `endOf`, `setZone`, `toUTC`, `toFormat`, `format`, `toISO`, `toISODate`, `toMillis`, `toSeconds`, "
@@ -89,7 +89,7 @@ NOTES = [
     "`time_limit`, and a result of 8 MiB.",
     "An imported SQL query fails with `value_refused` if it returns a decimal with too many digits, such as the "
     "result of `avg(x)`. Write `round(avg(x), 2)`, or cast the value to a string. See the "
-    "[postgres](../packages/postgres/README.md#values) and [mysql](../packages/mysql/README.md#values) packages.",
+    "[postgres](../../packages/postgres/README.md#values) and [mysql](../../packages/mysql/README.md#values) packages.",
     "Nodes with side effects run in n8n's order. Other nodes run in parallel, so a failure can end "
     "the execution earlier or later than in n8n. HTTP requests have Thaiyyal Node's `Accept`, "
     "`User-Agent` and `Idempotency-Key` headers. They run ten at a time, and stop at the first "

@@ -49,7 +49,7 @@ command.add_command(quota, "quota")
     type=ROLES,
     default="viewer",
     show_default=True,
-    help="docs/features/access.md says what each may.",
+    help="docs/reference/permissions.md says what each may.",
 )
 @click.option("--tenant", metavar="NAME", help="What it is for.  [default: your own tenant]")
 @click.option("--everywhere", is_flag=True, help="For all tenants, and for the cluster itself.")

@@ -1,6 +1,6 @@
 """List and answer change requests and approvals.
 
-A policy can require other people to approve an API call (docs/features/access.md). The call then waits as a change
+A policy can require other people to approve an API call (docs/security/four-eyes.md). The call then waits as a change
 request, with an id such as rq-17, and runs once it is approved. An approval step has the id EXECUTION/STEP, or
 EXECUTION/STEP@ITEM in a loop.
 """

@@ -2,7 +2,7 @@
 
 The editor starts this command and communicates with it over standard input and output. `launch` replays an execution or
 a debug bundle, forwards and backwards. `attach` pauses running executions at breakpoints for the length of the session.
-See docs/editor.md.
+See docs/guides/ide-debugging.md.
 """
 
 from __future__ import annotations
@@ -28,7 +28,8 @@ def command(addresses: list[str]) -> None:
 
     if sys.stdin.isatty():
         raise exits.Stop(
-            "an editor starts this (docs/editor.md); on a terminal use `thaiyyal-node debug`", exits.USAGE
+            "an editor starts this (docs/guides/ide-debugging.md); on a terminal use `thaiyyal-node debug`",
+            exits.USAGE,
         )
     # Reserve the original streams for the protocol, so that no other code can read from or write to them.
     incoming, outgoing = os.fdopen(os.dup(0), "rb"), os.fdopen(os.dup(1), "wb")

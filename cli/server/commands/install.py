@@ -27,7 +27,8 @@ def command(folder: Path) -> None:
     tree = single_file()
     if tree is None:
         raise exits.Stop(
-            "only the single file installs itself, and this is not it: docs/installing.md", exits.USAGE
+            "only the single file installs itself, and this is not it: docs/get-started/install.md",
+            exits.USAGE,
         )
     if ":" in str(folder):
         raise exits.Stop(f"Python cannot run from {folder}: the path has a colon", exits.USAGE)

@@ -1,4 +1,4 @@
-# Three nodes that hold the log. Before the first time: ../first-node, and docs/installing.md.
+# Three nodes that hold the log. Before the first time: ../first-node, and docs/operations/kubernetes.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: thaiyyal

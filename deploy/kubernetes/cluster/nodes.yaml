@@ -41,7 +41,7 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
       # Two of three on one machine would die together, and with them the cluster. So no machine ever has two, and with
-      # fewer machines than replicas a pod waits: docs/installing.md.
+      # fewer machines than replicas a pod waits: docs/operations/kubernetes.md.
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:

@@ -1,4 +1,4 @@
-# ../workers, able to put steps behind walls (docs/features/sandbox.md). Needs Kubernetes 1.33 with user namespaces, and
+# ../workers, able to put steps behind walls (docs/security/sandbox.md). Needs Kubernetes 1.33 with user namespaces, and
 # deploy/seccomp/walls.json on each machine as /var/lib/kubelet/seccomp/thaiyyal/walls.json.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

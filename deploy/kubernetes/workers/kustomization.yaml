@@ -1,4 +1,4 @@
-# Nodes that only run tasks, as many as the load wants. Needs KEDA and two secrets: docs/installing.md.
+# Nodes that only run tasks, as many as the load wants. Needs KEDA and two secrets: docs/operations/kubernetes.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: thaiyyal

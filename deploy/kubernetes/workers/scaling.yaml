@@ -1,5 +1,5 @@
 # `workers_desired` is what `thaiyyal-node autoscale` reads too: it follows the backlog, and does not waver.
-# KEDA has to trust the cluster's CA: docs/installing.md.
+# KEDA has to trust the cluster's CA: docs/operations/kubernetes.md.
 apiVersion: keda.sh/v1alpha1
 kind: TriggerAuthentication
 metadata:
@@ -22,7 +22,7 @@ spec:
     horizontalPodAutoscalerConfig:
       behavior:
         # Kubernetes ignores differences of up to a tenth, so from ten workers on one more or less changes nothing.
-        # `tolerance` in here is the cure: docs/installing.md.
+        # `tolerance` in here is the cure: docs/operations/kubernetes.md.
         scaleDown: {stabilizationWindowSeconds: 120}
   triggers:
     - type: metrics-api

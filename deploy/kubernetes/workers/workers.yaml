@@ -54,7 +54,7 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 5
           # The node offers steps its limit of memory, less what it needs, so all of it is requested. A pod cannot write
-          # its control group: limits are watched (docs/cost.md).
+          # its control group: limits are watched (docs/operations/resource-limits.md).
           resources:
             requests: {cpu: "1", memory: 4Gi}
             limits: {memory: 4Gi}

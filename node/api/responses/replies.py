@@ -1,8 +1,8 @@
 """Lightweight HTTP responses that are written with one system call.
 
 aiohttp's response classes build a header multidict and go through several layers. At thousands of starts per second,
-that is a quarter of the cost of a request (docs/benchmarks.md). A `Reply` holds finished bytes, and implements only
-what aiohttp's connection handler uses: `prepare`, `write_eof` and `keep_alive`.
+that is a quarter of the cost of a request (docs/internals/benchmarks.md). A `Reply` holds finished bytes, and
+implements only what aiohttp's connection handler uses: `prepare`, `write_eof` and `keep_alive`.
 """
 
 from __future__ import annotations

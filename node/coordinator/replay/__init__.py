@@ -1,7 +1,7 @@
 """Time travel: computes an execution's state at any event from its recording.
 
 A recording is a sequence of moves, the inputs that changed the execution. A turn is one move as it was played back. See
-docs/adr/0054-record-and-compute.md, and start with `timeline.py`.
+docs/internals/adr/0054-recordings.md, and start with `timeline.py`.
 
 - `source.py` holds the input data, and `player.py` re-applies its moves with the engine's run rule.
 - `timeline.py` plays all moves, verifies them against the history, and can return to any event.

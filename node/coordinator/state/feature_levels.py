@@ -8,7 +8,7 @@ The level is replicated and never decreases. A version that does not support it 
 
 A release that needs a new level increases it by one. New commands do so automatically (`Schema.level`). For new fields
 and rules, raise `LEVEL` and check `Coordinator.cluster_level` before using them. Name the level in
-node/feature_levels.py. See docs/adr/0011-versions-and-upgrades.md. This module is pure.
+node/feature_levels.py. See docs/internals/adr/0011-versions-and-upgrades.md. This module is pure.
 """
 
 from __future__ import annotations

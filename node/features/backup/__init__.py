@@ -8,5 +8,5 @@
 - `inventory.py`: the list that `restore` prints. `suspension.py`: the suspension of tokens and grants.
 - `in_doubt.py`: handles attempts whose outcome is unknown afterwards. `state.py` notifies the tables of features.
 
-For the guarantees and their limits, see docs/adr/0010-backup-and-recovery.md.
+For the guarantees and their limits, see docs/internals/adr/0010-backup-and-recovery.md.
 """

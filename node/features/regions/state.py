@@ -219,7 +219,7 @@ def check_region_exists(state: State, region: str) -> None:
     """Raise `Refusal` unless the region has a member."""
     names = sorted({site_of(member.labels).region for member in state.membership.members.values()} - {""})
     if not names:
-        text = "this cluster has no regions: start its nodes with --region NAME (docs/regions.md)"
+        text = "this cluster has no regions: start its nodes with --region NAME (docs/operations/regions.md)"
         raise Refusal("conflict", text)
     if region not in names:
         raise Refusal("not_found", f"there is no region {region[:80]!r}; there are: {', '.join(names)}")

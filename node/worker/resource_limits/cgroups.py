@@ -42,7 +42,7 @@ _SWEEP_S_MAX: Final = 2.0  # Cgroups that are still populated after this are rem
 _SYSTEMD: Final = Path("/run/systemd/system")
 _SETUP_ADVICE: Final = (
     "a service needs Delegate=yes (deploy/systemd), a terminal `systemd-run --user --scope -p Delegate=yes`, "
-    "a container a control group of its own that it may write (docs/cost.md)"
+    "a container a control group of its own that it may write (docs/operations/resource-limits.md)"
 )
 
 

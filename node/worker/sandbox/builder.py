@@ -34,7 +34,7 @@ _ISOLATION_OPTIONS: Final = """
     --unshare-user --unshare-pid --unshare-ipc --unshare-uts --unshare-cgroup-try
     --disable-userns --cap-drop ALL --die-with-parent
 """
-_MANUAL: Final = "docs/features/sandbox.md"
+_MANUAL: Final = "docs/security/sandbox.md"
 
 
 class SandboxBuilder:

@@ -9,7 +9,7 @@ from tests.features.analytics.rig import tables_with
 from tests.unit.docs.analytics import DOCS, DOCUMENT, renewed
 
 TEXT = DOCUMENT.read_text()
-GUIDE = (DOCS / "analytics.md").read_text()
+GUIDE = (DOCS / "guides/analytics.md").read_text()
 STORAGE = (DOCS / "operations" / "analytics-storage.md").read_text()
 
 

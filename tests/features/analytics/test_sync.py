@@ -220,7 +220,7 @@ OURS = (
 
 @pytest.mark.parametrize("engine", TYPES)
 def test_the_guide_defines_the_tables_with_the_columns_of_the_schema(engine):
-    page = (ROOT / "docs/how-to/query-elsewhere.md").read_text()
+    page = (ROOT / "docs/guides/external-query-engines.md").read_text()
     section = page.partition(f"\n## {engine}\n")[2].partition("\n## ")[0]
     types = dict(zip(OURS.split("|"), TYPES[engine].split("|"), strict=True))
     for table in TABLES:

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/features/signed_workflows.md through a worker, and checks a node's SBOM."""
+"""Runs the commands of docs/security/signed-workflows.md through a worker, and checks a node's SBOM."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.waiting import eventually
 
 __all__ = ["command"]  # a fixture
 
-RULES = re.findall(r"```cedar\n(.*?)```", (ROOT / "docs/features/signed_workflows.md").read_text(), re.DOTALL)
+RULES = re.findall(r"```cedar\n(.*?)```", (ROOT / "docs/security/signed-workflows.md").read_text(), re.DOTALL)
 REFUND = (
     "workflow_id: refund\nlanguage: 2\nnodes:\n  - {id: a, type: expression, data: {expression: 6 * 7}}\n"
 )

@@ -321,8 +321,8 @@ def test_a_classified_value_is_shown_as_masked_to_an_unauthorized_user(five: Pla
 
 
 def test_the_commands_of_the_guide_print_what_it_says(five: PlantedFaults, tmp_path: Path) -> None:
-    """Run the commands of docs/how-to/find-a-wrong-value.md in one shell."""
-    guide = (ROOT / "docs" / "how-to" / "find-a-wrong-value.md").read_text()
+    """Run the commands of docs/guides/find-a-wrong-value.md in one shell."""
+    guide = (ROOT / "docs/guides/find-a-wrong-value.md").read_text()
     (_, workflow), *blocks = re.findall(r"```(\w+)\n(.*?)```", guide, re.DOTALL)
     (tmp_path / "order.json").write_text(workflow)
     commands = ""

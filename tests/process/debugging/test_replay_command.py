@@ -36,7 +36,7 @@ from thaiyyal._transport.connection import RetrySettings
 from thaiyyal.client import Client
 
 STEPS: Final = "tests.replay_steps"
-GUIDE: Final = (ROOT / "docs" / "how-to" / "try-a-change.md").read_text()
+GUIDE: Final = (ROOT / "docs/guides/test-a-change.md").read_text()
 BLOCKS: Final = re.findall(r'```(\w+)(?: title="(.*?)")?\n(.*?)```', GUIDE, re.DOTALL)
 IN_A_NAMESPACE, BY_THE_HOOK = _ISOLATIONS["namespace"], _ISOLATIONS["audit_hook"]
 soak: Final = pytest.mark.skipif(
@@ -472,7 +472,7 @@ def test_only_a_terminal_has_the_progress(place: ReplayRig) -> None:
 
 
 def test_the_commands_of_the_guide_print_what_it_says(place: ReplayRig) -> None:
-    """Run the commands of docs/how-to/try-a-change.md in one shell."""
+    """Run the commands of docs/guides/test-a-change.md in one shell."""
     commands = ""
     shown: list[str] = []
     for kind, _, text in BLOCKS:

@@ -1,4 +1,4 @@
-"""Runs the commands and the program of docs/graphql.md."""
+"""Runs the commands and the program of docs/reference/graphql.md."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.features.graphql.raw_client import RawGraphQLClient
 from tests.support.nodes.node_process import ROOT, node
 from tests.waiting import eventually
 
-PAGE: Final = (ROOT / "docs" / "graphql.md").read_text()
+PAGE: Final = (ROOT / "docs/reference/graphql.md").read_text()
 BLOCKS: Final = re.findall(r'^```(\w+)(?: title="([^"]+)")?\n(.*?)^```', PAGE, re.M | re.S)
 
 

@@ -32,7 +32,7 @@ from thaiyyal.client import RetrySettings, Start
 
 SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 OPTIONS = ("--slots", "1", "--allow-http", "--allow-localhost", "--load", "tests.process.cluster_steps")
-CANNOT_START = 5  # Exit statuses; see docs/cli.md.
+CANNOT_START = 5  # Exit statuses; see docs/reference/cli.md.
 DATA_UNUSABLE = 6
 pytestmark = pytest.mark.timeout(400)
 

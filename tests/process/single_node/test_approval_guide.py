@@ -1,4 +1,4 @@
-"""Runs the workflow and the commands of docs/how-to/approval.md on a real node."""
+"""Runs the workflow and the commands of docs/guides/approvals.md on a real node."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.transcripts import transcribed
 
 
 def test_the_example_approval_is_requested_and_its_form_is_submitted(tmp_path: Path) -> None:
-    guide = (ROOT / "docs" / "how-to" / "approval.md").read_text()
+    guide = (ROOT / "docs/guides/approvals.md").read_text()
     blocks = re.findall(r"```(\w+)\n(.*?)```", guide, re.DOTALL)
     (tmp_path / "refund.json").write_text(blocks[0][1])
     [commands] = [text for kind, text in blocks if kind == "bash"]

@@ -1,4 +1,4 @@
-"""Runs each program in docs/client.md and compares its output with the page."""
+"""Runs each program in docs/reference/client.md and compares its output with the page."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ import pytest
 from tests.features.analytics.node_helpers import wait_fresh
 from tests.support.nodes.node_process import ROOT, NodeProcess, node
 
-PAGE: Final = (ROOT / "docs" / "client.md").read_text()
+PAGE: Final = (ROOT / "docs/reference/client.md").read_text()
 EXAMPLES: Final = re.findall(r'^```python title="([^"]+)"\n(.*?)^```\n```text\n(.*?)^```', PAGE, re.M | re.S)
 
 

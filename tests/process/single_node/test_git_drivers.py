@@ -1,4 +1,4 @@
-"""Tests the diff and merge commands, directly and as Git drivers configured as in docs/features/git.md."""
+"""Tests the diff and merge commands, directly and as Git drivers configured as in docs/guides/git.md."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.unit.cli.conftest import Command, command
 
 __all__ = ["command"]  # a fixture
 
-MANUAL = (ROOT / "docs/features/git.md").read_text()
+MANUAL = (ROOT / "docs/guides/git.md").read_text()
 ORDER = (ROOT / "examples/order.json").read_text()
 FILE = Path("workflows/order.json")
 

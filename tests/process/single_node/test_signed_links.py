@@ -132,7 +132,7 @@ def test_every_supported_body_format_is_parsed(
 def test_the_documented_payment_callback_can_arrive_before_the_service_responds(
     process: NodeProcess, client: SyncClient
 ) -> None:
-    manual = (Path(__file__).parents[3] / "docs" / "features" / "signed_links.md").read_text()
+    manual = (Path(__file__).parents[3] / "docs/guides/signed-links.md").read_text()
     workflow = json.loads(manual.partition("```json\n")[2].partition("```")[0])
 
     class Service(BaseHTTPRequestHandler):

@@ -1,4 +1,4 @@
-"""Runs the files and commands of docs/how-to/database.md on a real node with PostgreSQL."""
+"""Runs the files and commands of docs/guides/database.md on a real node with PostgreSQL."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.support.servers.postgres import POSTGRES, postgres
 @pytest.mark.skipif(POSTGRES is None, reason="PostgreSQL is not installed")
 def test_the_step_reads_the_database_before_and_after_the_generated_policies_apply(tmp_path: Path) -> None:
     with postgres() as server:
-        guide = (ROOT / "docs" / "how-to" / "database.md").read_text().replace("5432", str(server.port))
+        guide = (ROOT / "docs/guides/database.md").read_text().replace("5432", str(server.port))
         blocks = [(kind, text) for kind, text in re.findall(r"```(\w*)\n(.*?)```", guide, re.DOTALL) if kind]
         step, workflow, stores, commands, rules = (text for _, text in blocks)
         (tmp_path / "logins" / "shop").mkdir(parents=True)

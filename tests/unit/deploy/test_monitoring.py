@@ -24,7 +24,7 @@ from tests.unit.deploy.queries import (
 
 EVERY = [metric for group in metrics() for metric in group.metrics]
 
-RUNBOOKS = DEPLOY.parent / "docs" / "runbooks.md"
+RUNBOOKS = DEPLOY.parent / "docs/operations/runbooks.md"
 
 
 def promtool(*arguments: str | Path) -> None:
@@ -47,7 +47,7 @@ def test_every_alert_has_a_runbook_and_a_test_that_makes_it_fire() -> None:
     assert sorted(names) == sorted(re.findall(r"^## (\w+)$", RUNBOOKS.read_text(), re.MULTILINE))
     assert len(names) > 10
     for rule in rules(ALERTS):
-        assert rule["annotations"]["runbook"] == f"docs/runbooks.md#{rule['alert'].lower()}"
+        assert rule["annotations"]["runbook"] == f"docs/operations/runbooks.md#{rule['alert'].lower()}"
         assert rule["labels"]["severity"] in ("page", "ticket")
     fired = {
         expected["alertname"]

@@ -72,7 +72,7 @@ _COLUMNS: Final = {
         "figures": "Numeric facts: `figures['amount']`",
         "migrated_from": "Version on which the execution started; NULL unless it was migrated",
         "withheld": "Facts, and `steps.input_hash`, that are NULL because of "
-        "[encrypted data](../analytics.md#personal-data)",
+        "[encrypted data](../guides/analytics.md#personal-data)",
     },
     "steps": {
         "version": "Registered version on which the attempt ended, even if the execution migrated later",

@@ -49,7 +49,7 @@ from tests.unit.docs.limit_constants import CONSTANTS
 from thaiyyal.client import RetrySettings
 
 DOCS: Final = Path(__file__).parents[3] / "docs"
-PAGES: Final = (DOCS / "limits.md", *sorted((DOCS / "reference" / "limits").glob("*.md")))
+PAGES: Final = sorted((DOCS / "reference" / "limits").glob("*.md"))
 _REGION: Final = re.compile(r"(<!-- limits: (\w+) -->\n).*?(<!-- end of limits -->)", re.DOTALL)
 
 KNOBS: Final[Mapping[str, str]] = {

@@ -1,4 +1,4 @@
-"""Generates docs/metrics.md from the metric definitions.
+"""Generates docs/reference/metrics.md from the metric definitions.
 
 `python -m tests.unit.docs.metrics` rewrites the page, and test_metrics.py checks that it is current.
 """
@@ -11,7 +11,7 @@ from typing import Final
 from node.features import metrics
 from node.telemetry.metrics import Metric
 
-DOCUMENT: Final = Path(__file__).parents[3] / "docs" / "metrics.md"
+DOCUMENT: Final = Path(__file__).parents[3] / "docs/reference/metrics.md"
 
 _HEAD: Final = """\
 # Metrics

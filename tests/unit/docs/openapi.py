@@ -13,7 +13,7 @@ _HEAD: Final = """\
 # HTTP API, route by route
 
 Made from the OpenAPI document that every node serves at `/v1/openapi.json`. How to log in, start, wait and repeat
-safely: [HTTP API](api.md). Who may call what: [permissions](reference/permissions.md).
+safely: [HTTP API](api.md). Who may call what: [permissions](permissions.md).
 """
 
 Json = dict[str, Any]

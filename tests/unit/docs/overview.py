@@ -1,4 +1,4 @@
-"""Generates the `thaiyyal-node --help` block in docs/cli.md: `python -m tests.unit.docs.overview`."""
+"""Generates the `thaiyyal-node --help` block in docs/reference/cli.md: `python -m tests.unit.docs.overview`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from cli.main import commands
 
-DOCUMENT: Final = Path(__file__).parents[3] / "docs" / "cli.md"
+DOCUMENT: Final = Path(__file__).parents[3] / "docs/reference/cli.md"
 _BLOCK: Final = re.compile(r"```\nUsage: thaiyyal-node \[OPTIONS\] COMMAND.*?```\n", re.DOTALL)
 
 

@@ -20,7 +20,7 @@ from node.language.v2.step_types import SHAPES
 
 DOCS: Final = Path(__file__).parents[3] / "docs"
 REFERENCE: Final = DOCS / "reference" / "language"
-PAGES: Final = (DOCS / "language.md", *sorted(REFERENCE.glob("*.md")))
+PAGES: Final = sorted(REFERENCE.glob("*.md"))
 _REGION: Final = re.compile(r"(<!-- table: (\w+) -->\n).*?(<!-- end of table -->)", re.DOTALL)
 _KINDS_IN_SHORT: Final = {"duration": "a duration", "expression": "an expression"}
 
@@ -33,7 +33,7 @@ def functions() -> str:
     """Return the table of the functions of language version 2."""
     lines = ["| function | arguments | gives |", "| --- | --- | --- |"]
     for name, arguments, gives in described_functions():
-        more = " ([links](../../features/signed_links.md))" if name == "link" else ""
+        more = " ([links](../../guides/signed-links.md))" if name == "link" else ""
         lines.append(f"| `{name}` | {f'`{arguments}`' if arguments else 'none'} | {_cell(gives)}{more} |")
     return "\n".join(lines) + "\n"
 

@@ -1,4 +1,4 @@
-"""Checks that the help in docs/cli.md is current, and that help texts fit a terminal."""
+"""Checks that the help in docs/reference/cli.md is current, and that help texts fit a terminal."""
 
 from __future__ import annotations
 

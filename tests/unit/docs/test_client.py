@@ -1,4 +1,4 @@
-"""docs/client.md names every method that the client has, and no other."""
+"""docs/reference/client.md names every method that the client has, and no other."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 import thaiyyal.client
 from thaiyyal.client import Client, SyncClient
 
-PAGE = (Path(__file__).parents[3] / "docs" / "client.md").read_text()
+PAGE = (Path(__file__).parents[3] / "docs/reference/client.md").read_text()
 TABLE = PAGE.partition("## All methods")[2]
 
 
@@ -26,7 +26,7 @@ async def test_every_method_is_in_the_table() -> None:
         assert named == methods_of(client) - {"close"}
         for name, face in groups.items():
             row = re.search(rf"`client\.{name}`: (.*) \|", TABLE)
-            assert row is not None, f"docs/client.md has no row that begins with `client.{name}`:"
+            assert row is not None, f"docs/reference/client.md has no row that begins with `client.{name}`:"
             assert set(re.findall(r"`(\w+)`", row[1])) == methods_of(face), name
 
 

@@ -1,4 +1,4 @@
-"""Checks that docs/compatibility.md names an existing test for every difference."""
+"""Checks that docs/reference/compatibility.md names an existing test for every difference."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 from tests.conformance.exceptions import TABLE
 
 ROOT = Path(__file__).parents[3]
-TEXT = (ROOT / "docs" / "compatibility.md").read_text()
+TEXT = (ROOT / "docs/reference/compatibility.md").read_text()
 ROWS = [line for line in TEXT.splitlines() if line.startswith("| ") and "---" not in line]
 
 

@@ -1,4 +1,4 @@
-"""Checks that the settings table in docs/configuration.md is current."""
+"""Checks that the settings table in docs/reference/configuration.md is current."""
 
 from __future__ import annotations
 

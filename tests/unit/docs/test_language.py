@@ -31,7 +31,9 @@ OWN = {
     for name, effect in (("charge_card", "write"), ("count_tables", "read"))
 }
 
-_SNIPPET = re.compile(r"<!-- (runs|loads)(?:: (.*?))? -->\n```(json|yaml)\n(.*?)```", re.DOTALL)
+_SNIPPET = re.compile(
+    r"<!-- (runs|loads)(?:: (.*?))? -->\n```(json|yaml)(?: title=\S+)?\n(.*?)```", re.DOTALL
+)
 _MARKER = re.compile(
     r"(?:inputs=(?P<inputs>.*?) )?(?:signal (?P<signal>\S+)=(?P<payload>.*?) )?(?P<how>gives|fails) (?P<what>.*)"
 )
@@ -46,9 +48,7 @@ class Snippet:
 
 
 GUIDES = [
-    page
-    for folder in ("how-to", "guides", "features", "security")
-    for page in sorted((DOCS / folder).glob("*.md"))
+    page for folder in ("guides", "operations", "security") for page in sorted((DOCS / folder).glob("*.md"))
 ]
 TEXTS = [page.read_text() for page in (*PAGES, *GUIDES)]
 SNIPPETS = [
@@ -74,7 +74,7 @@ def test_every_workflow_code_block_has_a_test_annotation() -> None:
 
 def test_the_overview_links_to_every_page() -> None:
     overview, *pages = PAGES
-    linked = re.findall(r"\]\(reference/language/([\w-]+\.md)\)", overview.read_text())
+    linked = re.findall(r"\]\(([\w-]+\.md)\)", overview.read_text())
     assert set(linked) == {page.name for page in pages}
 
 

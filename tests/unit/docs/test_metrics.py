@@ -1,4 +1,4 @@
-"""Checks that docs/metrics.md matches the metric definitions."""
+"""Checks that docs/reference/metrics.md matches the metric definitions."""
 
 from __future__ import annotations
 

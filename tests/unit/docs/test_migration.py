@@ -1,4 +1,4 @@
-"""Tests that the script in docs/migration.md copies saved workflows from a server with the original's API."""
+"""Tests that the script in docs/guides/migrate-from-thaiyyal.md copies saved workflows from the original's API."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ SCRIPT = re.compile(r'```python title="copy_workflows.py"\n(.*?)```', re.DOTALL)
 
 
 async def test_saved_workflows_are_copied_with_their_ids(tenant: Tenant, tmp_path: Path) -> None:
-    found = SCRIPT.search((ROOT / "docs" / "migration.md").read_text())
+    found = SCRIPT.search((ROOT / "docs/guides/migrate-from-thaiyyal.md").read_text())
     assert found is not None
     script = tmp_path / "copy_workflows.py"
     script.write_text(found[1])

@@ -1,6 +1,6 @@
 """Checks that documentation pages describe the current product and leave its history to git.
 
-Examples and architecture decision records (docs/adr) may contain dates.
+Examples and architecture decision records (docs/internals/adr) may contain dates.
 """
 
 from __future__ import annotations
@@ -12,9 +12,7 @@ from typing import Final
 import pytest
 
 DOCS: Final = Path(__file__).parents[3] / "docs"
-PAGES: Final = sorted(
-    str(page.relative_to(DOCS)) for page in DOCS.rglob("*.md") if page.relative_to(DOCS).parts[0] != "adr"
-)
+PAGES: Final = sorted(str(page.relative_to(DOCS)) for page in DOCS.rglob("*.md") if page.parent.name != "adr")
 _EXAMPLES: Final = re.compile(r"<!--.*?-->|^ *```.*?^ *```|`[^`\n]*`", re.DOTALL | re.MULTILINE)
 _MONTHS: Final = (
     "January|February|March|April|June|July|August|September|October|November|December"

@@ -24,7 +24,7 @@ OPERATIONS: Final = "\n".join(
         *sorted((ROOT / "docs" / "operations").glob("*.md")),
     )
 )
-FAILURES: Final = (ROOT / "docs" / "failures.md").read_text()
+FAILURES: Final = (ROOT / "docs/concepts/failures.md").read_text()
 TEXTS: Final = {
     str(page.relative_to(ROOT)): page.read_text()
     for page in (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))
@@ -82,7 +82,7 @@ def test_every_setting_has_a_description() -> None:
 
 def test_every_class_of_settings_has_a_table() -> None:
     elsewhere = {
-        "Settings": "node/language/steps/base.py",  # docs/cli.md
+        "Settings": "node/language/steps/base.py",  # docs/reference/cli.md
         "RunnerSettings": "node/worker/messages.py",  # `WorkerSettings` as sent to a runner
         # These hold values that are computed at run time, and have no defaults to document.
         "PayloadTransferLimits": "node/api/shared/payload_transfers.py",

@@ -1,4 +1,4 @@
-"""Checks that the documented policies behave as described, and follows docs/how-to/four-eyes.md step by step."""
+"""Checks that the documented policies behave as described, and follows docs/security/four-eyes.md step by step."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.unit.cli.conftest import Command, command
 __all__ = ["command"]  # a fixture
 
 DOCS: Final = Path(__file__).parents[3] / "docs"
-GUIDE: Final = (DOCS / "how-to" / "four-eyes.md").read_text()
+GUIDE: Final = (DOCS / "security/four-eyes.md").read_text()
 _BLOCK: Final = re.compile(r"```cedar\n(.*?)```", re.DOTALL)
 STEP_PERMISSIONS: Final = (DOCS / "security" / "step-permissions.md").read_text()
 RULES: Final = _BLOCK.findall((DOCS / "security" / "rbac.md").read_text() + STEP_PERMISSIONS)

@@ -49,7 +49,7 @@ def test_the_table_of_permissions_is_current() -> None:
 
 def rows(page: str, columns: int) -> list[list[str]]:
     """Return the body rows of the page's tables that have `columns` columns."""
-    tables = re.findall(r"^\| --- .*\n((?:\|.*\n)+)", (DOCS / page).read_text(), re.MULTILINE)
+    tables = re.findall(r"^\| --- .*\n((?:\|.*\n)+)", (DOCS / "security" / page).read_text(), re.MULTILINE)
     found = [line[2:-2].split(" | ") for table in tables for line in table.splitlines()]
     return [row for row in found if len(row) == columns]
 
@@ -102,12 +102,12 @@ def test_each_threat_cites_a_test_and_each_boundary_lists_its_residual_risk() ->
     threats = rows("threat-model.md", 4)
     assert len(threats) > 40
     assert [row[:2] for row in threats if not re.search(r"`tests/[^`]+`", row[3])] == []
-    borders = (DOCS / "threat-model.md").read_text().split("\n## ")[1:]
+    borders = (DOCS / "security/threat-model.md").read_text().split("\n## ")[1:]
     assert [border.partition("\n")[0] for border in borders if "**Residual risk:**" not in border] == []
 
 
 def test_the_documented_cluster_policy_enables_the_sandbox_and_permits_nothing() -> None:
-    [text] = re.findall(r"```cedar\n(.*?)```", (DOCS / "security.md").read_text(), re.DOTALL)
+    [text] = re.findall(r"```cedar\n(.*?)```", (DOCS / "security/README.md").read_text(), re.DOTALL)
     evaluator = StepPolicyEvaluator([text])
     assert (len(parse_policies(text)), evaluator.requires_sandbox) == (1, True)
     verdict = evaluator.decide(

@@ -44,14 +44,14 @@ def test_the_site_loads_nothing_from_other_hosts(site: Path) -> None:
 
 def test_pages_render_as_on_github(site: Path) -> None:
     """This covers lists and tables without a preceding blank line, nested lists, anchors, and links out of docs/."""
-    pages = [site / "language.html", *sorted((site / "reference" / "language").glob("*.html"))]
+    pages = sorted((site / "reference" / "language").glob("*.html"))
     language = "\n".join(path.read_text() for path in pages)
     assert '<h3 id="version-1-step-types' not in language
     assert '<h2 id="version-1-step-types"' in language
     assert not re.search(r"<p>[^<]*\n(?:- |\| )", language)
     assert "<!-- runs" not in language
     assert "an array of {when, output_path, is_default}" in language
-    assert 'href="changelog.html"' in (site / "index.html").read_text()
+    assert 'href="reference/changelog.html"' in (site / "index.html").read_text()
 
 
 def test_the_search_finds_the_page_for_a_question(site: Path, browser) -> None:

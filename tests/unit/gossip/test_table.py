@@ -66,7 +66,7 @@ def test_the_diagram_shows_every_transition_that_can_happen() -> None:
 
 
 def test_the_documented_diagram_matches_the_transition_table() -> None:
-    text = (Path(__file__).parents[3] / "docs" / "gossip.md").read_text(encoding="utf-8")
+    text = (Path(__file__).parents[3] / "docs/internals/gossip.md").read_text(encoding="utf-8")
     assert diagram() in text, "replace it with what gossip.table.diagram() returns"
 
 

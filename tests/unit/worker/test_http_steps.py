@@ -82,7 +82,7 @@ async def run_here(workflow: Any, **inputs: Any) -> LocalRunResult:
 
 
 async def test_the_how_to_logs_in_and_passes_a_file_on(port: int) -> None:
-    page = (Path(__file__).parents[3] / "docs/how-to/files.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/guides/http-files.md").read_text()
     workflow = page.partition("```json\n")[2].partition("```")[0]
     result = await run_here(workflow.replace("https://", f"http://127.0.0.1:{port}/"), name="Q1/2 & more.png")
     assert result.ok, result.error

@@ -4,7 +4,7 @@
         found = await client.subject_requests.find("customer17@example.org")
         await client.subject_requests.export("customer17@example.org", "customer17.zip")
 
-Results are the JSON objects of the HTTP API (docs/features/subject_requests.md).
+Results are the JSON objects of the HTTP API (docs/security/subject-requests.md).
 """
 
 from __future__ import annotations

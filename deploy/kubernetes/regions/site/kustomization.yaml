@@ -1,5 +1,5 @@
 # What the three sites of one cluster have in common; apply those. Each has a namespace of its own, so that a pod's name
-# is the same everywhere, whether they are one Kubernetes cluster or three: docs/installing.md.
+# is the same everywhere, whether they are one Kubernetes cluster or three: docs/operations/multi-region-deployment.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [../../cluster]

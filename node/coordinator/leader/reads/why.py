@@ -1,7 +1,7 @@
 """Explains why an execution's steps are not progressing, and what would change that. This module does no I/O.
 
 Each open step has exactly one reason. A step that has not been reached names the steps that it waits for.
-`StepWaitReason.code` is stable and listed in docs/api.md, while the texts are only for display.
+`StepWaitReason.code` is stable and listed in docs/reference/api.md, while the texts are only for display.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Attempts of one queue with the same labels wait in one lane. A worker gets the attempts that it may run in this order:
 
 1. Writes that have had their turn, because they were granted for a slot or could not be started. Otherwise ever more
-   writes would be granted without running (docs/adr/0005-write-attempts-are-granted-by-a-window.md).
+   writes would be granted without running (docs/internals/adr/0005-write-attempt-window.md).
 
 2. Aged attempts. In each queue, one dispatch in `aging_every` goes to the oldest attempt that has waited `aging_s`.
    Against other flows of the same priority, these get no more than that share of the time.
@@ -17,9 +17,10 @@ Attempts of one queue with the same labels wait in one lane. A worker gets the a
 
 5. Within a flow, first in, first out. A non-write that could not be started returns to the front of its priority.
 
-A dispatch costs the logarithm of the number of lanes and flows, regardless of the backlog. docs/adr/0013-flow.md
-explains the design. worker_selection.py chooses the worker, and region_selection.py does so across regions. While other
-lanes have work, a granted write goes to the worker whose slot was reserved for it.
+A dispatch costs the logarithm of the number of lanes and flows, regardless of the backlog.
+docs/internals/adr/0013-priority-scheduling.md explains the design. worker_selection.py chooses the worker, and
+region_selection.py does so across regions. While other lanes have work, a granted write goes to the worker whose slot
+was reserved for it.
 
 *Sized* attempts, which declare `resources`, use no slot. They follow the same order among themselves, and
 resource_allocator.py chooses their worker. A tenant's attempts wait while its quota is used up (resource_quota.py).

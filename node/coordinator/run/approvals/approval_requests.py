@@ -7,7 +7,7 @@ is ignored.
 A reminder is stopped when its request closes, and counts as unresolved in its scope until it has reported. So the
 approval step continues immediately, but its scope cannot end while a reminder runs.
 
-Part of `apply`, from feature level 6 on. See docs/adr/0035-a-question-is-an-approval.md.
+Part of `apply`, from feature level 6 on. See docs/internals/adr/0035-approval-forms.md.
 """
 
 from __future__ import annotations

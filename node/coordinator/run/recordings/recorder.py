@@ -4,7 +4,7 @@ Call `touch` before changing an execution. If it is given a command or an event,
 tables that executions share must go through `read_external`. Otherwise an image of the execution is recorded after the
 command. That is always correct, but as large as the execution.
 
-See docs/adr/0054-record-and-compute.md.
+See docs/internals/adr/0054-recordings.md.
 """
 
 from __future__ import annotations

@@ -5,7 +5,8 @@ replicated. An open, half-open or forced breaker has a row in the replicated sta
 attempts are in `Stage.BREAKER`, and their index in `Breakers` is rebuilt when a store is loaded.
 
 This module is pure: the time is an argument. Read `CallWindow.reason_to_open` first, then
-node/coordinator/leader/scheduling/breaker_controller.py. The rationale is in docs/adr/0014-breakers.md.
+node/coordinator/leader/scheduling/breaker_controller.py. The rationale is in
+docs/internals/adr/0014-circuit-breakers.md.
 """
 
 from __future__ import annotations

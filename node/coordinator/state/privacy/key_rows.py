@@ -2,7 +2,7 @@
 
 There can be millions of rows, so they are stored in `live.db` and not in memory. Changes since the last flush are
 overlaid on what `KeyRowReader` reads. At a given log index, the combination is identical on every replica, no matter
-when each one flushed. See docs/adr/0043-a-key-is-a-row.md.
+when each one flushed. See docs/internals/adr/0043-per-execution-keys.md.
 """
 
 from __future__ import annotations

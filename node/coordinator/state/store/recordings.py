@@ -1,4 +1,4 @@
-"""Writes recordings to `history.db` and enforces their limits (docs/adr/0054-record-and-compute.md).
+"""Writes recordings to `history.db` and enforces their limits (docs/internals/adr/0054-recordings.md).
 
 This runs within the thread and the transactions of `HistoryStore`. Events may arrive repeatedly and in any grouping,
 from a flush, a log replay or a copy. What is stored depends only on the events themselves.

@@ -5,7 +5,7 @@ that the attempt runs on that node and is authorized, and signs with `private_ke
 on the voters' disks (`keyring.py`) and rotates them (`rotation.py`). `api.py` serves the public `documents.py` to
 verifiers.
 
-Only public keys are replicated (`state.py`). See docs/adr/0038-voters-sign-the-names-of-steps.md for the reasons.
+Only public keys are replicated (`state.py`). See docs/internals/adr/0038-workload-identity.md for the reasons.
 """
 
 STABLE_ID = "step_names"

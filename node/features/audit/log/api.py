@@ -267,7 +267,7 @@ SCHEMAS: Final[dict[str, Json]] = {
     ),
     "AuditProof": object_of(
         {
-            "format": {**TEXT, "description": "docs/audit-format.md explains all fields."},
+            "format": {**TEXT, "description": "docs/reference/audit-format.md explains all fields."},
             "record": TEXT,
             "path": {"type": "array", "items": TEXT},
             "segment": ref("AuditSegment"),

@@ -42,7 +42,7 @@ SCHEMAS: Final[dict[str, Json]] = {
         {
             "code": {
                 **TEXT,
-                "description": "The kind of blocker. docs/features/blockers.md lists the codes.",
+                "description": "The kind of blocker. docs/operations/blocked-starts.md lists the codes.",
             },
             "text": TEXT,
             "to_change": {**TEXT, "description": "The remedy, which is often a command. It can be empty."},

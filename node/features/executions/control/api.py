@@ -434,7 +434,10 @@ SCHEMAS: Final[dict[str, Json]] = {
                     {
                         "step": TEXT,
                         "path": {"type": "array", "items": COUNT},
-                        "code": {"type": "string", "description": "Stable; docs/api.md lists them."},
+                        "code": {
+                            "type": "string",
+                            "description": "Stable; docs/reference/api.md lists them.",
+                        },
                         "text": TEXT,
                         "to_change": TEXT,
                         "detail": {"type": "object"},

@@ -1,7 +1,7 @@
 """The routes of the original server, for its web editor and its existing clients.
 
 Responses have the original's format, messages and status codes: JSON with `<>&` escaped and a trailing newline. These
-differences are deliberate, and are listed in docs/api.md:
+differences are deliberate, and are listed in docs/reference/api.md:
 
 - A dangling edge gives a clear error in the usual envelope. The original crashes with a plain 500.
 - Non-finite numbers are written as {"$float": "NaN"}. The original sends an empty body.

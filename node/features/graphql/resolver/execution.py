@@ -4,7 +4,8 @@ Each level fills in the available values, and then batches all requests that its
 yields the requests and receives the replies.
 
 The result equals that of the specification's algorithm (section 6), and tests compare it with graphql-core's. That
-executor works depth-first with a task for each pending field, and takes several times as long (docs/benchmarks.md).
+executor works depth-first with a task for each pending field, and takes several times as long
+(docs/internals/benchmarks.md).
 """
 
 from __future__ import annotations

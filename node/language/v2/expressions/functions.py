@@ -1,4 +1,4 @@
-"""The built-in expression functions of language version 2. `FUNCTIONS` and docs/language.md list them.
+"""The built-in expression functions of language version 2, documented in docs/reference/language/functions.md.
 
 A function receives its evaluated arguments in order. A lambda (`x => …`) arrives as a Python callable, at a position
 listed in `lambda_positions`. An invalid argument raises an `ExpressionError` that names the function.

@@ -1,7 +1,7 @@
 """The step types of language version 2 whose data contains expressions.
 
-Results have the same shapes as in version 1 (docs/language.md). Cases that version 1 silently ignores are errors here:
-an input that is not an array, a non-boolean condition, and an element that cannot be evaluated.
+Results have the same shapes as in version 1 (docs/reference/language/README.md). Cases that version 1 silently ignores
+are errors here: an input that is not an array, a non-boolean condition, and an element that cannot be evaluated.
 """
 
 from __future__ import annotations

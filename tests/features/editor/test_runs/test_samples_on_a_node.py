@@ -1,4 +1,4 @@
-"""Tests sample runs on a real node that is allowed to send requests, and docs/how-to/test-a-workflow.md."""
+"""Tests sample runs on a real node that is allowed to send requests, and docs/guides/unit-testing.md."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ def test_a_sample_run_requires_the_templates_feature_level() -> None:
 
 @pytest.mark.slow
 def test_the_guide_works_as_it_stands(bench: EditorClient, tmp_path: Path) -> None:
-    guide = (ROOT / "docs" / "how-to" / "test-a-workflow.md").read_text()
+    guide = (ROOT / "docs/guides/unit-testing.md").read_text()
     for name, text in re.findall(r'```\w+ title="(.*?)"\n(.*?)```', guide, re.DOTALL):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(text)

@@ -1,6 +1,6 @@
 """Parses and validates samples: inputs, mock results for steps with effects, and the expected outcome.
 
-See docs/how-to/test-a-workflow.md.
+See docs/guides/unit-testing.md.
 """
 
 from __future__ import annotations
