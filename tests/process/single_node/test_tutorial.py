@@ -1,4 +1,4 @@
-"""Follows docs/tutorial.md: saves its files, types each command, and compares the output.
+"""Follows docs/get-started/tutorial.md: saves its files, types each command, and compares the output.
 
 The terminals are 80 columns wide, and suggested commands are copied from the screen. Only the installation is skipped,
 because it needs the network and the test environment was installed in the same way.
@@ -18,28 +18,14 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from tests.support.system.terminal import Screen
+from tests.support.system.terminal import Screen, find_output
 from tests.waiting import wait_for_process
 
-PAGE: Final = Path(__file__).parents[3] / "docs" / "tutorial.md"
+PAGE: Final = Path(__file__).parents[3] / "docs/get-started/tutorial.md"
 BLOCKS: Final = re.findall(r'^```(\w+)(?: title="([^"]+)")?\n(.*?)^```', PAGE.read_text(), re.M | re.S)
 BASE: Final = 23000 + os.getpid() % 8000  # A different range from that of test_dev.py.
 WAIT_S: Final = 90.0
 FIRST: Final = "first terminal"
-
-
-def find_output(shown: str, text: str) -> int:
-    """Return the position in `text` after all lines of `shown` in order, or -1. Numbers, IDs and spacing
-    may differ.
-    """
-    place = 0
-    for line in shown.splitlines():
-        words = (r"\S+" if re.search(r"\d|…", word) else re.escape(word) for word in line.split())
-        found = re.compile(r"\s+".join(words)).search(text, place)
-        if found is None:
-            return -1
-        place = found.end()
-    return place
 
 
 class Terminal:

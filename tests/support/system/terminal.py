@@ -19,6 +19,7 @@ from typing import Final
 from tests.support.nodes import fork_server
 
 _CONTROL: Final = re.compile(r"\x1b(?:\[[0-9;?]*[A-Za-z]|\][^\x07]*\x07|[=>])")
+_VARIABLE: Final = re.compile(r"[\w.-]*[\d…][\w.…-]*")
 
 
 def open_terminal(columns: int, rows: int = 24) -> tuple[int, int]:
@@ -90,3 +91,18 @@ class Screen:
 def copied(screen: str) -> list[str]:
     """Return the lines that a user would copy, without control sequences. Soft-wrapped rows form one line."""
     return [line.rstrip() for line in _CONTROL.sub("", screen).replace("\r", "").split("\n")]
+
+
+def find_output(shown: str, text: str) -> int:
+    """Return the position in `text` after all lines of `shown` in order, or -1.
+
+    Numbers, IDs and spacing may differ, and `…` matches the rest of a word.
+    """
+    place = 0
+    for line in shown.splitlines():
+        words = (r"\S+".join(map(re.escape, _VARIABLE.split(word))) for word in line.split())
+        found = re.compile(r"\s+".join(words)).search(text, place)
+        if found is None:
+            return -1
+        place = found.end()
+    return place
