@@ -67,9 +67,12 @@ ROWS = [
 
 
 def test_every_workflow_code_block_has_a_test_annotation() -> None:
-    blocks = [block for text in TEXTS for block in re.findall(r"```(?:json|yaml)\n(.*?)```", text, re.DOTALL)]
+    """A block with a title needs none, because it is a file that the commands of its guide use."""
+    others = _SNIPPET.sub("", "\n".join(TEXTS))
+    blocks = re.findall(r"```(?:json|yaml)\n(.*?)```", others, re.DOTALL)
     workflows = [block for block in blocks if re.search(r'"nodes"|^nodes:', block, re.MULTILINE)]
-    assert len(workflows) == len(SNIPPETS) > 12
+    assert len(SNIPPETS) > 12
+    assert workflows == []
 
 
 def test_the_overview_links_to_every_page() -> None:
