@@ -556,7 +556,7 @@ class Gossip:
                 packet = await self._streams.ask(address, self._cipher.encrypt(codec.encode(request)))
         except (StreamFailed, TimeoutError) as error:
             if not self._joined.is_set():
-                self._join_error = f"{address}: {error or 'no answer in time'}"
+                self._join_error = f"{address}: {str(error) or 'no answer in time'}"
         else:
             response = self._decode_stream_packet(packet)
             if response is not None and not _is_response_to(request, response):
@@ -647,7 +647,7 @@ class Gossip:
                 return await self._resolve(host, port)
         except OSError as error:  # TimeoutError included
             if not self._joined.is_set():
-                self._join_error = f"{host} does not resolve: {error or 'no answer in time'}"
+                self._join_error = f"{host} does not resolve: {str(error) or 'no answer in time'}"
             return ()
 
     def _fail(self, error: Exception) -> None:

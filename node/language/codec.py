@@ -205,7 +205,7 @@ def _unpack(data: bytes, depth: int) -> Value:
     except CodecError:
         raise
     except (ValueError, TypeError, OverflowError, RecursionError, msgpack.UnpackException) as error:
-        raise CodecError(f"not an encoded value: {error or type(error).__name__}") from error
+        raise CodecError(f"not an encoded value: {str(error) or type(error).__name__}") from error
 
 
 def _make_ext_hook(depth: int) -> Callable[[int, bytes], Value]:

@@ -264,7 +264,7 @@ class PeerConnection:
             try:
                 message = await receive()
             except CONNECTION_ERRORS as error:
-                return f"the connection broke: {error or type(error).__name__}"
+                return f"the connection broke: {str(error) or type(error).__name__}"
             if self.down_reason is not None:
                 if self._is_abandoned and message is not None:
                     continue

@@ -177,4 +177,4 @@ def explain_dial_error(address: str, error: Exception) -> str:
         case aiohttp.ClientConnectorError():
             return f"{address} cannot be reached: {error.os_error.strerror or error.os_error}"
         case _:
-            return f"the connection to {address} broke: {error or type(error).__name__}"
+            return f"the connection to {address} broke: {str(error) or type(error).__name__}"

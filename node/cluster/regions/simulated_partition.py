@@ -83,7 +83,7 @@ class SimulatedPartition:
                 address, DRILL_PATH, message, answer_bytes_max=drill_message_bytes_max
             )
         except (OSError, aiohttp.ClientError) as error:
-            raise Unavailable(f"{address} cannot be reached: {error or type(error).__name__}") from error
+            raise Unavailable(f"{address} cannot be reached: {str(error) or type(error).__name__}") from error
 
     async def _handle_request(self, request: web.Request) -> web.Response:
         if not self._mesh.is_from_voter(request):

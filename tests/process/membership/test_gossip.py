@@ -263,6 +263,14 @@ async def test_a_name_is_looked_up_by_dns() -> None:
         await until(two.agree, timeout_s=2.0)
 
 
+async def test_a_lookup_that_times_out_is_reported_with_a_reason() -> None:
+    async def resolve(host: str, port: int) -> list[Address]:
+        raise TimeoutError
+
+    async with make("n1", ["nowhere.example:1"], resolve=resolve) as member:
+        assert member.status().join_error.endswith("in time")
+
+
 async def test_a_name_that_does_not_resolve_is_an_error_in_the_status_only() -> None:
     async def resolve(host: str, port: int) -> list[Address]:
         raise OSError("no such name")
