@@ -1,7 +1,7 @@
 """Measures the cost of an execution, in units that do not depend on the load of the machine.
 
 An in-process node runs one execution after another, while function calls, log entries and log bytes are counted.
-`python -m tests.cost` writes the counts to tests/data/cost.json, and test_cost.py compares against them.
+`python -m tests.cost` writes the counts to tests/data/cost.json, and test_execution_budget.py compares against them.
 
 The node's timers also fire during a round, more often on a slow machine, so the cheapest of several rounds is used.
 Timers only ever add to the cost, so the test continues until a round is within the budget, up to `ROUNDS_MAX`.

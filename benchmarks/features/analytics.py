@@ -134,7 +134,7 @@ async def throughput(chosen: argparse.Namespace) -> Rows:
             "W1 with analytics",
             f"{statistics.mean(ratios):.3f} of that; pairs: {', '.join(f'{r:.3f}' for r in ratios)}",
         ),
-        ("the keeper", f"{ingester_us:.1f} µs an execution, beside the node's {node_us:.1f}"),
+        ("the ingester", f"{ingester_us:.1f} µs an execution, beside the node's {node_us:.1f}"),
         ("not taken over at the end", f"{left:.0f} of {chosen.rounds * BURST}: {left / here:.1f} s of load"),
     ]
 

@@ -12,7 +12,7 @@ from tests.unit.cli.conftest import Command, command  # noqa: F401 - a fixture
 
 README = (Path(__file__).parents[3] / "README.md").read_text()
 FIRST = README.partition("## A first workflow")[2].partition("\n## ")[0]
-WORKFLOW, COMMANDS = re.findall(r"```(?:json)?\n(.*?)```", FIRST, re.DOTALL)[:2]
+WORKFLOW, COMMANDS = re.findall(r"```[^\n]*\n(.*?)```", FIRST, re.DOTALL)[:2]
 
 
 @pytest.fixture
