@@ -1,7 +1,9 @@
-# make dist && docker build -f deploy/Dockerfile -t thaiyyal-node .
+# Builds the container image of Thaiyyal Node:
 #
-# For the same bytes each time, name the base by its digest: --build-arg BASE=debian:bookworm-slim@sha256:…
-# PYTHON is another name for it. The node runs on the Python of the single file, whatever the base has.
+#   make dist && docker build -f deploy/Dockerfile -t thaiyyal-node .
+#
+# For a reproducible build, pin the base image by digest: --build-arg BASE=debian:bookworm-slim@sha256:…
+# PYTHON is an alias of BASE. The node always uses the Python in its single-file executable, not the base image's.
 ARG PYTHON=debian:bookworm-slim
 ARG BASE=${PYTHON}
 
@@ -10,7 +12,7 @@ COPY dist/thaiyyal-node-*64 /build/
 RUN "/build/thaiyyal-node-$(uname -m)" install /opt/thaiyyal
 
 FROM ${BASE}
-# bubblewrap is for walls around steps. Debian keeps only the newest version of a package, so none is named.
+# The step sandbox needs bubblewrap. Versions are not pinned, because Debian serves only the newest one.
 # hadolint ignore=DL3008
 RUN apt-get update && apt-get install --yes --no-install-recommends bubblewrap ca-certificates netbase tzdata \
     && rm -rf /var/lib/apt/lists/*
@@ -21,13 +23,13 @@ ENV PATH=/opt/thaiyyal/bin:$PATH \
     THAIYYAL_DATA_DIR=/var/lib/thaiyyal/data \
     THAIYYAL_API=[::]:7410 \
     THAIYYAL_LOG_FORMAT=json
-# By number: Kubernetes cannot tell of a name that it is not root.
+# The user is numeric, because Kubernetes cannot verify runAsNonRoot for a user name.
 USER 10001:10001
 WORKDIR /var/lib/thaiyyal
 VOLUME /var/lib/thaiyyal
 EXPOSE 7410/tcp 7411/tcp 7411/udp
-# The process answers. Whether it accepts starts is another question, which /readyz answers: without a majority no node
-# does, and to restart them would not help. While nobody leads the answer takes 3 s.
+# This checks that the process responds, not that it is ready (/readyz). Without a majority of voters no node is ready,
+# and a restart would not help. The check takes 3 s while the cluster has no leader.
 HEALTHCHECK --interval=15s --timeout=15s --start-period=30s CMD ["thaiyyal-node", "status"]
 ENTRYPOINT ["thaiyyal-node"]
 CMD ["start"]

@@ -1,19 +1,22 @@
-# Three nodes on one machine, which find each other:
+# Runs a three-node cluster on one machine. For several machines, see docs/operations/docker.md.
 #
 #   make dist && docker compose -f deploy/compose.yaml up --build
 #   docker compose -f deploy/compose.yaml exec node1 thaiyyal-node members
-#   docker compose -f deploy/compose.yaml exec node1 thaiyyal-node console    # a link; browsers warn of the cluster's own CA
+#   docker compose -f deploy/compose.yaml exec node1 thaiyyal-node console
 #
-# node1 founds the cluster; `invite` then makes a join token for the other two, at each `up` a new one, since they expire.
-# A node that has joined needs it no more: while all of them start again nobody can make one, and the old one will do.
-# For nodes on several machines: docs/operations/docker.md.
+# The last command prints a login link. Browsers show a warning, because the cluster uses its own CA.
+#
+# node1 creates the cluster, and `invite` creates a join token for the other two nodes. Tokens expire, so every `up`
+# creates a new one. That fails while the whole cluster restarts, because there is no leader yet. The old token then
+# stays in place, which is harmless: a node needs a valid token only to join for the first time.
 name: thaiyyal
 
 x-node: &node
-  image: thaiyyal-node # node1 builds it, for all: built by several at once it "already exists"
+  image: thaiyyal-node # Only node1 builds the image, because concurrent builds fail with "already exists".
   restart: on-failure
   stop_grace_period: 30s
-  # Else each node would offer steps with `resources` all memory of the machine. Their limits are watched: docs/operations/resource-limits.md.
+  # Without this limit, each node would offer all of the machine's memory to steps that request `resources`. In a
+  # container, the node enforces step limits by polling. See docs/operations/resource-limits.md.
   mem_limit: 4g
   read_only: true
   cap_drop: [ALL]
@@ -40,7 +43,7 @@ services:
 
   invite:
     <<: *node
-    network_mode: service:node1 # whose credential it finds in node1's volume
+    network_mode: service:node1 # Calls node1 on loopback, with the local credential in node1's volume.
     entrypoint: [sh, -c, "cd /run/thaiyyal && if thaiyyal-node token create --uses 2 --quiet > new; then mv new token; else test -s token; fi"]
     healthcheck:
       disable: true

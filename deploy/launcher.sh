@@ -1,9 +1,9 @@
 #!/bin/sh
-{ # read as a whole: a download that ends within it is an error
-# Thaiyyal Node with its own Python, for Linux on @MACHINE@. Behind this script follows a .tar.gz. The first start
-# unpacks it into a cache; every start ends by becoming that Python, under the same process id.
+{ # The shell parses this whole block first, so a truncated script fails instead of running in part.
+# Launches Thaiyyal Node with its bundled Python, on Linux @MACHINE@. A .tar.gz is appended to this script. The first
+# start unpacks it into a cache. Every start then runs the bundled Python with exec, so the process ID stays the same.
 #
-# All but the last lines runs in a subshell, so that no variable, umask or descriptor of it reaches the node.
+# `prepare` runs in a subshell, so the node does not inherit its variables, umask or file descriptors.
 
 prepare() {
     machine=@MACHINE@
@@ -18,7 +18,7 @@ prepare() {
     LC_ALL=C
     export LC_ALL
     unset CDPATH GZIP TAR_OPTIONS
-    umask 022 # runners may be another user
+    umask 022 # Runners may run as another user, who must be able to read the files.
     need uname id stat mkdir
     here=$(uname -sm)
     [ "$here" = "Linux $machine" ] ||
@@ -31,12 +31,12 @@ prepare() {
     own_folder "$cache" "$elsewhere" || fail "cannot make the folder $cache: $why" "$elsewhere"
     cache=$folder
     tree=$cache/$name
-    # The time of this file keeps other versions from removing this one while it starts.
+    # Update this file's modification time, so that other versions do not remove this version while it starts.
     { true >"$tree/lib/thaiyyal-node/started"; } 2>/dev/null
     is_unpacked || unpack || exit
     check_owners "$tree" "Remove $tree: it is unpacked again."
 
-    # Where this cannot be made there are no packages, and pip says so.
+    # If the packages folder cannot be created, run without extra packages. The pip command reports the problem.
     if [ -z "$packages" ] ||
         ! own_folder "$packages" "Name another folder: THAIYYAL_PACKAGES=/a/folder/of/your/own"; then
         folder=
@@ -57,7 +57,7 @@ need() {
     done
 }
 
-# Sets cache and packages. Root's are not in its home, which the user of --runner-user cannot enter.
+# Sets $cache and $packages. For root, they are outside the home directory, which the --runner-user user cannot enter.
 find_places() {
     cache='' packages='' home=${HOME-}
     if [ "$uid" = 0 ] && [ "$(stat -c %u /)" = 0 ]; then
@@ -74,14 +74,14 @@ find_places() {
             "Name a folder: THAIYYAL_CACHE=/a/folder/of/your/own"
 }
 
-# Makes $1 if need be, and sets folder to its real path. Fails, with the reason in why, when it cannot be made.
+# Creates the folder $1 if necessary, and sets $folder to its real path. On failure, returns 1 with the reason in $why.
 own_folder() {
     case $1 in /*) folder=$1 ;; *) folder=$PWD/$1 ;; esac
     if [ ! -d "$folder" ]; then
         above=$folder
         until [ -d "$above/" ]; do above=${above%/*}; done
         above=$(cd -P "$above/" 2>/dev/null && pwd) && check_owners "${above%/}/" "$2"
-        if [ "$uid" != 0 ]; then # folders on the way, such as ~/.cache, are private
+        if [ "$uid" != 0 ]; then # Create parent folders, such as ~/.cache, as private.
             (umask 077 && mkdir -p "${folder%/*}/" 2>/dev/null)
         fi
         why=$(mkdir -p "$folder" 2>&1) || { why=${why##*: } && return 1; }
@@ -93,8 +93,9 @@ own_folder() {
     check_owners "$folder" "$2"
 }
 
-# Whoever can change the real path $1, or a folder above it, could run code as this user. With a slash at its end
-# it is judged as one above: those may be sticky, as /tmp is, or writable by the user's private group.
+# Exits if another user can modify the real path $1 or one of its parents, because they could then run code as this
+# user. A parent may be sticky, like /tmp, or writable by the user's private group. If $1 ends with a slash, it is
+# checked as a parent.
 check_owners() {
     last=$1 advice=$2 path=${1%/}
     set --
@@ -106,7 +107,7 @@ check_owners() {
     printf '%s\n' "$found" | {
         root=
         while read -r owner mode names path; do
-            root=${root:-$owner} # in a user namespace root has another number
+            root=${root:-$owner} # The owner of / counts as root, whose UID differs in a user namespace.
             [ "$owner" = "$uid" ] || [ "$owner" = 0 ] || [ "$owner" = "$root" ] ||
                 fail "will not run code from ${last%/}: $path belongs to another user (${names%:*})" "$advice"
             others=022
@@ -130,7 +131,8 @@ unpack() (
     if [ ! -f "$0" ] || [ ! -r "$0" ]; then
         fail "this file cannot read itself as $0" "Save it, and run it by its path: ./thaiyyal-node-$machine"
     fi
-    exec 7<"$0" 8<"$0" # to check and to unpack, even if an update replaces it meanwhile
+    # Open the file now for both the checksum and the unpacking, in case an update replaces it in between.
+    exec 7<"$0" 8<"$0"
     again="Download it again, and compare it with SHA256SUMS."
     size=$(stat -L -c %s -- "$0")
     [ "$size" -ge "$file_bytes" ] || fail "$0 is cut short: it has $size of $file_bytes bytes" "$again"
@@ -138,10 +140,10 @@ unpack() (
     why=$({ true >>"$cache/.lock"; } 2>&1) || fail "cannot unpack into $cache: ${why##*: }" "$elsewhere"
     exec 9>>"$cache/.lock"
     flock 9 || fail "cannot lock $cache/.lock: its file system has no locks" "$elsewhere"
-    is_unpacked && exit # by another start, while this one waited
+    is_unpacked && exit # Another process may have unpacked it while this one waited for the lock.
 
     work=$cache/.unpacking
-    rm -rf "$work" # of a start that was killed
+    rm -rf "$work" # A killed start may have left this folder.
     trap 'rm -rf "$work"' EXIT
     trap 'exit 130' HUP INT TERM
     room="It takes $unpacked_mb MB. Make room, or name another folder: THAIYYAL_CACHE=/a/folder/of/your/own"
@@ -157,8 +159,8 @@ unpack() (
         fail "cannot unpack into $cache: $why" "$room"
     fi
     true >"$work/new/lib/thaiyyal-node/started"
-    sync -f "$work" 2>/dev/null # or a loss of power leaves empty files under the final name
-    [ ! -e "$tree" ] || mv "$tree" "$work/old" # somebody has deleted parts of it
+    sync -f "$work" 2>/dev/null # Otherwise, a power loss could leave empty files under the final name.
+    [ ! -e "$tree" ] || mv "$tree" "$work/old" # An existing tree is incomplete: some of its files were deleted.
     why=$(mv -T "$work/new" "$tree" 2>&1) || fail "cannot unpack into $cache: ${why##*: }" "$elsewhere"
 )
 

@@ -1,6 +1,6 @@
 # shellcheck shell=sh disable=SC2154
-# The last step of a start of the single file, unpacked in $thaiyyal_tree: what is meant for another Python is put aside.
-# PYTHONPATH comes back behind the node's own packages (cli/single_file/startup.py).
+# Starts the single-file executable after it has been unpacked into $thaiyyal_tree. Variables that are meant for another
+# Python are unset. cli/single_file/startup.py adds the PYTHONPATH entries again, after the node's own packages.
 if [ -n "${PYTHONPATH-}" ]; then
     export THAIYYAL_PYTHONPATH="$PYTHONPATH"
 fi

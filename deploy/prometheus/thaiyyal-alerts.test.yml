@@ -1,5 +1,7 @@
-# `promtool test rules deploy/prometheus/thaiyyal-alerts.test.yml`: every alert fires when it should, and a cluster that is well
-# is quiet. `job` is that of the cluster, `instance` a node.
+# Tests that every alert fires when it should, and that none fires for a healthy cluster. The `job` label identifies a
+# cluster, and `instance` identifies a node. To run the tests:
+#
+#   promtool test rules deploy/prometheus/thaiyyal-alerts.test.yml
 rule_files: [thaiyyal-rules.yml, thaiyyal-alerts.yml]
 evaluation_interval: 30s
 

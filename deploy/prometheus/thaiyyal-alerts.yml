@@ -1,5 +1,6 @@
-# Alerts of Thaiyyal Node; they need thaiyyal-rules.yml. `page`: somebody must act now. `ticket`: within days.
-# Each has a section in docs/operations/runbooks.md and a test in thaiyyal-alerts.test.yml that makes it fire.
+# Alert rules for Thaiyyal Node. They need the recording rules in thaiyyal-rules.yml.
+# The severity `page` needs action now, and `ticket` needs action within days.
+# Each alert has a section in docs/operations/runbooks.md and a test in thaiyyal-alerts.test.yml.
 groups:
   - name: thaiyyal-cluster
     rules:
@@ -145,8 +146,6 @@ groups:
           summary: "{{ $labels.instance }}: its certificate ends in {{ $value | humanizeDuration }}"
           runbook: docs/operations/runbooks.md#thaiyyalcertificateends
 
-  # Two windows each: the long one says that it matters, the short one that it still goes on. 14.4 times the budget's rate for an
-  # hour uses 2 % of a month's budget, 6 times for six hours 5 %, 3 times for a day 10 %, and once for three days 10 %.
   - name: thaiyyal-audit
     rules:
       - alert: ThaiyyalAuditStreamDown
@@ -206,6 +205,14 @@ groups:
           summary: "{{ $labels.instance }}: segments of the audit log cannot be kept ({{ $labels.work }})"
           runbook: docs/operations/runbooks.md#thaiyyalauditsegmentsfail
 
+  # Each burn rate is checked over two windows. The long one shows that the problem is significant, and the short one
+  # that it continues. The thresholds correspond to these shares of the monthly error budget:
+  #
+  #   burn rate   long window   budget used
+  #   14.4        1 hour        2%
+  #   6           6 hours       5%
+  #   3           1 day         10%
+  #   1           3 days        10%
   - name: thaiyyal-budget
     rules:
       - alert: ThaiyyalErrorBudgetBurnsFast

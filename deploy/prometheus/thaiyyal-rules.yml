@@ -1,5 +1,5 @@
-# Recording rules of Thaiyyal Node: what alerts and dashboards share. Give each cluster a `job` of its own, with `thaiyyal` in
-# its name. Checked by `promtool check rules` and tests/unit/deploy; docs/operations/monitoring.md says how to use them.
+# Recording rules for the alerts and dashboards of Thaiyyal Node. Give each cluster its own `job`, with `thaiyyal` in
+# the name. See docs/operations/monitoring.md. `promtool check rules` and tests/unit/deploy check this file.
 groups:
   - name: thaiyyal-recordings
     interval: 30s
@@ -11,11 +11,11 @@ groups:
       - record: thaiyyal:loop_lag_seconds:p99
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(thaiyyal_loop_lag_seconds_bucket[5m])))
       - record: thaiyyal:voters_to_spare
-        # How many voters may still be lost: those that live, less the majority of all.
+        # The number of further voters that the cluster can lose: the live voters minus the size of a majority.
         expr: max by (job) (thaiyyal_voters_live) - floor(max by (job) (thaiyyal_voters) / 2) - 1
 
-  # The objective: 99.9 % of requests are answered without a fault of the cluster (5xx). Probes do not count, nor do waits
-  # that a client gave up (499). A refusal for overload (429) is an answer: it says when to come again.
+  # The SLO is that 99.9% of requests get a response without a server error (5xx). Health probes and requests that the
+  # client abandoned (499) are excluded. An overload response (429) counts as a success, because it says when to retry.
   - name: thaiyyal-objective
     interval: 30s
     rules:

@@ -1,4 +1,4 @@
-// Prints every execution that changes, also across the restart or the loss of a node.
+// Prints every execution that changes, and resumes after a node restarts or fails. To run it:
 //   npm install graphql graphql-ws ws
 //   THAIYYAL_NODE=one:7410,two:7410 THAIYYAL_API_TOKEN=… node follow.mjs
 import { createClient } from "graphql-ws";
@@ -12,8 +12,8 @@ const client = createClient({
   connectionParams: { Authorization: `Bearer ${process.env.THAIYYAL_API_TOKEN}` },
   retryAttempts: Infinity,
   retryWait: () => new Promise((resolve) => setTimeout(resolve, 1000)),
-  shouldRetry: (why) => why.code !== 4403, // 4403: the token is refused
-  keepAlive: 5000, // a machine that dies closes nothing: leave one that answers no ping
+  shouldRetry: (why) => why.code !== 4403, // 4403 means that the token was rejected.
+  keepAlive: 5000, // A crashed machine does not close its sockets, so reconnect if a ping gets no response.
   on: {
     ping: () => (silence = setTimeout(client.terminate, 5000)),
     pong: () => clearTimeout(silence),
@@ -22,7 +22,7 @@ const client = createClient({
 });
 
 const query = `subscription ($after: String) { changes(after: $after) { cursor missed executions { id status } } }`;
-const variables = { after: null }; // sent again, as they are then, with each new connection
+const variables = { after: null }; // Each reconnection sends this object again, with the latest cursor.
 client.subscribe({ query, variables }, {
   next({ data, errors }) {
     if (errors) throw new Error(errors[0].message);

@@ -1,7 +1,8 @@
-# Three nodes that hold the log. Before the first time: ../first-node, and docs/operations/kubernetes.md.
+# Runs three voters, the nodes that store the cluster's data. To create a cluster, apply ../first-node first. See
+# docs/operations/kubernetes.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: thaiyyal
 resources: [nodes.yaml, network.yaml]
 images:
-  - {name: thaiyyal-node, newName: thaiyyal-node, newTag: latest} # where you have pushed it
+  - {name: thaiyyal-node, newName: thaiyyal-node, newTag: latest} # Set newName to the image in your registry.

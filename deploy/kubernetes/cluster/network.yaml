@@ -1,4 +1,4 @@
-# Who may reach the nodes. What they may reach is left open: http steps call the world.
+# Restricts inbound traffic to the nodes. Outbound traffic is open, because `http` steps call external services.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -8,14 +8,14 @@ spec:
     matchLabels: {app.kubernetes.io/name: thaiyyal-node}
   policyTypes: [Ingress]
   ingress:
-    - from: # nodes and workers
+    - from: # Voters and workers.
         - podSelector:
             matchLabels: {app.kubernetes.io/name: thaiyyal-node}
       ports:
         - {port: cluster, protocol: TCP}
         - {port: gossip, protocol: UDP}
         - {port: api, protocol: TCP}
-    - from: # clients: pods with this label, in any namespace; KEDA; Prometheus
+    - from: # API clients: pods with this label in any namespace, KEDA, and Prometheus.
         - namespaceSelector: {}
           podSelector:
             matchLabels: {thaiyyal-client: "true"}

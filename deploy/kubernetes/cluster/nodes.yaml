@@ -4,8 +4,8 @@ metadata:
   name: thaiyyal
   labels: {app.kubernetes.io/name: thaiyyal-node}
 spec:
-  clusterIP: None # a name for each pod, since they have identities; the service's own name gives the addresses of all
-  publishNotReadyAddresses: true # nodes need each other to become ready
+  clusterIP: None # A headless service gives each pod a stable DNS name. The service's own name resolves to all pods.
+  publishNotReadyAddresses: true # Nodes must reach each other before they can become ready.
   selector: {app.kubernetes.io/name: thaiyyal-node, app.kubernetes.io/component: node}
   ports:
     - {name: api, port: 7410, targetPort: api}
@@ -20,8 +20,8 @@ metadata:
 spec:
   replicas: 3
   serviceName: thaiyyal
-  # After a loss of all pods at once no node becomes ready before a second one is there: one by one would wait for ever.
-  # Updates go one by one all the same.
+  # After all pods are lost, no node becomes ready until a second one runs. Starting them one at a time would therefore
+  # wait forever. Rolling updates still replace one pod at a time.
   podManagementPolicy: Parallel
   minReadySeconds: 10
   selector:
@@ -31,8 +31,8 @@ spec:
       labels: {app.kubernetes.io/name: thaiyyal-node, app.kubernetes.io/component: node}
     spec:
       automountServiceAccountToken: false
-      enableServiceLinks: false # no variables that look like settings
-      terminationGracePeriodSeconds: 30 # a stop takes at most THAIYYAL_DRAIN_TIME and 15 s
+      enableServiceLinks: false # Service links would add THAIYYAL_* variables that look like node settings.
+      terminationGracePeriodSeconds: 30 # Shutdown takes at most THAIYYAL_DRAIN_TIME plus 15 s.
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -40,15 +40,15 @@ spec:
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
-      # Two of three on one machine would die together, and with them the cluster. So no machine ever has two, and with
-      # fewer machines than replicas a pod waits: docs/operations/kubernetes.md.
+      # Each voter needs its own machine, because the loss of two voters stops the cluster. With fewer machines than
+      # replicas, a pod stays Pending. See docs/operations/kubernetes.md.
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: {app.kubernetes.io/name: thaiyyal-node, app.kubernetes.io/component: node}
-      topologySpreadConstraints: # over zones as far as there are any with room
+      topologySpreadConstraints: # Spread the pods across zones where capacity allows.
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
           whenUnsatisfiable: ScheduleAnyway
@@ -62,18 +62,20 @@ spec:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
             - {name: THAIYYAL_SLOTS, valueFrom: {resourceFieldRef: {resource: requests.cpu}}}
-            - {name: THAIYYAL_RESOURCES, value: cpu=$(THAIYYAL_SLOTS)} # else every processor of the machine
+            # Without this setting, the node would offer all of the machine's CPUs to steps.
+            - {name: THAIYYAL_RESOURCES, value: cpu=$(THAIYYAL_SLOTS)}
             - {name: THAIYYAL_CLUSTER, value: "[::]:7411"}
-            # In full, because the pod's own /etc/hosts has it so: the DNS may not know a new pod yet.
+            # The fully qualified name is in the pod's /etc/hosts, so it resolves even before DNS knows a new pod.
             - {name: THAIYYAL_ADVERTISE, value: $(POD_NAME).thaiyyal.$(POD_NAMESPACE).svc.cluster.local}
-            # Whoever answers by that name. A pod that comes back knows who it is, and finds the others at new addresses.
+            # Join through any pod of the service. A restarted pod retains its identity, and uses this name to find the
+            # other pods at their new addresses.
             - {name: THAIYYAL_JOIN, value: "thaiyyal:7411"}
             - {name: THAIYYAL_TOKEN, valueFrom: {secretKeyRef: {name: thaiyyal-join, key: token}}}
           ports:
             - {name: api, containerPort: 7410}
             - {name: cluster, containerPort: 7411}
             - {name: gossip, containerPort: 7411, protocol: UDP}
-          startupProbe: # a long log is replayed first
+          startupProbe: # Allow time to replay a long Raft log.
             httpGet: {path: /healthz, port: api, scheme: HTTPS}
             periodSeconds: 2
             failureThreshold: 300
@@ -85,7 +87,8 @@ spec:
             httpGet: {path: /readyz, port: api, scheme: HTTPS}
             periodSeconds: 5
             timeoutSeconds: 5
-          # Steps with `resources` are offered the limit, less what the node needs: request all of it if they run here.
+          # The node offers its memory limit, minus its own reserve, to steps that request `resources`. If those steps
+          # run on voters, raise the memory request to the limit.
           resources:
             requests: {cpu: "1", memory: 1Gi}
             limits: {memory: 4Gi}
@@ -109,6 +112,6 @@ kind: PodDisruptionBudget
 metadata:
   name: thaiyyal
 spec:
-  maxUnavailable: 1 # three nodes survive the loss of one
+  maxUnavailable: 1 # A three-node cluster survives the loss of one node.
   selector:
     matchLabels: {app.kubernetes.io/name: thaiyyal-node, app.kubernetes.io/component: node}

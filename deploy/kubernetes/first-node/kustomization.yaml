@@ -1,5 +1,5 @@
-# Once in the life of a cluster: one node, which founds it. Then ../cluster, whose nodes only ever join: a pod that has
-# lost its disk must not found a second cluster.
+# Creates a new cluster with one node. Apply this once, and then apply ../cluster. The pods of ../cluster can only join,
+# so a pod that loses its disk cannot create a second cluster.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [../cluster]

@@ -1,5 +1,5 @@
-# ../workers, able to put steps behind walls (docs/security/sandbox.md). Needs Kubernetes 1.33 with user namespaces, and
-# deploy/seccomp/walls.json on each machine as /var/lib/kubelet/seccomp/thaiyyal/walls.json.
+# Extends ../workers so that steps can run in the sandbox (docs/security/sandbox.md). This needs Kubernetes 1.33 with
+# user namespaces. Copy deploy/seccomp/walls.json to /var/lib/kubelet/seccomp/thaiyyal/walls.json on each machine.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [../workers]
@@ -12,11 +12,11 @@ patches:
       spec:
         template:
           spec:
-            hostUsers: false # without it no pod may have /proc unmasked
+            hostUsers: false # Kubernetes requires this for `procMount: Unmasked`.
             securityContext:
               seccompProfile: {type: Localhost, localhostProfile: thaiyyal/walls.json}
-              appArmorProfile: {type: Unconfined} # the runtime's own forbids every mount
+              appArmorProfile: {type: Unconfined} # The runtime's default profile forbids all mounts.
             containers:
               - name: worker
                 securityContext:
-                  procMount: Unmasked # under a masked one the kernel mounts no other /proc for a wall
+                  procMount: Unmasked # The sandbox cannot mount its own /proc if the pod's /proc is masked.

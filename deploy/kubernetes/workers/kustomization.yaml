@@ -1,4 +1,5 @@
-# Nodes that only run tasks, as many as the load wants. Needs KEDA and two secrets: docs/operations/kubernetes.md.
+# Runs autoscaled workers, the nodes that only run tasks. This needs KEDA and two secrets. See
+# docs/operations/kubernetes.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: thaiyyal

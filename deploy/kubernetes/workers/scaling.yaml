@@ -1,5 +1,5 @@
-# `workers_desired` is what `thaiyyal-node autoscale` reads too: it follows the backlog, and does not waver.
-# KEDA has to trust the cluster's CA: docs/operations/kubernetes.md.
+# Scales the workers to `workers_desired`, which `thaiyyal-node autoscale` also uses. The value follows the backlog
+# without flapping. KEDA must trust the cluster's CA. See docs/operations/kubernetes.md.
 apiVersion: keda.sh/v1alpha1
 kind: TriggerAuthentication
 metadata:
@@ -17,19 +17,20 @@ spec:
   pollingInterval: 5
   minReplicaCount: 1
   maxReplicaCount: 20
-  # No `fallback`: while no node answers, the number stays as it is.
+  # There is no `fallback`, so the number of workers stays the same while no node responds.
   advanced:
     horizontalPodAutoscalerConfig:
       behavior:
-        # Kubernetes ignores differences of up to a tenth, so from ten workers on one more or less changes nothing.
-        # `tolerance` in here is the cure: docs/operations/kubernetes.md.
+        # Kubernetes ignores changes of up to 10%, so with ten or more workers it ignores a change of one. For exact
+        # scaling, set `tolerance` here. See docs/operations/kubernetes.md.
         scaleDown: {stabilizationWindowSeconds: 120}
   triggers:
     - type: metrics-api
-      metricType: AverageValue # target 1: as many workers as the number says
+      metricType: AverageValue # With a target of 1, the number of workers equals the metric.
       authenticationRef: {name: thaiyyal}
       metadata:
         authMode: bearer
-        url: https://thaiyyal.thaiyyal.svc.cluster.local:7410/v1/autoscale # of the service: any node answers
-        valueLocation: total.workers_desired # or queues.NAME.workers_desired, with ?queue=NAME
+        url: https://thaiyyal.thaiyyal.svc.cluster.local:7410/v1/autoscale # Any node of the service can respond.
+        # To scale for one queue, use queues.NAME.workers_desired and add ?queue=NAME to the URL.
+        valueLocation: total.workers_desired
         targetValue: "1"

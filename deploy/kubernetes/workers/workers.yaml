@@ -4,7 +4,7 @@ metadata:
   name: thaiyyal-worker
   labels: {app.kubernetes.io/name: thaiyyal-node, app.kubernetes.io/component: worker}
 spec:
-  # No `replicas`: KEDA sets them.
+  # `replicas` is omitted, because KEDA sets it.
   selector:
     matchLabels: {app.kubernetes.io/name: thaiyyal-node, app.kubernetes.io/component: worker}
   template:
@@ -12,8 +12,9 @@ spec:
       labels: {app.kubernetes.io/name: thaiyyal-node, app.kubernetes.io/component: worker}
     spec:
       automountServiceAccountToken: false
-      enableServiceLinks: false # no variables that look like settings
-      terminationGracePeriodSeconds: 330 # a node that leaves gives its tasks 300 s; then they go again elsewhere
+      enableServiceLinks: false # Service links would add THAIYYAL_* variables that look like node settings.
+      # A leaving node gives its tasks 300 s to finish. After that, they are reassigned to other nodes.
+      terminationGracePeriodSeconds: 330
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -28,20 +29,21 @@ spec:
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: THAIYYAL_ROLE, value: worker}
             - {name: THAIYYAL_SLOTS, valueFrom: {resourceFieldRef: {resource: requests.cpu}}}
-            # For steps with `resources`; else the node would offer every processor of the machine. Add gpu=1 here.
+            # The capacity for steps that request `resources`. Without this setting, the node would offer all of the
+            # machine's CPUs. To offer a GPU, add gpu=1.
             - {name: THAIYYAL_RESOURCES, value: cpu=$(THAIYYAL_SLOTS)}
             - {name: THAIYYAL_CLUSTER, value: "[::]:7411"}
             - {name: THAIYYAL_ADVERTISE, value: $(POD_IP)}
             - {name: THAIYYAL_JOIN, value: "thaiyyal:7411"}
-            # Good for workers only: the steps that run here can read it.
+            # This join token must admit only workers, because the steps that run here can read it.
             - {name: THAIYYAL_TOKEN, valueFrom: {secretKeyRef: {name: thaiyyal-join-worker, key: token}}}
           ports:
             - {name: api, containerPort: 7410}
             - {name: cluster, containerPort: 7411}
             - {name: gossip, containerPort: 7411, protocol: UDP}
           lifecycle:
-            # Its tasks end, the cluster forgets it, and then it ends by itself. Until then the hook must not end: after it
-            # comes SIGTERM, which leaves tasks 5 s.
+            # After `leave`, the node finishes its tasks, leaves the cluster and exits. The hook sleeps until then.
+            # Otherwise, Kubernetes would send SIGTERM, which gives tasks only 5 s.
             preStop:
               exec: {command: [sh, -c, thaiyyal-node leave --yes && sleep infinity]}
           livenessProbe:
@@ -53,8 +55,9 @@ spec:
             httpGet: {path: /readyz, port: api, scheme: HTTPS}
             periodSeconds: 5
             timeoutSeconds: 5
-          # The node offers steps its limit of memory, less what it needs, so all of it is requested. A pod cannot write
-          # its control group: limits are watched (docs/operations/resource-limits.md).
+          # The memory request equals the limit, because the node offers steps the limit minus its own reserve. A pod
+          # cannot write to its cgroup, so the node enforces step limits by polling. See
+          # docs/operations/resource-limits.md.
           resources:
             requests: {cpu: "1", memory: 4Gi}
             limits: {memory: 4Gi}

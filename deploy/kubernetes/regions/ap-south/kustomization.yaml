@@ -1,4 +1,5 @@
-# The witness: the fifth vote. It runs nothing, and needs no master key; its disk is as big as a voter's.
+# Runs the witness, which is the fifth voter. It runs no steps and needs no master key, but it needs as much disk space
+# as the other voters.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: thaiyyal-ap-south
@@ -13,7 +14,7 @@ patches:
         replicas: 1
         template:
           spec:
-            nodeSelector: {topology.kubernetes.io/region: ap-south} # as your machines are labelled
+            nodeSelector: {topology.kubernetes.io/region: ap-south} # Change this to match your machines' label.
             containers:
               - name: node
                 env:
@@ -21,5 +22,6 @@ patches:
                   - {name: THAIYYAL_ROLE, value: witness}
                   - {name: THAIYYAL_SLOTS, $patch: delete}
                   - {name: THAIYYAL_RESOURCES, $patch: delete}
-                resources: # it applies every entry and has all live executions in memory, as each voter does
+                # Like every voter, a witness applies the whole Raft log and holds all live executions in memory.
+                resources:
                   requests: {cpu: 500m, memory: 512Mi}

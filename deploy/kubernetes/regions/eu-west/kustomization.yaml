@@ -1,4 +1,4 @@
-# Two voters, which also run steps. Before the first time: ../first-node.
+# Runs the two voters of eu-west, which also run steps. To create a cluster, apply ../first-node first.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: thaiyyal-eu-west
@@ -12,7 +12,7 @@ patches:
       spec:
         template:
           spec:
-            nodeSelector: {topology.kubernetes.io/region: eu-west} # as your machines are labelled
+            nodeSelector: {topology.kubernetes.io/region: eu-west} # Change this to match your machines' label.
             containers:
               - name: node
                 env:

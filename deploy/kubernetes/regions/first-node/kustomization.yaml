@@ -1,4 +1,4 @@
-# Once in the life of a cluster: one node in the first site, which founds it. Then ../eu-west and the others.
+# Creates a new cluster with one node in eu-west. Apply this once, and then apply the overlays of all three regions.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [../eu-west]

@@ -1,5 +1,6 @@
-# What the three sites of one cluster have in common; apply those. Each has a namespace of its own, so that a pod's name
-# is the same everywhere, whether they are one Kubernetes cluster or three: docs/operations/multi-region-deployment.md.
+# The shared base of the three region overlays. Apply the overlays, not this folder. Each region has its own namespace,
+# so pods have the same DNS names whether you use one Kubernetes cluster or three. See
+# docs/operations/multi-region-deployment.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [../../cluster]
@@ -17,14 +18,14 @@ patches:
               - name: node
                 env:
                   - {name: THAIYYAL_VOTERS, value: "5"}
-                  # Of every site: a pod comes back also while the first one is lost.
+                  # All regions are listed, so that a pod can rejoin while the first region is down.
                   - name: THAIYYAL_JOIN
                     value: "thaiyyal.thaiyyal-eu-west.svc.cluster.local:7411,\
                       thaiyyal.thaiyyal-us-east.svc.cluster.local:7411,\
                       thaiyyal.thaiyyal-ap-south.svc.cluster.local:7411"
   - target: {kind: NetworkPolicy, name: thaiyyal}
     patch: |
-      # Pods of another Kubernetes cluster have no labels here: add an `ipBlock` with the pods' network of each.
+      # Selectors do not match pods in other Kubernetes clusters. Add an `ipBlock` for each cluster's pod network.
       - op: add
         path: /spec/ingress/0/from/-
         value:

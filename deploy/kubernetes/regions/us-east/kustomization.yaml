@@ -1,4 +1,4 @@
-# Two voters, which also run steps.
+# Runs the two voters of us-east, which also run steps.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: thaiyyal-us-east
@@ -12,7 +12,7 @@ patches:
       spec:
         template:
           spec:
-            nodeSelector: {topology.kubernetes.io/region: us-east} # as your machines are labelled
+            nodeSelector: {topology.kubernetes.io/region: us-east} # Change this to match your machines' label.
             containers:
               - name: node
                 env:
