@@ -71,13 +71,14 @@ NOTES = [
     "n8n would not run the node. The "
     "workflow's result is the `json` of the items from the last node that ran. Pinned data is not "
     "imported.",
-    "A node that was not carried over becomes a placeholder step, which fails when an item reaches it. Replace "
-    "that step and keep its ID, because later steps read its result. The new step's `input` is a list of items, such "
-    'as `[{"json": {"id": 1}}]`, and it must return such a list. For a node with several inputs, `input` has one '
-    'list for each. To send an item to the second output, return `{"json": {…}, "output": 1}`. `$(\'Node\').item` '
-    "works after the new step if it returns its input items, receives one item, or returns one item for each input "
-    "item in the same order. If an item takes a connection that leads back to a placeholder, the execution fails. "
-    "Rebuild such a loop with [`for_each` or `while_loop`](../reference/language/loops.md).",
+    "When you [replace an unsupported node](../guides/importing.md#replace-a-placeholder), your step receives and "
+    "returns a list of items. For a node with several inputs, `input` has one list for each. To send an item to "
+    'the second output, return `{"json": {…}, "output": 1}`.',
+    "n8n's `$('Node').item` finds the earlier item from which the current item was derived. It still works after "
+    "a step that you wrote if that step returns its input items, receives only one item, or returns one item for "
+    "each input item in the same order.",
+    "If an n8n connection loops back to an unsupported node, the execution fails when an item takes that "
+    "connection. Rebuild the loop with [`for_each` or `while_loop`](language/loops.md).",
     "A node that uses `$now` reads the time once, in a step of its own, so all its items and retries see the same "
     "time. Dates have their calendar fields, such as `year` and `weekday`, and the methods `plus`, `minus`, "
     "`startOf`, `endOf`, `setZone`, `toUTC`, `toFormat`, `format`, `toISO`, `toISODate`, `toMillis`, `toSeconds`, "

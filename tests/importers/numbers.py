@@ -1,4 +1,4 @@
-"""Types for the import coverage in docs/guides/importing.md. Each `ENGINE_numbers.py` defines
+"""Types for the import coverage in docs/reference/importers.md. Each `ENGINE_numbers.py` defines
 `numbers() -> ImportCoverage`.
 """
 

@@ -1,4 +1,4 @@
-"""Generates docs/guides/importing.md from `manual.txt` and import statistics: `python -m tests.importers.page`."""
+"""Generates docs/reference/importers.md from `manual.txt` and statistics: `python -m tests.importers.page`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from node.features.importers.converters.engines import ENGINES
 from tests.importers.numbers import ImportCoverage, verdicts_of
 
 HERE = Path(__file__).parent
-PAGE = HERE.parents[1] / "docs/guides/importing.md"
+PAGE = HERE.parents[1] / "docs/reference/importers.md"
 
 _VERDICTS = {"same": "Same", "different": "Different", "not_carried_over": "Not carried over"}
 

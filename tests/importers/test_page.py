@@ -1,4 +1,4 @@
-"""Tests that the statistics in docs/guides/importing.md are up to date."""
+"""Tests that the statistics in docs/reference/importers.md are up to date."""
 
 from __future__ import annotations
 
