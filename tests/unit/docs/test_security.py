@@ -107,7 +107,7 @@ def test_each_threat_cites_a_test_and_each_boundary_lists_its_residual_risk() ->
 
 
 def test_the_documented_cluster_policy_enables_the_sandbox_and_permits_nothing() -> None:
-    [text] = re.findall(r"```cedar\n(.*?)```", (DOCS / "security/README.md").read_text(), re.DOTALL)
+    [text] = re.findall(r"```cedar\n(.*?)```", (DOCS / "security/step-isolation.md").read_text(), re.DOTALL)
     evaluator = StepPolicyEvaluator([text])
     assert (len(parse_policies(text)), evaluator.requires_sandbox) == (1, True)
     verdict = evaluator.decide(
