@@ -22,6 +22,7 @@ nav: # An entry without a title uses the first heading of its page.
       - Build workflows:
           - guides/editor.md
           - guides/drafts.md
+          - guides/python-steps.md
           - guides/fan-out.md
           - guides/delays-and-polling.md
           - guides/payloads.md
@@ -30,6 +31,7 @@ nav: # An entry without a title uses the first heading of its page.
           - guides/step-resources.md
       - Handle failures:
           - guides/payments.md
+          - guides/retries.md
           - guides/execution-control.md
           - guides/dead-letter-queue.md
           - guides/circuit-breakers.md
@@ -58,7 +60,6 @@ nav: # An entry without a title uses the first heading of its page.
           - guides/test-runs.md
           - guides/editor-testing.md
           - guides/test-a-change.md
-          - guides/replay.md
       - Release:
           - guides/versions.md
           - guides/git.md
@@ -69,7 +70,6 @@ nav: # An entry without a title uses the first heading of its page.
           - guides/stuck-executions.md
           - guides/step-logs.md
           - guides/find-a-wrong-value.md
-          - guides/time-travel.md
           - guides/fork-an-execution.md
           - guides/breakpoints.md
           - guides/ide-debugging.md
@@ -140,6 +140,7 @@ nav: # An entry without a title uses the first heading of its page.
           - operations/multi-region-deployment.md
   - Security and compliance:
       - security/README.md
+      - security/hardening.md
       - Users and access:
           - security/authentication.md
           - security/sessions.md
@@ -150,21 +151,25 @@ nav: # An entry without a title uses the first heading of its page.
           - security/signed-workflows.md
       - Step isolation:
           - security/step-permissions.md
+          - security/step-isolation.md
           - security/sandbox.md
           - security/egress-policy.md
           - security/egress-log.md
+          - security/outbound-connections.md
           - security/workload-identity.md
       - Secrets and encryption:
           - security/secrets.md
           - security/encryption-at-rest.md
+          - security/mutual-tls.md
       - Personal data:
           - security/personal-data.md
           - security/data-classification.md
+          - security/encrypt-existing-executions.md
           - security/subject-requests.md
-          - security/export-personal-data.md
           - security/erase-personal-data.md
           - security/legal-holds.md
           - security/data-retention.md
+          - security/data-inventory.md
       - Audit:
           - security/audit-log.md
           - security/audit-streams.md
@@ -212,6 +217,7 @@ nav: # An entry without a title uses the first heading of its page.
           - reference/workflow-validation.md
           - reference/git.md
           - reference/template-format.md
+          - reference/importers.md
       - Triggers, approvals and integrations:
           - reference/schedules.md
           - reference/triggers.md
@@ -226,11 +232,13 @@ nav: # An entry without a title uses the first heading of its page.
           - reference/migrations.md
       - Debugging:
           - reference/time-travel.md
+          - reference/forks.md
           - reference/breakpoints.md
           - reference/debug-bundles.md
       - Analytics:
           - reference/analytics-tables.md
           - reference/optimization-rules.md
+          - reference/cost-calculation.md
       - Security:
           - reference/permissions.md
           - reference/access-rules.md

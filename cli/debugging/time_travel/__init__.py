@@ -1,4 +1,4 @@
-"""`thaiyyal-node debug`: steps through the events of an execution (docs/guides/time-travel.md).
+"""`thaiyyal-node debug`: steps through the events of an execution (docs/reference/time-travel.md).
 
 Start with `repl.py`, which reads from the terminal or a pipe, and `stepper.py`, which tracks the position and queries
 the node. Three modules are pure: `command_parser.py` parses the input, `navigation.py` finds the target event, and

@@ -1,4 +1,4 @@
-"""Replays an execution with the current definition and code, using its recorded responses (docs/guides/replay.md).
+"""Replays an execution with the current definition and code, using its recorded responses (docs/reference/replay.md).
 
 Start with `replay.py`, which takes a change (`change.py`) and returns a verdict (`verdicts.py`).
 
