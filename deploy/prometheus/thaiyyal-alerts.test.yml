@@ -50,14 +50,14 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, job: thaiyyal}
             exp_annotations:
-              summary: "thaiyyal: nobody leads, so nothing is accepted and no task is handed out"
+              summary: "thaiyyal: the cluster has no leader, so it cannot accept executions or dispatch tasks"
               runbook: docs/operations/runbooks.md#thaiyyalnoleader
       - eval_time: 3m
         alertname: ThaiyyalNodeDown
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal, instance: b}
             exp_annotations:
-              summary: "b does not answer"
+              summary: "b is not responding"
               runbook: docs/operations/runbooks.md#thaiyyalnodedown
 
   - name: one of three voters is gone, and a cluster of one, or one in a drill, has none to spare by its nature
@@ -76,7 +76,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, job: thaiyyal}
             exp_annotations:
-              summary: "thaiyyal: the loss of one more voter stops the cluster"
+              summary: "thaiyyal: losing one more voter would stop the cluster"
               runbook: docs/operations/runbooks.md#thaiyyalquorumatrisk
 
   - name: of three regions one is lost and one is drained, and two regions survive no loss by their nature
@@ -97,7 +97,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, job: thaiyyal, region: us}
             exp_annotations:
-              summary: "thaiyyal: no node of the region us is up"
+              summary: "thaiyyal: all nodes in region us are down"
               runbook: docs/operations/runbooks.md#thaiyyalregionlost
       - {eval_time: 20m, alertname: ThaiyyalRegionLossNotSurvived}
       - eval_time: 35m
@@ -125,7 +125,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal-near}
             exp_annotations:
-              summary: "thaiyyal-near: one commit in a hundred takes more than 248.5ms"
+              summary: "thaiyyal-near: p99 commit latency is 248.5ms"
               runbook: docs/operations/runbooks.md#thaiyyalcommitsslow
 
   - name: leaders change again and again, and nodes are suspected that live
@@ -146,7 +146,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal}
             exp_annotations:
-              summary: "thaiyyal: nodes that live are taken for dead again and again"
+              summary: "thaiyyal: running nodes are repeatedly reported as down"
               runbook: docs/operations/runbooks.md#thaiyyalgossipflaps
 
   - name: work that does not go on, or fails
@@ -164,28 +164,28 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, job: thaiyyal}
             exp_annotations:
-              summary: "thaiyyal: 2 executions have no next step; this must never be"
+              summary: "thaiyyal: 2 executions are stuck with no next step"
               runbook: docs/operations/runbooks.md#thaiyyalexecutionsstuck
       - eval_time: 10m
         alertname: ThaiyyalQueueWaits
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal, queue: gpu}
             exp_annotations:
-              summary: "thaiyyal: a task of queue gpu has waited 6m 0s"
+              summary: "thaiyyal: a task in queue gpu has waited 6m 0s"
               runbook: docs/operations/runbooks.md#thaiyyalqueuewaits
       - eval_time: 15m
         alertname: ThaiyyalDeadLettersGrow
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal}
             exp_annotations:
-              summary: "thaiyyal: steps have failed for good and wait for somebody to decide"
+              summary: "thaiyyal: failed steps were added to the dead-letter queue"
               runbook: docs/operations/runbooks.md#thaiyyaldeadlettersgrow
       - eval_time: 25m
         alertname: ThaiyyalExecutionsFail
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal}
             exp_annotations:
-              summary: "thaiyyal: 25% of the executions fail"
+              summary: "thaiyyal: 25% of executions are failing"
               runbook: docs/operations/runbooks.md#thaiyyalexecutionsfail
 
   - name: a slow disk and a busy loop
@@ -203,14 +203,14 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal}
             exp_annotations:
-              summary: "thaiyyal: one commit in a hundred takes more than 248.5ms"
+              summary: "thaiyyal: p99 commit latency is 248.5ms"
               runbook: docs/operations/runbooks.md#thaiyyalcommitsslow
       - eval_time: 20m
         alertname: ThaiyyalLoopLags
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal, instance: a}
             exp_annotations:
-              summary: "a: its event loop is 992.5ms late"
+              summary: "a: p99 event loop lag is 992.5ms"
               runbook: docs/operations/runbooks.md#thaiyyallooplags
 
   - name: a disk that fills, one that is full, and a certificate that ends
@@ -233,14 +233,14 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, job: thaiyyal, instance: a}
             exp_annotations:
-              summary: "a: the disk has no room for the log"
+              summary: "a: the disk is too full to write the Raft log"
               runbook: docs/operations/runbooks.md#thaiyyaldiskfull
       - eval_time: 0m
         alertname: ThaiyyalCertificateEnds
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal, instance: a}
             exp_annotations:
-              summary: "a: its certificate ends in 3d 0h 0m 0s"
+              summary: "a: the node certificate expires in 3d 0h 0m 0s"
               runbook: docs/operations/runbooks.md#thaiyyalcertificateends
 
   - name: one request in twenty fails; one in two hundred and fifty
@@ -256,18 +256,18 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, job: thaiyyal}
             exp_annotations:
-              summary: "thaiyyal: 5% of the requests fail; the month's budget is gone within days"
+              summary: "thaiyyal: 5% of API requests are failing; the monthly error budget will run out within days"
               runbook: docs/operations/runbooks.md#thaiyyalerrorbudgetburnsfast
       - eval_time: 2h
         alertname: ThaiyyalErrorBudgetBurnsSlowly
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal}
             exp_annotations:
-              summary: "thaiyyal: more requests fail than the objective of 99.9 % allows"
+              summary: "thaiyyal: more API requests are failing than the 99.9% SLO allows"
               runbook: docs/operations/runbooks.md#thaiyyalerrorbudgetburnsslowly
           - exp_labels: {severity: ticket, job: thaiyyal-two}
             exp_annotations:
-              summary: "thaiyyal-two: more requests fail than the objective of 99.9 % allows"
+              summary: "thaiyyal-two: more API requests are failing than the 99.9% SLO allows"
               runbook: docs/operations/runbooks.md#thaiyyalerrorbudgetburnsslowly
 
   - name: an erasure is overdue, as each voter says
@@ -284,7 +284,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal}
             exp_annotations:
-              summary: "thaiyyal: erasures that should have been done a day ago: 1"
+              summary: "thaiyyal: erasures more than a day overdue: 1"
               runbook: docs/operations/runbooks.md#thaiyyalerasuresoverdue
 
   - name: the stream siem of the audit log is down
@@ -298,7 +298,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal, stream: siem}
             exp_annotations:
-              summary: "thaiyyal: the stream siem of the audit log is down"
+              summary: "thaiyyal: audit stream siem is down"
               runbook: docs/operations/runbooks.md#thaiyyalauditstreamdown
 
   - name: the stream siem of the audit log is 1h 0m 0s behind
@@ -314,7 +314,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal, stream: siem}
             exp_annotations:
-              summary: "thaiyyal: the stream siem of the audit log is 1h 0m 0s behind"
+              summary: "thaiyyal: audit stream siem is 1h 0m 0s behind"
               runbook: docs/operations/runbooks.md#thaiyyalauditstreambehind
 
   - name: 3 records have not reached the receiver of the stream siem
@@ -329,7 +329,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal, stream: siem}
             exp_annotations:
-              summary: "thaiyyal: 3 records have not reached the receiver of the stream siem"
+              summary: "thaiyyal: 3 records were not delivered by audit stream siem"
               runbook: docs/operations/runbooks.md#thaiyyalauditstreamleavesout
 
   - name: records that no archive has take 60% of the audit log's room
@@ -344,7 +344,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal, instance: a}
             exp_annotations:
-              summary: "a: records that no archive has take 60% of the audit log's room"
+              summary: "a: unarchived records use 60% of the audit log's disk space"
               runbook: docs/operations/runbooks.md#thaiyyalauditdiskfills
 
   - name: records of the audit log were dropped before their time
@@ -358,7 +358,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, job: thaiyyal}
             exp_annotations:
-              summary: "thaiyyal: records of the audit log were dropped before their time"
+              summary: "thaiyyal: unarchived audit records were deleted before their retention period ended"
               runbook: docs/operations/runbooks.md#thaiyyalauditrecordslost
 
   - name: the archive of the audit log lacks 500 sealed records
@@ -372,7 +372,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal}
             exp_annotations:
-              summary: "thaiyyal: the archive of the audit log lacks 500 sealed records"
+              summary: "thaiyyal: the audit archive is 500 records behind"
               runbook: docs/operations/runbooks.md#thaiyyalauditarchivebehind
 
   - name: no outside time covers the last 3h 0m 0s of the audit log
@@ -386,7 +386,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal}
             exp_annotations:
-              summary: "thaiyyal: no outside time covers the last 3h 0m 0s of the audit log"
+              summary: "thaiyyal: no trusted timestamp covers the last 3h 0m 0s of the audit log"
               runbook: docs/operations/runbooks.md#thaiyyalauditunstamped
 
   - name: segments of the audit log cannot be kept (disk)
@@ -401,7 +401,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal, instance: a, work: disk}
             exp_annotations:
-              summary: "a: segments of the audit log cannot be kept (disk)"
+              summary: "a: audit log segments cannot be stored (disk)"
               runbook: docs/operations/runbooks.md#thaiyyalauditsegmentsfail
 
   - name: a budget holds executions
@@ -415,5 +415,5 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: thaiyyal}
             exp_annotations:
-              summary: "thaiyyal: executions that a budget holds: 12"
+              summary: "thaiyyal: executions blocked by a budget: 12"
               runbook: docs/operations/runbooks.md#thaiyyalbudgetholds

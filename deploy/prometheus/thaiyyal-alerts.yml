@@ -9,14 +9,14 @@ groups:
         for: 30s
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.job }}: nobody leads, so nothing is accepted and no task is handed out"
+          summary: "{{ $labels.job }}: the cluster has no leader, so it cannot accept executions or dispatch tasks"
           runbook: docs/operations/runbooks.md#thaiyyalnoleader
       - alert: ThaiyyalNodeDown
         expr: up{job=~".*thaiyyal.*"} == 0
         for: 2m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} is not responding"
           runbook: docs/operations/runbooks.md#thaiyyalnodedown
       - alert: ThaiyyalQuorumAtRisk
         expr: >-
@@ -25,7 +25,7 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.job }}: the loss of one more voter stops the cluster"
+          summary: "{{ $labels.job }}: losing one more voter would stop the cluster"
           runbook: docs/operations/runbooks.md#thaiyyalquorumatrisk
       - alert: ThaiyyalRegionLost
         expr: >-
@@ -34,7 +34,7 @@ groups:
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.job }}: no node of the region {{ $labels.region }} is up"
+          summary: "{{ $labels.job }}: all nodes in region {{ $labels.region }} are down"
           runbook: docs/operations/runbooks.md#thaiyyalregionlost
       - alert: ThaiyyalRegionLossNotSurvived
         expr: >-
@@ -57,7 +57,7 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.job }}: nodes that live are taken for dead again and again"
+          summary: "{{ $labels.job }}: running nodes are repeatedly reported as down"
           runbook: docs/operations/runbooks.md#thaiyyalgossipflaps
 
   - name: thaiyyal-work
@@ -67,20 +67,20 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.job }}: {{ $value }} executions have no next step; this must never be"
+          summary: "{{ $labels.job }}: {{ $value }} executions are stuck with no next step"
           runbook: docs/operations/runbooks.md#thaiyyalexecutionsstuck
       - alert: ThaiyyalQueueWaits
         expr: max by (job, queue) (thaiyyal_queue_oldest_age_seconds) > 300
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.job }}: a task of queue {{ $labels.queue }} has waited {{ $value | humanizeDuration }}"
+          summary: "{{ $labels.job }}: a task in queue {{ $labels.queue }} has waited {{ $value | humanizeDuration }}"
           runbook: docs/operations/runbooks.md#thaiyyalqueuewaits
       - alert: ThaiyyalDeadLettersGrow
         expr: max by (job) (increase(thaiyyal_dead_letter_changes_total{change="made"}[15m])) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.job }}: steps have failed for good and wait for somebody to decide"
+          summary: "{{ $labels.job }}: failed steps were added to the dead-letter queue"
           runbook: docs/operations/runbooks.md#thaiyyaldeadlettersgrow
       - alert: ThaiyyalExecutionsFail
         expr: |
@@ -89,21 +89,21 @@ groups:
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.job }}: {{ $value | humanizePercentage }} of the executions fail"
+          summary: "{{ $labels.job }}: {{ $value | humanizePercentage }} of executions are failing"
           runbook: docs/operations/runbooks.md#thaiyyalexecutionsfail
       - alert: ThaiyyalErasuresOverdue
         expr: max by (job) (thaiyyal_erasures_overdue) > 0
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.job }}: erasures that should have been done a day ago: {{ $value }}"
+          summary: "{{ $labels.job }}: erasures more than a day overdue: {{ $value }}"
           runbook: docs/operations/runbooks.md#thaiyyalerasuresoverdue
       - alert: ThaiyyalBudgetHolds
         expr: max by (job) (thaiyyal_budget_held_executions) > 0
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.job }}: executions that a budget holds: {{ $value }}"
+          summary: "{{ $labels.job }}: executions blocked by a budget: {{ $value }}"
           runbook: docs/operations/runbooks.md#thaiyyalbudgetholds
 
   - name: thaiyyal-node
@@ -115,20 +115,20 @@ groups:
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.job }}: one commit in a hundred takes more than {{ $value | humanizeDuration }}"
+          summary: "{{ $labels.job }}: p99 commit latency is {{ $value | humanizeDuration }}"
           runbook: docs/operations/runbooks.md#thaiyyalcommitsslow
       - alert: ThaiyyalLoopLags
         expr: thaiyyal:loop_lag_seconds:p99 > 0.2
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }}: its event loop is {{ $value | humanizeDuration }} late"
+          summary: "{{ $labels.instance }}: p99 event loop lag is {{ $value | humanizeDuration }}"
           runbook: docs/operations/runbooks.md#thaiyyallooplags
       - alert: ThaiyyalDiskFull
         expr: thaiyyal_raft_storage_full == 1
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }}: the disk has no room for the log"
+          summary: "{{ $labels.instance }}: the disk is too full to write the Raft log"
           runbook: docs/operations/runbooks.md#thaiyyaldiskfull
       - alert: ThaiyyalDiskFills
         expr: |
@@ -143,7 +143,7 @@ groups:
         expr: thaiyyal_certificate_expiry_timestamp_seconds - time() < 5 * 86400
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }}: its certificate ends in {{ $value | humanizeDuration }}"
+          summary: "{{ $labels.instance }}: the node certificate expires in {{ $value | humanizeDuration }}"
           runbook: docs/operations/runbooks.md#thaiyyalcertificateends
 
   - name: thaiyyal-audit
@@ -153,14 +153,14 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.job }}: the stream {{ $labels.stream }} of the audit log is down"
+          summary: "{{ $labels.job }}: audit stream {{ $labels.stream }} is down"
           runbook: docs/operations/runbooks.md#thaiyyalauditstreamdown
       - alert: ThaiyyalAuditStreamBehind
         expr: max by (job, stream) (thaiyyal_audit_stream_behind_seconds unless thaiyyal_audit_stream_down > 0) > 900
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.job }}: the stream {{ $labels.stream }} of the audit log is {{ $value | humanizeDuration }} behind"
+          summary: "{{ $labels.job }}: audit stream {{ $labels.stream }} is {{ $value | humanizeDuration }} behind"
           runbook: docs/operations/runbooks.md#thaiyyalauditstreambehind
       - alert: ThaiyyalAuditStreamLeavesOut
         expr: >-
@@ -168,41 +168,41 @@ groups:
           - min by (job, stream) (min_over_time(thaiyyal_audit_stream_refused_records[1h]) + min_over_time(thaiyyal_audit_stream_gone_records[1h])) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.job }}: {{ $value }} records have not reached the receiver of the stream {{ $labels.stream }}"
+          summary: "{{ $labels.job }}: {{ $value }} records were not delivered by audit stream {{ $labels.stream }}"
           runbook: docs/operations/runbooks.md#thaiyyalauditstreamleavesout
       - alert: ThaiyyalAuditDiskFills
         expr: thaiyyal_audit_unarchived_bytes / thaiyyal_audit_disk_bytes_max > 0.5
         for: 30m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }}: records that no archive has take {{ $value | humanizePercentage }} of the audit log's room"
+          summary: "{{ $labels.instance }}: unarchived records use {{ $value | humanizePercentage }} of the audit log's disk space"
           runbook: docs/operations/runbooks.md#thaiyyalauditdiskfills
       - alert: ThaiyyalAuditRecordsLost
         expr: sum by (job) (increase(thaiyyal_audit_records_lost_total[1h])) > 0
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.job }}: records of the audit log were dropped before their time"
+          summary: "{{ $labels.job }}: unarchived audit records were deleted before their retention period ended"
           runbook: docs/operations/runbooks.md#thaiyyalauditrecordslost
       - alert: ThaiyyalAuditArchiveBehind
         expr: min by (job) (thaiyyal_audit_archive_behind_records) > 0
         for: 2h
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.job }}: the archive of the audit log lacks {{ $value }} sealed records"
+          summary: "{{ $labels.job }}: the audit archive is {{ $value }} records behind"
           runbook: docs/operations/runbooks.md#thaiyyalauditarchivebehind
       - alert: ThaiyyalAuditUnstamped
         expr: min by (job) (thaiyyal_audit_unstamped_seconds) > 7200
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.job }}: no outside time covers the last {{ $value | humanizeDuration }} of the audit log"
+          summary: "{{ $labels.job }}: no trusted timestamp covers the last {{ $value | humanizeDuration }} of the audit log"
           runbook: docs/operations/runbooks.md#thaiyyalauditunstamped
       - alert: ThaiyyalAuditSegmentsFail
         expr: thaiyyal_audit_failing{work=~"disk|cutting"} > 0
         for: 30m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }}: segments of the audit log cannot be kept ({{ $labels.work }})"
+          summary: "{{ $labels.instance }}: audit log segments cannot be stored ({{ $labels.work }})"
           runbook: docs/operations/runbooks.md#thaiyyalauditsegmentsfail
 
   # Each burn rate is checked over two windows. The long one shows that the problem is significant, and the short one
@@ -222,7 +222,7 @@ groups:
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.job }}: {{ $value | humanizePercentage }} of the requests fail; the month's budget is gone within days"
+          summary: "{{ $labels.job }}: {{ $value | humanizePercentage }} of API requests are failing; the monthly error budget will run out within days"
           runbook: docs/operations/runbooks.md#thaiyyalerrorbudgetburnsfast
       - alert: ThaiyyalErrorBudgetBurnsSlowly
         expr: |
@@ -231,5 +231,5 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.job }}: more requests fail than the objective of 99.9 % allows"
+          summary: "{{ $labels.job }}: more API requests are failing than the 99.9% SLO allows"
           runbook: docs/operations/runbooks.md#thaiyyalerrorbudgetburnsslowly

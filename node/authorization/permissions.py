@@ -55,42 +55,45 @@ class PermissionRequirement(NamedTuple):
 PERMISSION_REQUIREMENTS: Final[dict[Permission, PermissionRequirement]] = {
     Permission.OPEN: PermissionRequirement(
         None,
-        "health checks, the cluster's CA certificate, keys of steps' names, the console's own files; hooks and links",
+        "Use health checks, login, webhooks and signed links; get public keys, CA certificates and console files",
     ),
     Permission.LOOK: PermissionRequirement(
-        "guest", "who one is, step types, the schema, the OpenAPI document"
+        "guest",
+        "Read your identity, step types and schemas; use GraphQL, approvals and change requests; request a role",
     ),
     Permission.READ: PermissionRequirement(
-        "viewer", "executions with their values, histories, dead letters, breakers, payloads"
+        "viewer",
+        "Read executions and their data, dead letters, circuit breakers, schedules, analytics and costs",
     ),
     Permission.WORKFLOWS: PermissionRequirement(
-        "viewer", "registered workflows, connections, the names of HTTP clients and secrets; check a workflow"
+        "viewer", "Read workflows, connections, templates and secret names; validate workflows"
     ),
-    Permission.START: PermissionRequirement("operator", "start registered workflows, upload payloads"),
+    Permission.START: PermissionRequirement("operator", "Start registered workflows and upload payloads"),
     Permission.OPERATE: PermissionRequirement(
         "operator",
-        "signal, cancel, pause, retry, skip, fork, terminate; dead letters; breakpoints; force breakers",
+        "Control executions (signal, cancel, retry and so on), dead letters, breakpoints and circuit breakers",
     ),
     Permission.WRITE: PermissionRequirement(
         "author",
-        "register and delete workflows, connections, HTTP clients and secrets; start a workflow sent along",
+        "Change workflows, schedules, connections and secrets; start inline workflows",
     ),
-    Permission.ACCESS: PermissionRequirement("admin", "make, list and revoke the tenant's API tokens"),
-    Permission.AUDIT: PermissionRequirement("admin", "read the audit log"),
-    Permission.DATA_READ: PermissionRequirement(
-        "admin", "see the values of a class of data, where others see a mask"
+    Permission.ACCESS: PermissionRequirement(
+        "admin", "Manage API tokens, grants, access rules and audit streams"
     ),
-    Permission.DATA_HELD: PermissionRequirement(POLICY_ONLY, "see data that would be erased but for a hold"),
+    Permission.AUDIT: PermissionRequirement("admin", "Read the audit log and compliance reports"),
+    Permission.DATA_READ: PermissionRequirement("admin", "Read classified data unmasked"),
+    Permission.DATA_HELD: PermissionRequirement(POLICY_ONLY, "Read data retained only by a legal hold"),
     Permission.DATA: PermissionRequirement(
-        "admin", "find and export a person's data, see who has read it; classes, marks and holds"
+        "admin",
+        "Find and export personal data, and see who read it; manage data classes, tags and legal holds",
     ),
-    Permission.DATA_ERASE: PermissionRequirement("admin", "erase a person's data"),
-    Permission.CLUSTER: PermissionRequirement("viewer", "nodes, queues, figures, metrics", everywhere=True),
+    Permission.DATA_ERASE: PermissionRequirement("admin", "Erase a person's data"),
+    Permission.CLUSTER: PermissionRequirement("viewer", "Read nodes, queues and metrics", everywhere=True),
     Permission.CLUSTER_OPERATE: PermissionRequirement(
-        "operator", "pause queues; drain and pause nodes; move leadership", everywhere=True
+        "operator", "Pause queues, drain and pause nodes, and transfer leadership", everywhere=True
     ),
     Permission.CLUSTER_ADMIN: PermissionRequirement(
-        "admin", "let nodes in, remove them, back up, set tenants' quotas, encryption keys", everywhere=True
+        "admin", "Manage nodes, backups, quotas, budgets, packages and encryption keys", everywhere=True
     ),
 }
 

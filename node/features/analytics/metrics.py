@@ -10,20 +10,36 @@ from node.telemetry.metrics import Metric, MetricGroup
 METRICS: Final = MetricGroup(
     "Analytics",
     (
-        Metric("thaiyyal_analytics_bytes", "gauge", "voter", "Files of the tables.", "analytics.bytes"),
         Metric(
-            "thaiyyal_analytics_taken", "counter", "voter", "Executions taken over.", "analytics.taken_total"
+            "thaiyyal_analytics_bytes",
+            "gauge",
+            "voter",
+            "Size of the analytics tables on disk.",
+            "analytics.bytes",
+        ),
+        Metric(
+            "thaiyyal_analytics_taken", "counter", "voter", "Executions ingested.", "analytics.taken_total"
         ),
         Metric(
             "thaiyyal_analytics_behind_seconds",
             "gauge",
             "voter",
-            "Since the end of the oldest execution that is not in the tables yet.",
+            "Ingestion lag: time since the end of the oldest execution not yet ingested.",
             "analytics.behind_s",
         ),
-        Metric("thaiyyal_analytics_queries", "counter", "voter", "Answered here.", "analytics.queries_total"),
         Metric(
-            "thaiyyal_analytics_queries_running", "gauge", "voter", "Under way here.", "analytics.queries"
+            "thaiyyal_analytics_queries",
+            "counter",
+            "voter",
+            "Analytics queries served by this node.",
+            "analytics.queries_total",
+        ),
+        Metric(
+            "thaiyyal_analytics_queries_running",
+            "gauge",
+            "voter",
+            "Analytics queries running on this node.",
+            "analytics.queries",
         ),
     ),
 )

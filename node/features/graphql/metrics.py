@@ -13,24 +13,28 @@ METRICS: Final = MetricGroup(
             "thaiyyal_graphql_jobs",
             "counter",
             "node",
-            "Documents that were resolved here: requests, and messages of subscriptions, equal ones once.",
+            "GraphQL requests and subscription messages resolved. Identical messages count once.",
             "graphql.jobs_total",
         ),
         Metric(
             "thaiyyal_graphql_process_starts",
             "counter",
             "node",
-            "Of the process that resolves them.",
+            "Starts of the GraphQL resolver process.",
             "graphql.starts_total",
         ),
-        Metric("thaiyyal_graphql_subscriptions", "gauge", "node", "That are open.", "graphql.subscriptions"),
+        Metric(
+            "thaiyyal_graphql_subscriptions", "gauge", "node", "Open subscriptions.", "graphql.subscriptions"
+        ),
         Metric(
             "thaiyyal_graphql_missed",
             "counter",
             "node",
-            "Times that a subscriber's cursor was older than what the voters remember.",
+            "Times that a subscriber missed changes because its cursor was too old.",
             "graphql.missed_total",
         ),
-        Metric("thaiyyal_feed_bytes", "gauge", "voter", "The last changes, in memory.", "graphql.feed_bytes"),
+        Metric(
+            "thaiyyal_feed_bytes", "gauge", "voter", "Memory used by the change feed.", "graphql.feed_bytes"
+        ),
     ),
 )

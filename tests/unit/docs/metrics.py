@@ -16,14 +16,15 @@ DOCUMENT: Final = Path(__file__).parents[3] / "docs/reference/metrics.md"
 _HEAD: Final = """\
 # Metrics
 
-<!-- Made from node/telemetry/metrics.py by `python -m tests.unit.docs.metrics`; do not edit. -->
+<!-- Generated from the metrics.py files in node/ by `python -m tests.unit.docs.metrics`; do not edit. -->
 
-Every node serves metrics at `GET /metrics`, in Prometheus' text format. The *who tells* column shows which nodes report
-a metric:
+Every node serves metrics at `GET /metrics`, in Prometheus' text format. The *Reported by* column shows which nodes
+report a metric:
 
 - `node`: Each node reports its own value.
-- `voter`: Every node that stores the Raft log reports the same cluster-wide value, unless it lags behind. Aggregate
-  with `max`, not `sum`.
+- `voter`: Every node that stores the Raft log reports a value. Cluster-wide values, such as the number of workflows,
+  are the same on every up-to-date voter, so aggregate them with `max`, not `sum`. Values that describe a voter's own
+  work or disk, such as elections won, differ between voters.
 - `leader`: Only the leader updates the metric. On other nodes, gauges are 0 and counters do not increase. Aggregate
   with `sum`.
 
@@ -45,7 +46,7 @@ def row(metric: Metric) -> str:
 def document() -> str:
     parts = [_HEAD]
     for group in metrics():
-        parts.append(f"\n## {group.title}\n\n| metric | kind | who tells | labels | meaning |")
+        parts.append(f"\n## {group.title}\n\n| Metric | Type | Reported by | Labels | Description |")
         parts.append("| --- | --- | --- | --- | --- |")
         parts += [row(metric) for metric in group.metrics]
     return "\n".join(parts) + "\n"

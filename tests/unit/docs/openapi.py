@@ -12,8 +12,11 @@ from node.features.api import routes, schemas, tags
 _HEAD: Final = """\
 # HTTP API, route by route
 
-Made from the OpenAPI document that every node serves at `/v1/openapi.json`. How to log in, start, wait and repeat
-safely: [HTTP API](api.md). Who may call what: [permissions](permissions.md).
+This page is generated from the OpenAPI document that every node serves at `/v1/openapi.json`. Required parameters and
+fields are shown in bold.
+
+See [HTTP API](api.md) for how to authenticate, start executions, wait for results and retry requests safely.
+[Permissions](permissions.md) lists the permission that each route requires.
 """
 
 Json = dict[str, Any]
@@ -45,20 +48,20 @@ def _operation(title: str, operation: Json) -> Iterator[str]:
     yield f"### `{title}`\n"
     yield f"{operation['summary'].rstrip('.')}.\n"
     if parameters := operation.get("parameters"):
-        yield "| parameter | in | type | |\n| --- | --- | --- | --- |"
+        yield "| Parameter | Location | Type | Description |\n| --- | --- | --- | --- |"
         for each in parameters:
             name = f"**`{each['name']}`**" if each.get("required") else f"`{each['name']}`"
             yield f"| {name} | {each['in']} | {kind(each['schema'])} | {_cell(each.get('description', ''))} |"
         yield ""
     if body := operation.get("requestBody"):
         kinds = ", ".join(f"{_content(content)} (`{media}`)" for media, content in body["content"].items())
-        yield f"Body: {kinds}{'' if body.get('required') else ', optional'}.\n"
+        yield f"Request body: {kinds}{'' if body.get('required') else ', optional'}.\n"
     answers: dict[str, list[str]] = {}
     for status, answer in operation["responses"].items():
         kinds = " or ".join(_content(content) for content in answer.get("content", {}).values())
         answers.setdefault(kinds or "no content", []).append("others" if status == "default" else status)
     yield (
-        "Answers: "
+        "Responses: "
         + "; ".join(f"{', '.join(statuses)} {kinds}" for kinds, statuses in answers.items())
         + ".\n"
     )
@@ -76,7 +79,7 @@ def _schema(name: str, schema: Json) -> Iterator[str]:
         yield f"{kind(schema)}\n"
         return
     required = schema.get("required", ())
-    yield "| field | type | |\n| --- | --- | --- |"
+    yield "| Field | Type | Description |\n| --- | --- | --- |"
     for field, inner in properties.items():
         shown = f"**`{field}`**" if field in required else f"`{field}`"
         yield f"| {shown} | {kind(inner)} | {_cell(inner.get('description', ''))} |"

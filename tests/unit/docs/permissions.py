@@ -17,7 +17,7 @@ _REGION: Final = re.compile(r"(<!-- permissions -->\n).*?(<!-- end of permission
 def renewed(text: str, table: list[Route]) -> str:
     """Return the page with its table regenerated."""
     lines = [
-        f"| permission | {' | '.join(ROLES)} | what it is for | routes |",
+        f"| Permission | {' | '.join(ROLES)} | Allows you to | Routes |",
         "| --- |" + " --- |" * (len(ROLES) + 2),
     ]
     for permission, rule in PERMISSION_REQUIREMENTS.items():
@@ -25,7 +25,7 @@ def renewed(text: str, table: list[Route]) -> str:
             "yes" if rule.role is None or rule.role in ROLES[: ROLES.index(role) + 1] else ""
             for role in ROLES
         ]
-        scope = "; **for all tenants only**" if rule.everywhere else ""
+        scope = " (**requires the role for all tenants**)" if rule.everywhere else ""
         where = sorted((route.path, route.method) for route in table if route.permission is permission)
         shown = ", ".join(f"`{method} {path}`" for path, method in where)
         lines.append(f"| `{permission}` | {' | '.join(has)} | {rule.meaning}{scope} | {shown} |")

@@ -103,8 +103,8 @@ def test_routes_are_documented_with_parameters_bodies_and_responses() -> None:
     text = page({"paths": {"/things": {"post": operation}}, "components": {"schemas": schemas}})
     assert "### `POST /things`\n\nMake one." in text
     assert "| `x` | query | integer | a \\| b |" in text
-    assert "Body: [Thing](#thing-object) (`a/b`)." in text
-    assert "Answers: 200 string; 204 no content." in text
+    assert "Request body: [Thing](#thing-object) (`a/b`)." in text
+    assert "Responses: 200 string; 204 no content." in text
     assert "| **`id`** | string |  |\n| `at` | any value |  |" in text
 
 

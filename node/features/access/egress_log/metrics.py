@@ -8,13 +8,13 @@ from node.authorization.step_schema import STEP_RESOURCE_TYPES
 from node.telemetry.metrics import Metric, MetricGroup
 
 METRICS: Final = MetricGroup(
-    "What steps are refused",
+    "Step permissions",
     (
         Metric(
             "thaiyyal_step_refusals",
             "counter",
             "node",
-            "What the access rules have refused to steps here, each thing once for an attempt.",
+            "Step accesses denied by access rules. Repeats within an attempt count once.",
             "reach.refused_total",
             ("action",),
             tuple(STEP_RESOURCE_TYPES),

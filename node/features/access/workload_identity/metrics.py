@@ -7,20 +7,20 @@ from typing import Final
 from node.telemetry.metrics import Metric, MetricGroup
 
 METRICS: Final = MetricGroup(
-    "Names of steps",
+    "Workload identity",
     (
         Metric(
             "thaiyyal_step_names_signed",
             "counter",
             "voter",
-            "Tokens and certificates that were signed here.",
+            "Workload identity tokens and certificates that this node signed.",
             "step_names.signed_total",
         ),
         Metric(
             "thaiyyal_step_names_refused",
             "counter",
             "voter",
-            "Names that a node asked for and was refused: see `signName` in the audit log.",
+            "Workload identity requests that this node denied. See `signName` in the audit log.",
             "step_names.refused_total",
         ),
     ),

@@ -9,13 +9,13 @@ from node.telemetry.metrics import Metric, MetricGroup
 __all__ = ["SLO_METRICS"]
 
 SLO_METRICS: Final = MetricGroup(
-    "Goals",
+    "SLOs",
     (
         Metric(
             "thaiyyal_goal_burning",
             "gauge",
             "voter",
-            "1 during a breach. Of more than 100 goals these come first, then those with the least budget.",
+            "1 during an SLO breach. Limited to 100 SLOs: breached ones first, then by least error budget left.",
             "analytics.goal_burning",
             ("tenant", "goal"),
         ),
@@ -23,7 +23,7 @@ SLO_METRICS: Final = MetricGroup(
             "thaiyyal_goal_budget_left_ratio",
             "gauge",
             "voter",
-            "Part of the allowed misses that is not used; below 0 the goal is not met.",
+            "Fraction of the error budget that is left. Negative if the SLO is not met.",
             "analytics.goal_budget_left",
             ("tenant", "goal"),
         ),
@@ -31,7 +31,7 @@ SLO_METRICS: Final = MetricGroup(
             "thaiyyal_goal_burn_rate",
             "gauge",
             "voter",
-            "Misses in the window, as a multiple of those that are allowed.",
+            "Rate of SLO misses in the window, as a multiple of the allowed rate.",
             "analytics.goal_burn_rate",
             ("tenant", "goal", "window"),
         ),

@@ -14,17 +14,17 @@ def _stream_metric(name: str, kind: Kind, help: str, figure: str) -> Metric:
 
 
 METRICS: Final = MetricGroup(
-    "Streams of the audit log",
+    "Audit streams",
     (
-        _stream_metric("down", "gauge", "1: it has been failing for half a minute or longer.", "down"),
-        _stream_metric("paused", "gauge", "1: somebody has paused it.", "paused"),
-        _stream_metric("behind_records", "gauge", "Records that it has not looked at yet.", "behind"),
-        _stream_metric("behind_seconds", "gauge", "The age of the oldest of them.", "behind_s"),
+        _stream_metric("down", "gauge", "1 if the stream has been failing for at least 30 seconds.", "down"),
+        _stream_metric("paused", "gauge", "1 if the stream is paused.", "paused"),
+        _stream_metric("behind_records", "gauge", "Records that the stream has not yet processed.", "behind"),
+        _stream_metric("behind_seconds", "gauge", "Age of the oldest unprocessed record.", "behind_s"),
         _stream_metric(
-            "refused_records", "gauge", "Records that its receiver has refused, ever.", "refused_total"
+            "refused_records", "gauge", "Total records that the receiver rejected.", "refused_total"
         ),
         _stream_metric(
-            "gone_records", "gauge", "Records that were gone before it came to them.", "gone_total"
+            "gone_records", "gauge", "Total records deleted before the stream could read them.", "gone_total"
         ),
     ),
 )

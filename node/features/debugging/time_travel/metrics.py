@@ -7,30 +7,36 @@ from typing import Final
 from node.telemetry.metrics import Metric, MetricGroup
 
 METRICS: Final = MetricGroup(
-    "Moments",
+    "Time travel",
     (
         Metric(
             "thaiyyal_moments_jobs",
             "counter",
             "voter",
-            "Moments, expressions, origins and forks that were computed from recordings.",
+            "Time travel jobs run to compute past states, expressions, value lineage and forks.",
             "moments.jobs_total",
         ),
         Metric(
             "thaiyyal_moments_refused",
             "counter",
             "voter",
-            "Those that were told to ask again.",
+            "Time travel jobs rejected with a request to retry later.",
             "moments.refused_total",
         ),
-        Metric("thaiyyal_moments_seconds", "counter", "voter", "That they took.", "moments.seconds_total"),
+        Metric(
+            "thaiyyal_moments_seconds",
+            "counter",
+            "voter",
+            "Time spent on time travel jobs.",
+            "moments.seconds_total",
+        ),
         Metric(
             "thaiyyal_moments_inexact",
             "counter",
             "voter",
-            "Executions that came out otherwise than their history has it.",
+            "Replays that did not match the execution's history.",
             "moments.inexact_total",
         ),
-        Metric("thaiyyal_moments_processes", "gauge", "voter", "That compute them.", "moments.processes"),
+        Metric("thaiyyal_moments_processes", "gauge", "voter", "Time travel processes.", "moments.processes"),
     ),
 )

@@ -7,16 +7,18 @@ from typing import Final
 from node.telemetry.metrics import Metric, MetricGroup
 
 METRICS: Final = MetricGroup(
-    "What steps print",
+    "Step logs",
     (
-        Metric("thaiyyal_step_log_lines", "counter", "node", "Lines of steps here.", "step_logs.lines_total"),
+        Metric(
+            "thaiyyal_step_log_lines", "counter", "node", "Lines logged by steps.", "step_logs.lines_total"
+        ),
         Metric(
             "thaiyyal_step_log_lines_dropped",
             "counter",
             "node",
-            "Lines that were not sent to the voters: too many, or nobody led.",
+            "Log lines dropped because the send buffer was full or there was no leader.",
             "step_logs.dropped_total",
         ),
-        Metric("thaiyyal_step_log_bytes", "gauge", "voter", "Lines that are kept.", "step_logs.bytes"),
+        Metric("thaiyyal_step_log_bytes", "gauge", "voter", "Size of stored step logs.", "step_logs.bytes"),
     ),
 )

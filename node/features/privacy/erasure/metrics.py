@@ -7,13 +7,13 @@ from typing import Final
 from node.telemetry.metrics import Metric, MetricGroup
 
 METRICS: Final = MetricGroup(
-    "Erasures and holds",
+    "Erasures and legal holds",
     (
         Metric(
             "thaiyyal_erasures",
             "gauge",
             "voter",
-            "Erasures that are not done.",
+            "Unfinished erasures.",
             "erasure.open",
             ("status",),
             ("erasing", "waiting", "held", "scrubbing"),
@@ -22,15 +22,15 @@ METRICS: Final = MetricGroup(
             "thaiyyal_erasures_overdue",
             "gauge",
             "voter",
-            "Those that should have been done a day ago, and are not held.",
+            "Erasures more than a day overdue, excluding those under a legal hold.",
             "erasure.overdue",
         ),
-        Metric("thaiyyal_holds", "gauge", "voter", "Holds of all tenants.", "erasure.holds"),
+        Metric("thaiyyal_holds", "gauge", "voter", "Legal holds in all tenants.", "erasure.holds"),
         Metric(
             "thaiyyal_keys_expired",
             "counter",
             "leader",
-            "Executions and kept values that have lost a class because its time was over.",
+            "Executions and stored values from which a data class was erased when its retention period ended.",
             "erasure.expired_total",
         ),
     ),
