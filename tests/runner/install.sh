@@ -38,6 +38,7 @@ install_program() {
   redis) debian redis-server ;;
   rsyslog) debian rsyslog rsyslog-gnutls ;;
   s3) conda weed seaweedfs ;;
+  shell-tools) debian curl jq openssl unzip ;;
   ssh-keygen) debian openssh-client ;;
   sshd) debian openssh-client && unpack usr/sbin/sshd openssh-server libwrap0 libnss-wrapper ;;
   trestle) once trestle python_packages compliance-trestle==5.2.0 ;;
