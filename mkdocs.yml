@@ -17,6 +17,7 @@ nav: # An entry without a title uses the first heading of its page.
       - get-started/first-cluster.md
       - get-started/examples.md
       - get-started/features.md
+      - get-started/faq.md
   - Guides:
       - guides/README.md
       - Build workflows:
@@ -314,7 +315,8 @@ plugins:
   - search: # docs/search_query.js prepares queries for this index.
       separator: '&#?\w+;|[\s\-/.,:;!?()\[\]{}"''`=*+~^|]+'
       pipeline: [stopWordFilter, stemmer]
-      fields: {title: {boost: 3}} # With the default of 1000, one common word in a title outranks every other match.
+      # With the default boosts, one common word in a title or a keyword (tag) outranks every other match.
+      fields: {title: {boost: 2}, tags: {boost: 3}}
   - offline
 
 markdown_extensions:

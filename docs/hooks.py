@@ -41,8 +41,10 @@ BESIDE: Final = {
 _BACKGROUND: Final = (
     "internals/adr/",
     "reference/changelog.md",
+    "reference/importers.md",
     "reference/limits/",
     "reference/openapi.md",
+    "reference/permissions.md",
     "security/asvs.md",
     "security/threat-model.md",
 )
@@ -52,6 +54,8 @@ _LINK: Final = re.compile(r"(!?)\[([^\]]*)\]\(([^)#\s:]+)(#[^)]*)?\)")
 _FENCE: Final = re.compile(r"^ *(```|~~~)")
 _ITEM: Final = re.compile(r"^( *)([-*]|\d+\.) ")
 _COMMENT: Final = re.compile(r"^ *<!--.*-->$")
+_KEYWORDS: Final = re.compile(r"^<!-- keywords: (.*) -->$", re.MULTILINE)
+"""Matches a page's search keywords, such as the names that other products use for its topic."""
 _CODE: Final = re.compile(r"`[^`]+`")
 
 
@@ -76,6 +80,8 @@ def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Fil
         markdown += "\n" + "".join(decisions())
     if page.file.src_uri.startswith(_BACKGROUND):
         page.meta["search"] = {"boost": 0.4}
+    if keywords := _KEYWORDS.search(markdown):
+        page.meta["tags"] = keywords[1].split(", ")
     return spaced(markdown)
 
 
