@@ -17,11 +17,14 @@ DOCUMENT: Final = DOCS / "reference" / "analytics-tables.md"
 _REGION: Final = re.compile(r"(<!-- columns -->\n).*?(<!-- end of columns -->)", re.DOTALL)
 
 _INTRODUCTIONS: Final = {
-    "executions": "The `executions` table has one row for each finished execution. The five columns from "
-    "`queued_s` to `retried_s` cover the critical path, and add up to `duration_s`. The usage columns, from "
-    "`wall_us` on, cover all attempts.",
-    "steps": "The `steps` table has one row for each attempt of a step. If several steps go to a worker as one "
-    "task, the last step's row has the task's usage, and its waits for the worker and for limits.",
+    "executions": "The `executions` table has one row for each finished execution. Five columns show how the "
+    "time on the critical path was spent: `queued_s`, `limited_s`, `waited_s`, `ran_s` and `retried_s`. Their "
+    "sum is `duration_s`. The resource usage columns, such as `wall_us` and `cpu_us`, include every step "
+    "attempt, even those that are not on the critical path.",
+    "steps": "The `steps` table has one row for each attempt of a step. The cluster can send several steps "
+    "to a worker as one task. Each step still has its own row, but `queued_s`, `limited_s` and resource usage "
+    "(such as `cpu_us`) are measured for the whole task. These values appear only in the row of the last step "
+    "that ran in the task.",
     "waits": "The `waits` table has one row for each time that an execution or step waited for anything other "
     "than a worker.",
 }
