@@ -35,13 +35,13 @@ def _circumstances(report: Mapping[str, Any]) -> str:
     at, settings = report["machine"], report["settings"]
     others = [run["others_percent"] for run in report["runs"].values()] or [0.0]
     text = (
-        f"{settings['rounds']} x {settings['seconds']:g} s for each figure, in turn, at commit {at['commit']};"
-        f" {at['cores']} cores ({at['cpu']}), {at['memory_gib']:.0f} GiB, Linux {at['kernel']}."
-        f" Thaiyyal Node ran on Python {at['python_of_nodes']}, the peers in Python on {at['python']}."
-        f" Others took {min(others):.0f} to {max(others):.0f} % of the processors between the runs"
+        f"Each figure comes from {settings['rounds']} runs of {settings['seconds']:g} s, at commit {at['commit']}."
+        f" The machine had {at['cores']} cores ({at['cpu']}), {at['memory_gib']:.0f} GiB and Linux {at['kernel']}.\n"
+        f"Thaiyyal Node ran on Python {at['python_of_nodes']}. The other systems used Python {at['python']}.\n"
+        f"Between the runs, unrelated processes used {min(others):.0f} to {max(others):.0f} % of the CPU"
     )
     if median(others) > BUSY_PERCENT:
-        return f"{text}: **the machine was busy**, so these figures show the form, not who is faster."
+        return f"{text}: **the machine was busy**, so these figures do not show which system is faster."
     return f"{text}."
 
 
