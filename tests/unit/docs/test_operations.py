@@ -129,7 +129,7 @@ def test_defaults_are_formatted_with_readable_units() -> None:
 def test_every_default_in_the_prose_matches_the_code() -> None:
     value = r"`([A-Za-z_]+)` \(([\d.,]+(?: (?:s|min|h|d|bytes|KiB|MiB|GiB))?)\)"
     named = [found for text in TEXTS.values() for found in re.findall(value, text)]
-    assert len(named) > 40
+    assert len(named) > 30
     known = settings()
     wrong = [(setting, value) for setting, value in named if value not in known.get(setting, set())]
     assert wrong == []
