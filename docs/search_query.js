@@ -7,7 +7,9 @@ addEventListener("message", ({ data: message }) => {
   const QUERY = 2; // The type of the theme's query message.
   if (message.type !== QUERY) return;
   const words = message.data.toLowerCase().split(lunr.tokenizer.separator).filter(Boolean);
-  const keywords = words.filter((word) => word.length > 1 && lunr.stopWordFilter(word));
+  const meaningful = words.filter((word) => word.length > 1 && lunr.stopWordFilter(word));
+  const specific = meaningful.filter((word) => !/^workflows?$/.test(word)); // Almost every page has this word.
+  const keywords = specific.length > 0 ? specific : meaningful;
   const stem = (word) => lunr.stemmer(new lunr.Token(word)).toString();
   const terms = keywords.map((word) => `${stem(word)}^1`); // The theme matches a word with a boost as a whole word.
   // The user may still be typing the last word, so it matches as a prefix.
