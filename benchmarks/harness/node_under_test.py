@@ -44,13 +44,14 @@ class Node:
     def groups(self) -> dict[str, list[int]]:
         """Return the pids grouped by role, for a `CpuMeter`."""
         groups = {"client": [os.getpid()]}
+        if not self.pids:
+            return groups
         names = (
             ["node"] if len(self.pids) == 1 else ["asked", *(f"other_{n}" for n in range(1, len(self.pids)))]
         )
         for name, pid in zip(names, self.pids, strict=True):
             groups[name] = [pid]
-        if self.pids:
-            groups["runners"] = [child for pid in self.pids for child in children_of(pid)]
+        groups["runners"] = [child for pid in self.pids for child in children_of(pid)]
         return groups
 
 
