@@ -127,10 +127,14 @@ def test_defaults_are_formatted_with_readable_units() -> None:
 
 
 def test_every_default_in_the_prose_matches_the_code() -> None:
-    value = r"`([A-Za-z_]+)` \(([\d.,]+(?: (?:s|min|h|d|bytes|KiB|MiB|GiB))?)\)"
-    named = [found for text in TEXTS.values() for found in re.findall(value, text)]
-    assert len(named) > 30
+    """A page may write "`drain_s` (5 s)" or "up to 5 s (`drain_s`)"."""
+    amount = r"(\d[\d.,]*(?: (?:s|min|h|d|bytes|KiB|MiB|GiB)\b)?)"
+    prose = " ".join(" ".join(TEXTS.values()).split()).replace(" minutes", " min").replace(" seconds", " s")
     known = settings()
+    named = re.findall(rf"`([A-Za-z_]+)` \({amount}\)", prose)
+    value_first = re.findall(rf"{amount}(?: [a-z]+){{0,4}} \(`([a-z]+_\w+)`\)", prose)
+    named += [(setting, value) for value, setting in value_first if setting in known]
+    assert len(named) > 40
     wrong = [(setting, value) for setting, value in named if value not in known.get(setting, set())]
     assert wrong == []
 
