@@ -8,6 +8,7 @@ import math
 import pytest
 
 from benchmarks.harness.load_client import Connection, Load, UnexpectedResponse, post
+from benchmarks.harness.node_under_test import Node
 from benchmarks.harness.report import latency_figures, percentile
 
 
@@ -74,3 +75,7 @@ async def test_one_wrong_response_ends_the_run():
             await Load(post("/x", b"{}"), statuses=(200,), must_hold=b"good").run(
                 "127.0.0.1", port, in_flight=4, requests=100
             )
+
+
+def test_only_the_client_is_metered_for_a_node_that_the_benchmark_did_not_start() -> None:
+    assert list(Node("127.0.0.1", 7410, pids=(), started_s=0).groups()) == ["client"]
