@@ -12,7 +12,7 @@ from cli.ui.output import abbreviate_list
 
 disk_warn_fraction: Final = 0.5
 lost_warn_period: Final = timedelta(days=7)
-_RETRY_ADVICE: Final = "It is tried again by itself, and the cluster works on (docs/security/audit-log.md)."
+_RETRY_ADVICE: Final = "The cluster keeps working, and retries automatically (docs/security/audit-log.md)."
 
 
 def findings(status: Mapping[str, Any] | None, now: datetime) -> list[HealthFinding]:

@@ -364,7 +364,7 @@ class StartOptionsCommand(ConfiguredCommand):
     "--encrypt-payloads",
     is_flag=True,
     help="Seal inputs, results, signals and error texts: the log, the stores and backups hold nothing that can be read "
-    "(docs/security/secrets.md). Needs a master key.",
+    "(docs/security/encryption-at-rest.md). Needs a master key.",
 )
 @click.option(
     "--master-key-file",

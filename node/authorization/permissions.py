@@ -1,4 +1,4 @@
-"""Defines the roles and their permissions. Every route requires one permission (see docs/security/authentication.md).
+"""Defines the roles and their permissions. Every route requires one permission (see docs/reference/permissions.md).
 
 Roles are ordered, and each includes the permissions of the lower ones. A role applies to one tenant or to all
 (`Caller.everywhere`). Cluster resources, such as nodes, queues and backups, require a role for all tenants. Anything
