@@ -636,7 +636,7 @@ def make_live(directory: Path) -> bytes:
     job = FlushJob(machine.state, index=9, term=2, ended=[], accepted_before=0)
     assert job.encode_some(machine.state, count_max=1000)
     directory.mkdir()
-    store = LiveStore(directory / "live.db")
+    store = LiveStore(directory / "live.db", schema())
     store.write(job)
     data = b"".join(store.begin_snapshot()[1])
     store.close()
@@ -646,7 +646,7 @@ def make_live(directory: Path) -> bytes:
 def read_live(directory: Path, data: bytes) -> Any:
     """Return the log index and each part of the state."""
     directory.mkdir()
-    store = LiveStore(directory / "live.db")
+    store = LiveStore(directory / "live.db", schema())
     found, index = store.install([data])
     store.close()
     check_invariants(found)

@@ -41,7 +41,7 @@ from node.authorization.permissions import Permission
 from node.caller import Caller
 from node.coordinator.clock import ClusterClock, SystemClock
 from node.coordinator.leader.security.authorizer import Authorizer
-from node.coordinator.state.state import State
+from node.features import schema
 
 COUNT: Final = 100
 IN_FLIGHT: Final = 32
@@ -132,7 +132,7 @@ def decisions() -> list[tuple[str, str]]:
         judge = PolicyEvaluator([rules(count)])
         took = _took_us(partial(judge.decide, ANN, ANN.role, Permission.READ, refund, 1060.0))
         rows.append((f"a decision of {count} rules", f"{took:.0f} µs"))
-    state, clock = State(), SystemClock()
+    state, clock = schema().state(), SystemClock()
     rights = Authorizer(lambda: state, clock, ClusterClock(clock))
     rows.append(("without rules", f"{_took_us(lambda: rights.has_rules_or_grants('default')):.2f} µs"))
     state.rights.put_rules("default", rules(COUNT), 0, 0.0, "")

@@ -113,7 +113,7 @@ class Coordinator:
         self.clock = clock or SystemClock()
         self.cluster_clock = ClusterClock(self.clock)
         self._loop = asyncio.get_running_loop()
-        self.stores = Stores(directory, self.settings, run_blocking=run_blocking, tables=schema.tables)
+        self.stores = Stores(directory, self.settings, run_blocking=run_blocking, schema=schema)
         self.replica = Replica(self.stores, self.cluster_clock, self.settings, schema)
         self.replica.on_applied = self._on_applied
         self.replica.on_restored = self._on_restored

@@ -72,7 +72,7 @@ class InProcessEngine:
         self._chance = chance
         self._rule = rule
         self._world = world
-        self._state = State()
+        self._state = c.CORE.state()
         self._state.level = LEVEL  # No older release takes part.
         self._ready: deque[ReadyAttempt] = deque()
         self._running: dict[AttemptKey, asyncio.Task[None]] = {}

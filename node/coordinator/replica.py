@@ -19,7 +19,6 @@ from node.beat import until_beat
 from node.coordinator.change_feed import ChangeFeed
 from node.coordinator.clock import ClusterClock
 from node.coordinator.run.apply import apply
-from node.coordinator.run.commands import CORE
 from node.coordinator.settings import Settings
 from node.coordinator.state.commands import Batch, BatchPart
 from node.coordinator.state.effects import Effects
@@ -37,9 +36,7 @@ _POLL_INTERVAL_S: Final = 0.005
 class Replica:
     """Owns the state, and implements Raft's `StateMachine`."""
 
-    def __init__(
-        self, stores: Stores, clock: ClusterClock, settings: Settings, schema: Schema = CORE
-    ) -> None:
+    def __init__(self, stores: Stores, clock: ClusterClock, settings: Settings, schema: Schema) -> None:
         """Load the state from the stores. This blocks for about a second per 100,000 live executions."""
         self.schema = schema
         self._stores = stores

@@ -28,12 +28,19 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 if TYPE_CHECKING:
     from node.cluster.background import BackgroundService
     from node.cluster.rpc.queries import RequestType
+    from node.coordinator.state.extensions import Extension
     from node.coordinator.state.schema import Schema
     from node.telemetry.metrics import MetricGroup
 
 T = TypeVar("T")
 
-_CONTRIBUTING_MODULES: Final = ("api", "background", "metrics", "queries", "state")
+_CONTRIBUTING_MODULES: Final = ("api", "background", "extension", "metrics", "queries", "state")
+
+EXTENSION_ORDER: Final[tuple[str, ...]] = ()
+"""The features that have an `extension.py`, in the order in which the core calls them at each extension point.
+
+The order is part of the log's meaning, because it decides which extension acts first. Add new features at the end.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,12 +125,14 @@ def schema() -> Schema:
     from node.coordinator.run.commands import CORE
     from node.coordinator.state.commands import Command
     from node.coordinator.state.schema import Schema
-    from node.coordinator.state.tables import Table
+    from node.coordinator.state.tables import SingleRowTable, Table
 
     core = Feature("coordinator", "")
     tables = [(core, table) for table in CORE.tables]
     tables += [
-        (feature, table) for feature in features() for table in feature.find_definitions("state", Table)
+        (feature, table)
+        for feature in features()
+        for table in feature.find_definitions("state", Table, SingleRowTable)
     ]
     commands = [(core, command) for command in CORE.commands]
     commands += [
@@ -137,7 +146,20 @@ def schema() -> Schema:
     known = merge_unique(
         "command tag", [(each, str(kind.__struct_config__.tag), kind) for each, kind in commands]
     )
-    return Schema(tuple(rows.values()), tuple(known.values()))
+    return Schema(tuple(rows.values()), tuple(known.values()), extensions())
+
+
+def extensions() -> list[Extension]:
+    """Return all extensions in `EXTENSION_ORDER`. Raises `ValueError` if a feature with extensions is not listed."""
+    from node.coordinator.state.extensions import Extension
+
+    found = {feature.name: feature.find_definitions("extension", Extension) for feature in features()}
+    for name, kinds in found.items():
+        if kinds and name not in EXTENSION_ORDER:
+            raise ValueError(
+                f"{name} has an extension: add it to EXTENSION_ORDER in node/features/__init__.py"
+            )
+    return [kind() for name in EXTENSION_ORDER for kind in found.get(name, ())]
 
 
 def leader_request_types() -> list[RequestType]:

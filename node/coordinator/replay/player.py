@@ -297,7 +297,7 @@ class RecordingPlayer:
 
     def __init__(self) -> None:
         self._rules = RecordedRules(0)
-        self._state = State()
+        self._state = c.CORE.state()
         self._payloads = _RecordedPayloads()
 
     def play(self, move: AnyMove, base: MoveBase) -> MoveObservations:
@@ -354,7 +354,7 @@ class RecordingPlayer:
         return list(self._state.deadletters.of_execution(self.x.id))
 
     def _reset(self, rules: RecordedRules, base: MoveBase) -> None:
-        self._state = State()
+        self._state = c.CORE.state()
         self._state.payloads = self._payloads
         self._state.definitions[base.record.plan] = replace(base.definition)
         self._apply_rules(rules)

@@ -21,6 +21,7 @@ from node.coordinator.state.cost.node_time import COUNTED_AT, NODE_TIME
 from node.coordinator.state.cost.usage import USAGE
 from node.coordinator.state.executions.breakpoints import BREAKPOINTS
 from node.coordinator.state.executions.deadletters import DEAD_LETTERS, TOTALS
+from node.coordinator.state.extensions import Extension, Extensions
 from node.coordinator.state.feature_levels import LEVEL as LEVEL_OF_CORE
 from node.coordinator.state.flow_control.breakers import BREAKERS
 from node.coordinator.state.flow_control.keyed_state import CACHE, RATES
@@ -85,9 +86,12 @@ CORE: Final[Tables] = (
 
 
 class Schema:
-    """The replicated tables that this version knows, and the commands that change them."""
+    """The replicated tables that this version knows, the commands that change them, and the extensions."""
 
-    def __init__(self, tables: Tables, commands: Sequence[type[Command]]) -> None:
+    def __init__(
+        self, tables: Tables, commands: Sequence[type[Command]], extensions: Sequence[Extension] = ()
+    ) -> None:
+        self.extensions = Extensions(extensions)
         self.tables = tables
         self.commands = tuple(commands)
         self._levels = {each.__struct_config__.tag: each.feature_level for each in commands}
@@ -110,4 +114,4 @@ class Schema:
 
     def state(self) -> State:
         """Return an empty `State`."""
-        return State(self.tables)
+        return State(self.tables, self.extensions)

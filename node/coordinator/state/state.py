@@ -10,7 +10,7 @@ Field order is the on-disk format, so add new fields at the end, with defaults.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum
 from sys import intern
 from typing import Any, Final
@@ -37,6 +37,7 @@ from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.recordings import RulesInForce, rules_in_force
 from node.coordinator.state.executions.retry_state import RetryState
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.extensions import Extensions
 from node.coordinator.state.flow_control.breakers import Breakers
 from node.coordinator.state.flow_control.keyed_state import KeyedState
 from node.coordinator.state.flow_control.slots import (
@@ -473,6 +474,7 @@ class State:
         "definitions",
         "deleted_workflows",
         "executions",
+        "extensions",
         "frozen",
         "granted",
         "held",
@@ -498,14 +500,17 @@ class State:
         "runs",
         "sent",
         "slots",
+        "tables",
         "tenants",
         "usage",
         "vault",
         "workflows",
     )
 
-    def __init__(self, tables: Iterable[Table[Any] | SingleRowTable] = ()) -> None:
-        """Create an empty state. `tables` includes the tables of features, whose rows `Table.of` finds."""
+    def __init__(self, tables: Sequence[Table[Any] | SingleRowTable], extensions: Extensions) -> None:
+        """Create an empty state. Use `Schema.state` instead of calling this directly."""
+        self.tables = tables
+        self.extensions = extensions
         self.more: dict[str, Rows[Any, Any]] = {
             each.name: each.rows() for each in tables if isinstance(each, Table) and not each.at
         }

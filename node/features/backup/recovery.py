@@ -142,7 +142,7 @@ async def _replay_and_recover(
     """Replay the log, and recover if `change` is set. This is async only because the coordinator needs a loop."""
     log.check_can_force_single_member()
     settings = Settings(feature_level=schema().level)
-    stores = Stores(data_dir, settings, tables=schema().tables)
+    stores = Stores(data_dir, settings, schema=schema())
     try:
         replica = Replica(stores, ClusterClock(SystemClock()), settings, schema())
         log.replay(replica)

@@ -18,6 +18,7 @@ from node.coordinator.state.state import Gate, encode_execution
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
 from node.feature_levels import COST_LEVEL
+from node.features import schema
 from node.features.cost.budgets import state as budgets
 from node.features.cost.budgets.state import (
     BudgetVerdict,
@@ -249,7 +250,7 @@ def test_budgets_and_blocked_executions_survive_a_restart(tmp_path: Path):
     start_executions(m, PLAN, "1", "2")
     before, job = m.state.budgets, FlushJob(m.state, index=1, term=1, ended=[], accepted_before=0)
     assert job.encode_some(m.state, count_max=100)
-    store = LiveStore(tmp_path / "live.db")
+    store = LiveStore(tmp_path / "live.db", schema())
     store.write(job)
     m.state = store.load()[0]
     store.close()

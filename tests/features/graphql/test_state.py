@@ -7,14 +7,14 @@ from types import SimpleNamespace
 import pytest
 
 from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.state import State
+from node.features import schema
 from node.features.graphql import state
 from node.features.graphql.state import DOCUMENTS, DeleteDocument, PutDocument, id_of
 
 
 @pytest.fixture
 def at() -> SimpleNamespace:
-    return SimpleNamespace(state=State([DOCUMENTS]), now=5.0)
+    return SimpleNamespace(state=schema().state(), now=5.0)
 
 
 def test_storing_a_document_again_retains_its_creator_and_updates_its_name(at) -> None:

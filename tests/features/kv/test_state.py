@@ -98,7 +98,7 @@ def test_the_store_behaves_like_one_dictionary_per_tenant(changes: list[tuple[st
 
 
 def flush(machine: Machine, store: LiveStore, index: int) -> None:
-    job = FlushJob(machine.state, index=index, term=1, ended=[], accepted_before=0, tables=schema().tables)
+    job = FlushJob(machine.state, index=index, term=1, ended=[], accepted_before=0)
     assert job.encode_some(machine.state, count_max=10)
     store.write(job)
 
@@ -106,8 +106,8 @@ def flush(machine: Machine, store: LiveStore, index: int) -> None:
 def test_values_and_the_last_revision_come_back_from_the_store_and_a_snapshot(tmp_path: Path):
     machine = Machine()
     store, other = (
-        LiveStore(tmp_path / "live.db", tables=schema().tables),
-        LiveStore(tmp_path / "other.db", tables=schema().tables),
+        LiveStore(tmp_path / "live.db", schema()),
+        LiveStore(tmp_path / "other.db", schema()),
     )
     machine.do(put("a"), put("b"), put("c"), delete("c"))
     flush(machine, store, 1)
@@ -124,7 +124,7 @@ def test_values_and_the_last_revision_come_back_from_the_store_and_a_snapshot(tm
 
 def test_a_repeated_operation_changes_nothing_even_after_other_writes(tmp_path: Path):
     machine = Machine()
-    store = LiveStore(tmp_path / "live.db", tables=schema().tables)
+    store = LiveStore(tmp_path / "live.db", schema())
     first = machine.do(put(value=b"old", operation="x")).answers[-1]
     machine.do(put(value=b"new"), delete("a", operation="y"), put(value=b"newest"))
     flush(machine, store, 1)
@@ -142,7 +142,7 @@ def test_a_repeated_operation_changes_nothing_even_after_other_writes(tmp_path: 
 def test_the_number_of_remembered_operations_is_limited(tmp_path: Path):
     machine = Machine()
     machine.state.limits = replace(machine.state.limits, kv=KvLimits(operations_kept=2))
-    store = LiveStore(tmp_path / "live.db", tables=schema().tables)
+    store = LiveStore(tmp_path / "live.db", schema())
     machine.do(put(operation="x"), put(operation="y"))
     flush(machine, store, 1)
     machine.do(put(operation="z"))

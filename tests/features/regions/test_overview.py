@@ -20,7 +20,7 @@ from node.cluster.regions.resilience_report import ResilienceReport
 from node.coordinator.state.auth.target_versions import version_of
 from node.coordinator.state.cluster.regions import Drill as DrillRow
 from node.coordinator.state.cluster.regions import RegionDrain
-from node.coordinator.state.state import State
+from node.features import schema
 from node.features.regions.drain_status import RegionDrainView
 from node.features.regions.drills.views import DrillView
 from node.features.regions.overview.render import regions_object
@@ -283,7 +283,7 @@ async def test_following_ends_when_no_leader_is_heard_long_after_the_drill(
 
 
 def test_a_pending_change_request_is_void_once_its_region_is_drained_or_drilled() -> None:
-    state, request = State(), SimpleNamespace(row=("regions", "us-east"), thing="cluster")
+    state, request = schema().state(), SimpleNamespace(row=("regions", "us-east"), thing="cluster")
     versions = [version_of(state, "default", request)]
     state.regions.put_drained("eu-west", RegionDrain(NOW))
     assert [version_of(state, "default", request)] == versions == [""]

@@ -51,14 +51,12 @@ def test_state_loaded_from_the_store_behaves_like_the_original(script: bytes, fl
         play.act()
     memory = Path("/dev/shm")
     with tempfile.TemporaryDirectory(dir=memory if memory.exists() else None) as directory:
-        store = LiveStore(Path(directory) / "live.db", tables=schema().tables)
+        store = LiveStore(Path(directory) / "live.db", schema())
         state, ended, accepted = schema().state(), list[FinishedExecution](), 0
         for index, entry in enumerate(play.machine.log, start=1):
             ended += _apply(state, entry)
             if index in flushes or index == 1:
-                job = FlushJob(
-                    state, index=index, term=1, ended=ended, accepted_before=accepted, tables=schema().tables
-                )
+                job = FlushJob(state, index=index, term=1, ended=ended, accepted_before=accepted)
                 assert job.encode_some(state, count_max=1 << 30)
                 store.write(job)
                 ended, accepted = [], state.accepted

@@ -215,15 +215,13 @@ def test_a_flush_stores_the_state_as_it_was_when_the_flush_started(rng: Random) 
     ended: list[FinishedExecution] = []
     accepted = 0
     with tempfile.TemporaryDirectory(dir="/dev/shm" if Path("/dev/shm").exists() else None) as directory:
-        store = LiveStore(Path(directory) / "live.db", tables=schema().tables)
+        store = LiveStore(Path(directory) / "live.db", schema())
         for index in range(1, 6):
             for _ in range(rng.randrange(20)):
                 ended += world.do()
             state = world.machine.state
             then = contents(state)
-            job = FlushJob(
-                state, index=index, term=1, ended=ended, accepted_before=accepted, tables=schema().tables
-            )
+            job = FlushJob(state, index=index, term=1, ended=ended, accepted_before=accepted)
             accepted, ended = state.accepted, []
             while not job.encode_some(state, count_max=1):
                 ended += world.do()

@@ -15,7 +15,6 @@ from node.coordinator.run.apply import apply
 from node.coordinator.state.cluster.members import ClusterMember, MembersLimits
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.state import State
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
 from node.features import schema
@@ -110,10 +109,10 @@ def test_limits_hold_removed_nodes_cannot_return_and_token_uses_are_counted(hist
 def test_a_replay_and_a_store_with_the_tail_of_the_log_give_equal_members(history, flushes):
     machine = play(history)
     with tempfile.TemporaryDirectory(dir="/dev/shm" if Path("/dev/shm").exists() else None) as directory:
-        store = LiveStore(Path(directory) / "live.db")
-        copy = LiveStore(Path(directory) / "copy.db")
+        store = LiveStore(Path(directory) / "live.db", schema())
+        copy = LiveStore(Path(directory) / "copy.db", schema())
         try:
-            state = State()
+            state = schema().state()
             for index, data in enumerate(machine.log, start=1):
                 batch = schema().decode(data)
                 assert isinstance(batch, c.Batch)

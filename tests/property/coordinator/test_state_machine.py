@@ -313,7 +313,7 @@ def test_a_keyed_signal_that_arrives_during_a_flush_is_not_part_of_that_flush():
 
 
 def replay(log: list[bytes], state: State | None = None) -> State:
-    state = state or State()
+    state = state or schema().state()
     for data in log:
         batch = schema().decode(data)
         assert isinstance(batch, c.Batch)
@@ -362,9 +362,9 @@ def test_the_store_plus_the_tail_of_the_log_give_an_equal_state(plan, script, fl
         driver.act()
     log = driver.machine.log
     with tempfile.TemporaryDirectory(dir="/dev/shm" if Path("/dev/shm").exists() else None) as directory:
-        store = LiveStore(Path(directory) / "live.db")
+        store = LiveStore(Path(directory) / "live.db", schema())
         try:
-            state = State()
+            state = schema().state()
             ended: list[FinishedExecution] = []
             job: FlushJob | None = None
             accepted = 0
@@ -383,7 +383,7 @@ def test_the_store_plus_the_tail_of_the_log_give_an_equal_state(plan, script, fl
             check_invariants(loaded)
             assert image(replay(log[index:], loaded)) == image(driver.machine.state)
             snapshot_index, chunks = store.begin_snapshot()
-            copy = LiveStore(Path(directory) / "copy.db")
+            copy = LiveStore(Path(directory) / "copy.db", schema())
             try:
                 restored, restored_index = copy.install([b"".join(chunks)])
                 assert restored_index == snapshot_index == index

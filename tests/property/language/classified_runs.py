@@ -23,7 +23,8 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
 from node.coordinator.state.effects import Effects, ReadyAttempt, StartAccepted, TimerSet
 from node.coordinator.state.feature_levels import LEVEL
-from node.coordinator.state.state import Execution, Stage, State, encode_execution
+from node.coordinator.state.state import Execution, Stage, encode_execution
+from node.features import schema
 from node.language import codec
 from node.language.messages import SegmentResult, WorkflowClassification
 from node.language.plan import Plan
@@ -79,7 +80,7 @@ class Run:
         brought: str,
     ) -> None:
         self.done: list[CompletedTask] = []
-        self.state = state = State()
+        self.state = state = schema().state()
         state.level = LEVEL
         self._brought, self._now = brought, 1e9
         self._ended: dict[str, Execution] = {}

@@ -17,10 +17,10 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
 from node.coordinator.state.audit.audit_chain import AuditRow
 from node.coordinator.state.effects import Effects
-from node.coordinator.state.state import State
 from node.coordinator.state.store.flush import FinishedRow
 from node.coordinator.state.store.history import HistoryFilter, HistoryReader, HistoryStore
 from node.coordinator.state.store.retention_exemptions import NO_EXEMPTIONS
+from node.features import schema
 from node.language.messages import Concurrency, ControlPlan, SegmentResult, StepPolicy
 from node.tenants import key_of
 from tests.unit.coordinator.plans import Seg, chain, done, failed, make_plan, put, spawns, start
@@ -50,7 +50,7 @@ class CostCountingMachine:
     """A state machine that counts what its batches cost."""
 
     def __init__(self, plan: ControlPlan, **fields: Any) -> None:
-        self.state = State()
+        self.state = schema().state()
         self.cost = 0
         self.now = 1000.0
         self.do(put(plan))

@@ -221,7 +221,7 @@ def _copy_now(stores: Stores, target: int) -> StoreCopy | None:
         stores._live.now(),
         chunks,
         stores._history,
-        _excluded_tables(stores._tables),
+        _excluded_tables(stores._live.schema.tables),
     )
 
 
@@ -231,7 +231,7 @@ def _excluded_tables(tables: Tables) -> frozenset[str]:
 
 def install_live(directory: Path, frames: Iterable[Frame], schema: Schema) -> tuple[State, int]:
     """Create `live.db` in a new data directory, and return its state and applied index."""
-    store = LiveStore(directory / "live.db", level=schema.level, tables=schema.tables)
+    store = LiveStore(directory / "live.db", schema, level=schema.level)
     try:
         store._connection.execute(f"PRAGMA cache_size=-{_RESTORE_CACHE_KIB}")
         return store.install(_live_bytes(frames, _excluded_tables(schema.tables)))
@@ -248,7 +248,7 @@ def _live_bytes(frames: Iterable[Frame], excluded: frozenset[str]) -> Iterator[b
 
 def live_chunks(directory: Path, schema: Schema) -> Iterator[bytes]:
     """Yield `live.db` as the chunks of a snapshot."""
-    store = LiveStore(directory / "live.db", level=schema.level, tables=schema.tables)
+    store = LiveStore(directory / "live.db", schema, level=schema.level)
     try:
         yield from store.begin_snapshot()[1]
     finally:

@@ -13,7 +13,6 @@ from node.coordinator.state.audit.audit_chain import AuditRow
 from node.coordinator.state.effects import FeatureRecord, FinishedExecution
 from node.coordinator.state.executions.journal import format_step_error
 from node.coordinator.state.executions.recordings import NumberedEvent
-from node.coordinator.state.schema import CORE, Tables
 from node.coordinator.state.state import Execution, State, encode_execution
 from node.coordinator.state.store.retention_exemptions import NO_EXEMPTIONS, RetentionExemptions
 from node.coordinator.state.tables import encode
@@ -90,7 +89,6 @@ class FlushJob:
         audited: list[AuditRow] | None = None,
         recorded: list[FeatureRecord] | None = None,
         recorded_events: list[NumberedEvent] | None = None,
-        tables: Tables = CORE,
         exemptions: RetentionExemptions = NO_EXEMPTIONS,
     ) -> None:
         """Capture the changes up to `index`.
@@ -122,7 +120,7 @@ class FlushJob:
                 state.frozen[number] = execution
             elif number <= accepted_before:
                 self.removed.append((number,))
-        taken = [(table, *table.take(state)) for table in tables]
+        taken = [(table, *table.take(state)) for table in state.tables]
         self.tables = [each for each in taken if each[1] or each[2]]
         """(table, rows to put, keys to delete)"""
 

@@ -15,7 +15,7 @@ import msgspec
 
 from node.coordinator.state.feature_levels import LEVEL, check_level_supported
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.schema import CORE, Tables
+from node.coordinator.state.schema import Schema
 from node.coordinator.state.state import EXECUTIONS, State, decode_execution
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.key_row_reader import LiveKeyRowReader
@@ -44,16 +44,16 @@ class LiveStore:
     concurrently.
     """
 
-    def __init__(self, path: Path, *, level: int = LEVEL, tables: Tables = CORE) -> None:
-        """Open the file. `level` is the highest feature level that this node supports, and `tables` all
-        that it knows.
-        """
+    def __init__(self, path: Path, schema: Schema, *, level: int = LEVEL) -> None:
+        """Open the file. `level` is the highest feature level that this node supports."""
         self._path = path
         self._level = level
-        self._tables = tables
-        self._stored: dict[str, SqliteTable] = {table.name: table for table in (*tables, *_SPECIAL_TABLES)}
-        schema = ";".join([table.schema for table in self._stored.values()])
-        self._connection = open_database(path, schema, version=_FORMAT, reads=_FORMATS_READ)
+        self.schema = schema
+        self._stored: dict[str, SqliteTable] = {
+            table.name: table for table in (*schema.tables, *_SPECIAL_TABLES)
+        }
+        statements = ";".join([table.schema for table in self._stored.values()])
+        self._connection = open_database(path, statements, version=_FORMAT, reads=_FORMATS_READ)
         self.key_row_reader = LiveKeyRowReader(path)
 
     def close(self) -> None:
@@ -70,7 +70,7 @@ class LiveStore:
         level = found[0] if found else BASE_LEVEL
         check_level_supported(level, self._level)  # before anything is read that this version may not know
         self._check_known()
-        state = State(self._tables)
+        state = self.schema.state()
         state.key_rows.reader = self.key_row_reader
         meta = self._connection.execute(_META.select).fetchone()
         if meta is None:
@@ -78,7 +78,7 @@ class LiveStore:
         try:
             _, index, term, state.now, state.accepted, limits = meta
             state.limits = _limits_decoder.decode(limits)
-            for table in self._tables:
+            for table in state.tables:
                 table.load(state, self._connection.execute(table.select))
             state.rebuild_indexes()
             for _, row in self._connection.execute(EXECUTIONS.select):

@@ -20,7 +20,7 @@ from node.coordinator.settings import Settings
 from node.coordinator.state.audit.audit_chain import AuditRow
 from node.coordinator.state.effects import FeatureRecord, FinishedExecution
 from node.coordinator.state.executions.recordings import NumberedEvent, RecordingPart, parts_of
-from node.coordinator.state.schema import CORE, Tables
+from node.coordinator.state.schema import Schema
 from node.coordinator.state.state import State
 from node.coordinator.state.store.analytics_backlog import AnalyticsBacklog, IngestionProgress
 from node.coordinator.state.store.audit import AuditGap, AuditRange, ChainPosition
@@ -70,18 +70,17 @@ class Stores:
         settings: Settings,
         *,
         run_blocking: RunBlocking | None = None,
-        tables: Tables = CORE,
+        schema: Schema,
     ) -> None:
         """Open or create the files. Raises `sqlite3.Error` or `StoreDamaged`."""
         self._settings = settings
-        self._tables = tables
         self._threads: list[_Thread] = []
         if run_blocking is None:
             self._threads = [_Thread("store-writer"), _Thread("history-reader")]
             self._write, self._read = self._threads[0], self._threads[1]
         else:
             self._write = self._read = run_blocking  # type: ignore[assignment]
-        self._live = LiveStore(directory / "live.db", level=settings.feature_level, tables=tables)
+        self._live = LiveStore(directory / "live.db", schema, level=settings.feature_level)
         self._history = HistoryStore(
             directory / "history.db",
             keep_s=settings.history_keep_s,
@@ -361,7 +360,6 @@ class Stores:
             audited=audited,
             recorded=recorded,
             recorded_events=events,
-            tables=self._tables,
             exemptions=self.exemptions(),
         )
         self._accepted_at_flush = state.accepted

@@ -20,7 +20,7 @@ from node.coordinator.state.effects import StartAccepted
 from node.coordinator.state.executions.journal import expand
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.state import Stage, State, decode_execution, encode_execution
+from node.coordinator.state.state import Stage, decode_execution, encode_execution
 from node.features import schema
 from node.language import codec
 from node.language.runtime.executor import run_segment
@@ -99,7 +99,7 @@ class World:
     """
 
     def __init__(self, seed=0, status=lambda name, tries: 200):
-        self.state, self.witness, self.now = State(schema().tables), StateRecorder(), 1_800_000_000.0
+        self.state, self.witness, self.now = schema().state(), StateRecorder(), 1_800_000_000.0
         self.state.level = LEVEL
         self.reading = _Reading(self.witness)
         self.executions, self.sent, self.ran = {}, [], {}

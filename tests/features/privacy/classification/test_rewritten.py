@@ -12,10 +12,10 @@ import msgspec
 import pytest
 
 from node.coordinator.state.effects import FinishedExecution
-from node.coordinator.state.state import State
 from node.coordinator.state.store.copies import StoreCopy
 from node.coordinator.state.store.flush import FinishedRow, FlushJob
 from node.coordinator.state.store.history import NUMBER_MAX, HistoryReader, HistoryStore
+from node.features import schema
 
 
 @pytest.fixture
@@ -29,7 +29,7 @@ def flush(store: HistoryStore, record: bytes, at: float = 0.0, number: int = 1) 
     ended = FinishedExecution(
         cast(Any, SimpleNamespace(finished_at=2.0, number=number, recording=0)), cast(Any, None), at
     )
-    job = FlushJob(State(), index=1, term=1, ended=[ended], accepted_before=0)
+    job = FlushJob(schema().state(), index=1, term=1, ended=[ended], accepted_before=0)
     job.finished = [FinishedRow(number, "x", "failed", "w", 1.0, 1.0, 2.0, {}, None, 1, 1, b"plan", record)]
     store.write(job)
 

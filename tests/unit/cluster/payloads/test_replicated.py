@@ -21,6 +21,7 @@ from node.coordinator.state.resources.payloads import PayloadLimits, PayloadView
 from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.store.stores import Stores
 from node.errors import RequestInvalid
+from node.features import schema
 from node.language import codec
 from node.language.messages import SegmentResult
 from node.values.references import (
@@ -300,7 +301,7 @@ async def test_the_payload_table_survives_a_store_and_a_snapshot(tmp_path: Path)
     machine = Machine(plan)
     used, idle, gone = (put(machine, text, 10.0) for text in (b"used", b"idle", b"gone"))
     machine.start(plan, context=used.encoded())
-    stores = Stores(tmp_path, Settings())
+    stores = Stores(tmp_path, Settings(), schema=schema())
     stores.begin(machine.state, 1, 1)
     await stores.finish(machine.state)
     machine.do(c.PayloadStored(idle.hash, 100.0))
@@ -310,7 +311,7 @@ async def test_the_payload_table_survives_a_store_and_a_snapshot(tmp_path: Path)
     _, chunks = stores.begin_snapshot()
     data = b"".join(chunks)
     await stores.close()
-    live, copy = LiveStore(tmp_path / "live.db"), LiveStore(tmp_path / "copy.db")
+    live, copy = LiveStore(tmp_path / "live.db", schema()), LiveStore(tmp_path / "copy.db", schema())
     states = [live.load()[0], copy.install([data])[0]]
     live.close()
     copy.close()

@@ -18,6 +18,7 @@ from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
 from node.errors import NotFound, RequestInvalid, Unavailable
+from node.features import schema
 from node.features.access.tokens.background import AccessServiceSettings, ApiAccess
 from node.features.access.tokens.leader import AccessRegistry
 from tests.transcripts import transcribed
@@ -76,7 +77,7 @@ def test_tokens_and_quotas_are_there_after_a_restart(tmp_path: Path) -> None:
     machine.do(
         c.CreateApiToken(token()), c.CreateApiToken(token("bb")), c.SetQuota("acme", Quota(5, None, 7))
     )
-    store = LiveStore(tmp_path / "live.db")
+    store = LiveStore(tmp_path / "live.db", schema())
     for index, command in enumerate((None, c.RevokeApiToken("bb")), start=1):
         if command is not None:
             machine.do(command)
@@ -84,7 +85,7 @@ def test_tokens_and_quotas_are_there_after_a_restart(tmp_path: Path) -> None:
         assert job.encode_some(machine.state, count_max=10)
         store.write(job)
     store.close()
-    again = LiveStore(tmp_path / "live.db")
+    again = LiveStore(tmp_path / "live.db", schema())
     access = again.load()[0].access
     again.close()
     assert access.tokens == machine.state.access.tokens

@@ -21,6 +21,7 @@ from node.coordinator.state.auth.rbac import ALL, PolicyText, RightsLimits, Temp
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
 from node.errors import AgreementNeeded, Forbidden, NotFound
+from node.features import schema
 from tests.transcripts import transcribed
 
 ANN = Caller(
@@ -47,7 +48,7 @@ class Replica:
 
     def __init__(self) -> None:
         self.clock = Clock()
-        self.state = State()
+        self.state = schema().state()
         self.cluster_clock = ClusterClock(self.clock)
         self.cluster_clock.start(0.0)
         self.authorizer = Authorizer(lambda: self.state, self.clock, self.cluster_clock)
@@ -267,7 +268,7 @@ def test_a_tenant_with_only_expired_grants_is_treated_as_having_none(replica: Re
 
 def with_rules(text: str) -> State:
     """Return a state with these policies, loaded as from a snapshot or after a restart."""
-    state = State()
+    state = schema().state()
     state.rights.texts.load([("acme", PolicyText(text, 1, 0.0, "jwt:ada"))])
     return state
 

@@ -126,7 +126,7 @@ class Node:
 
     def __init__(self, directory, **settings) -> None:
         self.settings = Settings(**settings)
-        self.stores = Stores(directory, self.settings)
+        self.stores = Stores(directory, self.settings, schema=schema())
         self.machine = Machine(PLAN)
         self.index = 1
 
@@ -155,7 +155,7 @@ async def test_records_are_on_disk_after_a_flush_and_the_head_is_in_the_state(tm
     await node.start(3)
     assert numbers(await node.range()) == [1, 2, 3]
     await node.stores.close()
-    again = Stores(tmp_path, Settings())
+    again = Stores(tmp_path, Settings(), schema=schema())
     state, _, _ = again.load()
     assert image(state) == image(node.machine.state)
     assert again.is_complete

@@ -140,7 +140,7 @@ async def test_a_version_that_meets_a_higher_level_in_the_log_stops_there_and_wr
     with pytest.raises(LevelUnknown):
         async with running(tmp_path / "old", {}, log=log):
             pass
-    store = LiveStore(tmp_path / "old" / "live.db")
+    store = LiveStore(tmp_path / "old" / "live.db", schema())
     state, index, _ = store.load()
     store.close()
     assert (state.level, index) == (1, 0)
@@ -157,7 +157,7 @@ async def test_a_replica_that_stopped_in_the_middle_of_an_entry_is_never_flushed
         with pytest.raises(LevelUnknown):
             rig.engine.replica.apply(index + 1, rig.log.term, [batch])
         await rig.engine.flush()
-    store = LiveStore(tmp_path / "live.db")
+    store = LiveStore(tmp_path / "live.db", schema())
     assert store.load()[0].level == 1
     store.close()
 
@@ -180,15 +180,15 @@ async def test_an_unknown_command_stops_the_replica_with_its_position_and_a_reme
 
 async def test_a_snapshot_of_a_higher_level_is_refused_whole(tmp_path):
     await raised(tmp_path / "new", MemoryLog())
-    source = LiveStore(tmp_path / "new" / "live.db", level=LEVEL + 1)
+    source = LiveStore(tmp_path / "new" / "live.db", schema(), level=LEVEL + 1)
     chunks = list(source.begin_snapshot()[1])
     source.close()
-    store = LiveStore(tmp_path / "old.db")
+    store = LiveStore(tmp_path / "old.db", schema())
     with pytest.raises(LevelUnknown):
         store.install(chunks)
     assert store.load()[1:] == (0, 0)
     store.close()
-    store = LiveStore(tmp_path / "other.db", level=LEVEL + 1)
+    store = LiveStore(tmp_path / "other.db", schema(), level=LEVEL + 1)
     state, _ = store.install(chunks)
     assert isinstance(state, State)
     assert state.level == LEVEL + 1

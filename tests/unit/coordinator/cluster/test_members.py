@@ -18,6 +18,7 @@ from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.store.sqlite import StoreDamaged
 from node.coordinator.state.store.stores import Stores
 from node.errors import Conflict, NotFound, NotLeader, Overloaded, RequestInvalid
+from node.features import schema
 from tests.unit.coordinator.plans import Machine, chain, image
 from tests.unit.coordinator.rig import MemoryLog, running
 
@@ -227,7 +228,7 @@ def full() -> Machine:
 
 async def test_the_store_and_its_snapshot_retain_all_membership_data(tmp_path):
     machine = full()
-    stores = Stores(tmp_path, Settings())
+    stores = Stores(tmp_path, Settings(), schema=schema())
 
     async def flush(index: int) -> None:
         stores.begin(machine.state, index, 1)
@@ -241,10 +242,10 @@ async def test_the_store_and_its_snapshot_retain_all_membership_data(tmp_path):
     _, chunks = stores.begin_snapshot()
     data = b"".join(chunks)
     await stores.close()
-    live = LiveStore(tmp_path / "live.db")
+    live = LiveStore(tmp_path / "live.db", schema())
     assert image(live.load()[0]) == image(machine.state)
     live.close()
-    copy = LiveStore(tmp_path / "copy.db")
+    copy = LiveStore(tmp_path / "copy.db", schema())
     assert image(copy.install([data])[0]) == image(machine.state)
     copy.close()
 
@@ -252,7 +253,7 @@ async def test_the_store_and_its_snapshot_retain_all_membership_data(tmp_path):
 async def test_a_data_directory_of_format_1_opens_with_no_members(tmp_path):
     machine = Machine(chain(1))
     machine.start(chain(1), "x")
-    stores = Stores(tmp_path, Settings())
+    stores = Stores(tmp_path, Settings(), schema=schema())
     stores.begin(machine.state, 1, 1)
     await stores.finish(machine.state)
     await stores.close()
@@ -264,7 +265,7 @@ async def test_a_data_directory_of_format_1_opens_with_no_members(tmp_path):
     old.execute("PRAGMA user_version=1")
     old.commit()
     old.close()
-    live = LiveStore(tmp_path / "live.db")
+    live = LiveStore(tmp_path / "live.db", schema())
     state, index, _ = live.load()
     assert (list(state.executions), index, state.membership.members) == (["x"], 1, {})
     live.close()
@@ -274,7 +275,7 @@ async def test_a_data_directory_of_format_1_opens_with_no_members(tmp_path):
 
 
 def test_a_store_with_a_member_that_cannot_be_read_is_refused(tmp_path):
-    live = LiveStore(tmp_path / "live.db")
+    live = LiveStore(tmp_path / "live.db", schema())
     row = msgspec.msgpack.encode(Limits())
     live._connection.execute("INSERT INTO meta VALUES (1, 1, 1, 0, 1, ?)", (row,))
     live._connection.execute("INSERT INTO members VALUES ('n1', x'ff')")
@@ -284,7 +285,7 @@ def test_a_store_with_a_member_that_cannot_be_read_is_refused(tmp_path):
 
 
 def test_the_files_are_for_the_nodes_user_only(tmp_path):
-    live = LiveStore(tmp_path / "live.db")
+    live = LiveStore(tmp_path / "live.db", schema())
     for file in tmp_path.iterdir():
         assert stat.S_IMODE(file.stat().st_mode) == 0o600, file.name
     live.close()

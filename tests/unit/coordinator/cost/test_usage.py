@@ -12,6 +12,7 @@ from node.coordinator.state.cost.usage import DAY_S, UsageLimits, UsageTable
 from node.coordinator.state.executions.journal import expand
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
+from node.features import schema
 from node.features.executions.statistics.queries import GetUsage
 from node.features.executions.statistics.summary import build_usage_report
 from node.language.messages import USAGE_AMOUNT_MAX, SegmentResult, Usage
@@ -105,7 +106,7 @@ def test_sums_are_in_the_store_and_in_snapshots(tmp_path: Path):
     m.report(m.start(plan), 0, using(done(plan, 0), 10))
     job = FlushJob(m.state, index=1, term=1, ended=[], accepted_before=0)
     assert job.encode_some(m.state, count_max=100)
-    store, other = LiveStore(tmp_path / "live.db"), LiveStore(tmp_path / "other.db")
+    store, other = LiveStore(tmp_path / "live.db", schema()), LiveStore(tmp_path / "other.db", schema())
     store.write(job)
     installed, _ = other.install(store.begin_snapshot()[1])
     for state in (store.load()[0], installed):

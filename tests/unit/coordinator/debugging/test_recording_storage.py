@@ -82,7 +82,7 @@ class Cluster:
 class Voter:
     def __init__(self, cluster, name, settings):
         self.cluster, self.name, self.settings = cluster, name, settings
-        self.stores = Stores(cluster.directory / name, settings, run_blocking=at_once, tables=schema().tables)
+        self.stores = Stores(cluster.directory / name, settings, run_blocking=at_once, schema=schema())
         self.replica = Replica(self.stores, ClusterClock(SystemClock()), settings, schema())
         self.sizes = []  # sizes of the pages that it has served
 

@@ -25,6 +25,7 @@ from node.coordinator.state.store.history import (
 )
 from node.coordinator.state.store.live import LiveStore
 from node.errors import Conflict, NotFound, RequestInvalid
+from node.features import schema
 from node.features.queues.queries import ListQueues, SetQueuePaused
 from node.language.messages import StepPolicy
 from tests.support.rigs.forwarding_rig import engine_of
@@ -381,7 +382,7 @@ async def test_a_snapshot_includes_paused_queues(tmp_path):
         await engine_of(rig.engine).call_leader(SetQueuePaused("gpu", by="ann"))
         await rig.engine.flush()
         _, chunks = rig.engine.stores.begin_snapshot()
-        copied, _ = LiveStore(tmp_path / "copy.db").install(list(chunks))
+        copied, _ = LiveStore(tmp_path / "copy.db", schema()).install(list(chunks))
         assert copied.paused_queues == rig.engine.replica.state.paused_queues
         assert [paused.by for paused in copied.paused_queues.values()] == ["ann"]
 

@@ -14,6 +14,7 @@ from node.coordinator.state.limits import Limits
 from node.coordinator.state.state import Stage, executions_without_next_step
 from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.store.stores import Stores
+from node.features import schema
 from node.language import codec
 from node.language.messages import RetryPolicy, StepPolicy
 from tests.transcripts import transcribed
@@ -213,7 +214,7 @@ def test_a_full_rate_limiter_fails_the_step_with_its_limit(limits, limit):
 async def test_a_longer_window_is_persisted_even_if_its_request_was_rejected(tmp_path):
     m = Machine(WAIT)
     m.do(c.Configure(Limits(keyed=KeyedLimits(rate_ahead_max=1))))
-    stores = Stores(tmp_path, Settings())
+    stores = Stores(tmp_path, Settings(), schema=schema())
     for number, window_s in enumerate([60.0, 60.0, 90.0]):
         x = start_with_wait(m, "rate", "k", value={"count": 1.0, "window_s": window_s}, id=f"x{number}")
         stores.begin(m.state, number + 1, 1)
@@ -250,16 +251,16 @@ async def test_keyed_state_survives_a_restart_and_a_snapshot(tmp_path):
         start_with_wait(m, "cache_set", f"k{number}", value=float(number), duration_s=60.0, id=f"c{number}")
         start_with_wait(m, "rate", "r", value={"count": 1.0, "window_s": 60.0}, id=f"r{number}")
     parent_and_child(m)
-    stores = Stores(tmp_path, Settings())
+    stores = Stores(tmp_path, Settings(), schema=schema())
     stores.begin(m.state, 5, 1)
     await stores.finish(m.state)
     start_with_wait(m, "cache_delete", "k1", id="d")
     stores.begin(m.state, 6, 1)
     await stores.finish(m.state)
-    state, _, _ = LiveStore(tmp_path / "live.db").load()
+    state, _, _ = LiveStore(tmp_path / "live.db", schema()).load()
     assert image(state) == image(m.state)
     _, chunks = stores.begin_snapshot()
-    copied, _ = LiveStore(tmp_path / "copy.db").install(list(chunks))
+    copied, _ = LiveStore(tmp_path / "copy.db", schema()).install(list(chunks))
     assert image(copied) == image(m.state)
     copied.keyed.expire(m.now + 3600)
     assert (copied.keyed.cache, copied.keyed.rates) == ({}, {})

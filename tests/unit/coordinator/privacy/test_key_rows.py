@@ -10,6 +10,7 @@ import pytest
 from node.coordinator.state.privacy.key_rows import KeyRow, KeyRows
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
+from node.features import schema
 from node.values.classified_format import encode_classes
 
 CLASSES = ("payment", "personal")
@@ -57,7 +58,7 @@ def seen(rows):
 
 @pytest.mark.parametrize("seed", range(8))
 def test_rows_on_disk_and_in_memory_are_one_table(tmp_path, seed):
-    with closing(LiveStore(tmp_path / "live.db")) as store:
+    with closing(LiveStore(tmp_path / "live.db", schema())) as store:
         state, flushes, job = store.load()[0], random.Random(-seed - 1), None
         both = [(rows, random.Random(seed), []) for rows in (state.key_rows, KeyRows())]
         for index in range(1, 80):

@@ -10,7 +10,7 @@ from node.coordinator.leader.admission.controller import AdmissionController
 from node.coordinator.leader.proposer import Proposer
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
-from node.coordinator.state.state import State
+from node.features import schema
 from raft.settings import Settings as LogSettings
 from tests.unit.coordinator.dispatch_rig import virtual
 from tests.unit.coordinator.scheduling.test_admission import FakeLoad
@@ -105,12 +105,12 @@ async def test_in_flight_starts_count_as_live_executions():
     log = CrossRegionLog(ROUND_TRIP_S)
     admission = AdmissionController(Settings(executions_live_max=5), log.proposing, FakeLoad())
     for _ in range(10):
-        if admission.start_refusal(State(), "default", 0) is None:
+        if admission.start_refusal(schema().state(), "default", 0) is None:
             log.submit()
         await asyncio.sleep(ROUND_TRIP_S / 12)
     assert admission.refused == {"executions_live_max": 5}
     await asyncio.sleep(ROUND_TRIP_S)
-    assert admission.start_refusal(State(), "default", 0) is None
+    assert admission.start_refusal(schema().state(), "default", 0) is None
 
 
 @virtual

@@ -9,8 +9,8 @@ import pytest
 from node.coordinator.leader.admission.controller import AdmissionController
 from node.coordinator.settings import Settings
 from node.coordinator.state.auth.access import AccessLimits, Quota
-from node.coordinator.state.state import State
 from node.errors import Overloaded
+from node.features import schema
 from tests.unit.coordinator.plans import chain, done
 from tests.unit.coordinator.rig import running
 
@@ -44,7 +44,7 @@ def refused(limit: str, error: Overloaded | None) -> None:
 
 
 def test_a_tenant_at_its_limit_is_refused_and_the_others_are_not():
-    state = State()
+    state = schema().state()
     state.count_live("a", 3, 500)
     limits = {"executions_live_per_tenant_max": 3}
     refused("executions_live_per_tenant_max", admission(FakeLoad(), **limits).start_refusal(state, "a", 0))
@@ -59,7 +59,7 @@ def test_a_tenant_at_its_limit_is_refused_and_the_others_are_not():
 
 
 def test_a_tenant_quota_overrides_the_default_limit():
-    state = State()
+    state = schema().state()
     state.count_live("a", 3, 500)
     state.count_live("b", 3, 500)
     limits = AccessLimits()
@@ -76,7 +76,7 @@ def test_a_tenant_quota_overrides_the_default_limit():
 
 
 def test_a_rejection_names_the_cluster_wide_limit_that_was_reached():
-    state = State()
+    state = schema().state()
     state.held = 1000
     refused(
         "tasks_queued_max", admission(FakeLoad(waiting=9), tasks_queued_max=9).start_refusal(state, "b", 0)
@@ -97,7 +97,7 @@ def test_starts_stop_before_signals_and_signals_before_dispatch():
     figures = FakeLoad(running=10)
     controller = admission(figures, state_bytes_max=1_000_000, reserve_bytes=400_000)
     seen = []
-    state = State()
+    state = schema().state()
     for held in (0, 999_999, 1_000_000, 1_199_999, 1_200_000, 1_380_000, 1_395_000, 2_000_000):
         state.held = held
         hand_outs = controller.dispatch_allowance(state)
@@ -126,7 +126,7 @@ def test_running_tasks_count_against_the_reserve_but_one_task_may_always_run():
     controller = admission(figures, state_bytes_max=1000, reserve_bytes=100_000)
     for _ in range(200):
         controller.record_report_size(10_000)
-    state = State()
+    state = schema().state()
     state.held = 50_000
     assert controller.dispatch_allowance(state) == 5
     figures.running = 4

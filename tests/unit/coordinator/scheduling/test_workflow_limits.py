@@ -15,6 +15,7 @@ from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.state import Gate
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
+from node.features import schema
 from node.language import codec
 from node.language.messages import Concurrency, ControlPlan, RateLimit
 from tests.transcripts import transcribed
@@ -154,7 +155,7 @@ def test_waiting_executions_survive_a_restart(tmp_path: Path):
     start_executions(m, plan, "1", "2")
     job = FlushJob(m.state, index=1, term=1, ended=[], accepted_before=0)
     assert job.encode_some(m.state, count_max=100)
-    store = LiveStore(tmp_path / "live.db")
+    store = LiveStore(tmp_path / "live.db", schema())
     store.write(job)
     m.state = store.load()[0]
     store.close()

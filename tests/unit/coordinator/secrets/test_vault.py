@@ -12,6 +12,7 @@ from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.resources.vault import VaultLimits, VaultRow
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
+from node.features import schema
 from tests.unit.coordinator.plans import Machine
 
 
@@ -84,12 +85,12 @@ def test_the_store_and_its_snapshot_retain_vault_rows(tmp_path: Path):
     machine = Machine()
     answer(machine, put())
     answer(machine, put("GONE"))
-    store = LiveStore(tmp_path / "live.db")
+    store = LiveStore(tmp_path / "live.db", schema())
     store.write(flushed(machine))
     answer(machine, c.DeleteSecret("shop", "GONE"))
     store.write(flushed(machine))
     _, chunks = store.begin_snapshot()
-    other = LiveStore(tmp_path / "other.db")
+    other = LiveStore(tmp_path / "other.db", schema())
     installed, _ = other.install(chunks)
     for state in (store.load()[0], installed):
         assert state.vault.of_tenant("shop") == machine.state.vault.of_tenant("shop")

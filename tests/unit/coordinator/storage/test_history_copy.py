@@ -46,7 +46,7 @@ class Source:
 
     def __init__(self, directory: Path, **settings: object) -> None:
         self.settings = Settings(history_page_bytes_max=1, **settings)  # type: ignore[arg-type]
-        self.stores = Stores(directory, self.settings)
+        self.stores = Stores(directory, self.settings, schema=schema())
         self.machine = Machine(PLAN)
         self.index = 1
         self.asked: list[bytes] = []
@@ -82,7 +82,7 @@ async def source(directory: Path, *ids: str, **settings: object) -> AsyncIterato
 @contextlib.contextmanager
 def open_target_stores(directory: Path, **settings: object) -> Iterator[Stores]:
     """Yield the stores of the copying node. They are closed without a flush, as if the process were killed."""
-    stores = Stores(directory / "copy", Settings(**settings))  # type: ignore[arg-type]
+    stores = Stores(directory / "copy", Settings(**settings), schema=schema())  # type: ignore[arg-type]
     stores.load()
     try:
         yield stores
@@ -468,8 +468,8 @@ async def test_no_flush_begins_while_a_snapshot_takes_effect(tmp_path, monkeypat
     """live.db has been replaced, but the state is still the old one. A flush would write it under an old index."""
     async with source(tmp_path, "a") as origin:
         index, data = origin.snapshot()
-        stores = Stores(tmp_path / "copy", Settings())
-        replica = Replica(stores, ClusterClock(SystemClock()), Settings())
+        stores = Stores(tmp_path / "copy", Settings(), schema=schema())
+        replica = Replica(stores, ClusterClock(SystemClock()), Settings(), schema())
         machine = Machine(PLAN)
         machine.start(PLAN, "old")
         for at, entry in enumerate(machine.log, start=1):
@@ -500,8 +500,8 @@ async def test_a_flush_that_races_with_a_snapshot_never_mixes_two_states(tmp_pat
         expected = image(origin.machine.state)
         for delay in range(12):
             directory = tmp_path / str(delay)
-            stores = Stores(directory, Settings(encode_slice=1))
-            replica = Replica(stores, ClusterClock(SystemClock()), Settings(encode_slice=1))
+            stores = Stores(directory, Settings(encode_slice=1), schema=schema())
+            replica = Replica(stores, ClusterClock(SystemClock()), Settings(encode_slice=1), schema())
             machine = Machine(PLAN)
             for n in range(20):
                 machine.start(PLAN, f"old{n}")

@@ -16,6 +16,7 @@ from node.coordinator.state.store.history import HistoryFilter
 from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.store.sqlite import StoreDamaged
 from node.coordinator.state.store.stores import Stores
+from node.features import schema
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, Seg, chain, done, image, make_plan, put, start, waits
 from tests.unit.coordinator.rig import MemoryLog, running
@@ -30,7 +31,7 @@ async def flush(stores: Stores, machine: Machine, index: int) -> None:
 async def test_executions_that_began_and_ended_between_flushes_never_touch_live_db(tmp_path):
     plan = chain(1)
     machine = Machine(plan)
-    stores = Stores(tmp_path, Settings())
+    stores = Stores(tmp_path, Settings(), schema=schema())
     statements: list[str] = []
     stores._live._connection.set_trace_callback(statements.append)
     x = machine.start(plan, "short")
@@ -45,14 +46,14 @@ async def test_executions_that_began_and_ended_between_flushes_never_touch_live_
 async def test_rows_of_live_executions_come_and_go(tmp_path):
     plan = chain(1)
     machine = Machine(plan)
-    stores = Stores(tmp_path, Settings())
+    stores = Stores(tmp_path, Settings(), schema=schema())
     x = machine.start(plan, "x")
     machine.start(plan, "y")
     await flush(stores, machine, 3)
     stores.add_ended(machine.report(x, 0, done(plan, 0)).finished)
     await flush(stores, machine, 4)
     await stores.close()
-    again = Stores(tmp_path, Settings())
+    again = Stores(tmp_path, Settings(), schema=schema())
     state, index, term = again.load()
     assert (list(state.executions), index, term) == (["y"], 4, 1)
     assert image(state) == image(machine.state)
@@ -62,7 +63,7 @@ async def test_rows_of_live_executions_come_and_go(tmp_path):
 async def test_a_snapshot_is_consistent_despite_concurrent_writes(tmp_path):
     plan = chain(1)
     machine = Machine(plan)
-    stores = Stores(tmp_path, Settings())
+    stores = Stores(tmp_path, Settings(), schema=schema())
     for number in range(50):
         machine.start(plan, str(number), context=bytes(20_000))
     await flush(stores, machine, 5)
@@ -73,7 +74,7 @@ async def test_a_snapshot_is_consistent_despite_concurrent_writes(tmp_path):
     await flush(stores, machine, 6)
     rest = list(chunks)
     assert len(rest) > 1
-    copy = LiveStore(tmp_path / "copy.db")
+    copy = LiveStore(tmp_path / "copy.db", schema())
     data = b"".join([first, *rest])
     state, installed = copy.install([data[at : at + 1000] for at in range(0, len(data), 1000)])
     assert (index, installed) == (5, 5)
@@ -87,11 +88,11 @@ async def test_a_truncated_snapshot_changes_nothing(tmp_path, cut):
     plan = chain(1)
     machine = Machine(plan)
     machine.start(plan, "x")
-    stores = Stores(tmp_path, Settings())
+    stores = Stores(tmp_path, Settings(), schema=schema())
     await flush(stores, machine, 5)
     _, chunks = stores.begin_snapshot()
     data = b"".join(chunks)
-    copy = LiveStore(tmp_path / "copy.db")
+    copy = LiveStore(tmp_path / "copy.db", schema())
     copy.install([data])
     with pytest.raises(StoreDamaged):
         copy.install([data[:-cut]])
@@ -103,20 +104,20 @@ async def test_a_truncated_snapshot_changes_nothing(tmp_path, cut):
 def test_a_file_that_is_no_database_is_refused_by_name(tmp_path):
     (tmp_path / "live.db").write_bytes(b"not a database, but long enough to look at" * 100)
     with pytest.raises(StoreDamaged, match=r"live\.db"):
-        LiveStore(tmp_path / "live.db")
+        LiveStore(tmp_path / "live.db", schema())
 
 
 def test_a_file_of_a_later_version_is_refused(tmp_path):
-    LiveStore(tmp_path / "live.db").close()
+    LiveStore(tmp_path / "live.db", schema()).close()
     connection = sqlite3.connect(tmp_path / "live.db")
     connection.execute("PRAGMA user_version=99")
     connection.close()
     with pytest.raises(StoreDamaged, check=transcribed("99")):
-        LiveStore(tmp_path / "live.db")
+        LiveStore(tmp_path / "live.db", schema())
 
 
 def test_a_row_that_cannot_be_read_is_refused(tmp_path):
-    store = LiveStore(tmp_path / "live.db")
+    store = LiveStore(tmp_path / "live.db", schema())
     store._connection.execute("INSERT INTO meta VALUES (1, 1, 1, 0, 1, ?)", (b"\xff",))
     with pytest.raises(StoreDamaged):
         store.load()
@@ -124,7 +125,7 @@ def test_a_row_that_cannot_be_read_is_refused(tmp_path):
 
 
 def test_a_file_that_sqlite_has_analyzed_is_read(tmp_path):
-    store = LiveStore(tmp_path / "live.db")
+    store = LiveStore(tmp_path / "live.db", schema())
     store._connection.execute("INSERT INTO level VALUES (1, 2)")
     store._connection.execute("ANALYZE")
     assert store.load()[1] == 0
@@ -132,7 +133,7 @@ def test_a_file_that_sqlite_has_analyzed_is_read(tmp_path):
 
 
 def test_a_snapshot_with_a_row_that_lacks_a_value_is_refused(tmp_path):
-    store = LiveStore(tmp_path / "live.db")
+    store = LiveStore(tmp_path / "live.db", schema())
     body = msgspec.msgpack.encode(("cache", [["t", "key", None, 1.0]]))
     with pytest.raises(sqlite3.IntegrityError):
         store.install([len(body).to_bytes(4, "little") + body])
@@ -142,7 +143,7 @@ def test_a_snapshot_with_a_row_that_lacks_a_value_is_refused(tmp_path):
 async def test_history_is_pruned_by_age_and_count(tmp_path):
     plan = chain(1)
     machine = Machine(plan)
-    stores = Stores(tmp_path, Settings(history_keep_s=100.0, history_keep_max=3))
+    stores = Stores(tmp_path, Settings(history_keep_s=100.0, history_keep_max=3), schema=schema())
     for number in range(6):
         x = machine.start(plan, str(number), tags={"n": str(number)})
         stores.add_ended(machine.report(x, 0, done(plan, 0)).finished)
@@ -286,13 +287,13 @@ def test_only_changed_tables_are_written_and_read_back():
 async def test_a_workflow_with_another_version_and_one_that_is_deleted_are_written_too(tmp_path):
     plan, other = chain(1), chain(2)
     machine = Machine(plan, other)
-    stores = Stores(tmp_path, Settings())
+    stores = Stores(tmp_path, Settings(), schema=schema())
     machine.do(c.RegisterWorkflow("w", plan.hash, "", ""), c.RegisterWorkflow("gone", plan.hash, "", ""))
     await flush(stores, machine, 1)
     machine.do(c.RegisterWorkflow("w", other.hash, "", ""))
     machine.do(c.DeleteWorkflow("gone"))
     await flush(stores, machine, 2)
     await stores.close()
-    again = Stores(tmp_path, Settings())
+    again = Stores(tmp_path, Settings(), schema=schema())
     assert image(again.load()[0]) == image(machine.state)
     await again.close()

@@ -16,6 +16,7 @@ from cli.debugging.dap.framing import encode_message
 from node.coordinator import inprocess
 from node.coordinator.replay.timeline import Timeline
 from node.coordinator.state.state import State
+from node.features import schema
 from node.features.debugging.bundles.format.file import pack_bundle
 from tests.support.rigs.bundles_rig import bundle_of, step_types_of
 from tests.support.rigs.dap_rig import (
@@ -178,7 +179,7 @@ def test_a_summarized_loop_can_be_stepped_through_and_paused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def with_short_history() -> State:
-        state = State()
+        state = schema().state()
         state.limits = replace(state.limits, journal_max=200)
         return state
 
