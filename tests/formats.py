@@ -407,7 +407,7 @@ ELSEWHERE: Final = {
     "node.coordinator.state.commands.InternalCommand",
     "node.coordinator.run.commands.executions._AttemptCommand",
     "node.coordinator.run.commands.operations._OperatorCommand",
-    "node.coordinator.state.effects.TimerKey",
+    "node.coordinator.state.timers.TimerKey",
     "node.coordinator.state.flow_control.keyed_state.CachedValue",
     "node.coordinator.state.resources.payloads.PayloadView",
     "node.coordinator.state.state.DedupeRecord",

@@ -22,13 +22,13 @@ from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.leader.scheduling.scheduler import is_current, key_of
 from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
-from node.coordinator.run.apply import TransitionFactory, apply
-from node.coordinator.run.transition import Transition
+from node.coordinator.run.apply import BatchTransition, TransitionFactory, apply
 from node.coordinator.settings import Settings
 from node.coordinator.state.commands import Command
-from node.coordinator.state.effects import Effects, ReadyAttempt, StartAccepted, TimerSet
+from node.coordinator.state.effects import Effects, ReadyAttempt, StartAccepted
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.state import AttemptKey, Execution, Stage, State, encode_execution
+from node.coordinator.state.timers import TimerSet
 from node.language.messages import SegmentResult, StepError, Task
 
 AT_ONCE_MAX: Final = 100
@@ -62,7 +62,7 @@ class InProcessEngine:
         clock: Clock,
         *,
         chance: Callable[[], float] = random.random,
-        rule: TransitionFactory = Transition,
+        rule: TransitionFactory = BatchTransition,
         world: SimulatedWorld | None = None,
     ) -> None:
         """Create the engine. Drive it with `follow` if there is a `world`, and with `run` otherwise."""

@@ -50,10 +50,11 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.apply import outstanding
 from node.coordinator.settings import Settings
 from node.coordinator.state.cluster.members import MembershipTables
-from node.coordinator.state.effects import Effects, ReadyAttempt, TimerSet
+from node.coordinator.state.effects import Effects, ReadyAttempt
 from node.coordinator.state.executions.enum_constants import STAGE_ACTIVE
 from node.coordinator.state.flow_control.breakers import BreakerRules
 from node.coordinator.state.state import AttemptKey, Execution, Stage, State, is_doomed, scopes_of
+from node.coordinator.state.timers import TimerSet
 from node.feature_levels import ANALYTICS_LEVEL
 from node.worker.messages import AttemptLoss
 

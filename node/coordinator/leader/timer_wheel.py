@@ -10,7 +10,7 @@ from __future__ import annotations
 import heapq
 from typing import Final
 
-from node.coordinator.state.effects import TimerKey
+from node.coordinator.state.timers import TimerKey
 
 
 class TimerWheel:

@@ -13,13 +13,16 @@ from msgspec.structs import replace
 from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.replay.source import AnyMove
 from node.coordinator.run import commands as c
+from node.coordinator.run.apply import BatchTransition
 from node.coordinator.run.interventions import breakpoints, operator_actions
-from node.coordinator.run.lifecycle import children, limits, loops
+from node.coordinator.run.lifecycle import children, limits
+from node.coordinator.run.lifecycle.activation import accept
+from node.coordinator.run.lifecycle.admission import begin
 from node.coordinator.run.recordings import recorded_events as m
-from node.coordinator.run.transition import Transition
+from node.coordinator.run.recordings.recorder import Recorder
 from node.coordinator.state.commands import Command
 from node.coordinator.state.cost.usage import decode_usage
-from node.coordinator.state.effects import ReadyAttempt, no_effects
+from node.coordinator.state.effects import Effects, ReadyAttempt, no_effects
 from node.coordinator.state.executions.active_time import update_stopwatch
 from node.coordinator.state.executions.deadletters import DeadLetter
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, timings_of
@@ -164,21 +167,84 @@ class _RecordedPayloads(PayloadTable):
         """Do nothing: references are not counted during playback."""
 
 
-class _ReplayTransition(Transition):
-    """The transition that re-applies one move."""
+class _RecordedLookups(Recorder):
+    """Responds to the lookups of one move with their recorded results."""
 
-    __slots__ = ("closed", "is_touched", "reopened", "scope_changes", "spawned")
+    __slots__ = ()
 
-    def __init__(self, state: State, move: AnyMove) -> None:
-        super().__init__(state, no_effects(), move.at, 0.0)
+    def __init__(self, state: State, fx: Effects, move: AnyMove) -> None:
+        super().__init__(state, fx, move.at)
+        self.answers = {}
+        for each in reversed(move.taken or ()):
+            self.answers.setdefault((each.about, each.segment, each.path), []).append(each.answer)
+
+    def record_lookup(
+        self, kind: m.LookupKind, result: Any, x: Execution, scope: Scope, attempt: Attempt
+    ) -> Any:
+        answers = self.answers.get((kind, attempt.segment, scope.path)) if self.answers else None
+        return answers.pop() if answers else None
+
+    def record(self, x: Execution, event: m.RecordedEvent) -> None:
+        """Do nothing: the move is already recorded."""
+
+    def record_report(self) -> None:
+        """Do nothing: the report is already recorded."""
+
+
+class _MoveObserver:
+    """The `RuleObserver` that collects the observations of one move."""
+
+    def __init__(self) -> None:
         self.closed: list[ClosedSegment] = []
         self.scope_changes: list[ScopeChange] = []
         self.reopened: Scope | None = None
         self.spawned: Spawn | None = None
+
+    def segment_opening(self, program: Program, scope: Scope, segment: int) -> None:
+        if scope.body and segment == program.roots[scope.body][0] and scope is not self.reopened:
+            self.scope_changes.append(RoundStarted(scope.body, scope.path, scope.item, None))
+
+    def segment_closing(self, program: Program, scope: Scope, segment: int, phase: SegmentPhase) -> None:
+        outputs = {at: scope.outputs[at] for at in program.segments[segment].steps if at in scope.outputs}
+        self.closed.append(ClosedSegment(segment, scope.path, phase, outputs))
+
+    def branches_chosen(self, scope: Scope, segment: int, live: frozenset[int], by_default: bool) -> None:
+        if self.closed and self.closed[-1][:2] == (segment, scope.path):
+            self.closed[-1] = self.closed[-1]._replace(live=live, by_default=by_default)
+
+    def loop_starting(self, scope: Scope, attempt: Attempt, spawn: Spawn) -> None:
+        self.spawned = spawn
+        if attempt.resume is None:
+            retained = (scope.kept or {}).get(attempt.segment)
+            rounds: frozenset[int] | None = frozenset()
+            if retained is not None and retained.digest == spawn.digest:
+                done = [index for index, result in enumerate(retained.results) if result]
+                rounds = frozenset([*done, *(retained.begun or ())]) if retained.outcome is None else None
+            self.scope_changes.append(LoopStarted(attempt.segment, scope.path, rounds))
+
+    def scope_reopening(self, scope: Scope) -> None:
+        if scope.body:
+            self.scope_changes.append(RoundStarted(scope.body, scope.path, scope.item, dict(scope.outputs)))
+        self.reopened = scope
+
+    def attempt_input_set(self, scope: Scope, attempt: Attempt) -> None:
+        self.scope_changes.append(DeadLetterRedriven(attempt.segment, scope.path, attempt.edited))
+
+    def step_input_edited(self, scope: Scope, step: str, value: bytes) -> None:
+        self.scope_changes.append(InputEdited(step, scope.path, value))
+
+
+class _ReplayTransition(BatchTransition):
+    """The transition that re-applies one move."""
+
+    __slots__ = ("is_touched",)
+    observer: _MoveObserver
+
+    def __init__(self, state: State, move: AnyMove) -> None:
+        super().__init__(state, no_effects(), move.at, 0.0)
+        self.recorder = _RecordedLookups(state, self.fx, move)
+        self.observer = _MoveObserver()
         self.is_touched = False
-        self.answers = {}
-        for each in reversed(move.taken or ()):
-            self.answers.setdefault((each.about, each.segment, each.path), []).append(each.answer)
 
     def touch(self, x: Execution, by: Command | m.RecordedEvent | None = None) -> None:
         self.is_touched = True
@@ -194,100 +260,16 @@ class _ReplayTransition(Transition):
         attempt: Attempt,
         *more: Any,
     ) -> Any:
-        return self.record_lookup(about, None, x, scope, attempt)
-
-    def record_lookup(
-        self, about: m.LookupKind, answer: Any, x: Execution, scope: Scope, attempt: Attempt
-    ) -> Any:
-        answers = self.answers.get((about, attempt.segment, scope.path)) if self.answers else None
-        return answers.pop() if answers else None
-
-    def record(self, x: Execution, move: m.RecordedEvent) -> None:
-        """Do nothing: the move is already recorded."""
-
-    def record_report(self) -> None:
-        """Do nothing: the report is already recorded."""
+        return self.recorder.record_lookup(about, None, x, scope, attempt)
 
     def notify_trigger(self, x: Execution, starter: TriggerOrigin) -> None:
         """Do nothing: the starter's table is not part of this isolated state."""
 
-    def close(self, x: Execution, program: Program, scope: Scope, segment: int, phase: SegmentPhase) -> None:
-        outputs = {at: scope.outputs[at] for at in program.segments[segment].steps if at in scope.outputs}
-        self.closed.append(ClosedSegment(segment, scope.path, phase, outputs))
-        super().close(x, program, scope, segment, phase)
-
-    def propagate_resolution(
-        self,
-        x: Execution,
-        program: Program,
-        scope: Scope,
-        segment: int,
-        live: Collection[int],
-        *,
-        by_default: bool,
-    ) -> None:
-        if self.closed and self.closed[-1][:2] == (segment, scope.path):
-            self.closed[-1] = self.closed[-1]._replace(live=frozenset(live), by_default=by_default)
-        super().propagate_resolution(x, program, scope, segment, live, by_default=by_default)
-
-    def spawn(self, x: Execution, program: Program, scope: Scope, attempt: Attempt, spawn: Spawn) -> None:
-        spawn = self.spawned = loops.items_to_run(scope, attempt, spawn)
-        if attempt.resume is None:
-            retained = (scope.kept or {}).get(attempt.segment)
-            rounds: frozenset[int] | None = frozenset()
-            if retained is not None and retained.digest == spawn.digest:
-                done = [index for index, result in enumerate(retained.results) if result]
-                rounds = frozenset([*done, *(retained.begun or ())]) if retained.outcome is None else None
-            self.scope_changes.append(LoopStarted(attempt.segment, scope.path, rounds))
-        super().spawn(x, program, scope, attempt, spawn)
-
-    def open_segment(self, x: Execution, program: Program, scope: Scope, segment: int) -> None:
-        if scope.body and segment == program.roots[scope.body][0] and scope is not self.reopened:
-            self.scope_changes.append(RoundStarted(scope.body, scope.path, scope.item, None))
-        super().open_segment(x, program, scope, segment)
-        # inherited by a fork
-        if (attempt := scope.attempts.get(segment)) is not None and attempt.edited is not None:
-            self.scope_changes.append(DeadLetterRedriven(segment, scope.path, attempt.edited))
-
-    def reopen(self, x: Execution, program: Program, scope: Scope) -> None:
-        if scope.body:
-            self.scope_changes.append(RoundStarted(scope.body, scope.path, scope.item, dict(scope.outputs)))
-        self.reopened = scope
-        super().reopen(x, program, scope)
-
     def body_ended(
         self, x: Execution, program: Program, scope: LoopBody, result: bytes, error: StepError | None
     ) -> None:
-        self.scope_changes.append(RoundEnded(scope.body, scope.path, error is None))
+        self.observer.scope_changes.append(RoundEnded(scope.body, scope.path, error is None))
         super().body_ended(x, program, scope, result, error)
-
-    def redrive_dead_letter(
-        self,
-        x: Execution,
-        program: Program,
-        scope: Scope,
-        attempt: Attempt,
-        edited: bytes | None,
-        *,
-        keeps_key: bool = False,
-    ) -> None:
-        super().redrive_dead_letter(x, program, scope, attempt, edited, keeps_key=keeps_key)
-        self.scope_changes.append(DeadLetterRedriven(attempt.segment, scope.path, attempt.edited))
-
-    def continue_from_breakpoint(
-        self,
-        x: Execution,
-        program: Program,
-        scope: Scope,
-        attempt: Attempt,
-        about: dict[str, Any],
-        *,
-        input: bytes | None = None,
-        result: bytes | None = None,
-    ) -> None:
-        super().continue_from_breakpoint(x, program, scope, attempt, about, input=input, result=result)
-        if input is not None and attempt.stop is not None:
-            self.scope_changes.append(InputEdited(attempt.stop.step, scope.path, input))
 
 
 class RecordingPlayer:
@@ -333,7 +315,7 @@ class RecordingPlayer:
             else (moves + bool(implicit_reports) + 1, 0)
         )
         self._state.deadletters.touched.clear()
-        return MoveObservations(ran, t.closed, t.scope_changes)
+        return MoveObservations(ran, t.observer.closed, t.observer.scope_changes)
 
     def checkpoint(self) -> PlayerCheckpoint:
         """Return a checkpoint to pass to `resume`."""
@@ -376,7 +358,8 @@ class RecordingPlayer:
     def _start(self, t: _ReplayTransition, base: MoveBase) -> None:
         record = base.record
         self._state.accepted = record.recording - 1
-        x = self.x = t.accept(
+        x = self.x = accept(
+            t,
             record.id,
             self._state.definitions[record.plan],
             workflow_id=record.workflow_id,
@@ -395,7 +378,7 @@ class RecordingPlayer:
             record.label,
             record.draw,
         )
-        t.begin(x, base.definition.program)
+        begin(t, x, base.definition.program)
 
     def _move(self, t: _ReplayTransition, move: AnyMove, base: MoveBase) -> AcceptedReport | None:
         x, program = self.x, base.definition.program
@@ -442,8 +425,8 @@ class RecordingPlayer:
             )
             ran = AcceptedReport(task, command.result, command.node)
         command.apply(t)
-        if ran and ran.result.spawn and t.spawned and t.spawned is not ran.result.spawn:
-            ran = ran._replace(result=replace(ran.result, spawn=t.spawned))
+        if ran and ran.result.spawn and t.observer.spawned and t.observer.spawned is not ran.result.spawn:
+            ran = ran._replace(result=replace(ran.result, spawn=t.observer.spawned))
         # the outputs were rejected
         if ran and scope and not ran.result.outputs.items() <= scope.outputs.items():
             ran = ran._replace(result=replace(ran.result, outputs={}, timings={}))

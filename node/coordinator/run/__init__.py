@@ -5,7 +5,8 @@ live flow edge or no flow edge at all. Otherwise it is skipped, and so are the s
 activated. Language version 1 is a chain of segments and needs no special rule. Loop bodies are scopes under a loop
 path, and can be nested.
 
-Read `apply.py` first, and then `transition.py`, which assembles the rules from these packages:
+Each rule is a function that takes the batch's `Transition`, and imports the rules that it calls. Read `apply.py` and
+`transition.py` first. The rules are in these packages:
 
 - `commands/`: The commands in the log.
 - `lifecycle/`: The normal path of an execution, from admission to its end.

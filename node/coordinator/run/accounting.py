@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec.structs import replace
 
 from node.coordinator.run.recordings.recorded_events import LookupKind
+from node.coordinator.run.transition import Transition
 from node.coordinator.state.cost.usage import decode_usage, encode_usage, kind_of, sum_usages
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import Attempt, Execution, Scope, size_of
 from node.feature_levels import COST_LEVEL
 from node.language.messages import AttemptOccupancy, Usage
-
-if TYPE_CHECKING:
-    from node.coordinator.run.transition import Transition
 
 _NOTHING: Final = Usage()
 
@@ -40,8 +38,8 @@ def record_usage(
     if held_us and state.level >= COST_LEVEL:
         member = state.membership.members.get(attempt.node or "")
         kind = kind_of(member.labels) if member is not None and member.labels else ""
-        if kind or t.answers:
-            kind = t.record_lookup(LookupKind.NODE_KIND, kind or None, x, scope, attempt) or ""
+        if kind or t.recorder.answers:
+            kind = t.recorder.record_lookup(LookupKind.NODE_KIND, kind or None, x, scope, attempt) or ""
         size = size_of(program, attempt) if program.resources[attempt.segment] is not None else None
         occupied = AttemptOccupancy(kind, held_us, size, is_lost)
         state.usage.add_occupancy(t.now, x.tenant, x.workflow_id, occupied, limits)

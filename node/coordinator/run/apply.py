@@ -13,31 +13,65 @@ from typing import Any, Final
 from node.coordinator.run.audit import record_calls
 from node.coordinator.run.commands.change_requests import revert_unused_claims
 from node.coordinator.run.interventions.breakpoints import timer_of
-from node.coordinator.run.lifecycle.admission import GATE_TIMER, LATE_TIMER
+from node.coordinator.run.lifecycle.admission import queue_again
+from node.coordinator.run.lifecycle.children import notify_parent
+from node.coordinator.run.lifecycle.limits import settle_slots
+from node.coordinator.run.lifecycle.loops import body_ended
+from node.coordinator.run.lifecycle.triggers import trigger_rows_of
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Batch
-from node.coordinator.state.effects import (
-    CommandRefused,
-    Effects,
-    ReadyAttempt,
-    TimerKey,
-    TimerSet,
-    no_effects,
-)
+from node.coordinator.state.effects import CommandRefused, Effects, ReadyAttempt, no_effects
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.state import AttemptKey, Stage, State, scopes_of
+from node.coordinator.state.state import (
+    AttemptKey,
+    Execution,
+    LoopBody,
+    ParentAttempt,
+    Stage,
+    State,
+    StoredDefinition,
+    scopes_of,
+)
+from node.coordinator.state.timers import GATE_TIMER, LATE_TIMER, TimerKey, TimerSet
+from node.language.messages import StepError
 
 DEDUPE_EXPIRED_PER_BATCH_MAX: Final = 256
 """The maximum expired idempotency keys that one batch removes. It is more than one batch can add."""
 
-TransitionFactory = Callable[[State, Effects, float, float], Transition]
+
+class BatchTransition(Transition):
+    """The transition that applies a batch of the log. It connects the lower rules to the upper ones."""
+
+    __slots__ = ()
+
+    def body_ended(
+        self, x: Execution, program: Program, scope: LoopBody, result: bytes, error: StepError | None
+    ) -> None:
+        body_ended(self, x, program, scope, result, error)
+
+    def notify_parent(self, x: Execution, parent: ParentAttempt, definition: StoredDefinition) -> None:
+        notify_parent(self, x, parent, definition)
+
+    def notify_trigger(self, x: Execution, trigger: TriggerOrigin) -> None:
+        trigger_rows_of(self.state, trigger).ended(self, x, trigger)
+
+    def queue_again(self, x: Execution, program: Program) -> None:
+        queue_again(self, x, program)
+
+    def settle_slots(self) -> None:
+        settle_slots(self)
+
+
+TransitionFactory = Callable[[State, Effects, float, float], BatchTransition]
 """Creates a `Transition` from (state, effects, now, chance).
 
 Outside a cluster, a subclass can replace lookups in the tables that executions share.
 """
 
 
-def apply(state: State, batch: Batch[Any], rule: TransitionFactory = Transition) -> Effects:
+def apply(state: State, batch: Batch[Any], rule: TransitionFactory = BatchTransition) -> Effects:
     """Apply one batch and return its effects."""
     if batch.now > state.now:
         state.now = batch.now  # cluster time never goes back
@@ -56,13 +90,14 @@ def apply(state: State, batch: Batch[Any], rule: TransitionFactory = Transition)
             responses.append(CommandRefused(refused.code, refused.message, limit=refused.limit))
             if refused.bars_next and next(commands, None) is not None:
                 responses.append(responses[-1])
-        if transition.images:
-            transition.take_images()
+        if transition.recorder.images:
+            transition.recorder.take_images()
     if transition.carried:
         revert_unused_claims(transition)
-    transition.settle_slots()
-    if transition.images:
-        transition.take_images()
+    if transition.slots_of or transition.without_rate or transition.keys_to_settle:
+        transition.settle_slots()
+    if transition.recorder.images:
+        transition.recorder.take_images()
     if state.deadletters.touched:
         fx.letters, state.deadletters.touched = tuple(state.deadletters.touched), []
     if state.workflows.touched:

@@ -1,72 +1,56 @@
-"""`Transition`, which assembles the rules for running executions and applies them to one batch.
-
-Helpers that many rules need are methods here. The rules themselves are functions in the sub-packages. They take the
-transition as their first argument and call each other through it, so that they need not import each other.
-"""
+"""`Transition`, the context that every rule receives while one batch is applied."""
 
 from __future__ import annotations
 
-from typing import Any, Final
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from typing import Final, TypeVar, TypeVarTuple
 
 from node.caller import LoggedCaller
-from node.coordinator.run.approvals import approval_quorum, approval_requests, initiators
-from node.coordinator.run.interventions import breakpoints, operator_actions
-from node.coordinator.run.lifecycle import (
-    activation,
-    admission,
-    children,
-    limits,
-    loop_summaries,
-    loops,
-    resolution,
-    results,
-    termination,
-    waits,
-)
-from node.coordinator.run.recordings import recorder
-from node.coordinator.run.recordings.recorded_events import RecordedEvent
-from node.coordinator.run.retries import dead_letters, failures, in_doubt_writes, retry_tracking
+from node.coordinator.run.recordings.recorded_events import LATER, LookupKind, RecordedEvent
+from node.coordinator.run.recordings.recorder import Recorder
+from node.coordinator.run.rule_observer import RuleObserver
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.auth.change_requests import ChangeRequest, RequestKey
 from node.coordinator.state.commands import Command
-from node.coordinator.state.effects import Effects, TimerKey, TimerSet
-from node.coordinator.state.executions.active_time import DECLARED_STAGES, count_wait
-from node.coordinator.state.executions.breakpoints import BreakpointStop
+from node.coordinator.state.effects import Effects
+from node.coordinator.state.executions.active_time import update_stopwatch
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.flow_control.slots import SlotKey, SlotLocation
 from node.coordinator.state.state import (
-    PHASE_MASK,
     Attempt,
     Execution,
+    LoopBody,
     LoopState,
+    ParentAttempt,
     Scope,
-    SegmentPhase,
-    Stage,
     State,
-    decrement_count,
-    is_doomed,
+    StoredDefinition,
     scope_at,
 )
-from node.feature_levels import ANALYTICS_LEVEL, IN_DOUBT_WRITES_LEVEL, LEVEL_0_23
+from node.language.messages import StepError
 from node.values.references import REFERENCE_MARKER
+
+A = TypeVar("A")
+More = TypeVarTuple("More")
 
 _GOLDEN: Final = 0.6180339887498949
 
 
-class Transition(ApplyContext):
-    """The `ApplyContext` of one batch, with its source of randomness and all operations on executions."""
+class Transition(ApplyContext, ABC):
+    """The `ApplyContext` of one batch, with its recorder, its source of randomness and the work left for its end."""
 
     __slots__ = (
         "_chance",
         "_draws",
         "advancing",
-        "answers",
         "beginning",
         "caller",
         "carried",
-        "images",
         "keys_to_settle",
-        "reporting",
+        "observer",
+        "recorder",
         "slots_of",
         "without_rate",
     )
@@ -90,11 +74,8 @@ class Transition(ApplyContext):
         """The steps that fail at the end of the batch because their rate limiter is full, each with the message."""
         self.carried: list[tuple[int, RequestKey, ChangeRequest | None]] = []
         """(command index, key of its change request, the request's previous state). See `ClaimChangeRequest`."""
-        self.images: dict[int, recorder.PendingImage] = {}
-        """The images to take at the end of the command, by recording."""
-        self.reporting: recorder.PendingReport | None = None
-        self.answers: dict[tuple[int, int, tuple[int, ...]], list[Any]] | None = None
-        """The recorded results of `read_external` during a replay, by (lookup kind, segment, path)."""
+        self.recorder = Recorder(state, fx, now)
+        self.observer: RuleObserver | None = None
         self.beginning: Execution | None = None
         """The child that is being started. If it ends immediately, its parent is still in the middle of an event."""
 
@@ -116,94 +97,6 @@ class Transition(ApplyContext):
         self.fx.dropped += 1
         return None
 
-    def leave_active(self, x: Execution, program: Program, attempt: Attempt) -> None:
-        """Stop counting an attempt as active, because neither the leader nor a worker has it any more."""
-        x.active -= 1
-        if program.writes[attempt.segment]:
-            decrement_count(self.state.granted, program.queues[attempt.segment])
-
-    def park(self, x: Execution, scope: Scope, attempt: Attempt, stage: Stage) -> None:
-        """Put an attempt into a waiting stage, and set its timer if it has a `due`."""
-        attempt.stage = stage
-        attempt.since = self.now
-        x.parked += 1
-        if stage in DECLARED_STAGES:
-            count_wait(x, stage, 1, self.now)
-        if self.slots_of:
-            self.mark_slot_changed(x, scope, attempt.segment)
-        if attempt.due:
-            key = TimerKey(x.id, attempt.segment, scope.path, attempt.number)
-            self.fx.timers.append(TimerSet(key, attempt.due, attempt.wall))
-
-    def unpark(self, x: Execution, scope: Scope, attempt: Attempt, *, fired: bool) -> None:
-        """End an attempt's wait. `fired` means that its timer ended it."""
-        x.parked -= 1
-        if attempt.stage in DECLARED_STAGES:
-            count_wait(x, attempt.stage, -1, self.now)
-            if attempt.stage == Stage.CHILD:
-                children.add_active_time(self, x, scope, attempt)
-        if self.state.level >= ANALYTICS_LEVEL:
-            attempt.note_wait(self.now)
-        if self.slots_of:
-            self.mark_slot_changed(x, scope, attempt.segment)
-        if attempt.stage == Stage.BREAKER and attempt.name is not None:
-            self.state.breakers.unpark(attempt.name, (x.number, attempt.segment, scope.path, x.id))
-        if attempt.stop is not None and attempt.stop.by:
-            self.leave_breakpoints(x, scope, attempt)
-        if attempt.due:
-            if not fired:
-                key = TimerKey(x.id, attempt.segment, scope.path, attempt.number)
-                self.fx.timers_cleared.append(TimerSet(key, attempt.due, attempt.wall))
-            attempt.due = 0.0
-            attempt.wall = False
-        if attempt.approvers is not None:
-            self.count_bytes(x, -len(attempt.approvers))
-            attempt.approvers = None
-        if attempt.decided:
-            self.drop_votes(x, attempt)
-        attempt.name = None
-
-    def drop_edit(self, x: Execution, attempt: Attempt) -> None:
-        """Discard an attempt's edited input and the values supplied at breakpoints."""
-        stop = attempt.stop
-        if stop is not None and (stop.inputs or stop.results):
-            self.count_bytes(x, -sum(map(len, stop.values())))
-            attempt.stop = BreakpointStop(stop.step, stop.by)
-        if attempt.edited is not None:
-            self.count_bytes(x, -len(attempt.edited))
-            attempt.edited = None
-
-    def drop_resume(self, x: Execution, attempt: Attempt) -> None:
-        """Discard the outcome of an attempt's last wait."""
-        if attempt.resume is not None:
-            self.count_bytes(x, -len(attempt.resume))
-            attempt.resume = None
-
-    def close(self, x: Execution, program: Program, scope: Scope, segment: int, phase: SegmentPhase) -> None:
-        """Remove a segment's attempt and set its final phase."""
-        if self.slots_of:
-            self.mark_slot_changed(x, scope, segment)
-        attempt = scope.attempts.pop(segment)
-        assert not attempt.dead, "who ends the wait of a dead letter takes it out"
-        local = program.local[segment]
-        scope.phases[local] = (scope.phases[local] & ~PHASE_MASK) | phase
-        scope.unresolved -= 1
-        if (scope.body or scope.kept or scope.doubts) and phase == SegmentPhase.DONE:
-            if scope.kept:
-                self.discard_loop_progress(x, scope, segment)
-            if (
-                scope.body
-                and IN_DOUBT_WRITES_LEVEL <= self.state.level < LEVEL_0_23
-                and program.writes[segment]
-            ):
-                end = in_doubt_writes.key_suffix(x, program, scope, attempt)
-                scope.doubts = scope.doubts or {}
-                scope.doubts[segment] = end  # in case the whole body reruns; see `save_partial_iteration`
-            elif scope.doubts:
-                scope.doubts.pop(segment, None)
-        if x.retry_state is not None and phase == SegmentPhase.DONE:
-            retry_tracking.segment_done(x, program, segment, scope.path)
-
     def count_bytes(self, x: Execution, size: int) -> None:
         """Add `size`, which may be negative, to the bytes that the execution holds."""
         x.held += size
@@ -222,149 +115,69 @@ class Transition(ApplyContext):
         self._draws += 1
         return (self._chance + self._draws * _GOLDEN) % 1.0
 
-    # recordings/recorder.py
-    touch = recorder.touch
-    read_external = recorder.read_external
-    record_lookup = recorder.record_lookup
-    record = recorder.record
-    record_report = recorder.record_report
-    begin_recording = recorder.begin_recording
-    request_image = recorder.request_image
-    take_images = recorder.take_images
-    record_previous = recorder.record_previous
+    def touch(self, x: Execution, by: Command | RecordedEvent | None = None) -> None:
+        """Mark an execution as changed, and record the cause `by`. Call this before changing anything in it."""
+        state = self.state
+        state.before_change(x)
+        self.fx.touched.append(x)
+        self.watch_slots(x)
+        if x.stopwatch is not None:
+            update_stopwatch(x, self.now)
+        if by is not LATER and x.recording:
+            self.recorder.record_cause(x, by)
 
-    # approvals/initiators.py
-    record_initiator = initiators.record_initiator
+    def read_external(
+        self,
+        kind: LookupKind,
+        lookup: Callable[[Transition, Execution, Scope, Attempt, *More], A],
+        x: Execution,
+        scope: Scope,
+        attempt: Attempt,
+        *more: *More,
+    ) -> A:
+        """Look up state outside the execution, and record the result. An event may access such state only this way.
 
-    # lifecycle/activation.py
-    accept = activation.accept
-    start_timeout = activation.start_timeout
-    suspend_timeout = activation.suspend_timeout
-    resume_timeout = activation.resume_timeout
-    make_live = activation.make_live
-    open_roots = activation.open_roots
-    open_segment = activation.open_segment
-    make_ready = activation.make_ready
-    make_ready_again = activation.make_ready_again
-    enqueue_attempt = activation.enqueue_attempt
-    grant = activation.grant
+        `lookup` may change shared tables, but not `x`. It returns a plain value, or None in the default case. A replay
+        reads the recorded result instead of calling it.
+        """
+        result = lookup(self, x, scope, attempt, *more)
+        return self.recorder.record_lookup(kind, result, x, scope, attempt)
 
-    # lifecycle/admission.py
-    why_full = admission.why_full
-    refusal_by_budget = admission.refusal_by_budget
-    begin = admission.begin
-    begin_fork = admission.begin_fork
-    begin_again = admission.begin_again
-    queue_again = admission.queue_again
-    leave_budget = admission.leave_budget
-    admit_with_slot = admission.admit_with_slot
-    admit_after_rate = admission.admit_after_rate
-    leave_gate = admission.leave_gate
-    check_dependencies = admission.check_dependencies
+    def watch_slots(self, x: Execution) -> None:
+        """Have the execution's slots checked at the end of the batch, because a caller of `touch` may change them."""
+        program = self.state.definitions[x.plan].program
+        if program.has_slots or x.starter is not None or (x.ancestors and self.state.slots.waited_for(x.id)):
+            found = self.slots_of.get(x.id)
+            if (
+                found is None or found[0] is not x
+            ):  # the execution has ended and was revived under the same id
+                self.slots_of[x.id] = (x, program, found[2] if found is not None else [])
 
-    # lifecycle/limits.py
-    watch_slots = limits.watch_slots
-    mark_slot_changed = limits.mark_slot_changed
-    ancestors_for = limits.ancestors_for
-    reserve_rate = limits.reserve_rate
-    settle_slots = limits.settle_slots
+    def mark_slot_changed(self, x: Execution, scope: Scope, segment: int) -> None:
+        """Record that a step starts or stops holding, or waiting for, a slot."""
+        if x.id in self.slots_of:
+            self.slots_of[x.id][2].append((segment, scope.path))
 
-    # interventions/operator_actions.py
-    pause = operator_actions.pause
-    return_undispatched = operator_actions.return_undispatched
-    park_at_breaker = operator_actions.park_at_breaker
-    release_from_breaker = operator_actions.release_from_breaker
-    unpause = operator_actions.unpause
-    terminate = operator_actions.terminate
-    supply_result = operator_actions.supply_result
+    # A rule imports only the rules below it. These methods lead back up, or differ during a replay.
 
-    # lifecycle/results.py
-    report = results.report
-    report_late = results.report_late
-    store_shared_state = results.store_shared_state
-    record_end = results.record_end
-    enforce_journal_limit = results.enforce_journal_limit
+    @abstractmethod
+    def body_ended(
+        self, x: Execution, program: Program, scope: LoopBody, result: bytes, error: StepError | None
+    ) -> None:
+        """Continue the loop or approval whose body has ended."""
 
-    # lifecycle/resolution.py
-    propagate_resolution = resolution.propagate_resolution
-    scope_done = resolution.scope_done
-    reopen = resolution.reopen
+    @abstractmethod
+    def notify_parent(self, x: Execution, parent: ParentAttempt, definition: StoredDefinition) -> None:
+        """Continue the step that waits for a child execution that has ended."""
 
-    # lifecycle/waits.py
-    wait = waits.wait
-    start_step_timeout = waits.start_step_timeout
-    park_with_timeout = waits.park_with_timeout
-    refuse_wait = waits.refuse_wait
-    fire = waits.fire
-    resume = waits.resume
-    take_signal = waits.take_signal
-    signal = waits.signal
+    @abstractmethod
+    def notify_trigger(self, x: Execution, trigger: TriggerOrigin) -> None:
+        """Notify the trigger that its execution has ended."""
 
-    # approvals/approval_requests.py
-    open_approval = approval_requests.open_approval
-    close_approval = approval_requests.close_approval
-    remind = approval_requests.remind
-    reminder_ended = approval_requests.reminder_ended
+    @abstractmethod
+    def queue_again(self, x: Execution, program: Program) -> None:
+        """Let a retried or forked execution wait for admission."""
 
-    # interventions/breakpoints.py
-    hit_breakpoint = breakpoints.hit_breakpoint
-    leave_breakpoints = breakpoints.leave_breakpoints
-    continue_from_breakpoint = breakpoints.continue_from_breakpoint
-
-    # approvals/approval_quorum.py
-    count_decision = approval_quorum.count_decision
-    count_buffered = approval_quorum.count_buffered
-    drop_votes = approval_quorum.drop_votes
-
-    # lifecycle/children.py
-    start_child = children.start_child
-    notify_parent = children.notify_parent
-    abandon_or_cancel_child = children.abandon_or_cancel_child
-    wait_for_stopping_child = children.wait_for_stopping_child
-
-    is_doomed = staticmethod(is_doomed)
-
-    # lifecycle/loops.py
-    spawn = loops.spawn
-    drop_loop = loops.drop_loop
-    save_loop_progress = loops.save_loop_progress
-    save_outcome = loops.save_outcome
-    restore_outcome = loops.restore_outcome
-    save_stopped_iteration = loops.save_stopped_iteration
-    discard_loop_progress = loops.discard_loop_progress
-    late_result = loops.late_result
-    body_ended = loops.body_ended
-    end_loop = loops.end_loop
-    subtree = loops.subtree
-
-    # lifecycle/loop_summaries.py
-    add_journal_entry = loop_summaries.add_journal_entry
-
-    # retries/in_doubt_writes.py
-    note_doubt = in_doubt_writes.note_doubt
-    note_error = in_doubt_writes.note_error
-
-    # retries/failures.py
-    fail_attempt = failures.fail_attempt
-    lose = failures.lose
-    give_more_memory = failures.give_more_memory
-    fail_permanently = failures.fail_permanently
-    fail_scope = failures.fail_scope
-
-    # retries/dead_letters.py
-    note_failure = dead_letters.note_failure
-    create_dead_letter = dead_letters.create_dead_letter
-    take_dead_letter = dead_letters.take_dead_letter
-    redrive_dead_letter = dead_letters.redrive_dead_letter
-    resolve_dead_letter = dead_letters.resolve_dead_letter
-    expire_dead_letter = dead_letters.expire_dead_letter
-    purge_dead_letter = dead_letters.purge_dead_letter
-
-    # lifecycle/termination.py
-    end = termination.end
-    stop = termination.stop
-    withdraw = termination.withdraw
-    settle = termination.settle
-    finish = termination.finish
-    expire = termination.expire
-    notify_trigger = termination.notify_trigger
+    @abstractmethod
+    def settle_slots(self) -> None:
+        """Assign the concurrency slots that the batch has requested or released so far."""

@@ -5,8 +5,6 @@ Followers use only the effects for their stores and their event feed.
 
 from __future__ import annotations
 
-from typing import Final
-
 from msgspec import Struct
 
 from node.coordinator.state.audit.audit_chain import AuditRow
@@ -14,6 +12,7 @@ from node.coordinator.state.executions.deadletters import DeadLetter
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.recordings import NumberedEvent
 from node.coordinator.state.state import Attempt, AttemptKey, Execution, Scope, StoredDefinition
+from node.coordinator.state.timers import TimerSet
 
 
 class StartAccepted(Struct, frozen=True, gc=False):
@@ -39,22 +38,6 @@ class CommandRefused(Struct, frozen=True):
 CommandResponse = StartAccepted | CommandRefused | Execution | object | None
 
 
-class TimerKey(Struct, frozen=True, array_like=True, gc=False):
-    """Identifies the deadline of an attempt or, with segment -1, of the execution."""
-
-    id: str
-    segment: int
-    path: tuple[int, ...]
-    attempt: int
-
-
-ROW_TIMER: Final = -4
-"""The `segment` of a timer that a feature's table has set.
-
-The part of the timer's `id` before the first "/" selects which of `TimerService.listeners` is notified.
-"""
-
-
 class ReadyAttempt(Struct, frozen=True, gc=False):
     """An attempt that can be dispatched (`ACTIVE`) or needs a grant (`QUEUED`).
 
@@ -66,14 +49,6 @@ class ReadyAttempt(Struct, frozen=True, gc=False):
     attempt: Attempt
     number: int
     program: Program
-
-
-class TimerSet(Struct, frozen=True, gc=False):
-    """A request to fire `key` no earlier than `due`. If `wall` is set, `due` is wall-clock time, not cluster time."""
-
-    key: TimerKey
-    due: float
-    wall: bool = False
 
 
 class FinishedExecution(Struct, frozen=True, gc=False):

@@ -56,7 +56,15 @@ from node.coordinator.state.resources.payloads import PayloadTable
 from node.coordinator.state.resources.releases import CountsKey, ReleaseCounts
 from node.coordinator.state.resources.vault import VaultTable
 from node.coordinator.state.resources.workflows import NO_DRAW, DeletedWorkflow, WorkflowRows
-from node.coordinator.state.tables import Columns, Rows, SingleRowTable, SqliteTable, Table, encode
+from node.coordinator.state.tables import (
+    Columns,
+    Rows,
+    SingleRowTable,
+    SqliteTable,
+    Table,
+    TableOwner,
+    encode,
+)
 from node.feature_levels import BASE_LEVEL
 from node.language.messages import ControlPlan, ResourceSize, Spawn, StepError, WorkflowClassification
 
@@ -452,7 +460,7 @@ decode_execution: Final = msgspec.msgpack.Decoder(Execution).decode
 decode_control: Final[Callable[[bytes], ControlPlan]] = msgspec.msgpack.Decoder(ControlPlan).decode
 
 
-class State:
+class State(TableOwner):
     """The whole replicated state. It starts empty or is loaded from a store, and only `apply.apply` changes it."""
 
     __slots__ = (
@@ -486,7 +494,6 @@ class State:
         "limits",
         "marks",
         "membership",
-        "more",
         "node_time",
         "now",
         "packages",
@@ -511,9 +518,7 @@ class State:
         """Create an empty state. Use `Schema.state` instead of calling this directly."""
         self.tables = tables
         self.extensions = extensions
-        self.more: dict[str, Rows[Any, Any]] = {
-            each.name: each.rows() for each in tables if isinstance(each, Table) and not each.at
-        }
+        self.more = {each.name: each.rows() for each in tables if isinstance(each, Table) and not each.at}
         self.now: float = 0.0  # cluster time of the last applied batch
         self.accepted: int = 0  # executions ever accepted
         self.executions: dict[str, Execution] = {}  # in order of acceptance

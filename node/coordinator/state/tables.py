@@ -21,10 +21,10 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import astuple
 
+from node.coordinator.state.timers import TimerSet
+
 if TYPE_CHECKING:
-    from node.coordinator.state.effects import TimerSet
     from node.coordinator.state.resources.packages import PackageCatalog
-    from node.coordinator.state.state import State
     from node.language.packages.descriptions import PackageDescription
     from node.language.versions.calls import SubWorkflowCall
 
@@ -146,6 +146,13 @@ class PackedRows(Rows[K, R]):
         super().load((key, cast(R, encode(row))) for key, row in rows)
 
 
+class TableOwner:
+    """The base class of `State`. `more` holds the rows of the features' tables, by table name."""
+
+    __slots__ = ("more",)
+    more: dict[str, Rows[Any, Any]]
+
+
 class SqliteTable:
     """The SQLite schema and statements of a table. The first `keys` columns are its primary key."""
 
@@ -199,15 +206,15 @@ class Table(SqliteTable, Generic[T]):
         super().__init__(name, columns, home=home, keys=len(get_args(key)) or 1, **options)
         self.rows = rows
         self.at = at
-        self._get: Callable[[State], Any] = attrgetter(at) if at else self._feature_rows
+        self._get: Callable[[TableOwner], Any] = attrgetter(at) if at else self._feature_rows
         self._kind = kind
         self._decode = msgspec.msgpack.Decoder(kind).decode if self.has_blob else None
 
-    def of(self, state: State) -> T:
+    def of(self, state: TableOwner) -> T:
         """Return this table's rows in a state."""
         return cast(T, self._get(state))
 
-    def _feature_rows(self, state: State) -> Any:
+    def _feature_rows(self, state: TableOwner) -> Any:
         return state.more[self.name]
 
     def pack(self, row: Any) -> Columns:
@@ -222,7 +229,7 @@ class Table(SqliteTable, Generic[T]):
             return self._decode(columns[0])
         return self._kind(*columns)
 
-    def take(self, state: State) -> tuple[list[Columns], list[Columns]]:
+    def take(self, state: TableOwner) -> tuple[list[Columns], list[Columns]]:
         """Return (rows to write, keys to delete) for the changes since the last call."""
         rows = self.of(state)
         if not rows.changed:
@@ -234,7 +241,7 @@ class Table(SqliteTable, Generic[T]):
         put = [(*key, *self.pack(rows[key])) for key in changed if key in rows]
         return put, [key for key in changed if key not in rows]
 
-    def load(self, state: State, found: Iterable[Columns]) -> None:
+    def load(self, state: TableOwner, found: Iterable[Columns]) -> None:
         """Load the result of `select` into an empty state."""
         keys = self.keys
         if keys == 1:
@@ -251,12 +258,12 @@ class SingleRowTable(SqliteTable):
     def __init__(self, name: str, columns: str, kind: type, *, home: Home, at: str, **options: Any) -> None:
         super().__init__(name, f"one INTEGER, {columns}", home=home, **options)
         self._owner, _, self._name = at.rpartition(".")
-        self._get: Callable[[State], Any] = attrgetter(at)
+        self._get: Callable[[TableOwner], Any] = attrgetter(at)
         self._kind = kind
         self._default = kind()
         self._decode: Callable[[bytes], object] = msgspec.msgpack.Decoder(kind).decode
 
-    def take(self, state: State) -> tuple[list[Columns], list[Columns]]:
+    def take(self, state: TableOwner) -> tuple[list[Columns], list[Columns]]:
         """Return (rows to write, keys to delete): the row unless it has the default value, and no keys."""
         value = self._get(state)
         if value == self._default:
@@ -265,7 +272,7 @@ class SingleRowTable(SqliteTable):
             return [(1, encode(value))], []
         return [(1, *(astuple(value) if isinstance(value, Struct) else (value,)))], []
 
-    def load(self, state: State, found: Iterable[Columns]) -> None:
+    def load(self, state: TableOwner, found: Iterable[Columns]) -> None:
         """Load the row that `select` returned, if there is one."""
         for _, *columns in found:
             value = self._decode(columns[0]) if self.has_blob else self._kind(*columns)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
+from node.coordinator.run.interventions.operator_actions import terminate
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import InternalCommand
 from node.coordinator.state.executions.journal import operation_entry
@@ -37,4 +38,4 @@ def _terminate_without_keys(t: Transition, x: Execution) -> None:
     t.touch(x)
     x.journal.append(operation_entry(t.now, "execution_terminating", by="", reason=reason))
     error = StepError("erased", f"terminated: {reason}", None, retryable=False)
-    t.terminate(x, t.state.definitions[x.plan].program, error)
+    terminate(t, x, t.state.definitions[x.plan].program, error)

@@ -12,7 +12,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from node.coordinator.run.interventions.operator_actions import pause_execution
 from node.coordinator.run.releases import canary_counts
+from node.coordinator.run.retries.dead_letters import unpause
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.cluster.members import PauseInfo
 from node.coordinator.state.executions.journal import operation_entry
@@ -43,7 +45,7 @@ def add_to_backlog(t: Transition, x: Execution) -> None:
     by = _paused_by(starter.name)
     reason = f"its schedule is paused; to continue, run: thaiyyal-node schedules resume {starter.name}"
     x.journal.append(operation_entry(t.now, "execution_paused", by=by, reason=reason))
-    t.pause(x, t.state.definitions[x.plan].program, PauseInfo(t.now, by, reason))
+    pause_execution(t, x, t.state.definitions[x.plan].program, PauseInfo(t.now, by, reason))
     # The wait must not count against its version in a canary release.
     canary_counts.exclude_from_release(t, x)
 
@@ -55,7 +57,7 @@ def release_backlog(t: Transition, key: Key) -> None:
         if x.paused is not None and x.paused.by == by:
             t.touch(x)
             x.journal.append(operation_entry(t.now, "execution_resumed", by=by))
-            t.unpause(x, t.state.definitions[x.plan].program)
+            unpause(t, x, t.state.definitions[x.plan].program)
 
 
 def _paused_by(name: str) -> str:

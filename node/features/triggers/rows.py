@@ -15,8 +15,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.coordinator.state.cluster.members import PauseInfo
-from node.coordinator.state.effects import ROW_TIMER, TimerKey, TimerSet
 from node.coordinator.state.tables import PackedRows, Rows, Table
+from node.coordinator.state.timers import ROW_TIMER, TimerKey, TimerSet
 from node.features.triggers.message_triggers.ledger import LedgerStep
 from node.features.triggers.recurrence.watermarks import Watermark
 

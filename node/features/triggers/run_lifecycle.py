@@ -15,10 +15,18 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from node.coordinator.run.commands.executions import MESSAGE_REFUSED, Start
-from node.coordinator.run.lifecycle.admission import unavailable_slots
+from node.coordinator.run.commands.executions import MESSAGE_REFUSED
+from node.coordinator.run.lifecycle.activation import accept
+from node.coordinator.run.lifecycle.admission import begin, check_dependencies, unavailable_slots
 from node.coordinator.run.lifecycle.classification import classification_of
-from node.coordinator.run.lifecycle.triggers import PausedTrigger, TriggerOwner, TriggerRows, TriggerText
+from node.coordinator.run.lifecycle.termination import end_execution
+from node.coordinator.run.lifecycle.triggers import (
+    PausedTrigger,
+    TriggerOwner,
+    TriggerRows,
+    TriggerStart,
+    TriggerText,
+)
 from node.coordinator.run.releases.canary_counts import enrol_in_release
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.cluster.members import PauseInfo
@@ -193,7 +201,7 @@ class ScheduleRows(PackedRows[Key, Schedule], TriggerRows[Key, Schedule]):
         return schedule.changed_by if schedule is not None else ""
 
     def claim(
-        self, t: Transition, start: Start, starter: TriggerOrigin, full: str
+        self, t: Transition, start: TriggerStart, starter: TriggerOrigin, full: str
     ) -> TriggerOrigin | CommandRefused:
         """Accept or reject the start of a run, and update the schedule's log and progress."""
         key = start.tenant, starter.name
@@ -361,7 +369,7 @@ def paused_text(paused: PauseInfo) -> str:
     return PAUSED_PREFIX + paused.by + (f": {paused.reason}" if paused.reason else "")
 
 
-def _rejection_reason(t: Transition, start: Start, starter: TriggerOrigin) -> str:
+def _rejection_reason(t: Transition, start: TriggerStart, starter: TriggerOrigin) -> str:
     """Return why a run can neither start nor be queued, or "" if it can."""
     runs = t.state.runs_of(NAME, start.tenant, starter.name)
     if starter.on_full == "reject":
@@ -391,7 +399,7 @@ def count_waiting_runs(state: State, key: Key, limit: int | None) -> int:
 
 def _claim_messages(
     t: Transition,
-    start: Start,
+    start: TriggerStart,
     starter: TriggerOrigin,
     progress: ScheduleProgress,
     step: LedgerStep,
@@ -485,7 +493,7 @@ def unblock_runs(t: Transition, key: Key) -> None:
         if x.gate != Gate.AFTER or x.starter is None or schedules.waits_for(t.state, x, x.starter):
             continue
         t.touch(x)
-        t.check_dependencies(x, t.state.definitions[x.plan].program)
+        check_dependencies(t, x, t.state.definitions[x.plan].program)
 
 
 def cancel_waiting(t: Transition, key: Key, why: str, backfill_id: str = "") -> None:
@@ -501,7 +509,7 @@ def cancel_waiting(t: Transition, key: Key, why: str, backfill_id: str = "") -> 
         t.touch(x)
         x.journal.append(JournalEntry(EntryKind.CANCELLING, t.now, text=why))
         error = StepError("cancelled", f"cancelled: {why}", None, retryable=False)
-        t.end(x, t.state.definitions[x.plan].program, "cancelled", error)
+        end_execution(t, x, t.state.definitions[x.plan].program, "cancelled", error)
 
 
 # ---- schedule progress -------------------------------------------------------------------------------------
@@ -695,7 +703,8 @@ def start_failure_handler(
     if isinstance(chosen, str):
         return
     definition = state.definitions[chosen.version.plan]
-    x = t.accept(
+    x = accept(
+        t,
         id,
         definition,
         workflow_id=workflow_id,
@@ -707,8 +716,8 @@ def start_failure_handler(
         timeout_s=definition.plan.max_execution_time_s or 0.0,
     )
     enrol_in_release(t, x, chosen.label, draw)
-    t.begin(x, definition.program)
+    begin(t, x, definition.program)
     if not x.status and classification_of(state, tenant, workflow_id, definition.plan) is not None:
         # An encryption key cannot be created inside `apply`.
         error = StepError("workflow_invalid", CLASSIFIED_HANDLER_ERROR, None, retryable=False)
-        t.end(x, definition.program, "failed", error)
+        end_execution(t, x, definition.program, "failed", error)

@@ -17,13 +17,13 @@ from node.coordinator.leader.admission.deferred_starts import DeferredStarts
 from node.coordinator.leader.pending_call import refusal_error
 from node.coordinator.leader.security.authorizer import Authorizer
 from node.coordinator.run import commands as c
-from node.coordinator.run.lifecycle.admission import LATE_TIMER
 from node.coordinator.state.effects import CommandRefused, FeatureRecord
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.limits import Limits, ScheduleLimits
 from node.coordinator.state.state import Execution, Gate, State, encode_execution
 from node.coordinator.state.tables import encode
+from node.coordinator.state.timers import LATE_TIMER
 from node.errors import Conflict, NotFound, Overloaded, RequestInvalid, ThaiyyalError
 from node.features.triggers import queries as q
 from node.features.triggers.backfills.runner import _next_step, _request

@@ -420,7 +420,7 @@ def test_what_runs_does_not_depend_on_the_order_of_completion(plan, rng):
 @given(st.lists(st.tuples(st.floats(0, 1e6), st.integers(0, 3)), max_size=40))
 def test_timers_fire_once_never_early_and_in_bounded_time(script):
     from node.coordinator.leader.timer_wheel import TimerWheel
-    from node.coordinator.state.effects import TimerKey
+    from node.coordinator.state.timers import TimerKey
 
     wheel = TimerWheel()
     alive: dict[TimerKey, float] = {}

@@ -21,9 +21,10 @@ from node.coordinator.leader.security.classification import (
 from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
-from node.coordinator.state.effects import Effects, ReadyAttempt, StartAccepted, TimerSet
+from node.coordinator.state.effects import Effects, ReadyAttempt, StartAccepted
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.state import Execution, Stage, encode_execution
+from node.coordinator.state.timers import TimerSet
 from node.features import schema
 from node.language import codec
 from node.language.messages import SegmentResult, WorkflowClassification

@@ -30,6 +30,9 @@ from node.coordinator.leader.workers.sessions import RemoteSettings
 from node.coordinator.leader.workers.takeover import TakeOver
 from node.coordinator.run import commands as c
 from node.coordinator.run.commands import executions
+from node.coordinator.run.lifecycle.activation import make_ready_again
+from node.coordinator.run.lifecycle.attempts import leave_active, park
+from node.coordinator.run.retries.failures import lose_attempt
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.executions.program import Program
@@ -40,6 +43,7 @@ from node.features.triggers.run_lifecycle import ScheduleRows
 from node.features.triggers.state import AdvanceSchedule
 from node.worker.agent import WorkerAgent
 from node.worker.task_protocol import Outcomes, Report
+from tests.patching import patches_for
 from tests.sim.coordinator import cluster_world
 from tests.sim.coordinator.scheduled_world import ScheduledWorld
 
@@ -233,18 +237,18 @@ def outcomes_are_sent_once() -> Patches:
 @mutant()
 def a_lost_write_is_sent_again() -> Patches:
     """A lost write is dispatched again as if it were a read."""
-    real = Transition.lose
+    real = lose_attempt
 
     def lose(
         self: Transition, x: Any, program: Any, scope: Any, attempt: Any, *args: Any, **more: Any
     ) -> None:
         if program.writes[attempt.segment] and not x.ending and scope.failed is None:
-            self.leave_active(x, program, attempt)
-            self.make_ready_again(x, program, scope, attempt)
+            leave_active(self, x, program, attempt)
+            make_ready_again(self, x, program, scope, attempt)
         else:
             real(self, x, program, scope, attempt, *args, **more)
 
-    return [(Transition, "lose", lose)]
+    return patches_for(real, lose)
 
 
 @mutant()
@@ -481,11 +485,11 @@ def replicas_draw_their_own_jitter() -> Patches:
 @mutant()
 def a_segment_is_forgotten() -> Patches:
     """A retry is sometimes recorded but never run, so the execution has no next step."""
-    real = Transition.park
+    real = park
 
-    def park(self: Transition, x: Any, scope: Any, attempt: Any, stage: Any) -> None:
+    def forgetting(self: Transition, x: Any, scope: Any, attempt: Any, stage: Any) -> None:
         real(self, x, scope, attempt, stage)
         if stage == Stage.BACKOFF:
             x.parked -= 1
 
-    return [(Transition, "park", park)]
+    return patches_for(real, forgetting)

@@ -31,7 +31,7 @@ class Recordings:
         touch, report = Transition.touch, Completed.apply
 
         def noting(t, x, by=None):
-            if by is not None and by is not m.LATER and x.recording and x.recording not in t.images:
+            if by is not None and by is not m.LATER and x.recording and x.recording not in t.recorder.images:
                 self._note_state(x)
             touch(t, x, by)
 

@@ -16,7 +16,7 @@ from node.coordinator.leader.workers.input_hashes import InputHasher
 from node.coordinator.leader.workers.usage_validation import clamp_usage
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
-from node.coordinator.run.lifecycle.results import duration_s
+from node.coordinator.run.lifecycle.attempts import duration_s
 from node.coordinator.settings import Settings
 from node.coordinator.state.cost.usage import kind_of
 from node.coordinator.state.effects import ReadyAttempt

@@ -22,8 +22,8 @@ from node.coordinator.replay.forks.source_progress import SourceProgress
 from node.coordinator.replay.jobs import RecordingReader
 from node.coordinator.run.approvals.decisions import APPROVAL
 from node.coordinator.run.encoded_values import NIL
-from node.coordinator.run.lifecycle.loops import has_progress
 from node.coordinator.run.recordings.recorded_events import SettledStep, SpawnedLoop
+from node.coordinator.run.retries.saved_progress import has_progress
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, encode_timings
 from node.coordinator.state.state import (
     LIVE,

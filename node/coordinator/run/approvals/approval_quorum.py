@@ -11,12 +11,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from node.coordinator.run.approvals.decisions import APPROVAL, has_ended_round, may_still_wait, names_of_login
 from node.coordinator.run.approvals.delegation import votes_of
 from node.coordinator.run.approvals.initiators import initiators_max
 from node.coordinator.run.encoded_values import NIL
+from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
+from node.coordinator.run.transition import Transition
 from node.coordinator.state.auth.api_tokens import EXTERNAL_LOGIN_PREFIXES
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
@@ -27,9 +29,6 @@ from node.language.messages import ApproverRequirements
 from node.language.v2.steps.approval_decisions import DECISIONS
 from node.language.v2.steps.approval_forms import CHOICE
 from node.values.references import ReferenceInvalid, array_of, fields_of, object_of
-
-if TYPE_CHECKING:
-    from node.coordinator.run.transition import Transition
 
 _APPROVED, _BY, _COMMENT, _AT, _DECISIONS = map(codec.encode, ("approved", "by", "comment", "at", DECISIONS))
 _CHOICE: Final = codec.encode(CHOICE)
@@ -212,8 +211,8 @@ def count_decision(
         CHOICE: parsed.choice,
         "missing": missing,
     }
-    t.add_journal_entry(
-        x, program, scope, operation_entry(t.now, "decision_counted", path=scope.path, **about)
+    add_journal_entry(
+        t, x, program, scope, operation_entry(t.now, "decision_counted", path=scope.path, **about)
     )
     if missing:
         attempt.decided = decided
@@ -234,16 +233,16 @@ def count_buffered(
     if buffered and t.state.level >= LEVEL_0_23 and has_ended_round(x, program, attempt.segment, name):
         return None  # the buffered decisions were sent for an earlier round
     if deciders is None:
-        return t.take_signal(x, name) if buffered else None
+        return take_signal(t, x, name) if buffered else None
     at = 0
     value: bytes | None = None
     while value is None and at < len(buffered):
         if _is_valid_vote(x, deciders, attempt, _parse_decision(buffered[at])):
-            value = t.count_decision(x, program, scope, attempt, t.take_signal(x, name, at))
+            value = count_decision(t, x, program, scope, attempt, take_signal(t, x, name, at))
         else:
             at += 1  # it may be for another step of this name
     if value is not None and attempt.decided:
-        t.drop_votes(x, attempt)
+        drop_votes(t, x, attempt)
     return value
 
 
@@ -270,3 +269,13 @@ def pending_vote_bytes(x: Execution) -> int:
 
 def _array(decided: Sequence[ApprovalVote]) -> bytes:
     return array_of([each.value for each in decided])
+
+
+def take_signal(t: Transition, x: Execution, name: str, at: int = 0) -> bytes:
+    """Remove and return the buffered signal at index `at`, by default the oldest."""
+    signals = x.signals or {}
+    payload = signals[name].pop(at)
+    if not signals[name]:
+        del signals[name]
+    t.count_bytes(x, -len(payload))
+    return payload

@@ -14,13 +14,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from node.coordinator.run.approvals.approval_quorum import encode_votes
 from node.coordinator.run.approvals.decisions import APPROVAL
 from node.coordinator.run.encoded_values import NIL
-from node.coordinator.run.lifecycle.loop_summaries import is_summarized
-from node.coordinator.state.effects import TimerKey, TimerSet
+from node.coordinator.run.lifecycle.activation import open_segment
+from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry, is_summarized
+from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.approval_request import (
     ENDED,
     ESCALATED,
@@ -31,13 +32,11 @@ from node.coordinator.state.executions.approval_request import (
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import Attempt, Execution, LoopBody, Scope
+from node.coordinator.state.timers import TimerKey, TimerSet
 from node.feature_levels import APPROVAL_FORMS_LEVEL, LEVEL_0_23
 from node.language import codec
-from node.language.messages import StepError, Wait
+from node.language.messages import Wait
 from node.values.references import ReferenceInvalid, array_of, items_of, object_of
-
-if TYPE_CHECKING:
-    from node.coordinator.run.transition import Transition
 
 reminders_max: Final = 100
 """The maximum reminders per request, after which it waits silently.
@@ -56,7 +55,6 @@ A retried loop reuses its paths and idempotency keys, but its reminders are new 
 """
 _TOO_LATE_S: Final = 0.1
 """The time before a request's deadline in which no reminder or escalation is sent."""
-_CLOSED: Final = StepError("cancelled", "the question is not open any more", None, retryable=False)
 
 
 def approval_request_of(scope: Scope, attempt: Attempt) -> ApprovalRequest:
@@ -118,21 +116,21 @@ def _timer(x: Execution, attempt: Attempt, approval: ApprovalRequest) -> list[Ti
     return [TimerSet(key, approval.due)] if approval.due else []
 
 
-def close_approval(
+def archive_approval(
     t: Transition,
     x: Execution,
     program: Program,
     scope: Scope,
     attempt: Attempt,
     status: str,
-    outcome: bytes | None = None,
-) -> None:
-    """Close a step's approval request, if it has one. Call this before its wait ends. `outcome` is the decision."""
+    outcome: bytes | None,
+) -> ApprovalRequest | None:
+    """Move a step's approval request, if it has one, to the execution's closed requests, and return it."""
     if not _is_approval(t, program, attempt):
-        return
+        return None
     if attempt.asked is None and status == ENDED and len(x.closed or ()) >= closed_max:
         _note_eviction(t, x, program, attempt.segment)
-        return  # a long loop is being stopped, and its items are not worth listing
+        return None  # a long loop is being stopped, and its items are not worth listing
     approval, attempt.asked = approval_request_of(scope, attempt), None
     t.fx.timers_cleared += _timer(x, attempt, approval)
     approval.status, approval.closed_at = status, t.now
@@ -149,14 +147,7 @@ def close_approval(
         size -= evicted.size
         t.count_bytes(x, -evicted.size)
         _note_eviction(t, x, program, evicted.segment)
-    if x.ending or t.is_doomed(x, program, scope):
-        return  # ending the scope also stops its reminders
-    body = program.segments[attempt.segment].body
-    numbers = range(attempt.items_before - len(approval.talk), attempt.items_before)
-    for number in numbers if body is not None and x.scopes else ():
-        reminder = (x.scopes or {}).get((body or 0, (*scope.path, number)))
-        if reminder is not None and reminder.failed is None:
-            t.fail_scope(x, program, reminder, _CLOSED)
+    return approval
 
 
 def _note_eviction(t: Transition, x: Execution, program: Program, segment: int) -> None:
@@ -215,8 +206,12 @@ def record_activity(
     journal_has_space = len(x.journal) < t.state.limits.journal_max // 2
     if journal_has_space:
         about = {"step": step, "by": activity.by, "to": activity.to, "count": count}
-        t.add_journal_entry(
-            x, program, scope, operation_entry(t.now, f"question_{activity.kind}", path=scope.path, **about)
+        add_journal_entry(
+            t,
+            x,
+            program,
+            scope,
+            operation_entry(t.now, f"question_{activity.kind}", path=scope.path, **about),
         )
     if segment.body is None:
         return
@@ -244,7 +239,7 @@ def record_activity(
     x.scopes[reminder.body, reminder.path] = reminder
     scope.unresolved += 1
     for root in program.roots[segment.body]:
-        t.open_segment(x, program, reminder, root)
+        open_segment(t, x, program, reminder, root)
 
 
 def _names(approvers: bytes | None) -> list[bytes]:
@@ -260,12 +255,3 @@ def _object(fields: dict[str, bytes]) -> bytes:
 
 def _format_time(at: float) -> str | None:
     return datetime.fromtimestamp(at, UTC).strftime("%Y-%m-%dT%H:%M:%SZ") if at > 0 else None
-
-
-def reminder_ended(t: Transition, x: Execution, program: Program, parent: Scope | None) -> None:
-    """Resolve a finished reminder in `parent`, the scope of its approval, which may then complete."""
-    if parent is None:
-        return
-    parent.unresolved -= 1
-    if parent.unresolved == 0 and not x.ending and not t.is_doomed(x, program, parent):
-        t.scope_done(x, program, parent)

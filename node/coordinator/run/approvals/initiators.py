@@ -7,14 +7,12 @@ started has none. An approval can exclude initiators from deciding (approval_quo
 from __future__ import annotations
 
 from sys import intern
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from node.caller import NODE_SUBJECT
+from node.coordinator.run.transition import Transition
 from node.coordinator.state.state import Execution
 from node.feature_levels import LEVEL_0_23
-
-if TYPE_CHECKING:
-    from node.coordinator.run.transition import Transition
 
 initiators_max: Final = 20
 """The maximum number of initiators tracked per execution. Beyond it, anyone may be an initiator."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from node.coordinator.operations import BreakerState, ForcedState
+from node.coordinator.run.interventions.operator_actions import park_at_breaker, release_from_breaker
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.effects import CommandResponse
@@ -66,7 +67,7 @@ class ParkAttempts(InternalCommand, frozen=True, tag=62):
         for key in self.attempts:
             found = t.find(*key, ParkAttempts(self.breaker, [key]))
             if found is not None and found[3].stage == Stage.ACTIVE:
-                t.park_at_breaker(*found, self.breaker)
+                park_at_breaker(t, *found, self.breaker)
         t.fx.parked.append(self.breaker)
         return None
 
@@ -81,7 +82,7 @@ class ReleaseAttempts(InternalCommand, frozen=True, tag=63):
 
     def apply(self, t: Transition) -> CommandResponse:
         most = breakers.released_max
-        t.release_from_breaker(self.breaker, min(self.count, most) if self.count > 0 else most)
+        release_from_breaker(t, self.breaker, min(self.count, most) if self.count > 0 else most)
         t.fx.released.append(self.breaker)
         return None
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from node.coordinator.run.interventions.breakpoints import attempts_at_breakpoints
+from node.coordinator.run.interventions.breakpoints import attempts_at_breakpoints, continue_from_breakpoint
 from node.coordinator.run.interventions.operation_rules import is_repetition, remember_operation
 from node.coordinator.run.retries.revival import loop_has_written
 from node.coordinator.run.transition import Transition
@@ -61,7 +61,7 @@ class Continue(Command, frozen=True, tag=410):
         remember_operation(x, self.key)
         about = {"by": self.by, "claimed_by": self.claimed_by, "reason": self.reason}
         for scope, attempt, _ in found:
-            t.continue_from_breakpoint(x, program, scope, attempt, about, input=self.input)
+            continue_from_breakpoint(t, x, program, scope, attempt, about, input=self.input)
         return x
 
     def selected_attempts(self, x: Execution, program: Program) -> list[tuple[Scope, Attempt, str]]:

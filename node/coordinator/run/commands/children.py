@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+from node.coordinator.run.lifecycle.admission import begin_again
 from node.coordinator.run.lifecycle.children import (
     attach,
     continue_child,
     deliver,
-    is_attached,
     may_be_in_doubt,
     outcome_of,
 )
+from node.coordinator.run.lifecycle.termination import is_attached
 from node.coordinator.run.retries.legacy_retries import has_lost_shared_state
 from node.coordinator.run.retries.loop_progress import CANNOT_CONTINUE
 from node.coordinator.run.retries.retry_tracking import child_link, retried_by_person
@@ -93,7 +94,7 @@ class ContinueChild(InternalCommand, frozen=True, tag=43):
             attach(t, child, x, attempt)
             if is_manual:
                 retried_by_person(child)
-            t.begin_again(child, definition.program)
+            begin_again(t, child, definition.program)
 
     def _fail(self, t: Transition, waiting: Waiting, reason: str) -> None:
         text = (

@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+from node.coordinator.run.retries.dead_letters import (
+    purge_dead_letter,
+    redrive_dead_letter,
+    resolve_dead_letter,
+)
 from node.coordinator.run.retries.loop_progress import LOOP_HAS_WRITTEN
 from node.coordinator.run.retries.revival import loop_has_written
 from node.coordinator.run.transition import Transition
@@ -40,7 +45,7 @@ class RedriveDeadLettersCommand(Command, frozen=True, tag=40):
                         "conflict", f"the input of {letter_id(number)} cannot be edited: {source}"
                     )
             t.touch(x, RedriveDeadLettersCommand([number], self.edited))
-            t.redrive_dead_letter(*found, self.edited)
+            redrive_dead_letter(t, *found, self.edited)
             handled.append(number)
         if not handled and len(self.numbers) == 1:
             return _not_found(self.numbers[0])
@@ -63,7 +68,7 @@ class PurgeDeadLettersCommand(Command, frozen=True, tag=41):
                 continue
             if not t.state.holds.of_execution(found[0]):
                 t.touch(found[0], PurgeDeadLettersCommand([number]))
-                t.purge_dead_letter(*found)
+                purge_dead_letter(t, *found)
                 handled.append(number)
             elif len(self.numbers) == 1:
                 text = f"{letter_id(number)} is not purged: its execution is under a hold"
@@ -96,7 +101,7 @@ class ResolveDeadLetterCommand(Command, frozen=True, tag=42):
         if unknown:
             return CommandRefused("payload_unknown", unknown)
         t.touch(x, self)
-        t.resolve_dead_letter(*found, self.value)
+        resolve_dead_letter(t, *found, self.value)
         return [self.number]
 
     def audit_description(self) -> AuditDescription:

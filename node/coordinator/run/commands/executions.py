@@ -12,18 +12,27 @@ from node.coordinator.run.approvals.approval_quorum import (
     pending_vote_bytes,
     why_not_buffered,
 )
+from node.coordinator.run.approvals.approval_requests import remind
 from node.coordinator.run.approvals.decisions import may_still_wait, waiting_attempt_key, waiting_for
+from node.coordinator.run.approvals.initiators import record_initiator
 from node.coordinator.run.interventions.breakpoints import BREAKPOINT_TIMER, end_breakpoint
-from node.coordinator.run.lifecycle.admission import GATE_TIMER, LATE_TIMER
+from node.coordinator.run.interventions.operator_actions import return_undispatched
+from node.coordinator.run.lifecycle.activation import accept, grant_write
+from node.coordinator.run.lifecycle.admission import admit_after_rate, begin, refusal_by_budget, why_full
 from node.coordinator.run.lifecycle.classification import create_key_row
 from node.coordinator.run.lifecycle.idempotency_keys import (
     key_limit_refusal,
     remember_key,
     response_if_repeated,
 )
-from node.coordinator.run.lifecycle.triggers import trigger_rows_of
+from node.coordinator.run.lifecycle.resolution import withdraw
+from node.coordinator.run.lifecycle.results import apply_result
+from node.coordinator.run.lifecycle.termination import end_execution, expire_execution
+from node.coordinator.run.lifecycle.triggers import TriggerStart, trigger_rows_of
+from node.coordinator.run.lifecycle.waits import deliver_signal, fire_timer
 from node.coordinator.run.recordings.recorded_events import LATER, WritesGranted
 from node.coordinator.run.releases.canary_counts import enrol_in_release
+from node.coordinator.run.retries.failures import lose_attempt
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
@@ -33,6 +42,7 @@ from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.resources.workflows import NO_DRAW
 from node.coordinator.state.state import Attempt, AttemptKey, Execution, Scope, Stage, times_migrated
+from node.coordinator.state.timers import GATE_TIMER, LATE_TIMER
 from node.feature_levels import APPROVAL_QUORUM_LEVEL, LEVEL_0_23
 from node.language.messages import NewDataKey, SegmentResult, StepError, UsageAmount
 
@@ -80,13 +90,16 @@ class Start(Command, frozen=True, tag=1, gc=False):
         missing = state.payloads.reference_problem(self.tenant, self.context)
         if missing:
             return CommandRefused("payload_unknown", missing)
-        full = t.why_full(definition.program, self.tenant, self.workflow_id, self.id, self.context, self.keys)
+        full = why_full(
+            t, definition.program, self.tenant, self.workflow_id, self.id, self.context, self.keys
+        )
         refused = key_limit_refusal(state, self) if self.key is not None else None
         if refused is not None:
             return refused
         starter = self.starter
         if starter is not None:
-            claimed = trigger_rows_of(state, starter).claim(t, self, starter, full)
+            start = TriggerStart(self.id, self.tenant, self.claim, self.refused)
+            claimed = trigger_rows_of(state, starter).claim(t, start, starter, full)
             if isinstance(claimed, CommandRefused):
                 return claimed
             starter = claimed
@@ -94,12 +107,13 @@ class Start(Command, frozen=True, tag=1, gc=False):
             return CommandRefused("overloaded", full, limit="concurrency.max")
         elif state.budgets and not self.passes_budgets:
             # a trigger's start waits instead, as nobody would retry it
-            refused = t.refusal_by_budget(self.tenant, self.workflow_id, self.priority)
+            refused = refusal_by_budget(t, self.tenant, self.workflow_id, self.priority)
             if refused is not None:
                 return refused
         if self.key is not None:
             remember_key(state, self)
-        x = t.accept(
+        x = accept(
+            t,
             self.id,
             definition,
             workflow_id=self.workflow_id,
@@ -116,12 +130,13 @@ class Start(Command, frozen=True, tag=1, gc=False):
         )
         if state.level >= APPROVAL_QUORUM_LEVEL:
             x.started_by, x.by_admin = (), self.by_admin
-            t.record_initiator(x)
+            record_initiator(t, x)
         if self.row is not None:
             create_key_row(t, x, self.row)
         if self.refused:
-            t.begin_recording(x)
-            t.end(
+            t.recorder.begin_recording(x)
+            end_execution(
+                t,
                 x,
                 definition.program,
                 "failed",
@@ -137,8 +152,10 @@ class Start(Command, frozen=True, tag=1, gc=False):
             and starter is None
             and self.row is None
         )
-        t.begin_recording(x, is_plain=is_plain and not (x.release or state.budgets or state.budgets.waiting))
-        t.begin(x, program, passes_budgets=self.passes_budgets)
+        t.recorder.begin_recording(
+            x, is_plain=is_plain and not (x.release or state.budgets or state.budgets.waiting)
+        )
+        begin(t, x, program, passes_budgets=self.passes_budgets)
         if starter is not None:
             trigger_rows_of(state, starter).accepted(t, x, starter)
         return StartAccepted(x.id, x)
@@ -189,7 +206,7 @@ class Completed(_AttemptCommand, frozen=True, tag=2, gc=False):
             attempt.heartbeat = self.heartbeat
         attempt.node = self.node
         if is_usual and x.recording:
-            t.reporting = x, self.segment, result, self.node, self.held_us
+            t.recorder.reporting = x, self.segment, result, self.node, self.held_us
             has_more = result.state is not None or result.marked is not None or attempt.used is not None
             if (
                 has_more
@@ -197,10 +214,10 @@ class Completed(_AttemptCommand, frozen=True, tag=2, gc=False):
                 or program.chooses[self.segment]
                 or x.rules != t.state.rules().mark
             ):
-                t.record_report()
-        t.report(x, program, scope, attempt, result, self.held_us)
-        if t.reporting is not None:
-            t.reporting = None
+                t.recorder.record_report()
+        apply_result(t, x, program, scope, attempt, result, self.held_us)
+        if t.recorder.reporting is not None:
+            t.recorder.reporting = None
             x.told += 1
         return None
 
@@ -223,7 +240,7 @@ class Lost(_AttemptCommand, frozen=True, tag=3):
                 found[3].heartbeat = self.heartbeat
             found[3].node = self.node
             record_usage(t, *found, None, self.held_us, is_lost=True)
-            t.lose(*found, error, at_fault=self.at_fault)
+            lose_attempt(t, *found, error, at_fault=self.at_fault)
         return None
 
 
@@ -233,7 +250,7 @@ class Withdrawn(_AttemptCommand, frozen=True, tag=4):
     def apply(self, t: Transition) -> CommandResponse:
         found = self.active(t)
         if found is not None:
-            t.withdraw(*found)
+            withdraw(t, *found)
         return None
 
 
@@ -243,7 +260,7 @@ class AttemptWithheld(_AttemptCommand, frozen=True, tag=33):
     def apply(self, t: Transition) -> CommandResponse:
         found = self.active(t)
         if found is not None:
-            t.return_undispatched(*found)
+            return_undispatched(t, *found)
         return None
 
 
@@ -268,13 +285,13 @@ class TimerFired(_AttemptCommand, frozen=True, tag=5):
             x = t.state.executions.get(self.id)
             if x is not None:
                 t.touch(x)
-                t.admit_after_rate(x, t.state.definitions[x.plan].program)
+                admit_after_rate(t, x, t.state.definitions[x.plan].program)
             return None
         if self.segment < 0:
             x = t.state.executions.get(self.id)
             if x is not None and x.deadline and x.deadline <= t.now:
                 t.touch(x, self)
-                t.expire(x, t.state.definitions[x.plan].program)
+                expire_execution(t, x, t.state.definitions[x.plan].program)
             return None
         found = t.find(self.id, self.segment, self.path, self.attempt, self)
         if found is None:
@@ -282,9 +299,9 @@ class TimerFired(_AttemptCommand, frozen=True, tag=5):
         attempt = found[3]
         waiting = attempt.stage not in (Stage.QUEUED, Stage.ACTIVE)
         if waiting and attempt.due and (attempt.wall or attempt.due <= t.now):
-            t.fire(*found)
+            fire_timer(t, *found)
         elif attempt.asked is not None:
-            t.remind(*found)
+            remind(t, *found)
         return None
 
 
@@ -303,8 +320,8 @@ class GrantWrites(InternalCommand, frozen=True, tag=6):
                 events[id].steps += ((segment, path),)
             elif found[0].recording:
                 events[id] = WritesGranted(t.now, None, [(segment, path)])
-                t.record(found[0], events[id])
-            t.grant(*found)
+                t.recorder.record(found[0], events[id])
+            grant_write(t, *found)
         return None
 
 
@@ -325,7 +342,7 @@ class Cancel(Command, frozen=True, tag=7):
         x.journal.append(JournalEntry(EntryKind.CANCELLING, t.now, text=self.reason))
         text = f"cancelled: {self.reason}" if self.reason else "cancelled"
         error = StepError("cancelled", text, None, retryable=False)
-        t.end(x, t.state.definitions[x.plan].program, "cancelled", error)
+        end_execution(t, x, t.state.definitions[x.plan].program, "cancelled", error)
         return x
 
     def audit_description(self) -> AuditDescription:
@@ -400,7 +417,7 @@ class Signal(Command, frozen=True, tag=8):
         about: dict[str, Any] = {"name": self.name, "by": self.by, "_key": self.key}
         entry = operation_entry(t.now, "signal_received", **about) if self.by else None
         x.journal.append(entry or JournalEntry(EntryKind.SIGNALLED, t.now, text=self.name))
-        t.signal(x, program, self.name, self.payload, to)
+        deliver_signal(t, x, program, self.name, self.payload, to)
         return x
 
     def audit_description(self) -> AuditDescription:

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from node.coordinator.run.approvals.initiators import record_initiator
+from node.coordinator.run.interventions.breakpoints import continue_from_breakpoint
 from node.coordinator.run.interventions.operation_rules import (
     attribution_of,
     cannot_skip,
@@ -16,15 +18,27 @@ from node.coordinator.run.interventions.operation_rules import (
     remember_operation,
     segment_of,
 )
+from node.coordinator.run.interventions.operator_actions import pause_execution, supply_result, terminate
+from node.coordinator.run.lifecycle.activation import make_live
+from node.coordinator.run.lifecycle.admission import (
+    begin,
+    begin_again,
+    begin_fork,
+    refusal_by_budget,
+    why_full,
+)
 from node.coordinator.run.lifecycle.classification import create_key_row, why_keys_unusable
 from node.coordinator.run.lifecycle.idempotency_keys import (
     key_limit_refusal,
     remember_key,
     response_if_repeated,
 )
+from node.coordinator.run.lifecycle.timeouts import start_timeout
 from node.coordinator.run.recordings.recorded_events import InheritedValues
+from node.coordinator.run.retries.dead_letters import unpause
 from node.coordinator.run.retries.retry_tracking import resolved_by_person, retried_by_person
 from node.coordinator.run.retries.revival import revive, why_values_are_gone
+from node.coordinator.run.retries.saved_progress import discard_loop_progress
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.cluster.members import PauseInfo
 from node.coordinator.state.commands import AuditDescription, Command
@@ -68,8 +82,8 @@ class Pause(_OperatorCommand, frozen=True, tag=30):
         remember_operation(x, self.key)
         entry = operation_entry(t.now, "execution_paused", **attribution_of(self))
         x.journal.append(entry)
-        t.pause(
-            x, t.state.definitions[x.plan].program, PauseInfo(t.now, self.by, self.reason, self.claimed_by)
+        pause_execution(
+            t, x, t.state.definitions[x.plan].program, PauseInfo(t.now, self.by, self.reason, self.claimed_by)
         )
         return x
 
@@ -90,7 +104,7 @@ class Resume(_OperatorCommand, frozen=True, tag=31):
         remember_operation(x, self.key)
         entry = operation_entry(t.now, "execution_resumed", **attribution_of(self))
         x.journal.append(entry)
-        t.unpause(x, t.state.definitions[x.plan].program)
+        unpause(t, x, t.state.definitions[x.plan].program)
         return x
 
     def audit_description(self) -> AuditDescription:
@@ -110,7 +124,7 @@ class Terminate(_OperatorCommand, frozen=True, tag=32):
         x.journal.append(entry)
         text = f"terminated: {self.reason}" if self.reason else "terminated"
         error = StepError("terminated", text, None, retryable=False)
-        t.terminate(x, t.state.definitions[x.plan].program, error)
+        terminate(t, x, t.state.definitions[x.plan].program, error)
         return x
 
     def audit_description(self) -> AuditDescription:
@@ -147,7 +161,7 @@ class Revive(Command, frozen=True, tag=34):
         program = definition.program
         revive(t, x, definition, attribution_of(self))
         retried_by_person(x)
-        t.record_initiator(x)
+        record_initiator(t, x)
         remember_operation(x, self.key)
         if self.step >= 0:
             segment = segment_of(program, self.step)
@@ -157,13 +171,13 @@ class Revive(Command, frozen=True, tag=34):
             t.retain_payloads(x, self.value)
             x.outputs[self.step] = self.value
             if state.level >= RESUMABLE_LOOPS_LEVEL:
-                t.discard_loop_progress(x, x, segment)  # the supplied result replaces its progress
+                discard_loop_progress(t, x, x, segment)  # the supplied result replaces its progress
             resolved_by_person(x, program, segment, ())
             _record_skip(t, x, program, segment, (), self)
         if x.starter is not None and not any(x.phases):
-            t.begin(x, program)  # it never started, so it must pass its trigger's admission
+            begin(t, x, program)  # it never started, so it must pass its trigger's admission
         else:
-            t.begin_again(x, program)
+            begin_again(t, x, program)
         return x
 
     def audit_description(self) -> AuditDescription:
@@ -207,10 +221,10 @@ class SkipStep(Command, frozen=True, tag=35):
             not is_alone or program.cannot_resolve(segment, scope.outputs)
         ):
             # a runner does the rest
-            t.continue_from_breakpoint(x, program, scope, attempt, attribution_of(self), result=self.value)
+            continue_from_breakpoint(t, x, program, scope, attempt, attribution_of(self), result=self.value)
             return x
         _record_skip(t, x, program, segment, self.path, self)
-        t.supply_result(x, program, scope, attempt, self.value)
+        supply_result(t, x, program, scope, attempt, self.value)
         return x
 
     def audit_description(self) -> AuditDescription:
@@ -245,7 +259,7 @@ class Fork(Command, frozen=True, tag=36):
             return CommandRefused("payload_unknown", missing)
         response = response_if_repeated(state, self) if self.key is not None else None
         response = response or key_limit_refusal(state, self)
-        response = response or t.refusal_by_budget(x.tenant, x.workflow_id, x.priority)
+        response = response or refusal_by_budget(t, x.tenant, x.workflow_id, x.priority)
         response = response or self._refusal(t, x, definition.program)
         if response is not None:
             return response
@@ -260,10 +274,10 @@ class Fork(Command, frozen=True, tag=36):
         x.journal = entries + x.journal
         x.recording = 0
         x.has_retry_state = state.level >= LEVEL_0_23
-        t.make_live(x, definition)
+        make_live(t, x, definition)
         if self.row is not None:
             create_key_row(t, x, self.row, enclosing_row=self.row.follows)
-        t.record_initiator(x)
+        record_initiator(t, x)
         self._begin(t, x, definition.program)
         return StartAccepted(x.id, x)
 
@@ -274,8 +288,8 @@ class Fork(Command, frozen=True, tag=36):
         return {"step": self.step}
 
     def _begin(self, t: Transition, x: Execution, program: Program) -> None:
-        t.begin_recording(x)
-        t.begin_fork(x, program)
+        t.recorder.begin_recording(x)
+        begin_fork(t, x, program)
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription("forkExecution", self.id, f"step {self.step}")
@@ -297,7 +311,7 @@ class ForkAt(Fork, frozen=True, tag=396):
     def _refusal(self, t: Transition, x: Execution, program: Program) -> CommandRefused | None:
         if self.at is None:
             return None
-        full = t.why_full(program, x.tenant, x.workflow_id, x.id, x.context, x.keys)
+        full = why_full(t, program, x.tenant, x.workflow_id, x.id, x.context, x.keys)
         return CommandRefused("overloaded", full, limit="concurrency.max") if full else None
 
     def _history_details(self) -> dict[str, Any]:
@@ -306,7 +320,7 @@ class ForkAt(Fork, frozen=True, tag=396):
         return {"step": self.step, "at": self.at, "kept": self.kept, "given": self.given or None}
 
     def _begin(self, t: Transition, x: Execution, program: Program) -> None:
-        t.begin_recording(x, self.inherited)
+        t.recorder.begin_recording(x, self.inherited)
         for each in self.inherited.settled if self.inherited else ():
             t.retain_payloads(x, each.value or b"")
         for loop in self.inherited.spawned if self.inherited else ():
@@ -316,13 +330,13 @@ class ForkAt(Fork, frozen=True, tag=396):
             x.journal.append(operation_entry(t.now, "execution_paused", **attribution_of(self)))
             x.paused = PauseInfo(t.now, self.by, self.reason, self.claimed_by)
         if self.at is None:
-            t.begin_fork(x, program)
+            begin_fork(t, x, program)
             return
         x.unresolved = sum([phase & PHASE_MASK == SegmentPhase.UNRESOLVED for phase in x.phases])
         if not x.unresolved:
             x.paused = None
-        t.start_timeout(x)
-        t.begin(x, program)
+        start_timeout(t, x)
+        begin(t, x, program)
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription(

@@ -316,7 +316,7 @@ class CountSlow(InternalCommand, frozen=True, tag=307):
             if x is not None and x.release:
                 # not `touch`, which would count a waiting execution as a new slot request
                 t.state.before_change(x)
-                t.request_image(x)
+                t.recorder.request_image(x)
                 count_slow(t, x)
 
 

@@ -8,23 +8,25 @@ earlier one.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
-from node.coordinator.run.lifecycle.limits import cancel_rate_reservation
-from node.coordinator.run.lifecycle.loops import restart_with_edit
+from node.coordinator.run.lifecycle.activation import enqueue_attempt, make_ready
+from node.coordinator.run.lifecycle.attempts import drop_edit, park, unpark
+from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
+from node.coordinator.run.lifecycle.step_rates import cancel_rate_reservation
+from node.coordinator.run.lifecycle.timeouts import suspend_timeout
 from node.coordinator.run.recordings.recorded_events import BreakpointEnded, LookupKind
 from node.coordinator.run.retries.retry_tracking import input_replaced
-from node.coordinator.state.effects import TimerKey, TimerSet
+from node.coordinator.run.retries.saved_progress import restart_with_edit
+from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.breakpoints import BreakpointKey, BreakpointStop
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import Attempt, Execution, Scope, Stage, scope_at, scopes_of, times_migrated
+from node.coordinator.state.timers import TimerKey, TimerSet
 from node.language.messages import BREAKPOINT, TRY_BITS, Wait, try_number_of
-
-if TYPE_CHECKING:
-    from node.coordinator.run.transition import Transition
 
 BREAKPOINT_TIMER: Final = -5
 """The pseudo-segment of a breakpoint's expiry timer. The timer's `id` is the breakpoint's id, "/" and the tenant."""
@@ -70,10 +72,10 @@ def hit_breakpoint(
     if found is not None:
         park_at_breakpoint(t, x, program, scope, attempt, step, tuple(found[0]), found[1])
     elif x.paused is not None or x.is_migrating:
-        t.make_ready(x, program, scope, attempt)
+        make_ready(t, x, program, scope, attempt)
     else:  # it keeps its concurrency slot and its rate reservation
         attempt.since = t.now
-        t.enqueue_attempt(x, program, scope, attempt)
+        enqueue_attempt(t, x, program, scope, attempt)
 
 
 def _available_breakpoints(
@@ -104,21 +106,13 @@ def park_at_breakpoint(
     """Pause the attempt before `step` while any of the breakpoints `by` exists. `until` is their current expiry."""
     attempt.stop = replace(attempt.stop or BreakpointStop(step), step=step, by=by)
     t.state.breakpoints.add_paused(x.tenant, by, x.id, (attempt.segment, scope.path))
-    t.park(x, scope, attempt, Stage.BREAKPOINT)
-    t.suspend_timeout(x)
+    park(t, x, scope, attempt, Stage.BREAKPOINT)
+    suspend_timeout(t, x)
     text, steps = f"{BREAKPOINT} {by[0]}", ((program.plan.step_ids.index(step), step),)
     waits = JournalEntry(
         EntryKind.WAITING, t.now, attempt.segment, scope.path, text=text, number=until, steps=steps
     )
-    t.add_journal_entry(x, program, scope, waits)
-
-
-def leave_breakpoints(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> None:
-    """Remove a paused attempt from its breakpoints, whether it continues or ends."""
-    assert attempt.stop is not None, "it is held"
-    t.state.breakpoints.remove_paused(x.tenant, attempt.stop.by, x.id, (attempt.segment, scope.path))
-    attempt.stop = replace(attempt.stop, by=())
-    t.resume_timeout(x)
+    add_journal_entry(t, x, program, scope, waits)
 
 
 def continue_from_breakpoint(
@@ -139,7 +133,7 @@ def continue_from_breakpoint(
     """
     assert attempt.stop is not None, "it is held"
     id = attempt.stop.by[0]
-    t.unpark(x, scope, attempt, fired=False)
+    unpark(t, x, scope, attempt, fired=False)
     step = attempt.stop.step
     if input is not None:
         attempt.generation += 1
@@ -149,7 +143,7 @@ def continue_from_breakpoint(
         if attempt.segment in (scope.kept or ()) and step == program.first_steps[attempt.segment]:
             restart_with_edit(t, x, program, scope, attempt.segment)
         if isinstance(program.editable_input_source(attempt.segment), int):
-            t.drop_edit(x, attempt)
+            drop_edit(t, x, attempt)
             attempt.edited = input
         else:
             attempt.stop = replace(attempt.stop, inputs=attempt.stop.inputs | {step: input})
@@ -160,8 +154,10 @@ def continue_from_breakpoint(
         t.retain_payloads(x, value)
     given = {"edited": input is not None or None, "skipped": result is not None or None}
     entry = operation_entry(t.now, CONTINUED, path=scope.path, step=step, breakpoint=id, **given, **details)
-    t.add_journal_entry(x, program, scope, entry)
-    t.make_ready(x, program, scope, attempt)
+    add_journal_entry(t, x, program, scope, entry)
+    make_ready(t, x, program, scope, attempt)
+    if t.observer is not None and input is not None:
+        t.observer.step_input_edited(scope, step, input)
 
 
 def end_breakpoint(t: Transition, timer: str) -> None:

@@ -7,50 +7,21 @@ reservations and keys as usual. Their earlier progress is stored in their scope,
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from msgspec.structs import replace
 
 from node.coordinator.run.encoded_values import NIL
-from node.coordinator.state.executions.journal import EntryKind, JournalEntry
+from node.coordinator.run.lifecycle.loops import start_loop
+from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import (
     Attempt,
     Execution,
     InheritedProgress,
     Scope,
-    Stage,
     spawn_values,
-    steps_left,
 )
 from node.feature_levels import LEVEL_0_23
 from node.language.messages import Wait
-
-if TYPE_CHECKING:
-    from node.coordinator.run.transition import Transition
-
-
-def open_inherited(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
-    """Open a segment's first attempt with the progress that the origin's attempt had."""
-    assert scope.brought, "it has an entry"
-    segment, inherited = attempt.segment, scope.brought[attempt.segment]
-    attempt.failures, attempt.items_before = inherited.failures, inherited.items_before
-    attempt.resume, attempt.edited = inherited.resume, inherited.edited  # their size is already counted
-    scope.brought[segment] = InheritedProgress(
-        inherited.given, inherited.left_s, inherited.until, inherited.expires_s
-    )
-    if inherited.backoff_s is not None:
-        attempt.due = t.now + inherited.backoff_s
-        t.park(x, scope, attempt, Stage.BACKOFF)
-        return
-    steps = steps_left(x, program, scope, segment)
-    t.add_journal_entry(
-        x,
-        program,
-        scope,
-        JournalEntry(EntryKind.SCHEDULED, t.now, segment, scope.path, attempt.failures + 1, steps=steps),
-    )
-    t.make_ready(x, program, scope, attempt)
 
 
 def remaining_wait(t: Transition, scope: Scope, attempt: Attempt, wait: Wait) -> Wait:
@@ -68,12 +39,6 @@ def remaining_wait(t: Transition, scope: Scope, attempt: Attempt, wait: Wait) ->
     if wait.kind in ("timer", "signal") and inherited.left_s is not None:
         return replace(wait, duration_s=inherited.left_s)
     return wait
-
-
-def has_saved_items(scope: Scope, attempt: Attempt) -> bool:
-    """Return whether this is a loop that continues with saved items, and so needs no task to start."""
-    progress = scope.kept.get(attempt.segment) if scope.kept else None
-    return progress is not None and progress.spawn is not None and not progress.is_fallback
 
 
 def resume_saved_loop(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
@@ -95,4 +60,4 @@ def resume_saved_loop(t: Transition, x: Execution, program: Program, scope: Scop
             x.loops_again += (
                 1  # The round may run again under its old path, so late reports must not match it.
             )
-    t.spawn(x, program, scope, attempt, spawn)
+    start_loop(t, x, program, scope, attempt, spawn)

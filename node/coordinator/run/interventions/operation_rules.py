@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Protocol
 
 from msgspec.structs import replace
 
@@ -11,9 +11,6 @@ from node.coordinator.state.executions.journal import EntryKind, JournalEntry, o
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import PHASE_MASK, Execution, SegmentPhase, Stage, scope_at
 from node.language.analysis.state_uses import StateUse, first_state_dependency, readers_of_inputs
-
-if TYPE_CHECKING:
-    from node.coordinator.run import commands as c
 
 OPERATIONS_RETAINED_MAX: Final = 16
 """The number of operation keys that an execution remembers. Few are needed, as repetitions arrive within seconds."""
@@ -30,9 +27,18 @@ def remember_operation(x: Execution, key: str) -> None:
         x.operations = [*(x.operations or ()), key][-OPERATIONS_RETAINED_MAX:]
 
 
-def attribution_of(
-    command: c.Pause | c.Resume | c.Terminate | c.Revive | c.SkipStep | c.Fork,
-) -> dict[str, Any]:
+class Attributed(Protocol):
+    """A command that names the user who requested it, and the reason."""
+
+    @property
+    def by(self) -> str: ...
+    @property
+    def claimed_by(self) -> str: ...
+    @property
+    def reason(self) -> str: ...
+
+
+def attribution_of(command: Attributed) -> dict[str, Any]:
     """Return who requested the command and why, for the history."""
     return {"by": command.by, "claimed_by": command.claimed_by, "reason": command.reason}
 

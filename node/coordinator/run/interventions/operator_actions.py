@@ -2,12 +2,29 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
+from node.coordinator.run.lifecycle.activation import make_ready
+from node.coordinator.run.lifecycle.attempts import (
+    close_attempt,
+    drop_edit,
+    leave_active,
+    leave_breakpoints,
+    park,
+    unpark,
+)
+from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
+from node.coordinator.run.lifecycle.resolution import propagate_resolution, scope_done, withdraw
+from node.coordinator.run.lifecycle.termination import (
+    abandon_or_cancel_child,
+    close_approval,
+    finish,
+    leave_gate,
+)
 from node.coordinator.run.recordings.recorded_events import BreakerReleased, LookupKind
+from node.coordinator.run.retries.in_doubt_writes import note_error
 from node.coordinator.run.retries.retry_tracking import resolved_by_person
-from node.coordinator.state.effects import ReadyAttempt, TimerKey, TimerSet
-from node.coordinator.state.executions import deadletters as dl
+from node.coordinator.run.retries.saved_progress import drop_resume
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.executions.active_time import update_stopwatch
 from node.coordinator.state.executions.approval_request import DECIDED, ENDED
 from node.coordinator.state.executions.journal import operation_entry
@@ -20,17 +37,16 @@ from node.coordinator.state.state import (
     SegmentPhase,
     Stage,
     decrement_count,
+    is_doomed,
     scope_at,
     scopes_of,
 )
+from node.coordinator.state.timers import TimerKey, TimerSet
 from node.feature_levels import ANALYTICS_LEVEL
 from node.language.messages import StepError
 
-if TYPE_CHECKING:
-    from node.coordinator.run.transition import Transition
 
-
-def pause(t: Transition, x: Execution, program: Program, paused: PauseInfo) -> None:
+def pause_execution(t: Transition, x: Execution, program: Program, paused: PauseInfo) -> None:
     """Pause an execution, so that none of its attempts is dispatched."""
     x.paused = paused
     pause_ready_attempts(t, x, program)
@@ -56,12 +72,12 @@ def return_undispatched(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt
 ) -> None:
     """Handle an active attempt that was not dispatched: withdraw it, pause it, or make it ready again."""
-    if x.ending or t.is_doomed(x, program, scope):
-        t.withdraw(x, program, scope, attempt)
+    if x.ending or is_doomed(x, program, scope):
+        withdraw(t, x, program, scope, attempt)
     elif x.paused is None and not x.is_migrating:
         t.fx.ready.append(ReadyAttempt(x, scope, attempt, attempt.number, program))
     else:
-        t.leave_active(x, program, attempt)
+        leave_active(t, x, program, attempt)
         attempt.stage = Stage.HELD
         t.mark_slot_changed(x, scope, attempt.segment)
         attempt.since = t.now
@@ -75,13 +91,13 @@ def park_at_breaker(
     """Make an undispatched attempt wait for an open circuit breaker. This does not count as a failure."""
     is_paused = x.paused is not None or x.is_migrating
     is_open = t.read_external(LookupKind.BREAKER, _open_breaker, x, scope, attempt, breaker)
-    if x.ending or is_paused or t.is_doomed(x, program, scope) or is_open is None:
-        t.return_undispatched(x, program, scope, attempt)
+    if x.ending or is_paused or is_doomed(x, program, scope) or is_open is None:
+        return_undispatched(t, x, program, scope, attempt)
         return
-    t.leave_active(x, program, attempt)
+    leave_active(t, x, program, attempt)
     attempt.number += 1
     attempt.name = breaker
-    t.park(x, scope, attempt, Stage.BREAKER)
+    park(t, x, scope, attempt, Stage.BREAKER)
     t.state.breakers.park(breaker, (x.number, attempt.segment, scope.path, x.id))
     destination, reason = is_open
     entry = operation_entry(
@@ -93,7 +109,7 @@ def park_at_breaker(
         destination=destination,
         reason=reason,
     )
-    t.add_journal_entry(x, program, scope, entry)
+    add_journal_entry(t, x, program, scope, entry)
 
 
 def _open_breaker(
@@ -122,19 +138,8 @@ def release_blocked_attempt(
 ) -> None:
     """Make an attempt that a breaker blocks ready again."""
     t.touch(x, BreakerReleased(t.now, None, attempt.segment, scope.path))
-    t.unpark(x, scope, attempt, fired=True)
-    t.make_ready(x, program, scope, attempt)
-
-
-def unpause(t: Transition, x: Execution, program: Program) -> None:
-    """Resume an execution, and redrive the steps whose `pause` policy paused it."""
-    x.paused = None
-    for dead_letter in list(t.state.deadletters.of_execution(x.id)):
-        if dead_letter.kind == dl.PAUSE:
-            scope = scope_at(x, program, dead_letter.segment, dead_letter.path)
-            assert scope is not None, "letters and waiting steps are one to one"
-            t.redrive_dead_letter(x, program, scope, scope.attempts[dead_letter.segment], None)
-    resume_paused_attempts(t, x, program)
+    unpark(t, x, scope, attempt, fired=True)
+    make_ready(t, x, program, scope, attempt)
 
 
 def resume_paused_attempts(t: Transition, x: Execution, program: Program) -> None:
@@ -145,7 +150,7 @@ def resume_paused_attempts(t: Transition, x: Execution, program: Program) -> Non
                 x.parked -= 1
                 if t.state.level >= ANALYTICS_LEVEL:
                     attempt.note_wait(t.now)
-                t.make_ready(x, program, scope, attempt)
+                make_ready(t, x, program, scope, attempt)
 
 
 def terminate(t: Transition, x: Execution, program: Program, error: StepError) -> None:
@@ -164,24 +169,24 @@ def terminate(t: Transition, x: Execution, program: Program, error: StepError) -
                     counts = t.state.granted if stage == Stage.ACTIVE else t.state.queued
                     decrement_count(counts, program.queues[segment])
                 if stage == Stage.ACTIVE:
-                    t.note_error(x, program, scope, attempt, None)
+                    note_error(t, x, program, scope, attempt, None)
             elif attempt.due:
                 key = TimerKey(x.id, segment, scope.path, attempt.number)
                 t.fx.timers_cleared.append(TimerSet(key, attempt.due, attempt.wall))
             if stage == Stage.SIGNAL:
-                t.close_approval(x, program, scope, attempt, ENDED)
+                close_approval(t, x, program, scope, attempt, ENDED)
             if stage == Stage.BREAKER and attempt.name is not None:
                 t.state.breakers.unpark(attempt.name, (x.number, segment, scope.path, x.id))
             if stage == Stage.BREAKPOINT:
-                t.leave_breakpoints(x, scope, attempt)
+                leave_breakpoints(t, x, scope, attempt)
             if stage == Stage.CHILD and attempt.name is not None:
                 children.append(attempt.name)
             t.mark_slot_changed(x, scope, segment)
-    t.leave_gate(x)
+    leave_gate(t, x)
     x.error = error
     x.attempts = {}
     x.active = x.parked = 0
-    t.finish(x, "terminated")
+    finish(t, x, "terminated")
     for child_id in children:
         child = t.state.executions.get(child_id)
         if child is not None and child.parent is not None and child.parent.on_cancel == "cancel":
@@ -190,7 +195,7 @@ def terminate(t: Transition, x: Execution, program: Program, error: StepError) -
             ended = StepError(
                 "erased" if error.code == "erased" else "terminated", text, None, retryable=False
             )
-            t.terminate(child, t.state.definitions[child.plan].program, ended)
+            terminate(t, child, t.state.definitions[child.plan].program, ended)
 
 
 def supply_result(
@@ -202,23 +207,23 @@ def supply_result(
     if attempt.stage in (Stage.ACTIVE, Stage.QUEUED):
         t.fx.cancels.append((x.id, segment, scope.path, attempt.number))
     if attempt.stage == Stage.ACTIVE:
-        t.leave_active(x, program, attempt)
+        leave_active(t, x, program, attempt)
     else:
         if attempt.stage == Stage.QUEUED:
             decrement_count(t.state.queued, program.queues[segment])
         if attempt.stage == Stage.SIGNAL:
-            t.close_approval(x, program, scope, attempt, DECIDED, value)
-        t.unpark(x, scope, attempt, fired=False)
-    t.drop_resume(x, attempt)
-    t.drop_edit(x, attempt)
+            close_approval(t, x, program, scope, attempt, DECIDED, value)
+        unpark(t, x, scope, attempt, fired=False)
+    drop_resume(t, x, attempt)
+    drop_edit(t, x, attempt)
     step = program.segments[segment].steps[-1]
     t.count_bytes(x, len(value) - len(scope.outputs.get(step, b"")))
     t.retain_payloads(x, value)
     scope.outputs[step] = value
     resolved_by_person(x, program, segment, scope.path)
-    t.close(x, program, scope, segment, SegmentPhase.DONE)
-    t.propagate_resolution(x, program, scope, segment, (), by_default=True)
+    close_attempt(t, x, program, scope, segment, SegmentPhase.DONE)
+    propagate_resolution(t, x, program, scope, segment, (), by_default=True)
     if scope.unresolved == 0:
-        t.scope_done(x, program, scope)
+        scope_done(t, x, program, scope)
     if child_id is not None:
-        t.abandon_or_cancel_child(child_id)
+        abandon_or_cancel_child(t, child_id)

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from sys import intern
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from node.coordinator.run.interventions.fork_state import has_saved_items, open_inherited
-from node.coordinator.run.lifecycle.admission import LATE_TIMER
+from node.coordinator.run.lifecycle.attempts import park
 from node.coordinator.run.lifecycle.classification import adjust_key_row_users
+from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
+from node.coordinator.run.lifecycle.step_rates import reserve_rate
+from node.coordinator.run.lifecycle.timeouts import start_timeout
 from node.coordinator.run.recordings.recorded_events import LookupKind
 from node.coordinator.run.retries.in_doubt_writes import in_doubt_write
-from node.coordinator.state.effects import ReadyAttempt, TimerKey, TimerSet
+from node.coordinator.run.retries.saved_progress import restore_outcome
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.executions.enum_constants import (
     KIND_ACCEPTED,
     KIND_SCHEDULED,
@@ -20,13 +23,14 @@ from node.coordinator.state.executions.enum_constants import (
     STAGE_ACTIVE,
     STAGE_QUEUED,
 )
-from node.coordinator.state.executions.journal import JournalEntry
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.state import (
     PHASE_MASK,
     Attempt,
     Execution,
+    InheritedProgress,
     ParentAttempt,
     Scope,
     Stage,
@@ -36,12 +40,10 @@ from node.coordinator.state.state import (
     steps_left,
     values_of,
 )
+from node.coordinator.state.timers import LATE_TIMER, TimerKey, TimerSet
 from node.feature_levels import INHERITED_DOUBT_LEVEL, LEVEL_0_23
 from node.language.messages import TRY_BITS
 from node.values.policy_keys import compute_keys_or_shared
-
-if TYPE_CHECKING:
-    from node.coordinator.run.transition import Transition
 
 
 def accept(
@@ -114,39 +116,13 @@ def accept(
     state.changed[x.number] = x
     t.fx.touched.append(x)
     if not is_recorded_later:
-        t.begin_recording(x)
+        t.recorder.begin_recording(x)
     if context is not None:
         t.count_bytes(x, len(context))
         t.retain_payloads(x, context)
     if starter is None:  # otherwise the timeout starts on admission
-        t.start_timeout(x)
+        start_timeout(t, x)
     return x
-
-
-def start_timeout(t: Transition, x: Execution) -> None:
-    """Start the execution's timeout, if it has one."""
-    if x.timeout_s > 0:
-        x.deadline = t.now + x.timeout_s
-        t.fx.timers.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))
-
-
-def suspend_timeout(t: Transition, x: Execution) -> None:
-    """Suspend the execution's timeout while a step waits for a person, as a dead letter or at a breakpoint."""
-    if x.deadline:
-        t.fx.timers_cleared.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))
-        x.deadline_left = max(x.deadline - t.now, 1e-3)
-        x.deadline = 0.0
-
-
-def resume_timeout(t: Transition, x: Execution) -> None:
-    """Resume the execution's timeout, unless another step still waits for a person."""
-    state = t.state
-    if x.deadline_left and not (
-        x.ending or state.deadletters.has_any(x.id) or x.id in state.breakpoints.paused_counts
-    ):
-        x.deadline = t.now + x.deadline_left
-        x.deadline_left = 0.0
-        t.fx.timers.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))
 
 
 def make_live(t: Transition, x: Execution, definition: StoredDefinition) -> None:
@@ -175,17 +151,10 @@ def make_live(t: Transition, x: Execution, definition: StoredDefinition) -> None
         t.retain_payloads(x, value)
 
 
-def open_roots(t: Transition, x: Execution, program: Program) -> None:
-    """Open the root scope of an execution that may begin."""
-    if x.brought is not None or ((x.generation or x.origin) and t.state.level >= LEVEL_0_23):
-        t.reopen(x, program, x)
-        return
-    for segment in program.roots[0]:
-        t.open_segment(x, program, x, segment)
-
-
 def open_segment(t: Transition, x: Execution, program: Program, scope: Scope, segment: int) -> None:
     """Create the first attempt of a segment that has been reached."""
+    if t.observer is not None:
+        t.observer.segment_opening(program, scope, segment)
     local = program.local[segment]
     scope.phases[local] = (scope.phases[local] & ~PHASE_MASK) | PHASE_OPEN
     attempt = Attempt(segment, 1 + ((x.generation + x.loops_again + x.times_stopped) << TRY_BITS))
@@ -200,12 +169,14 @@ def open_segment(t: Transition, x: Execution, program: Program, scope: Scope, se
         scheduled = replace(scheduled, steps=steps_left(x, program, scope, segment))
     if scope.brought and segment in scope.brought:
         open_inherited(t, x, program, scope, attempt)
+        if t.observer is not None and attempt.edited is not None:
+            t.observer.attempt_input_set(scope, attempt)
         return
     if scope.body:
-        t.add_journal_entry(x, program, scope, scheduled)
+        add_journal_entry(t, x, program, scope, scheduled)
     else:  # the usual case, without a call
         x.journal.append(scheduled)
-    t.make_ready(x, program, scope, attempt)
+    make_ready(t, x, program, scope, attempt)
 
 
 def make_ready(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
@@ -214,7 +185,7 @@ def make_ready(t: Transition, x: Execution, program: Program, scope: Scope, atte
     """
     attempt.since = t.now
     if scope.kept:
-        t.restore_outcome(scope, attempt)
+        restore_outcome(t, scope, attempt)
     if x.paused is not None or x.is_migrating:
         attempt.stage = Stage.HELD
         t.mark_slot_changed(x, scope, attempt.segment)
@@ -223,10 +194,10 @@ def make_ready(t: Transition, x: Execution, program: Program, scope: Scope, atte
     if program.slots[attempt.segment] is not None and not t.read_external(
         LookupKind.SLOT, _has_slot, x, scope, attempt
     ):
-        t.park(x, scope, attempt, Stage.SLOT)
+        park(t, x, scope, attempt, Stage.SLOT)
         return
-    if program.rates[attempt.segment] is None or t.reserve_rate(x, program, scope, attempt):
-        t.enqueue_attempt(x, program, scope, attempt)
+    if program.rates[attempt.segment] is None or reserve_rate(t, x, program, scope, attempt):
+        enqueue_attempt(t, x, program, scope, attempt)
 
 
 def _has_slot(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> bool | None:
@@ -236,20 +207,22 @@ def _has_slot(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> bo
 def make_ready_again(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
     """Make an attempt ready under a new number, which fences reports from the previous one."""
     attempt.number += 1
-    t.make_ready(x, program, scope, attempt)
+    make_ready(t, x, program, scope, attempt)
 
 
 def enqueue_attempt(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
     """Queue an attempt that has passed its limits for a worker. A write beyond the write window waits for a grant."""
     if scope.kept and has_saved_items(scope, attempt):
         attempt.due = t.now
-        t.park(x, scope, attempt, Stage.TIMER)
+        park(t, x, scope, attempt, Stage.TIMER)
         return
     if program.writes[attempt.segment]:
         queue = program.queues[attempt.segment]
         granted = t.state.granted.get(queue, 0)
         is_full = granted >= t.state.limits.write_window or queue in t.state.queued or None
-        if (is_full or t.answers) and t.record_lookup(LookupKind.WINDOW, is_full, x, scope, attempt):
+        if (is_full or t.recorder.answers) and t.recorder.record_lookup(
+            LookupKind.WINDOW, is_full, x, scope, attempt
+        ):
             attempt.stage = STAGE_QUEUED
             x.parked += 1
             t.state.queued[queue] = t.state.queued.get(queue, 0) + 1
@@ -261,7 +234,7 @@ def enqueue_attempt(t: Transition, x: Execution, program: Program, scope: Scope,
     t.fx.ready.append(ReadyAttempt(x, scope, attempt, attempt.number, program))
 
 
-def grant(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
+def grant_write(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
     """Allow a write that was beyond the write window to be dispatched."""
     queue = program.queues[attempt.segment]
     x.parked -= 1
@@ -270,3 +243,43 @@ def grant(t: Transition, x: Execution, program: Program, scope: Scope, attempt: 
     t.state.granted[queue] = t.state.granted.get(queue, 0) + 1
     attempt.stage = STAGE_ACTIVE
     t.fx.ready.append(ReadyAttempt(x, scope, attempt, attempt.number, program))
+
+
+def resume_step(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, value: bytes
+) -> None:
+    """Make a step ready again, with `value` as the outcome of its wait."""
+    attempt.resume = value
+    t.count_bytes(x, len(value))
+    t.retain_payloads(x, value)
+    make_ready(t, x, program, scope, attempt)
+
+
+def open_inherited(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
+    """Open a segment's first attempt with the progress that the origin's attempt had."""
+    assert scope.brought, "it has an entry"
+    segment, inherited = attempt.segment, scope.brought[attempt.segment]
+    attempt.failures, attempt.items_before = inherited.failures, inherited.items_before
+    attempt.resume, attempt.edited = inherited.resume, inherited.edited  # their size is already counted
+    scope.brought[segment] = InheritedProgress(
+        inherited.given, inherited.left_s, inherited.until, inherited.expires_s
+    )
+    if inherited.backoff_s is not None:
+        attempt.due = t.now + inherited.backoff_s
+        park(t, x, scope, attempt, Stage.BACKOFF)
+        return
+    steps = steps_left(x, program, scope, segment)
+    add_journal_entry(
+        t,
+        x,
+        program,
+        scope,
+        JournalEntry(EntryKind.SCHEDULED, t.now, segment, scope.path, attempt.failures + 1, steps=steps),
+    )
+    make_ready(t, x, program, scope, attempt)
+
+
+def has_saved_items(scope: Scope, attempt: Attempt) -> bool:
+    """Return whether this is a loop that continues with saved items, and so needs no task to start."""
+    progress = scope.kept.get(attempt.segment) if scope.kept else None
+    return progress is not None and progress.spawn is not None and not progress.is_fallback

@@ -10,15 +10,19 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.run.lifecycle.limits import slots_in_use
+from node.coordinator.run.lifecycle.activation import open_segment
+from node.coordinator.run.lifecycle.resolution import reopen
+from node.coordinator.run.lifecycle.termination import end_execution, finish, leave_gate
+from node.coordinator.run.lifecycle.timeouts import start_timeout
 from node.coordinator.run.lifecycle.triggers import trigger_rows_of
 from node.coordinator.run.releases import canary_counts
+from node.coordinator.run.transition import Transition
 from node.coordinator.state.cost.budgets import BudgetQueueKey, budget_id, raise_budget_command
-from node.coordinator.state.effects import CommandRefused, TimerKey, TimerSet
+from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.executions.active_time import update_stopwatch
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
@@ -33,17 +37,11 @@ from node.coordinator.state.flow_control.slots import (
     workflow_slot_key,
 )
 from node.coordinator.state.state import PHASE_MASK, Execution, Gate, SegmentPhase, State, budget_queue_key
+from node.coordinator.state.timers import GATE_TIMER, TimerKey, TimerSet
 from node.feature_levels import EARLY_SLOT_RELEASE_LEVEL, LEVEL_0_23
 from node.language.messages import StepError
 from node.values.policy_keys import compute_keys_or_shared
 
-if TYPE_CHECKING:
-    from node.coordinator.run.transition import Transition
-
-GATE_TIMER = -2
-"""The pseudo-segment of the timer that admits a rate-limited execution."""
-LATE_TIMER = -3
-"""The pseudo-segment of the timer that notifies a trigger that its execution is late."""
 BUDGET_RETRY_S_MAX: Final = 3600.0
 """The longest retry delay suggested after a budget refusal. A budget may be raised long before its period ends."""
 
@@ -122,7 +120,7 @@ def refusal_by_budget(t: Transition, tenant: str, workflow_id: str, priority: in
 def begin(t: Transition, x: Execution, program: Program, *, passes_budgets: bool = False) -> None:
     """Start an accepted execution's first steps, or make it wait for admission."""
     if x.unresolved == 0:
-        t.finish(x, "completed")
+        finish(t, x, "completed")
     elif x.starter is not None:
         x.gate = Gate.TURN
         x.parked += 1
@@ -146,8 +144,8 @@ def begin_again(t: Transition, x: Execution, program: Program) -> None:
         x.phases = bytearray([each if each & PHASE_MASK in settled else 0 for each in x.phases])
         x.unresolved = x.phases.count(SegmentPhase.UNRESOLVED)
     if t.state.level < LEVEL_0_23 or not x.unresolved:
-        t.start_timeout(x)
-        t.reopen(x, program, x)
+        start_timeout(t, x)
+        reopen(t, x, program, x)
     else:
         t.queue_again(x, program)
 
@@ -158,7 +156,7 @@ def queue_again(t: Transition, x: Execution, program: Program) -> None:
         x.starter = replace(x.starter, on_full="queue")  # A retry must not cancel the trigger's current run.
         begin(t, x, program)
     else:
-        t.start_timeout(x)
+        start_timeout(t, x)
         _apply_workflow_limits(t, x, program)
 
 
@@ -201,9 +199,9 @@ def may_leave_budget(state: State, x: Execution, now: float) -> bool:
 def leave_budget(t: Transition, x: Execution, program: Program) -> None:
     """Release an execution from its wait for a budget, as if it had just been accepted."""
     leave_gate(t, x)
-    t.start_timeout(x)
+    start_timeout(t, x)
     if _skips_workflow_limits(t.state, x):
-        t.reopen(x, program, x)
+        reopen(t, x, program, x)
     else:
         _apply_workflow_limits(t, x, program)
 
@@ -230,7 +228,7 @@ def admit_with_slot(t: Transition, x: Execution, program: Program) -> None:
         _reserve_workflow_rate(t, x, program)
         return
     if x.started_at:  # It is being retried, and has already waited for its dependencies and budgets.
-        t.start_timeout(x)
+        start_timeout(t, x)
         _apply_workflow_limits(t, x, program)
         return
     x.gate = Gate.AFTER
@@ -248,7 +246,7 @@ def check_dependencies(t: Transition, x: Execution, program: Program) -> None:
     x.gate = Gate.OPEN
     x.parked -= 1
     if not _wait_for_budget(t, x):
-        t.start_timeout(x)
+        start_timeout(t, x)
         _apply_workflow_limits(t, x, program)
 
 
@@ -262,7 +260,9 @@ def _reserve_workflow_rate(t: Transition, x: Execution, program: Program) -> Non
                 (x.tenant, f"policy:{key[1]}"), rule.burst, rule.window_s, t.now, limits
             )
         except KeyedLimitExceeded as error:
-            t.end(x, program, "failed", StepError("limit_exceeded", str(error), None, retryable=False))
+            end_execution(
+                t, x, program, "failed", StepError("limit_exceeded", str(error), None, retryable=False)
+            )
             return
         if slot > t.now:
             x.gate = Gate.RATE
@@ -270,7 +270,7 @@ def _reserve_workflow_rate(t: Transition, x: Execution, program: Program) -> Non
             x.parked += 1
             t.fx.timers.append(TimerSet(TimerKey(x.id, GATE_TIMER, (), 0), slot))
             return
-    t.open_roots(x, program)
+    open_roots(t, x, program)
 
 
 def admit_after_rate(t: Transition, x: Execution, program: Program) -> None:
@@ -279,17 +279,18 @@ def admit_after_rate(t: Transition, x: Execution, program: Program) -> None:
         x.gate = Gate.OPEN
         x.gate_due = 0.0
         x.parked -= 1
-        t.open_roots(x, program)
+        open_roots(t, x, program)
 
 
-def leave_gate(t: Transition, x: Execution) -> None:
-    """Stop an execution's wait for admission, for example because it ends early."""
-    if x.gate == Gate.OPEN:
+def slots_in_use(state: State, key: SlotKey) -> int:
+    """Return the number of slots in use. Below feature level 20 nothing is lent, and every holder counts."""
+    return state.slots.held(key) if state.level >= LEVEL_0_23 else len(state.slots.holders_of(key))
+
+
+def open_roots(t: Transition, x: Execution, program: Program) -> None:
+    """Open the root scope of an execution that may begin."""
+    if x.brought is not None or ((x.generation or x.origin) and t.state.level >= LEVEL_0_23):
+        reopen(t, x, program, x)
         return
-    if x.gate == Gate.BUDGET:
-        t.state.budgets.remove_waiting(budget_queue_key(x), x.id)
-    if x.gate_due:
-        t.fx.timers_cleared.append(TimerSet(TimerKey(x.id, GATE_TIMER, (), 0), x.gate_due))
-        x.gate_due = 0.0
-    x.gate = Gate.OPEN
-    x.parked -= 1
+    for segment in program.roots[0]:
+        open_segment(t, x, program, x, segment)

@@ -3,26 +3,33 @@
 from __future__ import annotations
 
 import hashlib
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import msgspec
 from msgspec.structs import replace
 
 from node.coordinator.run.encoded_values import NIL, truncate_error
+from node.coordinator.run.lifecycle.activation import accept, resume_step
+from node.coordinator.run.lifecycle.admission import begin, why_full
+from node.coordinator.run.lifecycle.attempts import park_with_timeout, unpark
 from node.coordinator.run.lifecycle.classification import (
     classification_for_start,
     create_key_row,
     key_row_of,
     why_child_key_invalid,
 )
+from node.coordinator.run.lifecycle.resolution import report_late
 from node.coordinator.run.recordings.recorded_events import ChildEnded, LookupKind, WaitRefusal
 from node.coordinator.run.releases.canary_counts import enrol_in_release
+from node.coordinator.run.retries.failures import refuse_wait
 from node.coordinator.run.retries.retry_tracking import child_link, retry_state_of
+from node.coordinator.run.transition import Transition
 from node.coordinator.state.effects import EndedChild
-from node.coordinator.state.executions.active_time import active_us, own_active_us, parent_active_us
-from node.coordinator.state.executions.journal import EntryKind, JournalEntry, format_step_error
+from node.coordinator.state.executions.active_time import active_us, own_active_us
+from node.coordinator.state.executions.journal import format_step_error
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import ChildLink, place_key
+from node.coordinator.state.flow_control.slots import Ancestor, ancestors_of_child
 from node.coordinator.state.resources.workflows import NO_DRAW, draw_of, resolve
 from node.coordinator.state.state import (
     Attempt,
@@ -33,7 +40,6 @@ from node.coordinator.state.state import (
     StoredDefinition,
     has_next_step,
     scope_at,
-    scopes_of,
 )
 from node.feature_levels import LABELS_LEVEL, LEVEL_0_23
 from node.language import codec
@@ -46,9 +52,6 @@ from node.values.encrypted_format import ENCRYPTED_MARKER, blank_opaque_values, 
 from node.values.policy_keys import KEYS_NEEDED, ROUTING_KEY_PREFIX, compute_routing_key
 from node.values.references import fields_of
 from thaiyyal.api.workflows.names import VersionPin, split_name
-
-if TYPE_CHECKING:
-    from node.coordinator.run.transition import Transition
 
 _INPUTS: Final = b"\xa6inputs"
 _FINAL_OUTPUT: Final = b"\xacfinal_output"
@@ -64,16 +67,16 @@ def start_child(
     """
     response = t.read_external(LookupKind.CHILD, _accept_child, x, scope, attempt, wait)
     if isinstance(response, bytes):
-        t.resume(x, program, scope, attempt, response)
+        resume_step(t, x, program, scope, attempt, response)
         return False
     if not isinstance(response, str):
-        t.refuse_wait(x, program, scope, attempt, wait, *response)
+        refuse_wait(t, x, program, scope, attempt, wait, *response)
         return False
     attempt.name = response
     attempt.due = 0.0
     if t.state.level >= LEVEL_0_23:
         _link_child(t, x, program, scope, attempt, response)
-    t.park_with_timeout(x, scope, attempt, Stage.CHILD)
+    park_with_timeout(t, x, scope, attempt, Stage.CHILD)
     outcome = t.read_external(LookupKind.CHILD_END, _begin_child, x, scope, attempt)
     if outcome is not None:
         resume_with_child_outcome(t, x, program, scope, attempt, outcome)
@@ -150,7 +153,7 @@ def _accept_child(
     classification = classification_for_start(state, x.tenant, workflow_id, pin, definition.plan)
     classification_json = "" if classification is None else msgspec.json.encode(classification).decode()
     if classification_json and x.key_rows is None:
-        t.request_image(x, is_within_event=True)
+        t.recorder.request_image(x, is_within_event=True)
         x.key_rows = []
     is_classified = x.key_rows is not None
     lacks_keys = is_encrypted and not all(text in given for text in expressions + drawn_by)
@@ -164,11 +167,12 @@ def _accept_child(
     if row is not None and (problem := why_child_key_invalid(state, x, row)):
         return "result_invalid", problem, False
     keys = [given[text] for text in expressions] if is_encrypted and expressions else None
-    ancestors = t.ancestors_for(x, scope, attempt)
-    full = t.why_full(definition.program, x.tenant, workflow_id, child_id, context, keys, ancestors)
+    ancestors = ancestors_for(t, x, scope, attempt)
+    full = why_full(t, definition.program, x.tenant, workflow_id, child_id, context, keys, ancestors)
     if full:
         return "limit_exceeded", full, True
-    child = t.accept(
+    child = accept(
+        t,
         child_id,
         definition,
         workflow_id=workflow_id,
@@ -200,15 +204,9 @@ def _begin_child(t: Transition, x: Execution, scope: Scope, attempt: Attempt) ->
         return None
     t.beginning = child
     definition = t.state.definitions[child.plan]
-    t.begin(child, definition.program)
+    begin(t, child, definition.program)
     t.beginning = None
     return outcome_of(child, definition) if child.status else None
-
-
-def is_attached(child: Execution | None, attempt: Attempt) -> bool:
-    """Return whether the child is running and will report its end to this attempt."""
-    parent = child.parent if child is not None else None
-    return parent is not None and (parent.segment, parent.attempt) == (attempt.segment, attempt.number)
 
 
 def continue_child(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> None:
@@ -240,22 +238,6 @@ def attach(t: Transition, child: Execution, x: Execution, attempt: Attempt) -> N
 
 def _active_offset_us(t: Transition, x: Execution, child_active_us: int) -> int:
     return own_active_us(x, t.now) - child_active_us if x.is_timed else 0
-
-
-def add_active_time(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> None:
-    """Add the active time of a child to its parent, whose step has just stopped waiting for it."""
-    if x.stopwatch is not None and (
-        total_us := t.read_external(LookupKind.CHILD_ACTIVE_TIME, _with_child_us, x, scope, attempt)
-    ):
-        x.stopwatch = replace(x.stopwatch, active_us=total_us)
-
-
-def _with_child_us(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> int | None:
-    child = t.state.executions.get(attempt.name or "")
-    if child is None and t.fx.finished and t.fx.finished[-1].execution.id == attempt.name:
-        child = t.fx.finished[-1].execution  # The child has ended in this command.
-    total_us = parent_active_us(t.state, child, t.now) if child is not None else 0
-    return total_us if total_us > own_active_us(x, t.now) else None
 
 
 def _draw(x: Execution, drawn_by: tuple[str, ...], context: bytes | None, given: dict[str, str]) -> int:
@@ -335,59 +317,10 @@ def resume_with_child_outcome(
         link.may_be_in_doubt, link.is_manual_retry = is_in_doubt, False
     if x.ending:  # See `wait_for_stopping_child`.
         x.active -= 1
-        t.report_late(x, program, scope, attempt, _STOPPED)
+        report_late(t, x, program, scope, attempt, _STOPPED)
         return
-    t.unpark(x, scope, attempt, fired=False)
-    t.resume(x, program, scope, attempt, outcome)
-
-
-def wait_for_stopping_child(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> bool:
-    """Cancel the child of a cancelled execution, and return True, if the execution must wait for the child's writes.
-
-    The attempt then counts as active until the child has ended.
-    """
-    if x.ending != "cancelled" or t.state.level < LEVEL_0_23:
-        return False
-    if not t.read_external(LookupKind.CHILD_WRITES, _child_is_writing, x, scope, attempt):
-        return False
-    child_id = attempt.name or ""
-    t.unpark(x, scope, attempt, fired=False)
-    attempt.name = child_id
-    x.active += 1
-    abandon_or_cancel_child(t, child_id)
-    return True
-
-
-def _child_is_writing(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> bool | None:
-    child = t.state.executions.get(attempt.name or "")
-    if (
-        child is None
-        or child.parent is None
-        or child.parent.on_cancel != "cancel"
-        or not is_attached(child, attempt)
-    ):
-        return None
-    writes = t.state.definitions[child.plan].program.writes
-    for inner in scopes_of(child):
-        for each in inner.attempts.values():
-            if each.stage == Stage.ACTIVE and writes[each.segment]:
-                return True
-            if each.stage == Stage.CHILD and _child_is_writing(t, child, inner, each):
-                return True
-    return None
-
-
-def abandon_or_cancel_child(t: Transition, child_id: str) -> None:
-    """Cancel a child that its parent no longer waits for, unless it was started with `on_cancel: abandon`."""
-    child = t.state.executions.get(child_id)
-    if child is None or child.ending or child.parent is None or child.parent.on_cancel != "cancel":
-        return
-    t.touch(child)
-    child.stopped_by_parent = t.state.level >= LEVEL_0_23
-    text = f"cancelled: execution {child.parent.id}, which started it, waits for it no more"
-    child.journal.append(JournalEntry(EntryKind.CANCELLING, t.now, text=text.removeprefix("cancelled: ")))
-    program = t.state.definitions[child.plan].program
-    t.end(child, program, "cancelled", StepError("cancelled", text, None, retryable=False))
+    unpark(t, x, scope, attempt, fired=False)
+    resume_step(t, x, program, scope, attempt, outcome)
 
 
 def requested_workflow(wait: Wait, level: int) -> str:
@@ -448,3 +381,10 @@ def outcome_of(child: Execution, definition: StoredDefinition) -> bytes:
     head = codec.encode({"execution_id": child.id, "status": child.status, "error": error})
     outcome = bytes((head[0] + 1,)) + head[1:] + _FINAL_OUTPUT + (final if final is not None else NIL)
     return attach_key_row(child.key_rows[0], outcome) if child.key_rows else outcome
+
+
+def ancestors_for(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> tuple[Ancestor, ...] | None:
+    """Return the value of `Execution.ancestors` for the child that this attempt starts."""
+    if t.state.level < LEVEL_0_23:
+        return None
+    return ancestors_of_child(x, t.state.definitions[x.plan].program, attempt.segment, scope.path)

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec.structs import replace
 
+from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.privacy.key_rows import KeyRow, execution_of
 from node.coordinator.state.state import Execution, Scope, State, scope_at
@@ -29,9 +30,6 @@ from node.values.classified_format import (
 from node.values.classified_inputs import merge_classifications
 from node.values.data_subjects import DIGEST_BYTES, merge_digests, subjects_max
 from thaiyyal.api.workflows.names import VersionPin
-
-if TYPE_CHECKING:
-    from node.coordinator.run.transition import Transition
 
 sent_hosts_max: Final = 64
 """The maximum number of hosts in an execution's key row. `OTHER_HOSTS` stands for any further ones."""
@@ -173,7 +171,7 @@ def key_row_of(x: Execution, scope: Scope) -> bytes:
 def apply_classification_report(t: Transition, x: Execution, scope: Scope, report: ClassifiedDataUse) -> str:
     """Update key rows from a task's report, before the rest of its result. Return why it is invalid, or ""."""
     if x.key_rows == [] and len(report.seed) == SEED_BYTES:
-        t.request_image(x, is_within_event=True)
+        t.recorder.request_image(x, is_within_event=True)
         _create_rows_with_ancestors(t, x, report.seed)
     rows = t.state.key_rows
     row = rows.get(x.key_rows[0]) if x.key_rows else None

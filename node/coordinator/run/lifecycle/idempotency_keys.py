@@ -8,15 +8,24 @@ rejection, and they must not use up the keys of the tenant's own clients.
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.state import SENDER_KEY_SUFFIX, DedupeRecord, State
 
-if TYPE_CHECKING:
-    from node.coordinator.run.commands.executions import Start
-    from node.coordinator.run.commands.operations import Fork
-    from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+
+class KeyedRequest(Protocol):
+    """A `Start` or a `Fork`, which can have an idempotency key."""
+
+    @property
+    def id(self) -> str: ...
+    @property
+    def tenant(self) -> str: ...
+    @property
+    def key(self) -> str | None: ...
+    @property
+    def digest(self) -> bytes: ...
 
 
 def dedupe_key_of(tenant: str, key: str, starter: TriggerOrigin | None) -> tuple[str, str]:
@@ -24,11 +33,11 @@ def dedupe_key_of(tenant: str, key: str, starter: TriggerOrigin | None) -> tuple
     return (tenant + SENDER_KEY_SUFFIX if starter is not None else tenant), key
 
 
-def _dedupe_key(command: Start | Fork) -> tuple[str, str]:
+def _dedupe_key(command: KeyedRequest) -> tuple[str, str]:
     return dedupe_key_of(command.tenant, command.key or "", getattr(command, "starter", None))
 
 
-def response_if_repeated(state: State, command: Start | Fork) -> CommandResponse:
+def response_if_repeated(state: State, command: KeyedRequest) -> CommandResponse:
     """Return the response for a request whose idempotency key was already used, or None if the key is new."""
     earlier = state.dedupe.get(_dedupe_key(command))
     if earlier is None:
@@ -41,7 +50,7 @@ def response_if_repeated(state: State, command: Start | Fork) -> CommandResponse
     return StartAccepted(earlier.execution_id, state.executions.get(earlier.execution_id), True)
 
 
-def key_limit_refusal(state: State, command: Start | Fork) -> CommandRefused | None:
+def key_limit_refusal(state: State, command: KeyedRequest) -> CommandRefused | None:
     """Return a refusal if the command has a client key and the tenant is at its key limit, and otherwise None."""
     tenant = command.tenant
     count = state.dedupe_counts.get(tenant, 0)
@@ -55,7 +64,7 @@ def key_limit_refusal(state: State, command: Start | Fork) -> CommandRefused | N
     return None
 
 
-def remember_key(state: State, command: Start | Fork) -> None:
+def remember_key(state: State, command: KeyedRequest) -> None:
     """Store the command's new idempotency key, if it has one."""
     if command.key is None:
         return

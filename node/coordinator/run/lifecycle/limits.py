@@ -1,101 +1,32 @@
-"""Applies `concurrency` and `rate` limits: assigns slots to waiters, and delays steps that exceed their rate."""
+"""Settles limits at the end of a batch: assigns `concurrency` slots to waiters, and fails steps that cannot wait."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-from node.coordinator.run.recordings.recorded_events import LimitRejected, LookupKind, SlotAcquired
+from node.coordinator.run.lifecycle.activation import enqueue_attempt
+from node.coordinator.run.lifecycle.admission import admit_with_slot, slots_in_use
+from node.coordinator.run.lifecycle.attempts import unpark
+from node.coordinator.run.lifecycle.step_rates import reserve_rate
+from node.coordinator.run.lifecycle.termination import end_execution
+from node.coordinator.run.recordings.recorded_events import LimitRejected, SlotAcquired
+from node.coordinator.run.retries.failures import fail_attempt
+from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
-from node.coordinator.state.executions.program import Program, RateRule, SlotRule
+from node.coordinator.state.executions.program import Program, SlotRule
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
-from node.coordinator.state.flow_control.keyed_state import KeyedLimitExceeded
 from node.coordinator.state.flow_control.slots import (
     TURN,
-    Ancestor,
     Holder,
     SlotKey,
     Waiter,
-    ancestors_of_child,
     owners_in,
     rule_at,
-    slot_key,
     workflow_name,
 )
 from node.coordinator.state.state import Attempt, Execution, Gate, Scope, Stage, State, index_slots, scope_at
 from node.feature_levels import LEVEL_0_23
 from node.language.messages import StepError
-
-if TYPE_CHECKING:
-    from node.coordinator.run.transition import Transition
-
-
-def watch_slots(t: Transition, x: Execution) -> None:
-    """Have the execution's slots checked at the end of the batch, because a caller of `touch` may change them."""
-    program = t.state.definitions[x.plan].program
-    if program.has_slots or x.starter is not None or (x.ancestors and t.state.slots.waited_for(x.id)):
-        found = t.slots_of.get(x.id)
-        if found is None or found[0] is not x:  # the execution has ended and was revived under the same id
-            t.slots_of[x.id] = (x, program, found[2] if found is not None else [])
-
-
-def mark_slot_changed(t: Transition, x: Execution, scope: Scope, segment: int) -> None:
-    """Record that a step starts or stops holding, or waiting for, a slot."""
-    if x.id in t.slots_of:
-        t.slots_of[x.id][2].append((segment, scope.path))
-
-
-def ancestors_for(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> tuple[Ancestor, ...] | None:
-    """Return the value of `Execution.ancestors` for the child that this attempt starts."""
-    if t.state.level < LEVEL_0_23:
-        return None
-    return ancestors_of_child(x, t.state.definitions[x.plan].program, attempt.segment, scope.path)
-
-
-def slots_in_use(state: State, key: SlotKey) -> int:
-    """Return the number of slots in use. Below feature level 20 nothing is lent, and every holder counts."""
-    return state.slots.held(key) if state.level >= LEVEL_0_23 else len(state.slots.holders_of(key))
-
-
-def reserve_rate(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> bool:
-    """Reserve the next start time under the step's rate limit, and return whether the step may run now.
-
-    If not, it waits until that time, or fails at the end of the batch because the limiter is full. Failing immediately
-    could end the execution or loop while the caller is still opening its steps.
-    """
-    rule = program.rates[attempt.segment]
-    if rule is None or attempt.resume is not None:
-        return True  # resuming after a wait is not a new start
-    reserved_at = t.read_external(LookupKind.RATE, _reserve, x, scope, attempt, rule)
-    if reserved_at is None:
-        return True
-    if isinstance(reserved_at, str):
-        t.without_rate.append((x, program, scope, attempt, reserved_at))
-    attempt.due = 0.0 if isinstance(reserved_at, str) else reserved_at
-    t.park(x, scope, attempt, Stage.RATE)
-    return False
-
-
-def _reserve(
-    t: Transition, x: Execution, scope: Scope, attempt: Attempt, rule: RateRule
-) -> float | str | None:
-    try:
-        slot = t.state.keyed.reserve(
-            _rate_key(x, scope, rule), rule.burst, rule.window_s, t.now, t.state.limits.keyed
-        )
-    except KeyedLimitExceeded as error:
-        return str(error)
-    return slot if slot > t.now else None
-
-
-def cancel_rate_reservation(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> None:
-    """Cancel the rate reservation of a step that did not start. Call this only within a lookup of `read_external`."""
-    rule = t.state.definitions[x.plan].program.rates[attempt.segment]
-    if rule is not None and attempt.resume is None:
-        t.state.keyed.cancel_reservation(_rate_key(x, scope, rule), attempt.since, rule.window_s, t.now)
-
-
-def _rate_key(x: Execution, scope: Scope, rule: RateRule) -> tuple[str, str]:
-    return x.tenant, f"policy:{slot_key(x, scope, rule)[1]}"
 
 
 def settle_slots(t: Transition) -> None:
@@ -129,9 +60,9 @@ def reject_at_limit(
 ) -> None:
     """Fail an attempt that waits for a slot or a rate limit with `limit_exceeded`."""
     t.touch(x, LimitRejected(t.now, None, attempt.segment, scope.path, why))
-    t.unpark(x, scope, attempt, fired=True)
+    unpark(t, x, scope, attempt, fired=True)
     error = StepError("limit_exceeded", why, program.last_steps[attempt.segment])
-    t.fail_attempt(x, program, scope, attempt, error, None)
+    fail_attempt(t, x, program, scope, attempt, error, None)
 
 
 class _Candidate(NamedTuple):
@@ -167,7 +98,7 @@ def _admit(t: Transition, candidate: _Candidate) -> None:
     x, program, scope, attempt, _ = candidate
     if attempt is None:
         t.touch(x)
-        t.admit_with_slot(x, program)
+        admit_with_slot(t, x, program)
     else:
         give_slot(t, x, program, scope, attempt)
 
@@ -238,10 +169,10 @@ def _is_awaited(state: State, x: Execution, ancestor_id: str) -> bool:
 def give_slot(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
     """Give a slot to an attempt that waits for one."""
     t.touch(x, SlotAcquired(t.now, None, attempt.segment, scope.path))
-    t.unpark(x, scope, attempt, fired=True)
+    unpark(t, x, scope, attempt, fired=True)
     attempt.since = t.now
-    if t.reserve_rate(x, program, scope, attempt):
-        t.enqueue_attempt(x, program, scope, attempt)
+    if reserve_rate(t, x, program, scope, attempt):
+        enqueue_attempt(t, x, program, scope, attempt)
 
 
 def _slots_ending(state: State, key: SlotKey) -> int:
@@ -312,6 +243,6 @@ def _cancel_oldest(t: Transition, key: SlotKey, by: Execution, rule: SlotRule | 
         text = f"cancelled: execution {by.id} has taken its slot of the key {key[1]!r} (cancel_oldest)"
         x.journal.append(JournalEntry(EntryKind.CANCELLING, t.now, text=text.removeprefix("cancelled: ")))
         error = StepError("cancelled", text, None, retryable=False)
-        t.end(x, state.definitions[x.plan].program, "cancelled", error)
+        end_execution(t, x, state.definitions[x.plan].program, "cancelled", error)
         return True
     return not must_queue

@@ -7,16 +7,14 @@ loop starts and again for each body, because retries and nested loops may use mo
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from node.coordinator.run.transition import Transition
 from node.coordinator.state.cost.usage import decode_usage, encode_usage, sum_usages
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry, operation_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.region_latency import region_wait_in, with_region_wait
 from node.coordinator.state.state import Attempt, Execution, LoopBody, LoopState, Scope, parent_scope
-
-if TYPE_CHECKING:
-    from node.coordinator.run.transition import Transition
 
 PROGRESS: Final = "loop_progress"
 _OMITTED_KINDS: Final = frozenset(

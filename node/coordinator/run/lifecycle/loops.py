@@ -2,43 +2,55 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.run.encoded_values import NIL, RECEIVED, array_of, truncate_error
+from node.coordinator.run.encoded_values import NIL, array_of, truncate_error
+from node.coordinator.run.lifecycle.activation import open_segment, resume_step
 from node.coordinator.run.lifecycle.loop_summaries import (
+    add_journal_entry,
     is_summarized,
     record_loop_progress,
     summary_threshold,
 )
+from node.coordinator.run.lifecycle.resolution import reopen, scope_done
+from node.coordinator.run.lifecycle.termination import settle, stop_scope, subtree
+from node.coordinator.run.lifecycle.timeouts import start_step_timeout
+from node.coordinator.run.retries.failures import fail_attempt, fail_permanently
 from node.coordinator.run.retries.loop_progress import (
     changed_items,
-    has_finished_effects,
-    is_loop,
     lost_progress,
     would_repeat,
 )
-from node.coordinator.run.retries.retry_tracking import child_link, is_lost, mark_lost, retry_state_of
-from node.coordinator.state.effects import TimerKey, TimerSet
+from node.coordinator.run.retries.retry_tracking import is_lost
+from node.coordinator.run.retries.saved_progress import (
+    discard_loop_progress,
+    drop_loop,
+    drop_resume,
+    has_progress,
+    may_continue_loop,
+    save_loop_progress,
+    save_partial_iteration,
+    save_stopped_iteration,
+)
+from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import (
-    PHASE_MASK,
     Attempt,
     Execution,
     LoopBody,
     LoopState,
     SavedLoopProgress,
     Scope,
-    SegmentPhase,
     Stage,
+    is_doomed,
     parent_scope,
     partial_body_bytes,
-    spawn_of,
     spawn_values,
 )
+from node.coordinator.state.timers import TimerKey, TimerSet
 from node.feature_levels import (
     INHERITED_DOUBT_LEVEL,
     LEVEL_0_23,
@@ -49,29 +61,26 @@ from node.feature_levels import (
 from node.language import codec
 from node.language.messages import Spawn, StepError
 
-if TYPE_CHECKING:
-    from node.coordinator.run.transition import Transition
-
 _OUTER: Final = codec.encode("outer")
 _WITH_OUTER: Final = b"\x83"
 """The msgpack header of a map with three fields. An item without `outer` has two."""
-STORED_ITEMS_BYTES_MAX: Final = 8 * 1024 * 1024
-"""The largest list of items that a failed loop stores. With a larger one, a retry must compute the same items."""
 _FAILED_ENTRIES: Final = 2
 """The journal entries of an item whose first step fails: scheduled, and failed."""
 
 
-def spawn(
+def start_loop(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, spawn: Spawn
 ) -> None:
     """Start running a loop's items. The loop step resumes when all of them have ended."""
     spawn = items_to_run(scope, attempt, spawn)
+    if t.observer is not None:
+        t.observer.loop_starting(scope, attempt, spawn)
     count = len(spawn.items)
     if count > t.state.limits.loop_items_max:
         text = f"loop has {count} items (limit loop_items_max: {t.state.limits.loop_items_max})"
         node = program.plan.step_ids[spawn.step]
         error = StepError("too_many_items", text, node, retryable=False)
-        t.fail_permanently(x, program, scope, attempt, error, None)
+        fail_permanently(t, x, program, scope, attempt, error, None)
         return
     progress = (scope.kept or {}).get(attempt.segment)
     resumes = progress is not None and progress.digest == spawn.digest and len(progress.results) in (count, 0)
@@ -80,8 +89,8 @@ def spawn(
         not resumes and t.state.level >= LEVEL_0_23 and would_repeat(x, program, scope, attempt.segment)
     ):
         error = (lost_progress if lost else changed_items)(program.first_steps[attempt.segment])
-        t.drop_resume(x, attempt)
-        t.fail_permanently(x, program, scope, attempt, error, None, is_loop=True)
+        drop_resume(t, x, attempt)
+        fail_permanently(t, x, program, scope, attempt, error, None, is_loop=True)
         return
     if progress is None or not resumes:
         progress = SavedLoopProgress(spawn.digest, [b""] * count)
@@ -93,7 +102,7 @@ def spawn(
         return
     too_long = _too_long(t, x, program, scope, attempt, spawn, progress.results.count(b""))
     if too_long is not None and t.state.level < LONG_LOOPS_LEVEL:
-        t.fail_permanently(x, program, scope, attempt, too_long, None)
+        fail_permanently(t, x, program, scope, attempt, too_long, None)
         return
     if attempt.resume is None:
         attempt.items_before = 0  # a restart reuses the same paths and keys
@@ -107,8 +116,8 @@ def spawn(
         del scope.kept[attempt.segment]  # its bytes now count as the loop's
         t.count_bytes(x, -sum(map(len, spawn_values(progress))))
     else:
-        t.discard_loop_progress(x, scope, attempt.segment)
-    t.drop_resume(x, attempt)
+        discard_loop_progress(t, x, scope, attempt.segment)
+    drop_resume(t, x, attempt)
     attempt.number += 1
     attempt.stage = Stage.LOOP
     attempt.since = t.now
@@ -132,7 +141,7 @@ def spawn(
         is_bare=spawn.is_bare,
         keys=spawn.keys,
     )
-    t.start_step_timeout(program, attempt)
+    start_step_timeout(t, program, attempt)
     if attempt.expires:
         attempt.due = attempt.expires
         key = TimerKey(x.id, attempt.segment, scope.path, attempt.number)
@@ -140,7 +149,8 @@ def spawn(
     t.count_bytes(x, sum(map(len, spawn.items)) + len(spawn.carry or b""))
     for value in (*spawn.items, spawn.carry or b""):
         t.retain_payloads(x, value)
-    t.add_journal_entry(
+    add_journal_entry(
+        t,
         x,
         program,
         scope,
@@ -237,20 +247,20 @@ def _advance_loop(
         loop.running += 1
         if saved_body is not None:
             loop.begun_bytes -= partial_body_bytes(saved_body)
-            t.reopen(x, program, child)
+            reopen(t, x, program, child)
             continue
         for segment in program.roots[body]:
-            t.open_segment(x, program, child, segment)
+            open_segment(t, x, program, child, segment)
     t.advancing = outer_loop
     if _is_too_large(t, loop):
-        t.end_loop(x, program, scope, attempt, loop, _too_large(t, program, attempt, loop))
+        end_loop(t, x, program, scope, attempt, loop, _too_large(t, program, attempt, loop))
     elif loop.done == len(loop.items):
         if loop.is_summed and not is_reported:
             record_loop_progress(t, x, program, scope, attempt, loop, is_due=True)
         last_error = NIL if loop.last_error is None else codec.encode(truncate_error(loop.last_error).message)
         failed = codec.encode(float(loop.failed))
         value = array_of([loop.carry or NIL, array_of(loop.results), failed, last_error])
-        t.drop_loop(x, attempt, loop)
+        drop_loop(t, x, attempt, loop)
         _give_outcome(t, x, program, scope, attempt, value, loop.digest, len(loop.items))
 
 
@@ -268,7 +278,7 @@ def _give_outcome(
     attempt.items_before += count
     if t.state.level >= RESUMABLE_LOOPS_LEVEL:
         attempt.digest = digest
-    t.resume(x, program, scope, attempt, outcome)
+    resume_step(t, x, program, scope, attempt, outcome)
 
 
 def item_of(loop: LoopState, index: int, scope: Scope) -> bytes:
@@ -279,187 +289,11 @@ def item_of(loop: LoopState, index: int, scope: Scope) -> bytes:
     return _WITH_OUTER + item[1:] + _OUTER + (scope.item or NIL)
 
 
-def drop_loop(t: Transition, x: Execution, attempt: Attempt, loop: LoopState) -> None:
-    """Release the values of a loop that no longer runs."""
-    t.count_bytes(x, -sum(map(len, loop.items)) - sum(map(len, loop.results)) - len(loop.carry or b""))
-    t.count_bytes(x, -loop.begun_bytes)
-    attempt.loop = None
-    attempt.due = 0.0  # a pending timer then finds another attempt number, or no deadline
-
-
-def save_loop_progress(t: Transition, x: Execution, scope: Scope, attempt: Attempt, loop: LoopState) -> None:
-    """Drop a failed loop as `drop_loop` does, but save its progress for a retry."""
-    t.drop_loop(x, attempt, loop)
-    if not _may_continue(t, loop) or (
-        t.state.level < RESUMABLE_LOOPS_LEVEL and (scope.body or not any(loop.results))
-    ):
-        return
-    for index in loop.failed_at or ():
-        loop.results[index] = b""
-    progress = SavedLoopProgress(loop.digest, loop.results, loop.begun, None, loop.begun_bytes)
-    if not loop.digest:  # A round of a `while_loop` cannot be computed again without the rounds before it.
-        progress.spawn, progress.items_before = spawn_of(loop), attempt.items_before
-    scope.kept = scope.kept or {}
-    scope.kept[attempt.segment] = progress
-    program = t.state.definitions[x.plan].program
-    if loop.digest and t.state.level >= LEVEL_0_23 and program.has_effects[attempt.segment]:
-        # The progress of running iterations is added later, by `save_stopped_iteration`.
-        may_have_written = loop.running > 0 or would_repeat(x, program, scope, attempt.segment)
-        if may_have_written and sum(map(len, loop.items)) <= STORED_ITEMS_BYTES_MAX:
-            progress.spawn, progress.is_fallback = spawn_of(loop), True
-    t.count_bytes(x, _saved_bytes(progress))
-
-
-def _may_continue(t: Transition, loop: LoopState) -> bool:
-    """Below feature level 20, the progress of a `while_loop`, which has no digest, is not stored."""
-    return bool(loop.digest) or t.state.level >= LEVEL_0_23
-
-
-def save_outcome(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> None:
-    """Store the outcome of a finished wait for a retry of its step, if waiting again would repeat or lose something.
-
-    This applies to the results of a loop, to a received signal, and to the outcome of a child that a fork has
-    inherited. Any other outcome is dropped.
-    """
-    if attempt.resume is not None and (attempt.digest or _is_irreplaceable(t, x, attempt, attempt.resume)):
-        progress = SavedLoopProgress(attempt.digest, [], None, attempt.resume)
-        if attempt.digest:
-            progress.is_fallback = _is_irreplaceable(t, x, attempt, attempt.resume)
-        else:
-            progress.items_before = attempt.items_before
-        scope.kept = scope.kept or {}
-        scope.kept[attempt.segment] = progress
-        attempt.resume, attempt.digest = None, b""
-    elif attempt.resume is not None and scope.brought and _has_inherited_child(t, x, scope, attempt):
-        scope.brought[attempt.segment] = replace(scope.brought[attempt.segment], resume=attempt.resume)
-        attempt.resume = None
-    t.drop_resume(x, attempt)
-
-
-def _has_inherited_child(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> bool:
-    """Return whether a fork stops a step before it has read the outcome of its origin's child."""
-    program, segment = t.state.definitions[x.plan].program, attempt.segment
-    return (
-        t.state.level >= LEVEL_0_23
-        and segment in (scope.brought or ())
-        and program.plan.step_types[program.segments[segment].steps[0]] == "sub_workflow"
-        and child_link(x, program, segment, scope.path) is None
-        and (bool(x.ending) or t.is_doomed(x, program, scope))
-    )
-
-
-def _is_irreplaceable(t: Transition, x: Execution, attempt: Attempt, outcome: bytes) -> bool:
-    if t.state.level < LEVEL_0_23:
-        return False
-    program, segment = t.state.definitions[x.plan].program, attempt.segment
-    return outcome.startswith(RECEIVED) or (is_loop(program, segment) and program.has_effects[segment])
-
-
-def restore_outcome(t: Transition, scope: Scope, attempt: Attempt) -> None:
-    """Give a step that is ready again the outcome that `save_outcome` stored for it without a digest."""
-    progress = scope.kept.get(attempt.segment) if scope.kept else None
-    if scope.kept and progress is not None and progress.outcome is not None and not progress.digest:
-        attempt.resume, attempt.items_before = progress.outcome, progress.items_before
-        del scope.kept[attempt.segment]
-
-
-def discard_loop_progress(t: Transition, x: Execution, scope: Scope, segment: int) -> None:
-    """Discard the saved progress of a loop that will not resume."""
-    progress = scope.kept.pop(segment, None) if scope.kept else None
-    if progress is not None:
-        t.count_bytes(x, -_saved_bytes(progress))
-
-
-def restart_with_edit(t: Transition, x: Execution, program: Program, scope: Scope, segment: int) -> None:
-    """Let a failed loop whose input was edited start from its beginning, with new keys. It has not written."""
-    if t.state.level >= LEVEL_0_23 and is_loop(program, segment):
-        discard_loop_progress(t, x, scope, segment)
-        retry_state_of(x).loop_edits += 1
-
-
-def _saved_bytes(progress: SavedLoopProgress) -> int:
-    return (
-        sum(map(len, (*progress.results, *spawn_values(progress))))
-        + progress.begun_bytes
-        + len(progress.outcome or b"")
-    )
-
-
-def save_stopped_iteration(t: Transition, x: Execution, program: Program, scope: LoopBody) -> None:
-    """Add the result or progress of a body without open attempts to its ended loop, if that is saved for a retry."""
-    parent = parent_scope(x, program, scope)
-    progress = parent.kept.get(program.loop_of[scope.body]) if parent is not None and parent.kept else None
-    if progress is None or scope.body in program.reminders:
-        return
-    index = scope.path[-1] - progress.items_before
-    result = t.late_result(program, scope)
-    if result is not None:
-        progress.results[index] = result
-        t.count_bytes(x, len(result))
-    elif has_progress(scope):
-        save_partial_iteration(t, x, program, progress, index, scope)
-
-
-def has_progress(scope: LoopBody) -> bool:
-    """Return whether the body has done anything that a retry need not, or must not, repeat."""
-    return bool(scope.doubts or scope.kept or scope.brought) or any(
-        p & PHASE_MASK == SegmentPhase.DONE for p in scope.phases
-    )
-
-
-def save_partial_iteration(
-    t: Transition,
-    x: Execution,
-    program: Program,
-    loop: LoopState | SavedLoopProgress,
-    index: int,
-    scope: LoopBody,
-) -> None:
-    """Store the progress of an iteration that failed or was stopped.
-
-    If the values of all such iterations are too large, this one is not stored, and a retry starts it from its
-    beginning. If that could repeat a write, the loop is marked so that it does not run again.
-    """
-    saved = strip_for_retry(program, scope)
-    if loop.begun_bytes + partial_body_bytes(saved) > t.state.limits.loop_results_bytes_max:
-        if t.state.level >= LEVEL_0_23 and has_finished_effects(program, scope):
-            mark_lost(x, program.first_steps[program.loop_of[scope.body]], scope.path[:-1])
-        size = len(scope.phases)
-        saved = LoopBody(
-            scope.body, scope.path, bytearray(size), size, {}, {}, {}, None, chosen=[], doubts=scope.doubts
-        )
-    loop.begun = loop.begun or {}
-    loop.begun[index] = saved
-    loop.begun_bytes += partial_body_bytes(saved)
-    t.count_bytes(x, partial_body_bytes(saved))
-
-
-def strip_for_retry(program: Program, scope: LoopBody) -> LoopBody:
-    """Reduce a body in place to the fields that a retry needs, and return it."""
-    if scope.chosen is None and any(program.chooses[s] for s in program.bodies[scope.body].segments):
-        # started below feature level 3, so its branches are unknown
-        scope.phases = bytearray(len(scope.phases))
-    scope.attempts, scope.joins, scope.item, scope.failed = {}, {}, None, None
-    scope.item_keys = None
-    return scope
-
-
-def late_result(t: Transition, program: Program, scope: Scope) -> bytes | None:
-    """Return the result of a body that was being stopped but completed anyway, or None."""
-    if (
-        t.state.level < LOOP_CHECKS_LEVEL
-        or scope.unresolved
-        or any(p & PHASE_MASK == SegmentPhase.FAILED for p in scope.phases)
-    ):
-        return None
-    return program.body_result(scope.body, scope.outputs) or NIL
-
-
 def body_ended(
     t: Transition, x: Execution, program: Program, scope: LoopBody, result: bytes, error: StepError | None
 ) -> None:
     """Handle a loop body that has completed, or has failed and has nothing running."""
-    inside = list(t.subtree(x, program, scope))
+    inside = list(subtree(t, x, program, scope))
     if error is not None and t.state.level >= RESUMABLE_LOOPS_LEVEL:
         for each in reversed(inside[1:]):
             save_stopped_iteration(t, x, program, each)
@@ -469,7 +303,7 @@ def body_ended(
             del x.scopes[(each.body, each.path)]
     parent = parent_scope(x, program, scope)
     if scope.body in program.reminders:
-        t.reminder_ended(x, program, parent)
+        reminder_ended(t, x, program, parent)
         return
     segment = program.loop_of[scope.body]
     attempt = parent.attempts.get(segment) if parent is not None else None
@@ -487,7 +321,7 @@ def body_ended(
     if error is not None:
         loop.failed += 1
         loop.last_error = error
-        if _may_continue(t, loop):
+        if may_continue_loop(t, loop):
             loop.failed_at = loop.failed_at or []
             loop.failed_at.append(index)
             if t.state.level >= RESUMABLE_LOOPS_LEVEL and has_progress(scope):
@@ -495,7 +329,7 @@ def body_ended(
     if loop.is_summed:
         record_loop_progress(t, x, program, parent, attempt, loop)
     if error is not None and loop.broken is None and 0 <= loop.tolerated_failures < loop.failed:
-        t.end_loop(x, program, parent, attempt, loop, error)
+        end_loop(t, x, program, parent, attempt, loop, error)
         return
     if attempt.loop is not loop:
         return  # the loop has ended meanwhile
@@ -540,8 +374,8 @@ def _end_if_broken(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, loop: LoopState
 ) -> None:
     if loop.broken is not None and loop.running == 0:
-        t.save_loop_progress(x, scope, attempt, loop)
-        t.fail_attempt(x, program, scope, attempt, loop.broken, None, is_loop=True)
+        save_loop_progress(t, x, scope, attempt, loop)
+        fail_attempt(t, x, program, scope, attempt, loop.broken, None, is_loop=True)
 
 
 def _break_loop(
@@ -562,23 +396,17 @@ def _break_loop(
     for child in iterations:
         if child.failed is None:
             child.failed = error
-            for inside in list(t.subtree(x, program, child)):
-                t.stop(x, program, inside, at_once=at_once)
+            for inside in list(subtree(t, x, program, child)):
+                stop_scope(t, x, program, inside, at_once=at_once)
     for child in iterations:
         if x.scopes and (child.body, child.path) in x.scopes:
-            t.settle(x, program, child)
+            settle(t, x, program, child)
 
 
-def subtree(t: Transition, x: Execution, program: Program, scope: LoopBody) -> Iterator[LoopBody]:
-    """Yield a loop body's scope, and the scopes of the loops nested in it."""
-    yield scope
-    if scope.body not in program.bodies_with_loops or (not scope.unresolved and scope.failed is None):
-        return  # No inner loop can be running. This avoids a quadratic scan when many bodies run at once.
-    for candidate in list((x.scopes or {}).values()):
-        body, path = candidate.body, candidate.path
-        if len(path) <= len(scope.path):
-            continue
-        while len(path) > len(scope.path):
-            body, path = program.scope_of[program.loop_of[body]], path[:-1]
-        if body == scope.body and path == scope.path:
-            yield candidate
+def reminder_ended(t: Transition, x: Execution, program: Program, parent: Scope | None) -> None:
+    """Resolve a finished reminder in `parent`, the scope of its approval, which may then complete."""
+    if parent is None:
+        return
+    parent.unresolved -= 1
+    if parent.unresolved == 0 and not x.ending and not is_doomed(x, program, parent):
+        scope_done(t, x, program, parent)

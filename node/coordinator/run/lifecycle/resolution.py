@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import TYPE_CHECKING
 
 from node.coordinator.run.encoded_values import NIL
+from node.coordinator.run.lifecycle.activation import open_segment
+from node.coordinator.run.lifecycle.attempts import close_attempt, drop_edit, leave_active, record_end
+from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
+from node.coordinator.run.lifecycle.termination import finish, settle
+from node.coordinator.run.retries.in_doubt_writes import has_used_its_key, note_doubt
+from node.coordinator.run.retries.saved_progress import drop_resume, save_outcome
+from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import LIVE, PHASE_MASK, Execution, Scope, SegmentPhase
-
-if TYPE_CHECKING:
-    from node.coordinator.run.transition import Transition
+from node.coordinator.state.state import LIVE, PHASE_MASK, Attempt, Execution, Scope, SegmentPhase
+from node.language.messages import SegmentResult, StepError
 
 
 def propagate_resolution(
@@ -29,6 +33,8 @@ def propagate_resolution(
     The edges in `live` are live. With `by_default`, so are all unconditional edges.
     """
     live = frozenset(live)  # a step can have thousands of edges
+    if t.observer is not None:
+        t.observer.branches_chosen(scope, segment, live, by_default)
     if program.chooses[segment] and (scope.body == 0 or scope.chosen is not None):
         note_chosen(scope, program, segment, live, by_default=by_default)
     runs: list[int] = []
@@ -53,17 +59,19 @@ def propagate_resolution(
                 continue
             phases[local] = SegmentPhase.SKIPPED
             scope.unresolved -= 1
-            t.add_journal_entry(x, program, scope, JournalEntry(EntryKind.SKIPPED, t.now, target, scope.path))
+            add_journal_entry(
+                t, x, program, scope, JournalEntry(EntryKind.SKIPPED, t.now, target, scope.path)
+            )
             stack.append((target, (), False))
     runs.sort()
     for target in runs:
-        t.open_segment(x, program, scope, target)
+        open_segment(t, x, program, scope, target)
 
 
 def scope_done(t: Transition, x: Execution, program: Program, scope: Scope) -> None:
     """Complete the execution or loop body whose segments are all resolved."""
     if isinstance(scope, Execution):
-        t.finish(x, "completed")
+        finish(t, x, "completed")
         return
     result = program.body_result(scope.body, scope.outputs)
     t.body_ended(x, program, scope, NIL if result is None else result, None)
@@ -88,6 +96,8 @@ def note_chosen(
 
 def reopen(t: Transition, x: Execution, program: Program, scope: Scope) -> None:
     """Continue a scope from its done and skipped segments. All others start again."""
+    if t.observer is not None:
+        t.observer.scope_reopening(scope)
     chosen = frozenset(scope.chosen or ())
     phases = scope.phases
     left: dict[int, int] = {}
@@ -118,11 +128,56 @@ def reopen(t: Transition, x: Execution, program: Program, scope: Scope) -> None:
         if segment in skipped:
             phases[program.local[segment]] = SegmentPhase.SKIPPED
             scope.unresolved -= 1
-            t.add_journal_entry(
-                x, program, scope, JournalEntry(EntryKind.SKIPPED, t.now, segment, scope.path)
+            add_journal_entry(
+                t, x, program, scope, JournalEntry(EntryKind.SKIPPED, t.now, segment, scope.path)
             )
-            t.propagate_resolution(x, program, scope, segment, (), by_default=False)
+            propagate_resolution(t, x, program, scope, segment, (), by_default=False)
     for segment in runs:
-        t.open_segment(x, program, scope, segment)
+        open_segment(t, x, program, scope, segment)
     if scope.unresolved == 0:
-        t.scope_done(x, program, scope)
+        scope_done(t, x, program, scope)
+
+
+def report_late(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, result: SegmentResult
+) -> None:
+    """Apply a result whose execution or loop body is already ending. Finished work is stored, but nothing follows."""
+    finished = result.error is None and result.wait is None and result.spawn is None
+    kind = EntryKind.DONE if finished else EntryKind.STOPPED
+    if finished and program.chooses[attempt.segment] and (scope.body == 0 or scope.chosen is not None):
+        note_chosen(scope, program, attempt.segment, frozenset(result.live), by_default=True)
+    record_end(t, x, program, scope, attempt, result, kind)
+    close_attempt(
+        t, x, program, scope, attempt.segment, SegmentPhase.DONE if finished else SegmentPhase.FAILED
+    )
+    if not finished:
+        save_outcome(t, x, scope, attempt)
+    drop_resume(t, x, attempt)
+    drop_edit(t, x, attempt)
+    settle(t, x, program, scope)
+
+
+def store_shared_state(t: Transition, x: Execution, scope: Scope, state: bytes) -> None:
+    """Store the variables and counters as a task left them.
+
+    Those of a failed task count only if an error port handles the failure, so a retry starts from the same state.
+    """
+    if not (scope.body and t.state.definitions[x.plan].program.reminders):
+        # A body only reads the state, and a reminder may report after other steps have changed it.
+        t.count_bytes(x, len(state) - len(x.shared or b""))
+        x.shared = state
+
+
+def withdraw(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
+    """Close an active attempt that was never dispatched, because its execution or loop body is ending."""
+    if has_used_its_key(x, attempt):
+        note_doubt(t, x, program, scope, attempt, None)
+    leave_active(t, x, program, attempt)
+    report_late(
+        t,
+        x,
+        program,
+        scope,
+        attempt,
+        SegmentResult({}, (), None, {}, StepError("cancelled", "not started", None)),
+    )

@@ -2,39 +2,52 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
+from typing import Final
 
+from node.coordinator.run.approvals.approval_requests import archive_approval
 from node.coordinator.run.encoded_values import NIL
-from node.coordinator.run.lifecycle.admission import LATE_TIMER
+from node.coordinator.run.lifecycle.attempts import close_attempt, drop_edit, take_dead_letter, unpark
 from node.coordinator.run.lifecycle.classification import adjust_key_row_users
-from node.coordinator.run.lifecycle.triggers import trigger_rows_of
+from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
+from node.coordinator.run.recordings.recorded_events import LookupKind
 from node.coordinator.run.releases.canary_counts import count_ended
-from node.coordinator.run.retries.in_doubt_writes import has_used_its_key
-from node.coordinator.state.effects import FinishedExecution, TimerKey, TimerSet
+from node.coordinator.run.retries.in_doubt_writes import has_used_its_key, note_doubt
+from node.coordinator.run.retries.saved_progress import (
+    drop_loop,
+    late_result,
+    save_loop_progress,
+    save_outcome,
+    save_stopped_iteration,
+)
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.effects import FinishedExecution
 from node.coordinator.state.executions.approval_request import ENDED
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.state import (
     Attempt,
     Execution,
+    Gate,
     LoopBody,
     Scope,
     SegmentPhase,
     Stage,
+    budget_queue_key,
     decrement_count,
+    is_doomed,
     parent_scope,
     scopes_of,
 )
+from node.coordinator.state.timers import GATE_TIMER, LATE_TIMER, TimerKey, TimerSet
 from node.feature_levels import LEVEL_0_23, RESUMABLE_LOOPS_LEVEL
 from node.language.durations import format_duration
-from node.language.messages import SegmentResult, StepError
+from node.language.messages import StepError
 
-if TYPE_CHECKING:
-    from node.coordinator.run.transition import Transition
+_CLOSED: Final = StepError("cancelled", "the question is not open any more", None, retryable=False)
 
 
-def end(
+def end_execution(
     t: Transition,
     x: Execution,
     program: Program,
@@ -49,13 +62,13 @@ def end(
     """
     x.ending = status
     x.error = error
-    t.leave_gate(x)
+    leave_gate(t, x)
     for scope in scopes_of(x):
-        t.stop(x, program, scope, at_once=at_once)
-    t.settle(x, program, x)
+        stop_scope(t, x, program, scope, at_once=at_once)
+    settle(t, x, program, x)
 
 
-def stop(t: Transition, x: Execution, program: Program, scope: Scope, *, at_once: bool = False) -> None:
+def stop_scope(t: Transition, x: Execution, program: Program, scope: Scope, *, at_once: bool = False) -> None:
     """Close the scope's attempts that are not running, and ask those that may be running to end."""
     for segment, attempt in list(scope.attempts.items()):
         if attempt.stage in (Stage.ACTIVE, Stage.QUEUED):
@@ -64,26 +77,26 @@ def stop(t: Transition, x: Execution, program: Program, scope: Scope, *, at_once
         if attempt.stage == Stage.ACTIVE:
             continue
         child_id = attempt.name if attempt.stage == Stage.CHILD else None
-        if child_id is not None and t.wait_for_stopping_child(x, scope, attempt):
+        if child_id is not None and wait_for_stopping_child(t, x, scope, attempt):
             continue
         if attempt.stage == Stage.QUEUED:
             decrement_count(t.state.queued, program.queues[segment])
         if attempt.loop is not None and (x.ending != "cancelled" or _is_continuable_child(t, x)):
-            t.save_loop_progress(x, scope, attempt, attempt.loop)
+            save_loop_progress(t, x, scope, attempt, attempt.loop)
         elif attempt.loop is not None:
-            t.drop_loop(x, attempt, attempt.loop)
+            drop_loop(t, x, attempt, attempt.loop)
         elif attempt.dead:
-            dead_letter = t.take_dead_letter(x, scope, attempt)
-            t.note_doubt(x, program, scope, attempt, dead_letter.error)
+            dead_letter = take_dead_letter(t, x, scope, attempt)
+            note_doubt(t, x, program, scope, attempt, dead_letter.error)
             t.state.deadletters.totals.dropped += 1
         else:
             if has_used_its_key(x, attempt):
-                t.note_doubt(x, program, scope, attempt, None)
+                note_doubt(t, x, program, scope, attempt, None)
             if attempt.stage == Stage.SIGNAL:
-                t.close_approval(x, program, scope, attempt, ENDED)
-            t.unpark(x, scope, attempt, fired=False)
-        t.save_outcome(x, scope, attempt)
-        t.drop_edit(x, attempt)
+                close_approval(t, x, program, scope, attempt, ENDED)
+            unpark(t, x, scope, attempt, fired=False)
+        save_outcome(t, x, scope, attempt)
+        drop_edit(t, x, attempt)
         number, used = attempt.failures + 1, attempt.take_used()
         stopped = JournalEntry(
             EntryKind.STOPPED,
@@ -95,10 +108,10 @@ def stop(t: Transition, x: Execution, program: Program, scope: Scope, *, at_once
             node=attempt.node,
             waits=attempt.waits,
         )
-        t.add_journal_entry(x, program, scope, stopped)
-        t.close(x, program, scope, segment, SegmentPhase.FAILED)
+        add_journal_entry(t, x, program, scope, stopped)
+        close_attempt(t, x, program, scope, segment, SegmentPhase.FAILED)
         if child_id is not None:
-            t.abandon_or_cancel_child(child_id)
+            abandon_or_cancel_child(t, child_id)
 
 
 def _is_continuable_child(t: Transition, x: Execution) -> bool:
@@ -106,25 +119,11 @@ def _is_continuable_child(t: Transition, x: Execution) -> bool:
     return x.parent is not None and t.state.level >= LEVEL_0_23
 
 
-def withdraw(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
-    """Close an active attempt that was never dispatched, because its execution or loop body is ending."""
-    if has_used_its_key(x, attempt):
-        t.note_doubt(x, program, scope, attempt, None)
-    t.leave_active(x, program, attempt)
-    t.report_late(
-        x,
-        program,
-        scope,
-        attempt,
-        SegmentResult({}, (), None, {}, StepError("cancelled", "not started", None)),
-    )
-
-
 def settle(t: Transition, x: Execution, program: Program, scope: Scope) -> None:
     """Finish an ending execution or a failed loop body if its last active attempt has closed."""
     if x.ending:
         if x.active == 0:
-            t.finish(x, x.ending)
+            finish(t, x, x.ending)
         return
     enclosing: Scope | None = scope
     while isinstance(enclosing, LoopBody):
@@ -132,11 +131,11 @@ def settle(t: Transition, x: Execution, program: Program, scope: Scope) -> None:
         if enclosing.failed is not None and (enclosing.body, enclosing.path) in (x.scopes or {}):
             active = any(
                 attempt.stage == Stage.ACTIVE
-                for inside in t.subtree(x, program, enclosing)
+                for inside in subtree(t, x, program, enclosing)
                 for attempt in inside.attempts.values()
             )
             if not active:
-                result = t.late_result(program, enclosing)
+                result = late_result(t, program, enclosing)
                 t.body_ended(
                     x, program, enclosing, result or NIL, enclosing.failed if result is None else None
                 )
@@ -161,7 +160,7 @@ def finish(t: Transition, x: Execution, status: str) -> None:
     may_continue = status == "failed" or (status == "cancelled" and _is_continuable_child(t, x))
     if may_continue and state.level >= RESUMABLE_LOOPS_LEVEL:
         for scope in reversed(list((x.scopes or {}).values())):  # innermost first
-            t.save_stopped_iteration(x, definition.program, scope)
+            save_stopped_iteration(t, x, definition.program, scope)
     state.held -= x.held
     state.count_live(x.tenant, -1, -x.held)
     definition.references -= 1
@@ -189,16 +188,153 @@ def finish(t: Transition, x: Execution, status: str) -> None:
         t.notify_trigger(x, x.starter)
 
 
-def notify_trigger(t: Transition, x: Execution, trigger: TriggerOrigin) -> None:
-    """Notify the trigger that its execution has ended."""
-    trigger_rows_of(t.state, trigger).ended(t, x, trigger)
-
-
-def expire(t: Transition, x: Execution, program: Program) -> None:
+def expire_execution(t: Transition, x: Execution, program: Program) -> None:
     """Fail an execution that has reached its deadline."""
     x.deadline = 0.0
     if x.ending:
         return
     duration = format_duration(round(x.timeout_s * 1e9))
     error = StepError("timeout", f"workflow execution timeout: exceeded {duration}", None, retryable=False)
-    t.end(x, program, "failed", error, at_once=True)
+    end_execution(t, x, program, "failed", error, at_once=True)
+
+
+def close_approval(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    status: str,
+    outcome: bytes | None = None,
+) -> None:
+    """Close a step's approval request, if it has one. Call this before its wait ends. `outcome` is the decision."""
+    approval = archive_approval(t, x, program, scope, attempt, status, outcome)
+    if approval is None:
+        return
+    if x.ending or is_doomed(x, program, scope):
+        return  # ending the scope also stops its reminders
+    body = program.segments[attempt.segment].body
+    numbers = range(attempt.items_before - len(approval.talk), attempt.items_before)
+    for number in numbers if body is not None and x.scopes else ():
+        reminder = (x.scopes or {}).get((body or 0, (*scope.path, number)))
+        if reminder is not None and reminder.failed is None:
+            fail_scope(t, x, program, reminder, _CLOSED)
+
+
+def subtree(t: Transition, x: Execution, program: Program, scope: LoopBody) -> Iterator[LoopBody]:
+    """Yield a loop body's scope, and the scopes of the loops nested in it."""
+    yield scope
+    if scope.body not in program.bodies_with_loops or (not scope.unresolved and scope.failed is None):
+        return  # No inner loop can be running. This avoids a quadratic scan when many bodies run at once.
+    for candidate in list((x.scopes or {}).values()):
+        body, path = candidate.body, candidate.path
+        if len(path) <= len(scope.path):
+            continue
+        while len(path) > len(scope.path):
+            body, path = program.scope_of[program.loop_of[body]], path[:-1]
+        if body == scope.body and path == scope.path:
+            yield candidate
+
+
+def is_attached(child: Execution | None, attempt: Attempt) -> bool:
+    """Return whether the child is running and will report its end to this attempt."""
+    parent = child.parent if child is not None else None
+    return parent is not None and (parent.segment, parent.attempt) == (attempt.segment, attempt.number)
+
+
+def wait_for_stopping_child(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> bool:
+    """Cancel the child of a cancelled execution, and return True, if the execution must wait for the child's writes.
+
+    The attempt then counts as active until the child has ended.
+    """
+    if x.ending != "cancelled" or t.state.level < LEVEL_0_23:
+        return False
+    if not t.read_external(LookupKind.CHILD_WRITES, _child_is_writing, x, scope, attempt):
+        return False
+    child_id = attempt.name or ""
+    unpark(t, x, scope, attempt, fired=False)
+    attempt.name = child_id
+    x.active += 1
+    abandon_or_cancel_child(t, child_id)
+    return True
+
+
+def _child_is_writing(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> bool | None:
+    child = t.state.executions.get(attempt.name or "")
+    if (
+        child is None
+        or child.parent is None
+        or child.parent.on_cancel != "cancel"
+        or not is_attached(child, attempt)
+    ):
+        return None
+    writes = t.state.definitions[child.plan].program.writes
+    for inner in scopes_of(child):
+        for each in inner.attempts.values():
+            if each.stage == Stage.ACTIVE and writes[each.segment]:
+                return True
+            if each.stage == Stage.CHILD and _child_is_writing(t, child, inner, each):
+                return True
+    return None
+
+
+def abandon_or_cancel_child(t: Transition, child_id: str) -> None:
+    """Cancel a child that its parent no longer waits for, unless it was started with `on_cancel: abandon`."""
+    child = t.state.executions.get(child_id)
+    if child is None or child.ending or child.parent is None or child.parent.on_cancel != "cancel":
+        return
+    t.touch(child)
+    child.stopped_by_parent = t.state.level >= LEVEL_0_23
+    text = f"cancelled: execution {child.parent.id}, which started it, waits for it no more"
+    child.journal.append(JournalEntry(EntryKind.CANCELLING, t.now, text=text.removeprefix("cancelled: ")))
+    program = t.state.definitions[child.plan].program
+    end_execution(t, child, program, "cancelled", StepError("cancelled", text, None, retryable=False))
+
+
+def enforce_journal_limit(t: Transition, x: Execution, program: Program) -> None:
+    """Fail a running execution whose journal or retry state has grown too large."""
+    entries_max = t.state.limits.journal_max
+    unfinished_max = t.state.limits.loop_items_max
+    if x.ending or x.status:
+        return
+    if len(x.journal) > entries_max:
+        text = f"execution history is too long: over {entries_max} entries (limit journal_max)"
+    elif x.retry_state is not None and x.retry_state.size > unfinished_max:
+        text = f"more than {unfinished_max} writes are in doubt or children are unfinished (limit loop_items_max)"
+    else:
+        return
+    end_execution(t, x, program, "failed", StepError("history_too_long", text, None, retryable=False))
+
+
+def leave_gate(t: Transition, x: Execution) -> None:
+    """Stop an execution's wait for admission, for example because it ends early."""
+    if x.gate == Gate.OPEN:
+        return
+    if x.gate == Gate.BUDGET:
+        t.state.budgets.remove_waiting(budget_queue_key(x), x.id)
+    if x.gate_due:
+        t.fx.timers_cleared.append(TimerSet(TimerKey(x.id, GATE_TIMER, (), 0), x.gate_due))
+        x.gate_due = 0.0
+    x.gate = Gate.OPEN
+    x.parked -= 1
+
+
+def fail_scope(t: Transition, x: Execution, program: Program, scope: Scope, error: StepError) -> None:
+    """Fail the execution or the enclosing loop body because of an unhandled error."""
+    if isinstance(scope, Execution):
+        end_execution(t, x, program, "failed", _execution_error(program, error))
+        return
+    scope.failed = error
+    for inside in list(subtree(t, x, program, scope)):
+        stop_scope(t, x, program, inside)
+    settle(t, x, program, scope)
+
+
+def _execution_error(program: Program, error: StepError) -> StepError:
+    """Return the execution's error for a step's failure. Language version 1 uses the original engine's wording."""
+    if program.level != 1 or error.node is None:
+        return error
+    prefix = f"error executing node {error.node}: "
+    if error.message.startswith(prefix):
+        return error
+    return StepError(error.code, prefix + error.message, error.node, error.retryable, error.type)

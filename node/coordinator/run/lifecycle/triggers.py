@@ -7,19 +7,25 @@ it needs its *turn*, which is one of the trigger's slots, and then waits for the
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, TypeVar, cast
 
+from node.coordinator.run.transition import Transition
 from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.state import Execution, State
 from node.coordinator.state.tables import Rows
 
-if TYPE_CHECKING:
-    from node.coordinator.run.commands.executions import Start
-    from node.coordinator.run.transition import Transition
-
 K = TypeVar("K")
 R = TypeVar("R")
+
+
+class TriggerStart(NamedTuple):
+    """The fields of a `Start` command that its trigger needs in order to decide on it."""
+
+    id: str
+    tenant: str
+    claim: bytes
+    refused: str
 
 
 class TriggerText(NamedTuple):
@@ -60,7 +66,7 @@ class TriggerRows(Rows[K, R]):
         return ""
 
     def claim(
-        self, t: Transition, start: Start, starter: TriggerOrigin, full: str
+        self, t: Transition, start: TriggerStart, starter: TriggerOrigin, full: str
     ) -> TriggerOrigin | CommandRefused:
         """Decide whether a start goes ahead, and record the decision. Return the execution's `TriggerOrigin`, or a
         refusal.

@@ -2,15 +2,32 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
-from node.coordinator.run.approvals.approval_quorum import encode_votes
+from node.coordinator.run.approvals.approval_quorum import count_buffered, count_decision, encode_votes
+from node.coordinator.run.approvals.approval_requests import open_approval
 from node.coordinator.run.approvals.decisions import APPROVAL, waiting_for
 from node.coordinator.run.encoded_values import NIL, RECEIVED, WAIT_MAX_S
-from node.coordinator.run.interventions.fork_state import has_saved_items, remaining_wait, resume_saved_loop
+from node.coordinator.run.interventions.fork_state import remaining_wait, resume_saved_loop
+from node.coordinator.run.lifecycle.activation import (
+    enqueue_attempt,
+    has_saved_items,
+    make_ready,
+    resume_step,
+)
+from node.coordinator.run.lifecycle.attempts import park_with_timeout, unpark
+from node.coordinator.run.lifecycle.children import start_child
 from node.coordinator.run.lifecycle.classification import may_use_cached
+from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
+from node.coordinator.run.lifecycle.loops import end_loop
+from node.coordinator.run.lifecycle.termination import abandon_or_cancel_child, close_approval
+from node.coordinator.run.lifecycle.timeouts import start_step_timeout
 from node.coordinator.run.recordings.recorded_events import LookupKind, WaitRefusal
+from node.coordinator.run.retries.dead_letters import expire_dead_letter
+from node.coordinator.run.retries.failures import fail_attempt, refuse_wait
 from node.coordinator.run.retries.legacy_retries import derive_retry_state
+from node.coordinator.run.retries.saved_progress import drop_resume
+from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.approval_request import DECIDED, TIMED_OUT
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
@@ -22,36 +39,35 @@ from node.language.durations import format_duration
 from node.language.messages import StepError, Wait
 from node.values.classified_format import attach_key_row, key_scope_of
 
-if TYPE_CHECKING:
-    from node.coordinator.run.transition import Transition
-
 _FOUND: Final = b"\x82\xa5found\xc3\xa5value"
 _NOT_FOUND: Final = b"\x82\xa5found\xc2\xa5value\xc0"
 _KEYED_WAITS: Final = frozenset({"cache_get", "cache_set", "cache_delete", "rate"})
 
 
-def wait(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, wait: Wait) -> None:
+def begin_wait(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, wait: Wait
+) -> None:
     """Handle a step's request to wait. Park its attempt, or resume it if the outcome is already available."""
-    t.drop_resume(x, attempt)
+    drop_resume(t, x, attempt)
     attempt.number += 1  # a second report of the attempt that asked for the wait is stale
     text = wait.kind if wait.name is None else f"{wait.kind} {wait.name}"
     if scope.brought:
         wait = remaining_wait(t, scope, attempt, wait)
-    t.start_step_timeout(program, attempt)
+    start_step_timeout(t, program, attempt)
     if wait.kind in _KEYED_WAITS:
         if not _handle_keyed_wait(t, x, program, scope, attempt, wait):
             return
     elif wait.kind == "child":
-        if not t.start_child(x, program, scope, attempt, wait):
+        if not start_child(t, x, program, scope, attempt, wait):
             return
         text = f"child {attempt.name}"
     elif wait.kind == "signal":
         name = wait.name or ""
-        payload = t.count_buffered(x, program, scope, attempt, name)
+        payload = count_buffered(t, x, program, scope, attempt, name)
         if payload is not None:
-            t.open_approval(x, program, scope, attempt, wait, is_answered=True)
-            t.close_approval(x, program, scope, attempt, DECIDED, payload)
-            t.resume(x, program, scope, attempt, RECEIVED + payload)
+            open_approval(t, x, program, scope, attempt, wait, is_answered=True)
+            close_approval(t, x, program, scope, attempt, DECIDED, payload)
+            resume_step(t, x, program, scope, attempt, RECEIVED + payload)
             return
         attempt.name = name
         attempt.due = t.now + wait.duration_s if wait.duration_s is not None else 0.0
@@ -62,32 +78,17 @@ def wait(t: Transition, x: Execution, program: Program, scope: Scope, attempt: A
         ):
             attempt.approvers = wait.data
             t.count_bytes(x, len(wait.data))
-        t.park_with_timeout(x, scope, attempt, Stage.SIGNAL)
-        t.open_approval(x, program, scope, attempt, wait)
+        park_with_timeout(t, x, scope, attempt, Stage.SIGNAL)
+        open_approval(t, x, program, scope, attempt, wait)
     elif wait.kind == "until":
         attempt.due = max(wait.until or 0.0, 1e-9)
         attempt.wall = True
-        t.park_with_timeout(x, scope, attempt, Stage.TIMER)
+        park_with_timeout(t, x, scope, attempt, Stage.TIMER)
     else:
         attempt.due = t.now + max(wait.duration_s or 0.0, 0.0)
-        t.park_with_timeout(x, scope, attempt, Stage.TIMER)
+        park_with_timeout(t, x, scope, attempt, Stage.TIMER)
     waits = JournalEntry(EntryKind.WAITING, t.now, attempt.segment, scope.path, text=text, number=attempt.due)
-    t.add_journal_entry(x, program, scope, waits)
-
-
-def start_step_timeout(t: Transition, program: Program, attempt: Attempt) -> None:
-    """Start a step's `timeout_s` at its first wait."""
-    timeout_s = program.timeouts[attempt.segment]
-    if timeout_s is not None and not attempt.expires:
-        attempt.expires = t.now + timeout_s
-
-
-def park_with_timeout(t: Transition, x: Execution, scope: Scope, attempt: Attempt, stage: Stage) -> None:
-    """Park an attempt, at most until its step times out."""
-    if attempt.expires and not (attempt.due and attempt.due < attempt.expires):
-        attempt.due = attempt.expires
-        attempt.wall = False
-    t.park(x, scope, attempt, stage)
+    add_journal_entry(t, x, program, scope, waits)
 
 
 def _handle_keyed_wait(
@@ -97,12 +98,12 @@ def _handle_keyed_wait(
     response = t.read_external(LookupKind.KEYED, _keyed_response, x, scope, attempt, wait)
     if isinstance(response, float):
         attempt.due = response
-        t.park_with_timeout(x, scope, attempt, Stage.TIMER)
+        park_with_timeout(t, x, scope, attempt, Stage.TIMER)
         return True
     if response is None or isinstance(response, bytes):
-        t.resume(x, program, scope, attempt, response or NIL)
+        resume_step(t, x, program, scope, attempt, response or NIL)
     else:
-        t.refuse_wait(x, program, scope, attempt, wait, *response)
+        refuse_wait(t, x, program, scope, attempt, wait, *response)
     return False
 
 
@@ -128,40 +129,24 @@ def _keyed_response(
         return "result_invalid", f"{wait.kind}: {error}", False
 
 
-def refuse_wait(
-    t: Transition,
-    x: Execution,
-    program: Program,
-    scope: Scope,
-    attempt: Attempt,
-    wait: Wait,
-    code: str,
-    text: str,
-    retryable: bool,
-) -> None:
-    """Fail an attempt whose wait request cannot be served."""
-    error = StepError(code, text, program.plan.step_ids[wait.step], retryable)
-    t.fail_attempt(x, program, scope, attempt, error, None)
-
-
-def fire(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
+def fire_timer(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
     """Handle an attempt whose timer is due."""
     stage = attempt.stage
     if stage == Stage.DEAD:
-        t.expire_dead_letter(x, program, scope, attempt)
+        expire_dead_letter(t, x, program, scope, attempt)
         return
     if stage != Stage.BACKOFF and attempt.expires and attempt.due >= attempt.expires and not attempt.wall:
         _time_out(t, x, program, scope, attempt)
         return
     value = encode_votes(attempt)
     if stage == Stage.SIGNAL:
-        t.close_approval(x, program, scope, attempt, TIMED_OUT)
-    t.unpark(x, scope, attempt, fired=True)
+        close_approval(t, x, program, scope, attempt, TIMED_OUT)
+    unpark(t, x, scope, attempt, fired=True)
     if stage == Stage.RATE:
         if x.paused is not None or x.is_migrating:
-            t.make_ready(x, program, scope, attempt)
+            make_ready(t, x, program, scope, attempt)
         else:
-            t.enqueue_attempt(x, program, scope, attempt)
+            enqueue_attempt(t, x, program, scope, attempt)
         return
     if stage == Stage.BACKOFF:
         derive_retry_state(t.state, x, program)
@@ -169,14 +154,14 @@ def fire(t: Transition, x: Execution, program: Program, scope: Scope, attempt: A
         again = JournalEntry(
             EntryKind.SCHEDULED, t.now, attempt.segment, scope.path, attempt.failures + 1, steps=steps
         )
-        t.add_journal_entry(x, program, scope, again)
-        t.make_ready(x, program, scope, attempt)
+        add_journal_entry(t, x, program, scope, again)
+        make_ready(t, x, program, scope, attempt)
         return
     if scope.kept and has_saved_items(scope, attempt):
         resume_saved_loop(t, x, program, scope, attempt)
         return
-    t.add_journal_entry(x, program, scope, JournalEntry(EntryKind.FIRED, t.now, attempt.segment, scope.path))
-    t.resume(x, program, scope, attempt, value)
+    add_journal_entry(t, x, program, scope, JournalEntry(EntryKind.FIRED, t.now, attempt.segment, scope.path))
+    resume_step(t, x, program, scope, attempt, value)
 
 
 def _time_out(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
@@ -186,38 +171,18 @@ def _time_out(t: Transition, x: Execution, program: Program, scope: Scope, attem
     error = StepError("timeout", f"the step did not end within {limit}", node)
     if attempt.loop is not None:
         attempt.due = 0.0
-        t.end_loop(x, program, scope, attempt, attempt.loop, error, at_once=True)
+        end_loop(t, x, program, scope, attempt, attempt.loop, error, at_once=True)
         return
     child_id = attempt.name if attempt.stage == Stage.CHILD else None
     if attempt.stage == Stage.SIGNAL:
-        t.close_approval(x, program, scope, attempt, TIMED_OUT)
-    t.unpark(x, scope, attempt, fired=True)
-    t.fail_attempt(x, program, scope, attempt, error, None)
+        close_approval(t, x, program, scope, attempt, TIMED_OUT)
+    unpark(t, x, scope, attempt, fired=True)
+    fail_attempt(t, x, program, scope, attempt, error, None)
     if child_id is not None:
-        t.abandon_or_cancel_child(child_id)
+        abandon_or_cancel_child(t, child_id)
 
 
-def resume(
-    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, value: bytes
-) -> None:
-    """Make a step ready again, with `value` as the outcome of its wait."""
-    attempt.resume = value
-    t.count_bytes(x, len(value))
-    t.retain_payloads(x, value)
-    t.make_ready(x, program, scope, attempt)
-
-
-def take_signal(t: Transition, x: Execution, name: str, at: int = 0) -> bytes:
-    """Remove and return the buffered signal at index `at`, by default the oldest."""
-    signals = x.signals or {}
-    payload = signals[name].pop(at)
-    if not signals[name]:
-        del signals[name]
-    t.count_bytes(x, -len(payload))
-    return payload
-
-
-def signal(
+def deliver_signal(
     t: Transition,
     x: Execution,
     program: Program,
@@ -229,11 +194,11 @@ def signal(
     receiver = to or next(waiting_for(x, name), None)
     if receiver is not None:
         scope, attempt = receiver
-        value = t.count_decision(x, program, scope, attempt, payload)
+        value = count_decision(t, x, program, scope, attempt, payload)
         if value is not None:
-            t.close_approval(x, program, scope, attempt, DECIDED, value)
-            t.unpark(x, scope, attempt, fired=False)
-            t.resume(x, program, scope, attempt, RECEIVED + value)
+            close_approval(t, x, program, scope, attempt, DECIDED, value)
+            unpark(t, x, scope, attempt, fired=False)
+            resume_step(t, x, program, scope, attempt, RECEIVED + value)
         return
     if x.signals is None:
         x.signals = {}

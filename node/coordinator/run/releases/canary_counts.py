@@ -7,17 +7,14 @@ evaluates.
 from __future__ import annotations
 
 from sys import intern
-from typing import TYPE_CHECKING
 from zlib import crc32
 
+from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.active_time import active_s
 from node.coordinator.state.resources.releases import SLICES, CanaryRelease, OutcomeTally, ReleaseCounts
 from node.coordinator.state.state import Execution, State
 from node.feature_levels import LABELS_LEVEL
 from node.tenants import key_of
-
-if TYPE_CHECKING:
-    from node.coordinator.run.transition import Transition
 
 
 def enrol_in_release(t: Transition, x: Execution, label: str, draw: int) -> None:

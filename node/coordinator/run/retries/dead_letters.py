@@ -2,28 +2,38 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec.structs import replace
 
 from node.coordinator.run.encoded_values import error_for_journal
-from node.coordinator.run.lifecycle.loops import restart_with_edit
-from node.coordinator.run.lifecycle.results import duration_s
+from node.coordinator.run.interventions.operator_actions import pause_execution, resume_paused_attempts
+from node.coordinator.run.lifecycle.activation import make_ready_again
+from node.coordinator.run.lifecycle.attempts import (
+    close_attempt,
+    drop_edit,
+    duration_s,
+    park,
+    take_dead_letter,
+)
+from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
+from node.coordinator.run.lifecycle.resolution import propagate_resolution, scope_done
+from node.coordinator.run.lifecycle.termination import fail_scope
+from node.coordinator.run.lifecycle.timeouts import suspend_timeout
 from node.coordinator.run.recordings.recorded_events import LookupKind
 from node.coordinator.run.releases.canary_counts import count_dead
-from node.coordinator.run.retries.failures import with_loop_location
-from node.coordinator.run.retries.in_doubt_writes import leaves_doubt
+from node.coordinator.run.retries.in_doubt_writes import leaves_doubt, note_doubt
 from node.coordinator.run.retries.legacy_retries import derive_retry_state
+from node.coordinator.run.retries.loop_locations import with_loop_location
 from node.coordinator.run.retries.retry_tracking import input_replaced, redriven_by_person, resolved_by_person
-from node.coordinator.state.effects import TimerKey, TimerSet
+from node.coordinator.run.retries.saved_progress import restart_with_edit
+from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions import deadletters as dl
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, encode_timings, operation_entry
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import Attempt, Execution, PauseInfo, Scope, SegmentPhase, Stage
+from node.coordinator.state.state import Attempt, Execution, PauseInfo, Scope, SegmentPhase, Stage, scope_at
+from node.coordinator.state.timers import TimerKey, TimerSet
 from node.language.messages import SegmentResult, StepError
-
-if TYPE_CHECKING:
-    from node.coordinator.run.transition import Transition
 
 _LEGAL_HOLD_EXTENSION_S: Final = 86_400.0
 
@@ -57,11 +67,11 @@ def create_dead_letter(
         refused = JournalEntry(
             EntryKind.NO_LETTER, t.now, segment, path, error=error_for_journal(x, error), number=count
         )
-        t.add_journal_entry(x, program, scope, refused)
+        add_journal_entry(t, x, program, scope, refused)
         return False
     if x.release:
         count_dead(t, x)
-    t.note_failure(program, attempt, error, attempt.failures + 1)
+    note_failure(t, program, attempt, error, attempt.failures + 1)
     failures, attempt.errors = attempt.errors or [], None
     step = program.last_steps[segment] if error.node is None else error.node
     expires = t.now + limits.keep_s if kind == dl.DEAD_LETTER and limits.keep_s > 0 else 0.0
@@ -100,18 +110,18 @@ def create_dead_letter(
         node=attempt.take_node(),
         waits=attempt.take_waits(),
     )
-    t.add_journal_entry(x, program, scope, dead)
+    add_journal_entry(t, x, program, scope, dead)
     attempt.dead = dead_letter.number
     attempt.number += 1
     attempt.expires = 0.0
     attempt.wall = False
     attempt.due = expires
-    t.park(x, scope, attempt, Stage.DEAD)
-    t.suspend_timeout(x)
+    park(t, x, scope, attempt, Stage.DEAD)
+    suspend_timeout(t, x)
     if kind == dl.PAUSE and x.paused is None:
         why = f"step {step}: {error.message}"[: dl.MESSAGE_CHARS_MAX]
         x.journal.append(operation_entry(t.now, "execution_paused", by=dl.BY_POLICY, reason=why))
-        t.pause(x, program, PauseInfo(t.now, dl.BY_POLICY, why))
+        pause_execution(t, x, program, PauseInfo(t.now, dl.BY_POLICY, why))
     return True
 
 
@@ -135,18 +145,7 @@ def _unpause_after(t: Transition, x: Execution, program: Program, dead_letter: d
         return
     if all(other.kind != dl.PAUSE for other in t.state.deadletters.of_execution(x.id)):
         x.journal.append(operation_entry(t.now, "execution_resumed", by=dl.BY_POLICY))
-        t.unpause(x, program)
-
-
-def take_dead_letter(
-    t: Transition, x: Execution, scope: Scope, attempt: Attempt, *, fired: bool = False
-) -> dl.DeadLetter:
-    """Remove and return an attempt's dead letter, which ends its wait."""
-    t.unpark(x, scope, attempt, fired=fired)
-    dead_letter = t.state.deadletters.remove(attempt.dead)
-    attempt.dead = 0
-    t.resume_timeout(x)
-    return dead_letter
+        unpause(t, x, program)
 
 
 def redrive_dead_letter(
@@ -165,7 +164,7 @@ def redrive_dead_letter(
     doubt. A migration passes `keeps_key`, because it must not change any key.
     """
     derive_retry_state(t.state, x, program)
-    dead_letter = t.take_dead_letter(x, scope, attempt)
+    dead_letter = take_dead_letter(t, x, scope, attempt)
     t.state.deadletters.totals.redriven += 1
     attempt.failures = attempt.losses = attempt.lost = 0
     attempt.heartbeat = None
@@ -175,9 +174,9 @@ def redrive_dead_letter(
     if not attempt.is_unsure and not keeps_key:
         attempt.generation += 1
     elif keeps_key and not attempt.generation:
-        t.note_doubt(x, program, scope, attempt, None)  # nothing else says that it has been tried
+        note_doubt(t, x, program, scope, attempt, None)  # nothing else says that it has been tried
     if edited is not None:
-        t.drop_edit(x, attempt)
+        drop_edit(t, x, attempt)
         t.count_bytes(x, len(edited))
         t.retain_payloads(x, edited)
         attempt.edited = edited
@@ -186,31 +185,33 @@ def redrive_dead_letter(
     generation = float(attempt.generation if attempt.edited is None else -attempt.generation)
     _record_dead_letter(t, x, program, scope, dead_letter, EntryKind.REDRIVEN, generation)
     _unpause_after(t, x, program, dead_letter)
-    t.add_journal_entry(
-        x, program, scope, JournalEntry(EntryKind.SCHEDULED, t.now, attempt.segment, scope.path, 1)
+    add_journal_entry(
+        t, x, program, scope, JournalEntry(EntryKind.SCHEDULED, t.now, attempt.segment, scope.path, 1)
     )
-    t.make_ready_again(x, program, scope, attempt)
+    make_ready_again(t, x, program, scope, attempt)
+    if t.observer is not None:
+        t.observer.attempt_input_set(scope, attempt)
 
 
 def resolve_dead_letter(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, value: bytes
 ) -> None:
     """Complete the step with `value` as its result. The caller has checked that this is allowed."""
-    dead_letter = t.take_dead_letter(x, scope, attempt)
+    dead_letter = take_dead_letter(t, x, scope, attempt)
     t.state.deadletters.totals.resolved += 1
     segment = attempt.segment
     step = program.segments[segment].steps[-1]
     _record_dead_letter(t, x, program, scope, dead_letter, EntryKind.RESOLVED, 0.0)
     _unpause_after(t, x, program, dead_letter)
-    t.drop_edit(x, attempt)
+    drop_edit(t, x, attempt)
     t.count_bytes(x, len(value) - len(scope.outputs.get(step, b"")))
     t.retain_payloads(x, value)
     scope.outputs[step] = value
     resolved_by_person(x, program, segment, scope.path)
-    t.close(x, program, scope, segment, SegmentPhase.DONE)
-    t.propagate_resolution(x, program, scope, segment, (), by_default=True)
+    close_attempt(t, x, program, scope, segment, SegmentPhase.DONE)
+    propagate_resolution(t, x, program, scope, segment, (), by_default=True)
     if scope.unresolved == 0:
-        t.scope_done(x, program, scope)
+        scope_done(t, x, program, scope)
 
 
 def expire_dead_letter(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
@@ -218,7 +219,7 @@ def expire_dead_letter(t: Transition, x: Execution, program: Program, scope: Sco
     if not t.read_external(
         LookupKind.HOLD, lambda t, x, *_: bool(t.state.holds.of_execution(x)) or None, x, scope, attempt
     ):
-        t.purge_dead_letter(x, program, scope, attempt, by_age=True)
+        purge_dead_letter(t, x, program, scope, attempt, by_age=True)
         return
     dead_letters = t.state.deadletters.letters
     attempt.due = t.now + min(
@@ -232,25 +233,26 @@ def purge_dead_letter(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, *, by_age: bool = False
 ) -> None:
     """Discard a dead letter, and fail the step with its original error."""
-    dead_letter = t.take_dead_letter(x, scope, attempt, fired=by_age)
+    dead_letter = take_dead_letter(t, x, scope, attempt, fired=by_age)
     totals = t.state.deadletters.totals
     if by_age:
         totals.expired += 1
     else:
         totals.purged += 1
     _record_dead_letter(t, x, program, scope, dead_letter, EntryKind.PURGED, float(by_age))
-    t.note_doubt(x, program, scope, attempt, dead_letter.error)
+    note_doubt(t, x, program, scope, attempt, dead_letter.error)
     number, error = attempt.failures + 1, error_for_journal(x, dead_letter.error)
-    t.add_journal_entry(
+    add_journal_entry(
+        t,
         x,
         program,
         scope,
         JournalEntry(EntryKind.FAILED, t.now, attempt.segment, scope.path, number, error=error),
     )
-    t.drop_edit(x, attempt)
-    t.close(x, program, scope, attempt.segment, SegmentPhase.FAILED)
-    t.fail_scope(
-        x, program, scope, with_loop_location(t, program, scope, dead_letter.error, dead_letter.step)
+    drop_edit(t, x, attempt)
+    close_attempt(t, x, program, scope, attempt.segment, SegmentPhase.FAILED)
+    fail_scope(
+        t, x, program, scope, with_loop_location(t, program, scope, dead_letter.error, dead_letter.step)
     )
     _unpause_after(t, x, program, dead_letter)
 
@@ -266,7 +268,8 @@ def _record_dead_letter(
 ) -> None:
     text = dl.letter_id(dead_letter.number)
     at = dead_letter.segment, dead_letter.path, dead_letter.attempts
-    t.add_journal_entry(
+    add_journal_entry(
+        t,
         x,
         program,
         scope,
@@ -274,3 +277,14 @@ def _record_dead_letter(
             kind, t.now, *at, error=error_for_journal(x, dead_letter.error), text=text, number=number
         ),
     )
+
+
+def unpause(t: Transition, x: Execution, program: Program) -> None:
+    """Resume an execution, and redrive the steps whose `pause` policy paused it."""
+    x.paused = None
+    for dead_letter in list(t.state.deadletters.of_execution(x.id)):
+        if dead_letter.kind == dl.PAUSE:
+            scope = scope_at(x, program, dead_letter.segment, dead_letter.path)
+            assert scope is not None, "letters and waiting steps are one to one"
+            redrive_dead_letter(t, x, program, scope, scope.attempts[dead_letter.segment], None)
+    resume_paused_attempts(t, x, program)

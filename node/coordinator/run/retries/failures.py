@@ -2,37 +2,50 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.run.encoded_values import RECEIVED, error_for_journal, item_text, truncate_error
+from node.coordinator.run.encoded_values import RECEIVED, error_for_journal, truncate_error
+from node.coordinator.run.lifecycle.activation import make_ready_again
+from node.coordinator.run.lifecycle.attempts import close_attempt, drop_edit, leave_active, park, record_end
 from node.coordinator.run.lifecycle.classification import record_host_of_lost_attempt
+from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
+from node.coordinator.run.lifecycle.resolution import (
+    propagate_resolution,
+    report_late,
+    scope_done,
+    store_shared_state,
+)
+from node.coordinator.run.lifecycle.termination import enforce_journal_limit, fail_scope
 from node.coordinator.run.recordings.recorded_events import LookupKind
-from node.coordinator.run.retries.in_doubt_writes import is_still_unreachable, leaves_doubt
+from node.coordinator.run.retries.dead_letters import create_dead_letter, note_failure
+from node.coordinator.run.retries.in_doubt_writes import (
+    is_still_unreachable,
+    leaves_doubt,
+    note_doubt,
+    note_error,
+)
+from node.coordinator.run.retries.loop_locations import with_loop_location
+from node.coordinator.run.retries.saved_progress import drop_resume, save_outcome
+from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import Attempt, Execution, Scope, SegmentPhase, Stage, size_of
+from node.coordinator.state.state import Attempt, Execution, Scope, SegmentPhase, Stage, is_doomed, size_of
 from node.feature_levels import (
     ERROR_PORT_VARIABLES_LEVEL,
-    EXTENDED_FIELDS_LEVEL,
     LEVEL_0_23,
     LOOP_FAILURE_ATTRIBUTION_LEVEL,
     TEMPLATES_LEVEL,
 )
 from node.language import codec
-from node.language.messages import RetryPolicy, SegmentPlan, SegmentResult, StepError
+from node.language.messages import RetryPolicy, SegmentPlan, SegmentResult, StepError, Wait
 from node.language.mocks.sample_steps import ENDS_TEST_RUN
 from node.language.v2.steps.control import error_value
-
-if TYPE_CHECKING:
-    from node.coordinator.run.transition import Transition
 
 HANDED_OVER: Final = "handed_over"
 """The code of a planned loss, when a node leaves. It counts against no limit. From feature level 14 on."""
 _UNKNOWN_OUTCOME_TEXT: Final = "it is not known whether the step took effect"
-_ITEM_CHARS_MAX: Final = 1000
-"""The maximum length of the loop item in a reported error. An encrypted excerpt takes about 400 characters."""
 RETRY_AFTER_S_MAX: Final = 86_400
 """The longest delay that a service can request. It covers a daily quota. Changing it changes a rule of `apply`."""
 _HTTP_RETRY_AFTER_S_MAX: Final = 3600.0
@@ -56,7 +69,7 @@ def fail_attempt(
     policy = program.retries[attempt.segment]
     is_repeatable = program.segments[attempt.segment].repeatable
     is_unreachable = is_repeatable and is_still_unreachable(attempt, error)
-    t.note_error(x, program, scope, attempt, error)
+    note_error(t, x, program, scope, attempt, error)
     if (
         is_repeatable
         and attempt.lost < _IN_DOUBT_RETRY_POLICY.max_attempts
@@ -67,7 +80,7 @@ def fail_attempt(
     ):
         attempt.lost += 1
         attempt.is_unsure = True
-        t.note_failure(program, attempt, error, attempt.failures + 1)
+        note_failure(t, program, attempt, error, attempt.failures + 1)
         delay = retry_delay_s(_IN_DOUBT_RETRY_POLICY, attempt.lost, _chance(t, x, scope, attempt))
         if t.state.level >= LEVEL_0_23:
             delay += _requested_delay_s(result)
@@ -81,7 +94,7 @@ def fail_attempt(
                 error, code="outcome_unknown", message=f"{_UNKNOWN_OUTCOME_TEXT}: {error.message}"
             )
             result = result and replace(result, error=error)
-        t.fail_permanently(x, program, scope, attempt, error, result, is_loop=is_loop)
+        fail_permanently(t, x, program, scope, attempt, error, result, is_loop=is_loop)
         return
     delay = retry_delay_s(policy, attempt.failures, _chance(t, x, scope, attempt))
     if requested_s := _requested_delay_s(result):
@@ -90,7 +103,7 @@ def fail_attempt(
             delay = max(delay, min(requested_s, policy.max_interval_s, _HTTP_RETRY_AFTER_S_MAX))
         else:  # The policy's delay is added, so that its jitter spreads steps that were all told the same time.
             delay += requested_s
-    t.note_failure(program, attempt, error, attempt.failures)
+    note_failure(t, program, attempt, error, attempt.failures)
     attempt.is_unsure = is_unreachable or leaves_doubt(t.state.level, program, attempt, error)
     _retry(t, x, program, scope, attempt, error, delay, attempt.failures)
 
@@ -120,11 +133,12 @@ def _retry(
 ) -> None:
     if attempt.resume is not None and not attempt.resume.startswith(RECEIVED):
         # A wait step waits again, but a received signal is retained because it arrives only once.
-        t.save_outcome(x, scope, attempt)
+        save_outcome(t, x, scope, attempt)
     attempt.expires = 0.0
     attempt.wall = False
     attempt.due = t.now + delay_s
-    t.add_journal_entry(
+    add_journal_entry(
+        t,
         x,
         program,
         scope,
@@ -142,10 +156,10 @@ def _retry(
         ),
     )
     attempt.number += 1
-    t.park(x, scope, attempt, Stage.BACKOFF)
+    park(t, x, scope, attempt, Stage.BACKOFF)
 
 
-def lose(
+def lose_attempt(
     t: Transition,
     x: Execution,
     program: Program,
@@ -160,18 +174,18 @@ def lose(
     A write fails with `outcome_unknown`, and is retried only if it is repeatable or its policy has attempts left. Any
     other task is dispatched again, unless it has crashed runners or been lost too often.
     """
-    t.leave_active(x, program, attempt)
+    leave_active(t, x, program, attempt)
     record_host_of_lost_attempt(t, x, program, attempt.segment)
-    if x.ending or t.is_doomed(x, program, scope):
-        t.note_error(x, program, scope, attempt, None)
-        t.note_doubt(x, program, scope, attempt, None)
-        t.report_late(x, program, scope, attempt, SegmentResult({}, (), None, {}, error))
+    if x.ending or is_doomed(x, program, scope):
+        note_error(t, x, program, scope, attempt, None)
+        note_doubt(t, x, program, scope, attempt, None)
+        report_late(t, x, program, scope, attempt, SegmentResult({}, (), None, {}, error))
         return
     node = program.last_steps[attempt.segment]
     if program.writes[attempt.segment]:
         text = f"{_UNKNOWN_OUTCOME_TEXT}: {error.message}"
-        t.fail_attempt(x, program, scope, attempt, StepError("outcome_unknown", text, node), None)
-        t.enforce_journal_limit(x, program)
+        fail_attempt(t, x, program, scope, attempt, StepError("outcome_unknown", text, node), None)
+        enforce_journal_limit(t, x, program)
         return
     attempt.losses += at_fault
     attempt.lost += error.code != HANDED_OVER
@@ -180,8 +194,8 @@ def lose(
         ended = attempt.losses >= limits.runner_kills_max
         what = f"ended its runner {attempt.losses} times" if ended else f"was lost {attempt.lost} times"
         text = f"the task {what}: {error.message}"
-        t.fail_permanently(
-            x, program, scope, attempt, StepError(error.code, text, node, retryable=False), None
+        fail_permanently(
+            t, x, program, scope, attempt, StepError(error.code, text, node, retryable=False), None
         )
         return
     _retry_immediately(t, x, program, scope, attempt, error)
@@ -207,7 +221,8 @@ def give_more_memory(
 def _retry_immediately(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, error: StepError
 ) -> None:
-    t.add_journal_entry(
+    add_journal_entry(
+        t,
         x,
         program,
         scope,
@@ -223,8 +238,8 @@ def _retry_immediately(
             waits=attempt.take_waits(),
         ),
     )
-    t.note_failure(program, attempt, error, attempt.failures + 1)
-    t.make_ready_again(x, program, scope, attempt)
+    note_failure(t, program, attempt, error, attempt.failures + 1)
+    make_ready_again(t, x, program, scope, attempt)
 
 
 def fail_permanently(
@@ -252,13 +267,13 @@ def fail_permanently(
     is_handled = bool(plan.error_edges) and is_its_own and not ends_test_run
     if result is not None and attempt.resume is not None and attempt.resume.startswith(RECEIVED):
         # The steps failed on this signal, so a manual retry waits for a corrected one.
-        t.drop_resume(x, attempt)
-    t.save_outcome(x, scope, attempt)
-    if not is_handled and t.create_dead_letter(x, program, scope, attempt, error, result):
+        drop_resume(t, x, attempt)
+    save_outcome(t, x, scope, attempt)
+    if not is_handled and create_dead_letter(t, x, program, scope, attempt, error, result):
         return
-    t.note_doubt(x, program, scope, attempt, error)
+    note_doubt(t, x, program, scope, attempt, error)
     if result is not None:
-        t.record_end(x, program, scope, attempt, result, EntryKind.FAILED)
+        record_end(t, x, program, scope, attempt, result, EntryKind.FAILED)
     else:
         failed = JournalEntry(
             EntryKind.FAILED,
@@ -271,15 +286,15 @@ def fail_permanently(
             node=attempt.take_node(),
             waits=attempt.take_waits(),
         )
-        t.add_journal_entry(x, program, scope, failed)
-    t.drop_edit(x, attempt)
+        add_journal_entry(t, x, program, scope, failed)
+    drop_edit(t, x, attempt)
     if is_handled:
         if result is not None and result.state is not None and t.state.level >= ERROR_PORT_VARIABLES_LEVEL:
-            t.store_shared_state(x, scope, result.state)
+            store_shared_state(t, x, scope, result.state)
         _handle_failure(t, x, program, scope, attempt, error, plan)
         return
-    t.close(x, program, scope, attempt.segment, SegmentPhase.FAILED)
-    t.fail_scope(x, program, x if ends_test_run else scope, error)
+    close_attempt(t, x, program, scope, attempt.segment, SegmentPhase.FAILED)
+    fail_scope(t, x, program, x if ends_test_run else scope, error)
 
 
 def _handle_failure(
@@ -307,46 +322,10 @@ def _handle_failure(
     encoded = codec.encode(value)
     t.count_bytes(x, len(encoded) - len(scope.outputs.get(step, b"")))
     scope.outputs[step] = encoded
-    t.close(x, program, scope, attempt.segment, SegmentPhase.DONE)
-    t.propagate_resolution(x, program, scope, attempt.segment, plan.error_edges, by_default=False)
+    close_attempt(t, x, program, scope, attempt.segment, SegmentPhase.DONE)
+    propagate_resolution(t, x, program, scope, attempt.segment, plan.error_edges, by_default=False)
     if scope.unresolved == 0:
-        t.scope_done(x, program, scope)
-
-
-def with_loop_location(
-    t: Transition, program: Program, scope: Scope, error: StepError, step: str
-) -> StepError:
-    """Add the current loop item and location to an error that does not have them yet."""
-    if scope.body == 0 or error.path or t.state.level < EXTENDED_FIELDS_LEVEL:
-        return error
-    item = error.item if len(error.item) <= _ITEM_CHARS_MAX else ""
-    return replace(
-        error,
-        item=item or item_text(scope.item),
-        path=scope.path,
-        place=format_loop_location(program, scope.body, scope.path, step),
-    )
-
-
-def format_loop_location(program: Program, body: int, path: tuple[int, ...], step: str) -> str:
-    """Format a step in a loop with its item indexes, such as `share[137]` or `orders[2].share[7]`."""
-    parts = [f"{step}[{path[-1]}]"]
-    for index in reversed(path[:-1]):
-        loop = program.loop_of[body]
-        body = program.scope_of[loop]
-        parts.append(f"{program.plan.step_ids[program.segments[loop].steps[0]]}[{index}]")
-    return ".".join(reversed(parts))
-
-
-def fail_scope(t: Transition, x: Execution, program: Program, scope: Scope, error: StepError) -> None:
-    """Fail the execution or the enclosing loop body because of an unhandled error."""
-    if isinstance(scope, Execution):
-        t.end(x, program, "failed", _execution_error(program, error))
-        return
-    scope.failed = error
-    for inside in list(t.subtree(x, program, scope)):
-        t.stop(x, program, inside)
-    t.settle(x, program, scope)
+        scope_done(t, x, program, scope)
 
 
 def retry_delay_s(policy: RetryPolicy, failures: int, chance: float) -> float:
@@ -369,11 +348,17 @@ def may_retry(policy: RetryPolicy, error: StepError) -> bool:
     return not policy.retry_on or any(part in error.code or part in error.message for part in policy.retry_on)
 
 
-def _execution_error(program: Program, error: StepError) -> StepError:
-    """Return the execution's error for a step's failure. Language version 1 uses the original engine's wording."""
-    if program.level != 1 or error.node is None:
-        return error
-    prefix = f"error executing node {error.node}: "
-    if error.message.startswith(prefix):
-        return error
-    return StepError(error.code, prefix + error.message, error.node, error.retryable, error.type)
+def refuse_wait(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    wait: Wait,
+    code: str,
+    text: str,
+    retryable: bool,
+) -> None:
+    """Fail an attempt whose wait request cannot be served."""
+    error = StepError(code, text, program.plan.step_ids[wait.step], retryable)
+    fail_attempt(t, x, program, scope, attempt, error, None)

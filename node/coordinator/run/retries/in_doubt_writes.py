@@ -6,18 +6,16 @@ after every attempt was definitely refused, because the service would repeat its
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from node.coordinator.run.retries.retry_tracking import retry_state_of
 from node.coordinator.run.retries.write_errors import UNKNOWN_OUTCOME, may_have_taken_effect
+from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import InDoubtWrite, place_key
 from node.coordinator.state.state import Attempt, Execution, LoopBody, Scope
 from node.feature_levels import CONNECTIONS_LEVEL, IN_DOUBT_WRITES_LEVEL, INHERITED_DOUBT_LEVEL, LEVEL_0_23
 from node.language.messages import StepError
-
-if TYPE_CHECKING:
-    from node.coordinator.run.transition import Transition
 
 _NOT_SENT: Final = frozenset(
     {

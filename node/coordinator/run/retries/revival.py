@@ -4,20 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from itertools import chain
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from node.coordinator.run.lifecycle.activation import make_live
 from node.coordinator.run.lifecycle.classification import why_keys_unusable
 from node.coordinator.run.retries.legacy_retries import derive_retry_state, with_retry_state
 from node.coordinator.run.retries.loop_progress import is_loop, lost_progress, would_repeat
 from node.coordinator.run.retries.retry_tracking import AnyEntry, belongs_to
+from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import RetryState
 from node.coordinator.state.state import Execution, Scope, State, StoredDefinition, values_of
 from node.feature_levels import LEVEL_0_23
-
-if TYPE_CHECKING:
-    from node.coordinator.run.transition import Transition
 
 
 def why_values_are_gone(state: State, x: Execution, *more: bytes) -> str:
@@ -53,8 +52,8 @@ def loop_has_written(state: State, x: Execution, program: Program, scope: Scope,
 
 def revive(t: Transition, x: Execution, definition: StoredDefinition, about: dict[str, Any]) -> None:
     """Make a decoded record a running execution again. No step runs until the caller starts it."""
-    t.record_previous(x, is_migration=False)
+    t.recorder.record_previous(x, is_migration=False)
     derive_retry_state(t.state, x, definition.program)
     x.generation += 1
-    t.make_live(x, definition)
+    make_live(t, x, definition)
     x.journal.append(operation_entry(t.now, "execution_retried", **about, generation=x.generation))

@@ -7,7 +7,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.run.lifecycle.admission import may_leave_budget
+from node.coordinator.run.lifecycle.admission import leave_budget, may_leave_budget
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
@@ -177,7 +177,7 @@ class ReleaseBlockedExecutions(InternalCommand, frozen=True, tag=389):
             x = t.state.executions.get(id)
             if x is not None and may_leave_budget(t.state, x, t.now):
                 t.touch(x)
-                t.leave_budget(x, t.state.definitions[x.plan].program)
+                leave_budget(t, x, t.state.definitions[x.plan].program)
                 count += 1
         return count
 

@@ -23,10 +23,11 @@ from node.coordinator.run.lifecycle import children
 from node.coordinator.run.recordings import recorded_events as m
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Command
-from node.coordinator.state.effects import Effects, TimerSet
+from node.coordinator.state.effects import Effects
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.recordings import NumberedEvent
 from node.coordinator.state.state import Attempt, AttemptKey, Execution, Scope, Stage, scope_at, scopes_of
+from node.coordinator.state.timers import TimerSet
 from node.features.debugging.replay import external_events, startup
 from node.features.debugging.replay.context import ReplayContext
 from node.features.debugging.replay.continuation import continue_past_recording

@@ -11,7 +11,11 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.commands.approvals import PostApprovalMessage
 from node.coordinator.run.commands.breakpoints import Continue
 from node.coordinator.run.interventions import breakpoints, operator_actions
+from node.coordinator.run.interventions.operator_actions import terminate
 from node.coordinator.run.lifecycle import limits
+from node.coordinator.run.lifecycle.admission import begin_again
+from node.coordinator.run.lifecycle.resolution import reopen
+from node.coordinator.run.lifecycle.termination import end_execution, leave_gate
 from node.coordinator.run.recordings import recorded_events as m
 from node.coordinator.run.retries.revival import revive
 from node.coordinator.run.transition import Transition
@@ -256,7 +260,7 @@ def _retry(
 def _continue_as_child(t: Transition, ended: Execution, parent_id: str) -> None:
     x, definition = decode_execution(encode_execution(ended)), t.state.definitions[ended.plan]
     revive(t, x, definition, {"parent": parent_id})
-    t.begin_again(x, definition.program)
+    begin_again(t, x, definition.program)
 
 
 def _admit_retried(driver: ReplayDriver, original: Execution) -> None:
@@ -266,8 +270,8 @@ def _admit_retried(driver: ReplayDriver, original: Execution) -> None:
     def admit(t: Transition) -> None:
         startup.restore_deadline(t, x, original)
         if original.attempts or original.status == "completed":
-            t.leave_gate(x)
-            t.reopen(x, driver.context.definition.program, x)
+            leave_gate(t, x)
+            reopen(t, x, driver.context.definition.program, x)
 
     if x.gate != Gate.OPEN:
         driver.apply_command(CallbackCommand(admit))
@@ -280,6 +284,6 @@ def _end(t: Transition, driver: ReplayDriver, original: Execution, status: str, 
     t.touch(x)
     x.journal += entries
     if status == "terminated" and error is not None:
-        t.terminate(x, program, error)
+        terminate(t, x, program, error)
     else:
-        t.end(x, program, status, error)
+        end_execution(t, x, program, status, error)

@@ -15,7 +15,7 @@ from node.coordinator.replay.player import DeadLetterRedriven, InputEdited
 from node.coordinator.replay.timeline import Timeline, TimelineTurn
 from node.coordinator.run import commands as c
 from node.coordinator.run.commands.breakpoints import Continue
-from node.coordinator.run.lifecycle.results import duration_s
+from node.coordinator.run.lifecycle.attempts import duration_s
 from node.coordinator.run.recordings import recorded_events as m
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.state import Execution, Stage, scope_at, scopes_of

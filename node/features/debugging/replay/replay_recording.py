@@ -6,6 +6,7 @@ from functools import partial
 
 from node.coordinator.replay.source import RecordingSource
 from node.coordinator.run import commands as c
+from node.coordinator.run.lifecycle.attempts import close_attempt, leave_active, record_end
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.journal import EntryKind
 from node.coordinator.state.executions.recordings import parts_of
@@ -39,7 +40,7 @@ def _fail_alone(found: LocatedAttempt | None, result: SegmentResult, t: Transiti
     assert found is not None
     x, program, scope, attempt = found
     t.touch(x)
-    t.leave_active(x, program, attempt)
+    leave_active(t, x, program, attempt)
     scope.outputs.update(result.outputs)
-    t.record_end(x, program, scope, attempt, result, EntryKind.FAILED)
-    t.close(x, program, scope, attempt.segment, SegmentPhase.FAILED)
+    record_end(t, x, program, scope, attempt, result, EntryKind.FAILED)
+    close_attempt(t, x, program, scope, attempt.segment, SegmentPhase.FAILED)

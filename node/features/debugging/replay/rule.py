@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
+from node.coordinator.run.apply import BatchTransition
 from node.coordinator.run.recordings.recorded_events import LookupKind
+from node.coordinator.run.recordings.recorder import Recorder
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import InternalCommand
 from node.coordinator.state.effects import CommandResponse, Effects
@@ -13,7 +15,7 @@ from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import Attempt, Execution, Gate, Scope, State
 
 _FORCE_LOOKUPS: Final[dict[tuple[int, int, tuple[int, ...]], list[Any]]] = {(0, 0, ()): []}
-"""A dummy value for `Transition.answers`. While that is not empty, the rule skips none of its lookups."""
+"""A dummy value for `Recorder.answers`. While that is not empty, the rule skips none of its lookups."""
 
 
 class SharedTables(Protocol):
@@ -23,15 +25,32 @@ class SharedTables(Protocol):
         """Return the response to a lookup. See `LookupKind` for the kinds."""
 
 
-class IsolatedTransition(Transition):
-    """The transition that applies one batch of a replay."""
+class _IsolatedRecorder(Recorder):
+    """Takes the result of each lookup from the replacement tables."""
 
     __slots__ = ("_tables",)
 
-    def __init__(self, tables: SharedTables, state: State, fx: Effects, now: float, chance: float) -> None:
-        super().__init__(state, fx, now, chance)
+    def __init__(self, tables: SharedTables, state: State, fx: Effects, now: float) -> None:
+        super().__init__(state, fx, now)
         self._tables = tables
         self.answers = _FORCE_LOOKUPS
+
+    def record_lookup(
+        self, kind: LookupKind, result: Any, x: Execution, scope: Scope, attempt: Attempt
+    ) -> Any:
+        return super().record_lookup(
+            kind, self._tables.answer(kind, attempt.segment, scope.path), x, scope, attempt
+        )
+
+
+class IsolatedTransition(BatchTransition):
+    """The transition that applies one batch of a replay."""
+
+    __slots__ = ()
+
+    def __init__(self, tables: SharedTables, state: State, fx: Effects, now: float, chance: float) -> None:
+        super().__init__(state, fx, now, chance)
+        self.recorder = _IsolatedRecorder(tables, state, fx, now)
 
     def read_external(  # type: ignore[override]
         self,
@@ -42,14 +61,7 @@ class IsolatedTransition(Transition):
         attempt: Attempt,
         *more: Any,
     ) -> Any:
-        return self.record_lookup(about, None, x, scope, attempt)
-
-    def record_lookup(
-        self, about: LookupKind, answer: Any, x: Execution, scope: Scope, attempt: Attempt
-    ) -> Any:
-        return super().record_lookup(
-            about, self._tables.answer(about, attempt.segment, scope.path), x, scope, attempt
-        )
+        return self.recorder.record_lookup(about, None, x, scope, attempt)
 
     def queue_again(self, x: Execution, program: Program) -> None:
         """Let a retried execution wait until the recording shows that it was admitted."""

@@ -6,11 +6,14 @@ from msgspec.structs import replace
 
 from node.coordinator.replay.timeline import Timeline
 from node.coordinator.run.apply import outstanding
+from node.coordinator.run.lifecycle.activation import accept
+from node.coordinator.run.lifecycle.admission import open_roots
+from node.coordinator.run.lifecycle.termination import finish
 from node.coordinator.run.recordings import recorded_events as m
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.effects import TimerKey, TimerSet
 from node.coordinator.state.executions.recordings import RecordedRules
 from node.coordinator.state.state import Execution, Gate, StoredDefinition, decode_execution, encode_execution
+from node.coordinator.state.timers import TimerKey, TimerSet
 from node.features.debugging.replay.context import ReplayContext
 from node.features.debugging.replay.decryption import RecordingDecryptor
 from node.features.debugging.replay.definitions import REMOVED_PREFIX, DefinitionPairing, NotReplayed
@@ -86,7 +89,8 @@ def start_execution(t: Transition, context: ReplayContext, start: int | None) ->
         _load(t, context, timeline.after(start), move)
         return True
     record = context.record
-    x = t.accept(
+    x = accept(
+        t,
         record.id,
         definition,
         workflow_id=record.workflow_id,
@@ -104,7 +108,7 @@ def start_execution(t: Transition, context: ReplayContext, start: int | None) ->
     )
     x.started_by, x.by_admin, x.label, x.draw = record.started_by, record.by_admin, record.label, record.draw
     has_started = isinstance(move, m.PlainStart) or is_admitted(timeline.after(0))
-    t.begin_recording(x, is_plain=has_started and record.parent is None and not program.keys)
+    t.recorder.begin_recording(x, is_plain=has_started and record.parent is None and not program.keys)
     if has_started:
         _open_roots(t, context, x)
     return has_started
@@ -131,9 +135,9 @@ def restore_deadline(t: Transition, x: Execution, original: Execution) -> None:
 
 def _open_roots(t: Transition, context: ReplayContext, x: Execution) -> None:
     if x.unresolved:
-        t.open_roots(x, context.definition.program)
+        open_roots(t, x, context.definition.program)
     else:
-        t.finish(x, "completed")
+        finish(t, x, "completed")
 
 
 def _without_size_limits(rules: RecordedRules, record: Execution) -> RecordedRules:
@@ -181,7 +185,7 @@ def _load(t: Transition, context: ReplayContext, original: Execution, image: m.R
     x.starter = x.key_rows = x.payloads = None
     x.release, x.late_at, x.keys = 0, 0.0, [""] * len(context.definition.program.keys)
     state.accepted = x.number
-    t.begin_recording(x, image.inherited)
+    t.recorder.begin_recording(x, image.inherited)
     t.fx.touched.append(x)
     if not x.status:
         state.add_loaded(x)

@@ -14,6 +14,7 @@ from typing import ClassVar
 
 from msgspec.structs import replace
 
+from node.coordinator.run.interventions.operator_actions import terminate
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
@@ -451,7 +452,7 @@ class TerminateForErasure(_ErasureCommand, InternalCommand, frozen=True, tag=189
             t.touch(x)
             x.journal.append(operation_entry(t.now, "execution_terminating", by=erasure.by, reason=reason))
             error = StepError("erased", f"terminated: {reason}", None, retryable=False)
-            t.terminate(x, t.state.definitions[x.plan].program, error)
+            terminate(t, x, t.state.definitions[x.plan].program, error)
         if count := sum(each.execution.status == "terminated" for each in t.fx.finished[ended_before:]):
             started_at = erasure.begun_at or t.now
             self._store(t.state, replace(erasure, terminated=erasure.terminated + count, begun_at=started_at))

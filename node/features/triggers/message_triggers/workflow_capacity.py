@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.coordinator.run.lifecycle.limits import slots_in_use
+from node.coordinator.run.lifecycle.admission import slots_in_use
 from node.coordinator.state.flow_control.slots import execution_limit_key, workflow_slot_key
 from node.coordinator.state.resources.workflows import resolve
 from node.features.triggers.definition import ScheduleDefinition

@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from node.coordinator.run.interventions.breakpoints import attempts_at_breakpoints, park_at_breakpoint
+from node.coordinator.run.lifecycle.attempts import drop_edit, park, unpark
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.state import Execution, Stage, scope_at
 from node.features.workflows.migrations.compatibility import MigrationFit
@@ -34,11 +35,11 @@ def lift_breakpoints(
             (old.ids[step], scope.outputs.get(step)) for step in steps[: steps.index(old.numbers[stop.step])]
         ]
         found.append(LiftedBreakpoint(stop.step, scope.path, stop.by, before))
-        t.unpark(x, scope, attempt, fired=False)
-        t.park(x, scope, attempt, Stage.HELD)
+        unpark(t, x, scope, attempt, fired=False)
+        park(t, x, scope, attempt, Stage.HELD)
     for attempt in fit.reset_breakpoints:
         if attempt.stop is not None and attempt.stop.inputs:
-            t.drop_edit(x, attempt)
+            drop_edit(t, x, attempt)
         attempt.stop = None
     return found
 
@@ -68,5 +69,5 @@ def restore_breakpoints(
                     scope.outputs[new.numbers[id]] = value
                     t.count_bytes(x, len(value))
         until = max(t.state.breakpoints[x.tenant, id].expires_at for id in each.by)
-        t.unpark(x, scope, attempt, fired=False)
+        unpark(t, x, scope, attempt, fired=False)
         park_at_breakpoint(t, x, new.program, scope, attempt, each.step, each.by, until)

@@ -12,11 +12,21 @@ from typing import Any
 from msgspec.structs import replace
 
 from node.coordinator.run.interventions.operator_actions import pause_ready_attempts, resume_paused_attempts
+from node.coordinator.run.lifecycle.activation import open_segment
+from node.coordinator.run.lifecycle.admission import admit_with_slot
+from node.coordinator.run.lifecycle.attempts import drop_edit, park, unpark
 from node.coordinator.run.lifecycle.limits import admit_waiters
+from node.coordinator.run.lifecycle.termination import (
+    abandon_or_cancel_child,
+    close_approval,
+    finish,
+    leave_gate,
+)
 from node.coordinator.run.releases import canary_counts
+from node.coordinator.run.retries.dead_letters import redrive_dead_letter
 from node.coordinator.run.retries.retry_tracking import input_replaced
+from node.coordinator.run.retries.saved_progress import discard_loop_progress
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.effects import TimerKey, TimerSet
 from node.coordinator.state.executions.approval_request import ENDED
 from node.coordinator.state.executions.journal import (
     MIGRATED,
@@ -44,6 +54,7 @@ from node.coordinator.state.state import (
     scopes_of,
     times_migrated,
 )
+from node.coordinator.state.timers import TimerKey, TimerSet
 from node.feature_levels import LEVEL_0_23
 from node.features.workflows.migrations.breakpoints import lift_breakpoints, restore_breakpoints
 from node.features.workflows.migrations.compatibility import MigrationFit
@@ -84,7 +95,7 @@ def move_execution(
     assert not x.active, "what runs is not cut off"
     pause_for_migration(t, x)
     t.touch(x)
-    t.record_previous(x, is_migration=True)
+    t.recorder.record_previous(x, is_migration=True)
     canary_counts.exclude_from_release(t, x)
     skipped = {versions.old.ids[step] for step in fit.past.settled if step not in fit.past.results}
     pending = sorted(skipped.difference([versions.new.ids[step] for step in fit.layout.skipped]))
@@ -122,26 +133,26 @@ def move_execution(
 def _end_waits(t: Transition, x: Execution, versions: VersionPair, fit: MigrationFit) -> None:
     program = versions.old.program
     for segment in sorted(fit.changed):
-        t.discard_loop_progress(x, x, segment)
+        discard_loop_progress(t, x, x, segment)
         if segment in x.attempts:
-            t.drop_edit(x, x.attempts[segment])
+            drop_edit(t, x, x.attempts[segment])
     for attempt in fit.restarted:
         child = attempt.name if attempt.stage == Stage.CHILD else None
         if attempt.stage == Stage.SIGNAL:
-            t.close_approval(x, program, x, attempt, ENDED)
+            close_approval(t, x, program, x, attempt, ENDED)
         _pause_instead(t, x, x, attempt)
         attempt.expires, attempt.heartbeat = 0.0, None
         if child is not None:
             input_replaced(x, program, attempt.segment, ())
-            t.abandon_or_cancel_child(child)
+            abandon_or_cancel_child(t, child)
     for scope, attempt in fit.redriven:
         if attempt.dead:  # A reminder's dead letter was removed with its approval.
             # Even a 422 may be the response to a changed request whose idempotency key already took effect.
             may_have_been_a_write = attempt.generation > 0 or attempt.segment in (scope.doubts or ())
             keeps_key = bool(program.writes[attempt.segment]) or may_have_been_a_write
-            t.redrive_dead_letter(x, program, scope, attempt, None, keeps_key=keeps_key)
+            redrive_dead_letter(t, x, program, scope, attempt, None, keeps_key=keeps_key)
     for segment in [segment for segment in x.attempts if segment not in fit.segment_map]:
-        t.unpark(x, x, x.attempts.pop(segment), fired=False)
+        unpark(t, x, x, x.attempts.pop(segment), fired=False)
     for segment, attempt in x.attempts.items():
         if attempt.stage == Stage.SLOT and versions.new.program.slots[fit.segment_map[segment]] is None:
             _pause_instead(t, x, x, attempt)  # The limit belonged to another step of its task.
@@ -152,8 +163,8 @@ def _end_waits(t: Transition, x: Execution, versions: VersionPair, fit: Migratio
 
 
 def _pause_instead(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> None:
-    t.unpark(x, scope, attempt, fired=False)
-    t.park(x, scope, attempt, Stage.HELD)
+    unpark(t, x, scope, attempt, fired=False)
+    park(t, x, scope, attempt, Stage.HELD)
 
 
 def _timers(x: Execution) -> Iterator[TimerSet]:
@@ -312,11 +323,11 @@ def _continue_execution(
     if steps:
         x.journal.append(JournalEntry(EntryKind.SKIPPED, t.now, new.segment_of[steps[-1][0]], steps=steps))
     if x.unresolved == 0:
-        t.leave_gate(x)
-        t.finish(x, "completed")
+        leave_gate(t, x)
+        finish(t, x, "completed")
     elif x.gate == Gate.OPEN:
         for segment in fit.layout.ready:
             if segment not in x.attempts:
-                t.open_segment(x, program, x, segment)
+                open_segment(t, x, program, x, segment)
     elif x.gate == Gate.SLOT and workflow_slot_key(x, program) is None:
-        t.admit_with_slot(x, program)
+        admit_with_slot(t, x, program)

@@ -12,9 +12,9 @@ from node.coordinator.leader.workers.breakpoints import with_breakpoints
 from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
 from node.coordinator.run.interventions.breakpoints import attempts_at_breakpoints
-from node.coordinator.state.effects import ROW_TIMER
 from node.coordinator.state.executions.breakpoints import Breakpoint
 from node.coordinator.state.state import times_migrated
+from node.coordinator.state.timers import ROW_TIMER
 from node.features.debugging.breakpoints.state import AddBreakpoint, RemoveBreakpoint
 from node.language import codec
 from node.language.steps.base import HttpResponse

@@ -7,7 +7,7 @@ import pytest
 
 from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
-from node.coordinator.state.effects import CommandRefused, ReadyAttempt, TimerKey
+from node.coordinator.state.effects import CommandRefused, ReadyAttempt
 from node.coordinator.state.executions.deadletters import (
     RECENT_ERRORS_MAX,
     DeadLetterLimits,
@@ -18,6 +18,7 @@ from node.coordinator.state.executions.deadletters import (
 from node.coordinator.state.executions.journal import expand
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.state import Stage
+from node.coordinator.state.timers import TimerKey
 from node.features.dead_letters.queries import DeadLetterFilter
 from node.features.dead_letters.views import matches
 from node.language import codec

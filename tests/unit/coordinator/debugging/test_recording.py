@@ -12,10 +12,10 @@ from node.coordinator.replay.source import RecordingSource
 from node.coordinator.replay.timeline import Timeline
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply, outstanding
-from node.coordinator.run.lifecycle import resolution
+from node.coordinator.run.lifecycle.resolution import propagate_resolution, scope_done
+from node.coordinator.run.lifecycle.waits import fire_timer
 from node.coordinator.run.recordings import recorded_events as m
 from node.coordinator.run.retries import failures
-from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.deadletters import DeadLetterLimits
 from node.coordinator.state.executions.recordings import encode_recorded_events, parts_of
 from node.coordinator.state.flow_control.breakers import BreakerName
@@ -27,6 +27,7 @@ from node.feature_levels import RECORDING_LEVEL
 from node.features import schema
 from node.language import codec
 from node.language.messages import Concurrency, RateLimit, SegmentResult, StepError, Usage
+from tests.patching import patches_for
 from tests.support.rigs.replay_checks import StateRecorder
 from tests.unit.coordinator.plans import Seg, make_plan, put, retrying, spawns, waits
 
@@ -274,9 +275,10 @@ def test_a_rule_that_skips_a_step_that_ran_is_detected_at_exactly_that_event(mon
     world.finish()
 
     def nothing_is_live(t, x, program, scope, segment, live, *, by_default):
-        resolution.propagate_resolution(t, x, program, scope, segment, (), by_default=False)
+        propagate_resolution(t, x, program, scope, segment, (), by_default=False)
 
-    monkeypatch.setattr(Transition, "propagate_resolution", nothing_is_live)
+    for patch in patches_for(propagate_resolution, nothing_is_live):
+        monkeypatch.setattr(*patch)
     timeline = world.witness.timeline("x")
     assert [event.type for event in timeline.events[4:6]] == ["step_completed", "step_scheduled"]
     assert (timeline.exact_until, timeline.last) == (6, 3)
@@ -284,13 +286,15 @@ def test_a_rule_that_skips_a_step_that_ran_is_detected_at_exactly_that_event(mon
 
 def test_a_rule_that_leaves_the_end_out_is_noticed(monkeypatch):
     world = retried()
-    monkeypatch.setattr(Transition, "scope_done", lambda *_: None)
+    for patch in patches_for(scope_done, lambda *_: None):
+        monkeypatch.setattr(*patch)
     assert world.witness.timeline("x").exact_until == 11
 
 
 def test_a_rule_that_raises_ends_the_timeline(monkeypatch):
     world = retried()
-    monkeypatch.setattr(Transition, "fire", lambda *_: 1 / 0)
+    for patch in patches_for(fire_timer, lambda *_: 1 / 0):
+        monkeypatch.setattr(*patch)
     timeline = world.witness.timeline("x")
     assert (timeline.exact_until, timeline.last) == (5, 4)
 
@@ -361,7 +365,8 @@ def test_a_recording_uses_the_feature_level_and_limits_that_applied_at_the_time(
 
 def test_a_memory_error_is_not_blamed_on_the_rule(monkeypatch):
     world = retried()
-    monkeypatch.setattr(Transition, "fire", lambda *_: bytearray(1 << 62))
+    for patch in patches_for(fire_timer, lambda *_: bytearray(1 << 62)):
+        monkeypatch.setattr(*patch)
     with pytest.raises(MemoryError):
         world.witness.timeline("x")
 

@@ -1,0 +1,41 @@
+"""Starts, suspends and resumes the timeouts of executions and steps."""
+
+from __future__ import annotations
+
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.state import Attempt, Execution
+from node.coordinator.state.timers import TimerKey, TimerSet
+
+
+def start_timeout(t: Transition, x: Execution) -> None:
+    """Start the execution's timeout, if it has one."""
+    if x.timeout_s > 0:
+        x.deadline = t.now + x.timeout_s
+        t.fx.timers.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))
+
+
+def suspend_timeout(t: Transition, x: Execution) -> None:
+    """Suspend the execution's timeout while a step waits for a person, as a dead letter or at a breakpoint."""
+    if x.deadline:
+        t.fx.timers_cleared.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))
+        x.deadline_left = max(x.deadline - t.now, 1e-3)
+        x.deadline = 0.0
+
+
+def resume_timeout(t: Transition, x: Execution) -> None:
+    """Resume the execution's timeout, unless another step still waits for a person."""
+    state = t.state
+    if x.deadline_left and not (
+        x.ending or state.deadletters.has_any(x.id) or x.id in state.breakpoints.paused_counts
+    ):
+        x.deadline = t.now + x.deadline_left
+        x.deadline_left = 0.0
+        t.fx.timers.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))
+
+
+def start_step_timeout(t: Transition, program: Program, attempt: Attempt) -> None:
+    """Start a step's `timeout_s` at its first wait."""
+    timeout_s = program.timeouts[attempt.segment]
+    if timeout_s is not None and not attempt.expires:
+        attempt.expires = t.now + timeout_s
