@@ -14,12 +14,12 @@ from typing import Any, Final, get_origin
 from msgspec import NODEFAULT
 from msgspec import inspect as types
 
-from node.coordinator.replay.source import AnyMove
 from node.coordinator.run.recordings.recorded_events import LookupKind
 from node.coordinator.state.executions.journal import EntryKind
 from node.coordinator.state.state import Execution, Stage
 from node.features.debugging.bundles.format import struct_json
 from node.features.debugging.bundles.format.file import BundleManifest
+from node.features.debugging.recordings.source import AnyMove
 from node.language.messages import ControlPlan
 from node.language.steps.base import Settings
 from tests.format_names import recorded_name

@@ -37,13 +37,11 @@ from node.cluster.rpc import wire as engine
 from node.cluster.rpc.queries import COMMAND, group_by_method
 from node.coordinator import change_feed, operations
 from node.coordinator import engine as views
-from node.coordinator.audit_log import index as audit_index
 from node.coordinator.leader.operations import approvals
 from node.coordinator.leader.reads.duration_cache import DurationStats
 from node.coordinator.leader.scheduling import pool_demand
 from node.coordinator.leader.security import classification, key_release
 from node.coordinator.leader.versions.node_requirements import WorkflowNodeUsage
-from node.coordinator.replay.source import AnyMove
 from node.coordinator.run import commands
 from node.coordinator.run.commands.releases import LabelCommand
 from node.coordinator.state import state
@@ -75,6 +73,7 @@ from node.features.approvals.change_requests import views as requests
 from node.features.approvals.change_requests.label_moves import LabelMovePreview
 from node.features.audit.log import queries as audit_log
 from node.features.audit.log import segment_transfer as audit_voters
+from node.features.audit.storage import index as audit_index
 from node.features.backup.format import (
     KEY_FILE_MAGIC,
     BackupDecoder,
@@ -92,6 +91,7 @@ from node.features.cost.report import queries as bills
 from node.features.cost.sizes import analytics_queries as measuring
 from node.features.cost.sizes import queries as sizes
 from node.features.dead_letters import views as letters
+from node.features.debugging.recordings.source import AnyMove
 from node.features.editor.test_runs.sample_runs import queries as verdicts
 from node.features.executions.blockers.report import Blockers
 from node.features.executions.statistics import queries as insight
@@ -393,14 +393,14 @@ ELSEWHERE: Final = {
     "node.features.queues.queries.GetQueueDemand",
     "node.features.executions.original_api.queries.ListHttpClients",
     "node.api.shared.queries.ListPermissions",
-    "node.coordinator.audit_log.segmenter.SegmenterRequest",  # Sent only between a node and its subprocess.
-    "node.coordinator.audit_log.segmenter.SegmenterResponse",
-    "node.coordinator.replay.process.messages.JobPayloadChunk",
-    "node.coordinator.replay.process.messages.JobDataResponse",
-    "node.coordinator.replay.source.RecordingSource",
+    "node.features.audit.storage.segmenter.SegmenterRequest",  # Sent only between a node and its subprocess.
+    "node.features.audit.storage.segmenter.SegmenterResponse",
+    "node.features.debugging.recordings.process.messages.JobPayloadChunk",
+    "node.features.debugging.recordings.process.messages.JobDataResponse",
+    "node.features.debugging.recordings.source.RecordingSource",
     "node.coordinator.run.recordings.recorded_events.RecordedEvent",  # Base classes of recorded events.
     "node.coordinator.run.recordings.recorded_events._StepEvent",
-    "node.coordinator.replay.player.ReconstructedReport",  # Derived from the journal, and never stored.
+    "node.features.debugging.recordings.player.ReconstructedReport",  # Derived from the journal, and never stored.
     "node.features.debugging.replay.rule.CallbackCommand",  # Applied in a replay, and never stored.
     "node.coordinator.state.state._ScopeBase",  # Base class of `Execution` and `Body`.
     "node.coordinator.state.commands.Command",  # Base classes of commands.

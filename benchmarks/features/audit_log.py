@@ -30,14 +30,15 @@ import uvloop
 
 from benchmarks.harness.report import machine, print_table
 from node.caller import Caller
-from node.coordinator.audit_log.index import BLOCK_RECORDS
-from node.coordinator.audit_log.segment_writer import write_segment
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.run import commands as c
 from node.coordinator.state.audit.audit_records import ReportedCall
 from node.coordinator.state.audit.audit_segments import RECORDS_MAX
 from node.features.audit.log.maintenance import get_audit_maintenance
 from node.features.audit.log.state import AddFinalizedSegment
+from node.features.audit.storage.index import BLOCK_RECORDS
+from node.features.audit.storage.reader import AuditLog
+from node.features.audit.storage.segment_writer import write_segment
 from node.process.peer import Peer
 from node.process.settings import NodeSettings
 
@@ -69,7 +70,7 @@ def starts(rng: random.Random, first: int, count: int) -> list[ReportedCall]:
 
 async def write(coordinator: Coordinator, records: int) -> None:
     """Write records through the Raft log."""
-    rng, me, log = random.Random(1), Caller("node:bench", "", "", "node"), coordinator.audit_log
+    rng, me, log = random.Random(1), Caller("node:bench", "", "", "node"), coordinator.singleton(AuditLog)
     rare = ReportedCall(Caller(f"token:77 ({RARE})", "t1", "admin", "token"), "putSecret", TARGET, "done")
     if coordinator.state.audit.number < BATCH:
         await coordinator.propose(c.ReportCalls("n1", [rare]), caller=me)
@@ -87,7 +88,7 @@ async def write(coordinator: Coordinator, records: int) -> None:
 
 async def pack(coordinator: Coordinator, records: int) -> None:
     """Pack segments like those of `write` directly. This moves the chain head, so it is safe only on a single node."""
-    rng, log, custody = random.Random(2), coordinator.audit_log, get_audit_maintenance(coordinator)
+    rng, log, custody = random.Random(2), coordinator.singleton(AuditLog), get_audit_maintenance(coordinator)
 
     async def blocks(first: int, count: int) -> AsyncIterator[list[bytes]]:
         for begin in range(first, first + count, BLOCK_RECORDS):
@@ -113,7 +114,7 @@ async def pack(coordinator: Coordinator, records: int) -> None:
 
 async def finalization_cost(coordinator: Coordinator) -> list[tuple[str, Any]]:
     """Measure the cost of a record after it is written: reading, packing, archiving, and deleting its row."""
-    log, custody = coordinator.audit_log, get_audit_maintenance(coordinator)
+    log, custody = coordinator.singleton(AuditLog), get_audit_maintenance(coordinator)
 
     async def seal() -> int:
         segment = await custody.finalize_open_segment()
@@ -168,7 +169,9 @@ async def measure(directory: Path, records: int, logged: int) -> list[tuple[str,
         rows += await finalization_cost(coordinator)
         await pack(coordinator, records)
         cli, node = (Path(sys.executable).with_name("thaiyyal-node"),), ("--node", address)
-        while coordinator.state.audit.number - coordinator.audit_log.segments.newest.last > 1_000_000:
+        while (
+            coordinator.state.audit.number - coordinator.singleton(AuditLog).segments.newest.last > 1_000_000
+        ):
             await asyncio.sleep(1)
         for option, value, count in (("--who", RARE, 1), ("--target", TARGET, 1), ("--target", "nothing", 0)):
             took, text = await timed(*cli, "audit", "list", "--json", option, value, *node)
@@ -178,12 +181,12 @@ async def measure(directory: Path, records: int, logged: int) -> list[tuple[str,
             ("of that the command's start (status), s", (await timed(*cli, "audit", "status", *node))[0])
         )
         await timed(*cli, "audit", "seal", *node)
-        while coordinator.audit_log.segments.unarchived:
+        while coordinator.singleton(AuditLog).segments.unarchived:
             await asyncio.sleep(1)
         took, proof = await timed(*cli, "audit", "prove", str(records // 2), *node)
         rows += [("audit prove, s", took), ("bytes of the proof", len(proof))]
-        texts = (await coordinator.audit_log.read(records // 2, records)).texts
-        finalized = coordinator.audit_log.segments.newest.last
+        texts = (await coordinator.singleton(AuditLog).read(records // 2, records)).texts
+        finalized = coordinator.singleton(AuditLog).segments.newest.last
     rows.append(("bytes of a record's text", sum(map(len, texts)) / len(texts)))
     for end in (".jsonl.gz", ".index"):
         rows.append(

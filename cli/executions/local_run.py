@@ -27,6 +27,7 @@ from node.coordinator.state.state import Stage, State
 from node.coordinator.state.tables import encode
 from node.errors import RequestInvalid
 from node.execution_duration import duration_s
+from node.features import schema
 from node.language import codec
 from node.language.analysis.version_hints import version_warnings
 from node.language.definition import Definition, LoadError
@@ -131,7 +132,7 @@ async def _run_v2(
             return await run_segment(plan, task, services)
         return await asyncio.to_thread(run_segment_now, plan, task, services)  # a plain function may block
 
-    engine = InProcessEngine(compiled, run_task, SystemClock())
+    engine = InProcessEngine(schema(), compiled, run_task, SystemClock())
     try:
         with waiting_for(lambda: _open_steps(engine.state)):
             x = await engine.run(new_execution_id(), inputs)

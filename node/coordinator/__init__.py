@@ -5,8 +5,7 @@ Start with coordinator.py, the engine of one node, which implements the interfac
 - node/coordinator/state/: the replicated state and its stores
 - node/coordinator/run/: the transitions of an execution. Its `apply` is the only way to change the state.
 - node/coordinator/leader/: proposals, scheduling, dispatch and takeover
-- node/coordinator/replay/: recomputes an execution's state at any event from its recording
-- audit_log/ and prediction/: audit log access, and duration estimates
+- prediction/: duration estimates
 - replica.py: the Raft state machine on every replica
 - definition_cache.py, compiler.py, payload_validation.py: turn a payload into a compiled definition, or its problems
 - inprocess.py: runs the core alone in one process, for `run --local`

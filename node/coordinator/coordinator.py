@@ -14,14 +14,13 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from itertools import islice
 from pathlib import Path
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
 
 from node.beat import until_beat
 from node.caller import Caller, current_caller, resolve_actor
 from node.clocks import RECHECK_S
-from node.coordinator.audit_log.reader import AuditLog
 from node.coordinator.change_feed import FeedPiece
 from node.coordinator.clock import Clock, ClusterClock, SystemClock
 from node.coordinator.definition_cache import CompileFunction, DefinitionCache
@@ -44,8 +43,7 @@ from node.coordinator.leader.scheduling.scheduler import key_of
 from node.coordinator.leader.security import disk_scrub, retention_exemptions
 from node.coordinator.leader.security.authorizer import Authorizer
 from node.coordinator.leader.versions import registry
-from node.coordinator.operations import ExecutionExplanation, Operation
-from node.coordinator.replay.process.pool import RecordingJobPool
+from node.coordinator.operations import ExecutionExplanation, InPlaceOperation
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.run.retries.revival import why_writes_would_repeat
@@ -73,6 +71,8 @@ from raft.driver import LeaderReady
 from raft.errors import RaftError
 
 log = logging.getLogger(__name__)
+
+T = TypeVar("T")
 
 _SWEEP_SLICE: Final = 2000  # Executions checked per event loop iteration, in about 3 ms.
 _PAYLOAD_SCAN_SLICE: Final = 20_000  # Unreferenced payloads checked at once, in about 3 ms.
@@ -109,6 +109,7 @@ class Coordinator:
         run_blocking: RunBlocking | None = None,
     ) -> None:
         """Open the stores and load the state. Needs a running event loop. Raises sqlite3.Error or StoreDamaged."""
+        self.directory = directory
         self.settings = settings or Settings()
         self.clock = clock or SystemClock()
         self.cluster_clock = ClusterClock(self.clock)
@@ -142,7 +143,6 @@ class Coordinator:
         """Called on the leader when a traced execution ends."""
         self.signer: Callable[[], ChainSigner] | None = None
         """Returns the signer for exports of the audit log and of histories."""
-        self.audit_log = AuditLog(self, directory)
         self._rng = rng or random.SystemRandom()
         self._leader = Leader(self.replica, self.clock, self.cluster_clock, self.settings, self._rng)
         self._definitions = DefinitionCache(
@@ -156,8 +156,6 @@ class Coordinator:
         self._operations = OperationHandler(self)
         self._child_continuation = ChildContinuation(self)
         self._leader.on_leadership_change.append(self._child_continuation.on_leadership_change)
-        self.replays = RecordingJobPool(self)
-        """Runs the computations that are based on recordings."""
         self.authorizer = Authorizer(lambda: self.replica.state, self.clock, self.cluster_clock)
         self._leader.eta.has_rules = self.authorizer.has_rules_or_grants
         self.deferred_starts = DeferredStarts(
@@ -180,6 +178,9 @@ class Coordinator:
         self._scrubbing = asyncio.Lock()
         self.scrub_callbacks: builtins.list[Callable[[], Awaitable[None]]] = []
         """Callbacks that scrub the files of features. `scrub` runs them once the stores are up to date."""
+        self.close_callbacks: builtins.list[Callable[[], Awaitable[None]]] = []
+        """Callbacks that release the resources of features. `close` runs them before it closes the stores."""
+        self._singletons: dict[object, Any] = {}
         self._watchers: dict[str, list[tuple[PendingCall, int]]] = {}
         self._followers: dict[str, list[asyncio.Event]] = {}
         self._waiting_clients = 0
@@ -310,8 +311,19 @@ class Coordinator:
             for wake in followers:
                 wake.set()
         self._definitions.close()
-        await self.replays.close()
+        for close in self.close_callbacks:
+            await close()
         await self.stores.close()
+
+    def singleton(self, kind: Callable[[Coordinator], T]) -> T:
+        """Return this coordinator's only instance of a feature's class. The first call creates it with `kind(self)`.
+
+        A feature stores the in-memory state that its queries and its background service share in such an object.
+        """
+        if kind not in self._singletons:
+            self._singletons[kind] = kind(self)
+        found: T = self._singletons[kind]
+        return found
 
     @property
     def leader(self) -> Leader:
@@ -605,7 +617,9 @@ class Coordinator:
         why = explain(self.replica.state, x, view, status_of(x, self._is_running))
         return with_writes(why, await report_writes(self, x, self.state.definitions[x.plan].program))
 
-    async def operate(self, execution_id: str, operation: Operation, *, key: str = "") -> ExecutionView:
+    async def operate(
+        self, execution_id: str, operation: InPlaceOperation, *, key: str = ""
+    ) -> ExecutionView:
         """Apply an operation, durably on return. Repeating it with the same key has no effect.
 
         Raises NotFound, Overloaded, or Conflict with a suggestion of what would work.

@@ -27,6 +27,7 @@ from node.coordinator.settings import Settings
 from node.coordinator.state.commands import Command
 from node.coordinator.state.effects import Effects, ReadyAttempt, StartAccepted
 from node.coordinator.state.feature_levels import LEVEL
+from node.coordinator.state.schema import Schema
 from node.coordinator.state.state import AttemptKey, Execution, Stage, State, encode_execution
 from node.coordinator.state.timers import TimerSet
 from node.language.messages import SegmentResult, StepError, Task
@@ -57,6 +58,7 @@ class InProcessEngine:
 
     def __init__(
         self,
+        schema: Schema,
         compiled: CompiledDefinition,
         run_task: RunTask,
         clock: Clock,
@@ -72,7 +74,7 @@ class InProcessEngine:
         self._chance = chance
         self._rule = rule
         self._world = world
-        self._state = c.CORE.state()
+        self._state = schema.state()
         self._state.level = LEVEL  # No older release takes part.
         self._ready: deque[ReadyAttempt] = deque()
         self._running: dict[AttemptKey, asyncio.Task[None]] = {}

@@ -109,9 +109,9 @@ class ForkOperation(Struct, frozen=True, array_like=True, tag=6):
         return [name for name, is_replaced in replaced.items() if is_replaced]
 
 
-Operation = (
-    PauseOperation | ResumeOperation | TerminateOperation | RetryOperation | SkipOperation | ForkOperation
-)
+InPlaceOperation = PauseOperation | ResumeOperation | TerminateOperation | RetryOperation | SkipOperation
+"""An operation that changes the execution itself. A fork creates another one."""
+Operation = InPlaceOperation | ForkOperation
 
 
 class ReusedResult(Struct, frozen=True, array_like=True):

@@ -13,9 +13,10 @@ from node.coordinator.clock import SystemClock
 from node.coordinator.compiler import language_compiler
 from node.coordinator.inprocess import InProcessEngine
 from node.coordinator.leader.reads.views import nobody_runs, view_of
-from node.coordinator.replay.inspector import ExecutionInspector, ExecutionPosition
-from node.coordinator.replay.state_at_event import StateAtEventJob
 from node.errors import RequestInvalid, TooLarge
+from node.features import schema
+from node.features.debugging.recordings.inspector import ExecutionInspector, ExecutionPosition
+from node.features.debugging.recordings.state_at_event import StateAtEventJob
 from node.language import codec
 from node.language.definition import Definition
 from node.language.plan import compile_plan
@@ -31,7 +32,7 @@ from tests.support.rigs.replay_checks import RecordedStateReader, StateRecorder
 
 class _RecordingEngine(InProcessEngine):
     def __init__(self, *arguments) -> None:
-        super().__init__(*arguments)
+        super().__init__(schema(), *arguments)
         self.witness = StateRecorder()
 
     def _perform(self, fx) -> None:

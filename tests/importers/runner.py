@@ -28,6 +28,7 @@ from node.coordinator.run import commands as c
 from node.coordinator.state.effects import Effects
 from node.coordinator.state.state import AttemptKey
 from node.coordinator.state.tables import encode
+from node.features import schema
 from node.features.importers.converters.report import ImportResult
 from node.language import codec
 from node.language.errors import StepFailed
@@ -178,7 +179,7 @@ class _InProcessEngine(InProcessEngine):
     def __init__(
         self, main: CompiledDefinition, run_task: Any, clock: _JumpingClock, signals: Sequence[Any]
     ) -> None:
-        super().__init__(main, run_task, clock)
+        super().__init__(schema(), main, run_task, clock)
         self._jumping = clock
         self._signals = list(signals)
         self._changes = 0

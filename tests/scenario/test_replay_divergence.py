@@ -13,13 +13,13 @@ from contextlib import suppress
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.replay.source import decode_moves
 from node.coordinator.run import commands as c
 from node.coordinator.state.executions.recordings import parts_of
 from node.coordinator.state.state import decode_control, decode_execution, encode_execution
 from node.errors import RequestInvalid, TooLarge
 from node.features.debugging.bundles.format.builder import redact_sources
 from node.features.debugging.bundles.format.reader import BundleRecordingReader
+from node.features.debugging.recordings.source import decode_moves
 from node.features.debugging.replay import context, definitions
 from node.features.debugging.replay.change import MockResponse, ReplayChange, ValueOverride
 from node.features.debugging.replay.findings import DIFFERENT_END_TEXT, differences_max

@@ -20,7 +20,7 @@ from cli.debugging.dap.variables import (
     value_at_path,
 )
 from cli.debugging.time_travel.formatting import escape_unprintable, format_step
-from node.coordinator.replay.evaluation import compile_request_expression
+from node.features.debugging.recordings.evaluation import compile_request_expression
 from node.language.values import Value
 
 

@@ -31,7 +31,7 @@ from cli.debugging.dap.stops import DebugStop
 from cli.debugging.dap.variable_overrides import override_of
 from cli.debugging.dap.variables import RESULT_SCOPE, parse_literal, part_named, preview
 from cli.debugging.time_travel.formatting import format_step
-from node.coordinator.replay.evaluation import compile_request_expression
+from node.features.debugging.recordings.evaluation import compile_request_expression
 from node.features.debugging.replay.change import ValueOverride
 from node.features.debugging.replay.verdicts import ReplayDifference
 from node.language import codec

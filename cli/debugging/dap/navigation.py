@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
 from cli.debugging.dap.stops import DebugStop, Lane, StopKey
-from node.coordinator.replay.ledger import Path
+from node.features.debugging.recordings.ledger import Path
 
 
 class StopNavigator:

@@ -18,7 +18,7 @@ from cli.debugging.dap.variables import (
 )
 from cli.debugging.time_travel.formatting import format_step
 from cli.debugging.time_travel.navigation import starter_of
-from node.coordinator.replay.evaluation import compile_request_expression, evaluate_in_scope
+from node.features.debugging.recordings.evaluation import compile_request_expression, evaluate_in_scope
 from node.language.steps.base import RunState, Services
 from node.language.v2.steps.expression_steps import scope_of
 from node.language.values import Value, from_json

@@ -15,8 +15,8 @@ from cli.debugging.dap.documents import WorkflowDocument
 from cli.debugging.dap.editor import DapRequestError, EditorConnection, path_of
 from cli.debugging.dap.framing import Message
 from cli.debugging.dap.stops import DebugStop
-from node.coordinator.replay.evaluation import compile_request_expression
 from node.errors import ExpressionInvalid
+from node.features.debugging.recordings.evaluation import compile_request_expression
 from node.language.v2.expressions.grammar import CompiledExpression
 
 _SourceKey = str | int

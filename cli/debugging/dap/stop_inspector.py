@@ -9,15 +9,15 @@ from msgspec import Struct
 
 from cli.debugging.dap.navigation import StopNavigator
 from cli.debugging.dap.stops import DebugStop, StopOrder
-from node.coordinator.replay.evaluation import evaluate_at
-from node.coordinator.replay.inspector import ExecutionInspector, ExecutionPosition
-from node.coordinator.replay.jobs import RecordingReader
-from node.coordinator.replay.ledger import InputEdit, Path, enclosing_rounds
-from node.coordinator.replay.ledger_builder import depth_of
-from node.coordinator.replay.timeline import TimelineResult
 from node.coordinator.state.state import decode_execution
 from node.features.debugging.bundles.format.bundle import DebugBundle
 from node.features.debugging.bundles.format.reader import BundleRecordingReader
+from node.features.debugging.recordings.evaluation import evaluate_at
+from node.features.debugging.recordings.inspector import ExecutionInspector, ExecutionPosition
+from node.features.debugging.recordings.jobs import RecordingReader
+from node.features.debugging.recordings.ledger import InputEdit, Path, enclosing_rounds
+from node.features.debugging.recordings.ledger_builder import depth_of
+from node.features.debugging.recordings.timeline import TimelineResult
 from node.features.debugging.replay.change import ValueOverride
 from node.language.steps.base import RunState
 from node.language.v2.expressions.grammar import CompiledExpression

@@ -12,12 +12,12 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final, Literal
 
-from node.coordinator.replay.inspector import ExecutionInspector, ExecutionPosition
-from node.coordinator.replay.jobs import RecordingReader
-from node.coordinator.replay.ledger import LoopRound, Path, RecordedStepRun
-from node.coordinator.replay.ledger_builder import step_of
 from node.coordinator.state.state import StoredDefinition
 from node.errors import NotFound, TooLarge
+from node.features.debugging.recordings.inspector import ExecutionInspector, ExecutionPosition
+from node.features.debugging.recordings.jobs import RecordingReader
+from node.features.debugging.recordings.ledger import LoopRound, Path, RecordedStepRun
+from node.features.debugging.recordings.ledger_builder import step_of
 from node.language.messages import BREAKPOINT
 
 stops_max: Final = 500_000

@@ -15,8 +15,8 @@ from cli.debugging.dap.editor import DapRequestError
 from cli.debugging.dap.framing import Message
 from cli.debugging.time_travel.formatting import escape_unprintable
 from node.api.responses.render import to_json_data
-from node.coordinator.replay.changes import field_name
-from node.coordinator.replay.inspector import SHOWN_PARTS_MAX, is_within_size
+from node.features.debugging.recordings.changes import field_name
+from node.features.debugging.recordings.inspector import SHOWN_PARTS_MAX, is_within_size
 from node.language.values import Bytes, Value, from_json, to_json
 
 K = TypeVar("K", bound=Hashable)

@@ -15,14 +15,14 @@ from cli.debugging.time_travel.bundle_responses import (
     BundleRequest,
     problem_of,
 )
-from node.coordinator.replay.evaluation import EvaluateJob, FindFirstEventJob
-from node.coordinator.replay.lineage.job import LineageJob
-from node.coordinator.replay.source import RecordingSource
-from node.coordinator.replay.state_at_event import StateAtEventJob
 from node.errors import ExpressionInvalid, ThaiyyalError
 from node.features.debugging.bundles.format.bundle import DebugBundle
 from node.features.debugging.bundles.format.errors import BundleInvalid
 from node.features.debugging.bundles.format.reader import inconsistency_message
+from node.features.debugging.recordings.evaluation import EvaluateJob, FindFirstEventJob
+from node.features.debugging.recordings.lineage.job import LineageJob
+from node.features.debugging.recordings.source import RecordingSource
+from node.features.debugging.recordings.state_at_event import StateAtEventJob
 from thaiyyal.api.debugging.time_travel import (
     Evaluation,
     EvaluationScope,

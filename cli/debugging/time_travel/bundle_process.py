@@ -22,14 +22,14 @@ from typing import Final, NoReturn
 import msgspec
 
 from cli.debugging.time_travel.bundle_responses import BundleRequest, handle_request
-from node.coordinator.replay.ledger_builder import ledger_of
-from node.coordinator.replay.process import limits
-from node.coordinator.replay.source import RecordingSource
-from node.coordinator.replay.timeline import Timeline
 from node.errors import ThaiyyalError, TooLarge, Unavailable
 from node.features.debugging.bundles.format import file_limits
 from node.features.debugging.bundles.format.bundle import DebugBundle
 from node.features.debugging.bundles.format.reader import BundleRecordingReader, timeline_timeout_error
+from node.features.debugging.recordings.ledger_builder import ledger_of
+from node.features.debugging.recordings.process import limits
+from node.features.debugging.recordings.source import RecordingSource
+from node.features.debugging.recordings.timeline import Timeline
 from node.framing import HEAD_BYTES, encode_frame
 
 _FRAMES_MAX: Final = 4000  # tracing an expression needs several times the frames of evaluating it

@@ -10,13 +10,13 @@ from node.api.responses.problems import problem_object
 from node.api.responses.render import event_object, execution_json
 from node.api.responses.replies import as_json
 from node.coordinator.leader.reads.views import nobody_runs, view_of
-from node.coordinator.replay.evaluation import EvaluateJob, FindFirstEventJob
-from node.coordinator.replay.lineage.job import LineageJob
-from node.coordinator.replay.process import limits
-from node.coordinator.replay.state_at_event import StateAtEventJob
 from node.errors import ExpressionInvalid, ThaiyyalError, TooLarge
 from node.features.debugging.bundles.format.errors import BundleInvalid
 from node.features.debugging.bundles.format.reader import BundleRecordingReader, inconsistency_message
+from node.features.debugging.recordings.evaluation import EvaluateJob, FindFirstEventJob
+from node.features.debugging.recordings.lineage.job import LineageJob
+from node.features.debugging.recordings.process import limits
+from node.features.debugging.recordings.state_at_event import StateAtEventJob
 from node.features.debugging.time_travel.queries import (
     EvaluationResponse,
     StateAtEventResponse,

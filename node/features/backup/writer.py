@@ -24,6 +24,7 @@ from node.coordinator.run.commands import CountNodeTime
 from node.coordinator.state.privacy.key_rows import KEY_ROWS, SUBJECTS, decode_row
 from node.coordinator.state.store.copies import HISTORY_FORMAT, LIVE_FORMAT, Frame, StoreCopy
 from node.errors import Overloaded, StorageFull, ThaiyyalError, Unavailable
+from node.features.audit.storage.reader import AuditLog
 from node.features.backup.audit_segments import FILES_TABLE, BackupAuditSegments
 from node.features.backup.format import (
     BLOCK_BYTES,
@@ -76,7 +77,9 @@ async def write_backup(
         await _count_node_time(coordinator)
         copy = await coordinator.replica.begin_copy()
         lineage = lineage_of(coordinator.state)
-        segments = BackupAuditSegments(coordinator.audit_log, copy.audit_start, include_files=with_audit)
+        segments = BackupAuditSegments(
+            coordinator.singleton(AuditLog), copy.audit_start, include_files=with_audit
+        )
         encoder = BackupEncoder()
         pieces = _pieces(
             encoder,

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 from node.coordinator.compiler import language_compiler
 from node.coordinator.inprocess import InProcessEngine
 from node.coordinator.leader.reads.views import nobody_runs, view_of
+from node.features import schema
 from node.language.loading.loader import load
 from node.language.plan import compile_plan
 from node.language.runtime.executor import run_segment
@@ -159,6 +160,7 @@ def run(payload, numbers):
         http = _Services()
         services = Services(Settings(allow_http=True), now=lambda: datetime.now(UTC), http=http)
         engine = InProcessEngine(
+            schema(),
             compiled,
             lambda task: run_segment(plan, task, services),
             _Clock(SINCE + 600 * (number + 1)),

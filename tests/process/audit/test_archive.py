@@ -20,8 +20,8 @@ import boto3
 import pytest
 from botocore.exceptions import ClientError
 
-from node.coordinator.audit_log.segment_writer import IN_THREAD_RECORDS_MAX
 from node.features.audit.log.archive_stores import open_archive_store
+from node.features.audit.storage.segment_writer import IN_THREAD_RECORDS_MAX
 from tests.seeds import fresh_seed
 from tests.support.nodes.cluster_process import Cluster, running_cluster
 from tests.support.nodes.node_process import NodeProcess, node, run_cli

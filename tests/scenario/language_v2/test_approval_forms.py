@@ -16,6 +16,7 @@ from node.coordinator.state.invariants import check_invariants
 from node.errors import Conflict, NotFound, RequestInvalid
 from node.features.approvals.change_requests.pending_approvals import pending_approvals_for
 from node.features.approvals.change_requests.render import pending_approval_object
+from node.features.executions.control.queries import operate
 from node.language import codec
 from node.language.values import from_json
 from tests.scenario.language_v2.test_decisions import ANN, BOB, EVE, YES, send, waits
@@ -187,7 +188,9 @@ async def test_an_approval_can_be_read_after_its_execution_was_ended(how: str) -
     async with level2() as it:
         id = await waiting(it, approval_workflow(title="Well?", needed=2))
         await send(it, id, NAME, YES, BOB)
-        await (it.engine.cancel(id) if how == "cancel" else it.engine.operate(id, TerminateOperation("", "")))
+        await (
+            it.engine.cancel(id) if how == "cancel" else operate(it.engine, id, TerminateOperation("", ""))
+        )
         await it.end(id)
         seen = await get_approval(it, id)
         assert (seen["status"], seen["title"], len(seen["decisions"])) == ("ended", "Well?", 1)
@@ -283,8 +286,8 @@ async def test_a_supplied_result_is_validated_against_the_form() -> None:
         with acting_as(ANN):
             for bad in (None, NO, {"timed_out": True, "limit": "all"}):
                 with pytest.raises(RequestInvalid, check=transcribed()):
-                    await it.engine.operate(id, SkipOperation("boss", (), codec.encode(bad), "", ""))
-            await it.engine.operate(id, SkipOperation("boss", (), codec.encode(YES), "", ""))
+                    await operate(it.engine, id, SkipOperation("boss", (), codec.encode(bad), "", ""))
+            await operate(it.engine, id, SkipOperation("boss", (), codec.encode(YES), "", ""))
             result = results(await it.end(id))["boss"]
             assert (result["limit"], result["path"], result["by"]) == (100, "approved", ANN.subject)
 
@@ -292,8 +295,8 @@ async def test_a_supplied_result_is_validated_against_the_form() -> None:
                 return ForkOperation("f" * 26, "end", None, {"boss": codec.encode(from_json(value))}, "", "")
 
             with pytest.raises(RequestInvalid, check=transcribed("limit", "number")):
-                await it.engine.operate(id, fork({**result, "limit": "all"}))
-            view = await it.engine.operate(id, fork({**result, "limit": 3}))
+                await operate(it.engine, id, fork({**result, "limit": "all"}))
+            view = await operate(it.engine, id, fork({**result, "limit": 3}))
             assert output(await it.end(view.id))["value"]["limit"] == 3
 
 

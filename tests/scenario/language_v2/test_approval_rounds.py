@@ -12,6 +12,7 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.approvals.decisions import waiting_for
 from node.errors import Conflict
 from node.feature_levels import LEVEL_0_23
+from node.features.executions.control.queries import operate
 from node.language import codec
 from tests.scenario.language_v2.test_decisions import ANN, BOB, EVE, YES, refused, send
 from tests.scenario.language_v2.test_execution import edges, node
@@ -84,7 +85,7 @@ async def test_a_surplus_early_vote_counts_neither_for_the_next_round_nor_in_a_f
         await next_round(it, id)
         await next_round(it, id)
         await until(lambda: paths(it, id) == [(1,)])
-        await it.engine.operate(id, ForkOperation("fork", "boss", path=(1,)))
+        await operate(it.engine, id, ForkOperation("fork", "boss", path=(1,)))
         await until(lambda: paths(it, "fork") == [(1,)])
 
 
@@ -176,5 +177,5 @@ async def test_an_approval_that_a_retry_repeats_ignores_an_earlier_decision() ->
         await send(it, id, NAME, YES, ANN)
         await next_round(it, id)
         assert (await it.end(id)).status == "failed"
-        await it.engine.operate(id, RetryOperation())
+        await operate(it.engine, id, RetryOperation())
         await until(lambda: paths(it, id) == [()])

@@ -15,6 +15,7 @@ from node.coordinator.run import commands as c
 from node.coordinator.state.limits import Limits
 from node.errors import Conflict, RequestInvalid
 from node.features.dead_letters.queries import change_one
+from node.features.executions.control.queries import operate
 from node.language import codec
 from node.language.steps.base import StepFailed, StepType
 from node.language.values import from_json
@@ -393,15 +394,15 @@ async def test_only_an_approver_may_supply_an_approvals_result_and_their_login_i
         skips = [await waiting(it, payload, "approval:boss") for _ in range(2)]
         for id, who in zip(skips, (ANN, ROOT), strict=True):
             with acting_as(EVE), refused("not_an_approver", transcribed("ann, admins")):
-                await it.engine.operate(id, SkipOperation("boss", (), forged, "ann"))
+                await operate(it.engine, id, SkipOperation("boss", (), forged, "ann"))
             with acting_as(who):
-                await it.engine.operate(id, SkipOperation("boss", (), forged, "ann"))
+                await operate(it.engine, id, SkipOperation("boss", (), forged, "ann"))
             view = await it.end(id)
             assert (output(view), results(view)["boss"]["claimed_by"]) == (who.subject, "ann")
         with acting_as(EVE), refused("not_an_approver"):
-            await it.engine.operate(id, ForkOperation("f" * 26, "yes", results={"boss": forged}))
+            await operate(it.engine, id, ForkOperation("f" * 26, "yes", results={"boss": forged}))
         with acting_as(ANN):
-            fork = await it.engine.operate(id, ForkOperation("f" * 26, "yes", results={"boss": forged}))
+            fork = await operate(it.engine, id, ForkOperation("f" * 26, "yes", results={"boss": forged}))
         assert output(await it.end(fork.id)) == ANN.subject
 
 
@@ -423,16 +424,16 @@ async def test_a_fork_cannot_reuse_a_decision_for_different_values() -> None:
         assert output(await it.end(id)) == "5 by token:4f1c (ann)"
         with acting_as(EVE):
             with pytest.raises(Conflict, check=transcribed("boss")):
-                await it.engine.operate(id, ForkOperation("a" * 26, "paid", inputs=more))
+                await operate(it.engine, id, ForkOperation("a" * 26, "paid", inputs=more))
             with pytest.raises(Conflict, check=transcribed("price")):
-                await it.engine.operate(
-                    id, ForkOperation("b" * 26, "paid", results={"price": codec.encode(9.0)})
+                await operate(
+                    it.engine, id, ForkOperation("b" * 26, "paid", results={"price": codec.encode(9.0)})
                 )
-            same = await it.engine.operate(
-                id, ForkOperation("c" * 26, "paid", results={"tax": codec.encode(3.0)})
+            same = await operate(
+                it.engine, id, ForkOperation("c" * 26, "paid", results={"tax": codec.encode(3.0)})
             )
             assert output(await it.end(same.id)) == "5 by token:4f1c (ann)"
-            again = await it.engine.operate(id, ForkOperation("d" * 26, "boss", inputs=more))
+            again = await operate(it.engine, id, ForkOperation("d" * 26, "boss", inputs=more))
         await until(lambda: waits(it, again.id) == ["approval:boss"])
 
 
@@ -469,13 +470,13 @@ async def test_a_fork_cannot_reuse_a_decision_in_a_loop_for_different_values() -
         assert output(await it.end(view.id)) == 5
         with acting_as(EVE):
             with pytest.raises(Conflict, check=transcribed("each")):
-                await it.engine.operate(
-                    view.id, ForkOperation("a" * 26, "paid", inputs=codec.encode({"amount": 9.0}))
+                await operate(
+                    it.engine, view.id, ForkOperation("a" * 26, "paid", inputs=codec.encode({"amount": 9.0}))
                 )
             with refused("not_an_approver", transcribed("boss", "ann, admins")):
                 results = {"each": codec.encode([{"approved": True, "by": "ann"}])}
-                await it.engine.operate(view.id, ForkOperation("b" * 26, "paid", results=results))
-            same = await it.engine.operate(view.id, ForkOperation("c" * 26, "paid"))
+                await operate(it.engine, view.id, ForkOperation("b" * 26, "paid", results=results))
+            same = await operate(it.engine, view.id, ForkOperation("c" * 26, "paid"))
         assert output(await it.end(same.id)) == 5
 
 
@@ -490,15 +491,15 @@ async def test_a_sub_workflows_approvals_cannot_be_bypassed() -> None:
             acting_as(EVE),
             refused("not_an_approver", transcribed("boss", "ann, admins")),
         ):
-            await it.engine.operate(parent.id, SkipOperation("ask", (), value))
+            await operate(it.engine, parent.id, SkipOperation("ask", (), value))
         await send(it, child, "approval:boss", YES, ANN)
         assert output(await it.end(parent.id)) == 9
         with (
             acting_as(EVE),
             pytest.raises(Conflict, check=transcribed()),
         ):
-            await it.engine.operate(
-                parent.id, ForkOperation("a" * 26, "paid", inputs=codec.encode({"amount": 9.0}))
+            await operate(
+                it.engine, parent.id, ForkOperation("a" * 26, "paid", inputs=codec.encode({"amount": 9.0}))
             )
 
 
@@ -508,13 +509,13 @@ async def test_pausing_before_a_sub_workflow_does_not_bypass_its_approvals() -> 
         await it.register("ask", {"language": 2} | approval_workflow(first=False, approvers=["ann"]))
         parent = await it.start({"nodes": steps, "edges": edges("first>ask")})
         await until(lambda: waits(it, parent.id))
-        await it.engine.operate(parent.id, PauseOperation())
+        await operate(it.engine, parent.id, PauseOperation())
         with acting_as(EVE):
-            await it.engine.operate(parent.id, SkipOperation("first", (), codec.encode(None)))
+            await operate(it.engine, parent.id, SkipOperation("first", (), codec.encode(None)))
             with pytest.raises(Conflict, check=transcribed()):
-                await it.engine.operate(parent.id, SkipOperation("ask", (), codec.encode(True)))
+                await operate(it.engine, parent.id, SkipOperation("ask", (), codec.encode(True)))
         with acting_as(ROOT):
-            await it.engine.operate(parent.id, SkipOperation("ask", (), codec.encode(True)))
+            await operate(it.engine, parent.id, SkipOperation("ask", (), codec.encode(True)))
         assert output(await it.end(parent.id)) is True
 
 
@@ -535,11 +536,11 @@ async def test_decisions_in_a_loops_sub_workflows_stay_protected_in_forks_of_for
         ask = {"language": 2, "nodes": [node("boss", "approval", timeout="1ms")]}
         await it.register("ask", ask)
         view = await it.end((await it.start(payload)).id)
-        same = await it.end((await it.engine.operate(view.id, ForkOperation("a" * 26, "paid"))).id)
+        same = await it.end((await operate(it.engine, view.id, ForkOperation("a" * 26, "paid"))).id)
         assert output(same) == 5
         with pytest.raises(Conflict, check=transcribed("each")):
-            await it.engine.operate(
-                same.id, ForkOperation("b" * 26, "paid", inputs=codec.encode({"amount": 9.0}))
+            await operate(
+                it.engine, same.id, ForkOperation("b" * 26, "paid", inputs=codec.encode({"amount": 9.0}))
             )
 
 
@@ -561,8 +562,8 @@ async def test_a_sub_workflow_in_a_summarized_loop_is_assumed_to_contain_a_decis
         view = await it.end((await it.start(payload)).id)
         assert output(view) == 5
         with pytest.raises(Conflict, check=transcribed("each")):
-            await it.engine.operate(
-                view.id, ForkOperation("a" * 26, "paid", inputs=codec.encode({"amount": 9.0}))
+            await operate(
+                it.engine, view.id, ForkOperation("a" * 26, "paid", inputs=codec.encode({"amount": 9.0}))
             )
 
 

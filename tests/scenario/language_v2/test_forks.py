@@ -9,6 +9,7 @@ import pytest
 
 from node.coordinator.operations import ForkOperation
 from node.errors import Conflict
+from node.features.executions.control.queries import operate
 from node.language import codec
 from tests.scenario.language_v2.test_execution import edges, node
 from tests.support.rigs.language_v2_rig import level2, output
@@ -50,7 +51,7 @@ async def test_a_fork_from_where_it_failed_has_the_variables_and_the_counter() -
             ).id
         )
         assert failed.status == "failed"
-        await it.engine.operate(failed.id, ForkOperation(FORK, "divide", inputs=BY_TWO))
+        await operate(it.engine, failed.id, ForkOperation(FORK, "divide", inputs=BY_TWO))
         assert output(await it.end(FORK)) == [10, 2]
 
 
@@ -69,8 +70,8 @@ async def test_a_fork_that_would_lack_shared_state_is_rejected_with_a_valid_star
     async with level2(level=UNRECORDED) as it:
         done = await it.end((await it.start(chain_of(TEN, writer, reader))).id)
         with pytest.raises(Conflict, check=transcribed("last", name, "first")):
-            await it.engine.operate(done.id, ForkOperation(FORK, "last"))
-        await it.engine.operate(done.id, ForkOperation(FORK, "first"))
+            await operate(it.engine, done.id, ForkOperation(FORK, "last"))
+        await operate(it.engine, done.id, ForkOperation(FORK, "first"))
         assert output(await it.end(FORK)) == output(done)
 
 
@@ -78,7 +79,7 @@ async def test_counter_changes_after_the_fork_step_are_not_inherited() -> None:
     async with level2(level=UNRECORDED) as it:
         failed = await it.end((await it.start(chain_of(TEN, counts("one"), counts("two"), DIVIDE))).id)
         with pytest.raises(Conflict, check=transcribed()):
-            await it.engine.operate(failed.id, ForkOperation(FORK, "two", inputs=BY_TWO))
+            await operate(it.engine, failed.id, ForkOperation(FORK, "two", inputs=BY_TWO))
 
 
 @pytest.mark.parametrize("name", ["rate", "other"])
@@ -89,7 +90,7 @@ async def test_a_fork_that_sets_what_it_reads_needs_no_earlier_state(name: str) 
         done = await it.end(
             (await it.start(chain_of(TEN, sets("keep", "rate"), five, sets("again", name), use))).id
         )
-        await it.engine.operate(done.id, ForkOperation(FORK, "five"))
+        await operate(it.engine, done.id, ForkOperation(FORK, "five"))
         assert output(await it.end(FORK)) == 5
 
 
@@ -99,8 +100,8 @@ async def test_new_inputs_are_not_shadowed_by_those_in_the_shared_state() -> Non
     async with level2(level=UNRECORDED) as it:
         failed = await it.end((await it.start(chain_of(TEN, sets("keep", "rate"), DIVIDE, use))).id)
         with pytest.raises(Conflict, check=transcribed("keep")):
-            await it.engine.operate(failed.id, ForkOperation(FORK, "divide", inputs=BY_TWO))
-        await it.engine.operate(failed.id, ForkOperation(FORK, "keep", inputs=BY_TWO))
+            await operate(it.engine, failed.id, ForkOperation(FORK, "divide", inputs=BY_TWO))
+        await operate(it.engine, failed.id, ForkOperation(FORK, "keep", inputs=BY_TWO))
         assert output(await it.end(FORK)) == 20
 
 
@@ -119,10 +120,10 @@ async def test_a_variable_that_only_one_branch_overwrites_is_inherited() -> None
     flow = branching("big.true>five", "again>use", "big.false>use")
     async with level2(level=UNRECORDED) as it:
         failed = await it.end((await it.start(flow)).id)
-        await it.engine.operate(failed.id, ForkOperation(FORK, "divide", inputs=BY_TWO))
+        await operate(it.engine, failed.id, ForkOperation(FORK, "divide", inputs=BY_TWO))
         assert output(await it.end(FORK)) == 10
         with pytest.raises(Conflict, check=transcribed("keep")):
-            await it.engine.operate(FORK, ForkOperation("g" * 26, "big"))
+            await operate(it.engine, FORK, ForkOperation("g" * 26, "big"))
 
 
 @pytest.mark.parametrize(
@@ -131,7 +132,7 @@ async def test_a_variable_that_only_one_branch_overwrites_is_inherited() -> None
 async def test_a_variable_that_is_overwritten_before_every_read_is_not_needed(ways) -> None:
     async with level2() as it:
         done = await it.run(branching(*ways), {"by": 2})
-        await it.engine.operate(done.id, ForkOperation(FORK, "big"))
+        await operate(it.engine, done.id, ForkOperation(FORK, "big"))
         assert output(await it.end(FORK)) == 5
 
 
@@ -141,7 +142,7 @@ async def test_a_variable_that_is_overwritten_before_every_read_is_not_needed(wa
 async def test_a_counter_that_is_reset_needs_no_earlier_state(data, value) -> None:
     async with level2() as it:
         done = await it.run(chain_of(TEN, counts("one"), node("anew", "counter", **data)))
-        await it.engine.operate(done.id, ForkOperation(FORK, "anew"))
+        await operate(it.engine, done.id, ForkOperation(FORK, "anew"))
         assert output(await it.end(FORK))["value"] == value
 
 
@@ -154,7 +155,7 @@ async def test_a_constant_does_not_take_the_place_of_a_context_variable() -> Non
         done = await it.run(chain_of(one, other, node("use", "expression", expression="context.n")))
         assert output(done) == "variable"
         with pytest.raises(Conflict, check=transcribed("variable")):
-            await it.engine.operate(done.id, ForkOperation(FORK, "constant"))
+            await operate(it.engine, done.id, ForkOperation(FORK, "constant"))
 
 
 async def test_an_increment_in_a_task_that_then_failed_is_counted_once() -> None:
@@ -163,5 +164,5 @@ async def test_an_increment_in_a_task_that_then_failed_is_counted_once() -> None
     flow["nodes"][2:4] = [counts("one"), divide]  # in one task
     async with level2() as it:
         failed = await it.run(flow)
-        await it.engine.operate(failed.id, ForkOperation(FORK, "divide", inputs=BY_TWO))
+        await operate(it.engine, failed.id, ForkOperation(FORK, "divide", inputs=BY_TWO))
         assert output(await it.end(FORK))["value"] == 2

@@ -32,6 +32,7 @@ from node.errors import Conflict, NotFound
 from node.features.dead_letters.queries import ChangeDeadLetter, GetDeadLetter, ListDeadLetters
 from node.features.dead_letters.views import DeadLetterFilter
 from node.features.debugging.breakpoints.state import AddBreakpoint
+from node.features.executions.control.queries import operate
 from node.language import codec
 from node.language.steps.base import HttpFailed, HttpResponse
 from tests.support.rigs.language_v2_rig import level2, results
@@ -128,7 +129,7 @@ def paged(query, policy=None):
 
 
 async def retry(node, id):
-    await node.engine.operate(id, RetryOperation())
+    await operate(node.engine, id, RetryOperation())
     view = await node.end(id)
     check_invariants(node.engine.state)
     return view
@@ -194,8 +195,8 @@ async def test_the_parent_takes_the_result_of_a_child_that_was_retried_separatel
 async def test_the_parent_waits_for_a_child_whose_separate_retry_is_still_running(node, service):
     await node.register("child", chain(post("charge"), post("ship", "fail=402&sleep")))
     failed = await node.run(chain(call()))
-    await node.engine.operate(await child_of(node, failed.id), RetryOperation())
-    await node.engine.operate(failed.id, RetryOperation())
+    await operate(node.engine, await child_of(node, failed.id), RetryOperation())
+    await operate(node.engine, failed.id, RetryOperation())
     await until(lambda: node.engine.state.executions[failed.id].parked)
     service.may_respond.set()
     assert (await node.end(failed.id)).status == "completed"
@@ -217,7 +218,7 @@ async def test_a_terminated_child_is_neither_continued_nor_replaced(node, servic
     await node.register("child", chain(post("charge", "sleep")))
     parent = await node.start(chain(call(RETRY_TWICE)))
     await until(lambda: service.effects)
-    await node.engine.operate(await child_of(node, parent.id), TerminateOperation())
+    await operate(node.engine, await child_of(node, parent.id), TerminateOperation())
     assert (await node.end(parent.id)).error.code == "terminated"
     assert (await retry(node, parent.id)).error.code == "cannot_continue"
     assert summary((await node.engine.why(parent.id)).writes) == [("charge", True, "")]
@@ -257,7 +258,7 @@ async def test_a_retried_fork_keeps_the_result_of_the_child_of_its_origin(node, 
     await node.register("child", chain(post("charge")))
     origin = await node.run(chain(call()))
     at = next(event.seq for event in await node.engine.history(origin.id) if event.type == "step_started")
-    fork = await node.engine.operate(origin.id, ForkOperation("f" * 26, "", at=at, is_paused=True))
+    fork = await operate(node.engine, origin.id, ForkOperation("f" * 26, "", at=at, is_paused=True))
     node.engine.state.executions[fork.id].deadline = 1e-9
     await node.engine.propose(TimerFired(fork.id, -1, (), 0))
     assert (await retry(node, fork.id)).status == "completed"
@@ -306,7 +307,7 @@ async def test_a_stopped_loop_keeps_its_items_if_a_retry_computes_others(node, s
     await until(lambda: service.effects)
     await node.engine.signal(started.id, "go", codec.encode(None))
     await until(lambda: len(service.effects) == 2)
-    await node.engine.operate(started.id, PauseOperation())
+    await operate(node.engine, started.id, PauseOperation())
     service.may_respond.set()
     assert (await node.end(started.id)).status == "failed"
     node.workers._services = replace(node.workers._services, now=lambda: datetime(2000, 1, 1, tzinfo=UTC))
@@ -323,7 +324,7 @@ async def test_a_breakpoint_edits_the_items_of_a_retried_loop_only_until_it_has_
     await node.engine.propose(
         AddBreakpoint("default", "bp", Breakpoint("child", "each", "", 1, 0, "", 0), 60)
     )
-    await node.engine.operate(failed.id, RetryOperation())
+    await operate(node.engine, failed.id, RetryOperation())
     await until(lambda: node.engine.state.breakpoints.paused_attempts)
     edit = Continue(failed.id, "each", None, codec.encode([2.0]), "", "", "")
     if is_accepted:
@@ -403,7 +404,7 @@ async def test_a_redrive_changes_the_key_only_if_every_attempt_was_refused(node,
 
 async def test_supplying_the_result_resolves_an_in_doubt_write(node, service):
     failed = await node.run(chain(post("pay", "lose=504"), post("ship")))
-    await node.engine.operate(failed.id, SkipOperation("pay"))
+    await operate(node.engine, failed.id, SkipOperation("pay"))
     assert ((await node.end(failed.id)).status, (await node.engine.why(failed.id)).writes) == (
         "completed",
         [],
@@ -494,7 +495,7 @@ async def test_cancel_oldest_waits_for_a_running_write(node, service):
 async def test_terminate_records_an_interrupted_write_as_in_doubt(node, service):
     started = await node.start(case("cancel-during-write"))
     await until(lambda: service.effects)
-    assert (await node.engine.operate(started.id, TerminateOperation())).status == "terminated"
+    assert (await operate(node.engine, started.id, TerminateOperation())).status == "terminated"
     steps = (await node.engine.get(started.id, steps=True)).steps
     assert [(step.status, step.in_doubt) for step in steps] == [("outcome_unknown", True), ("pending", False)]
 
@@ -511,7 +512,7 @@ async def test_a_received_signal_survives_the_failure_of_another_step(node, serv
     wait = {"id": "wait", "type": "wait_signal", "data": {"name": "paid"}}
     started = await node.start({"nodes": [wait, post("other", "sleep&lose=400")]})
     await until(lambda: service.effects and node.engine.state.executions[started.id].parked)
-    await node.engine.operate(started.id, PauseOperation())
+    await operate(node.engine, started.id, PauseOperation())
     await node.engine.signal(started.id, "paid", codec.encode("yes"))
     service.may_respond.set()
     assert (await node.end(started.id)).status == "failed"
@@ -528,8 +529,8 @@ async def test_a_retried_or_forked_execution_waits_for_its_slot(node, service, w
     failed = await node.run(payload, {"who": "A"})
     await node.start(payload, {"who": "B"})
     await until(lambda: "/d" in service.effects)
-    again = await node.engine.operate(
-        failed.id, RetryOperation() if way == "retry" else ForkOperation("f" * 26, "a")
+    again = await operate(
+        node.engine, failed.id, RetryOperation() if way == "retry" else ForkOperation("f" * 26, "a")
     )
     assert again.status == "queued"
     service.may_respond.set()
@@ -611,5 +612,5 @@ async def test_an_old_while_loop_is_refused_before_anything_is_sent(old_node, se
     if not policy:
         why = await old_node.engine.why(started.id)
         assert (why.writes, "thaiyyal-node fork" in why.to_change) == ([], True)
-    forked = await old_node.engine.operate(started.id, ForkOperation("f" * 26, "send", path=(2,)))
+    forked = await operate(old_node.engine, started.id, ForkOperation("f" * 26, "send", path=(2,)))
     assert ((await old_node.end(forked.id)).status, service.keys("/send")[3:]) == ("completed", ["send:2"])

@@ -14,6 +14,7 @@ from node.coordinator.state.limits import Limits
 from node.errors import Conflict, Overloaded, RequestInvalid, Unavailable
 from node.features.access.policies.state import PutGrant
 from node.features.approvals.signed_links.queries import GetSignalLinkTarget
+from node.features.executions.control.queries import operate
 from node.language import codec
 from node.language.steps.base import StepFailed, StepType
 from tests.scenario.language_v2.test_decisions import ANN, BOB, EVE, ROOT, YES, refused, send, waits
@@ -120,7 +121,7 @@ async def test_no_single_person_can_supply_the_result_of_a_multi_approver_step(w
             (parent.id, SkipOperation("sub", (), yes)),
         ):
             with acting_as(who), pytest.raises(RequestInvalid, check=transcribed("2", "boss")):
-                await it.engine.operate(execution, operation)
+                await operate(it.engine, execution, operation)
         assert waits(it, id) == [NAME]
 
 
@@ -129,9 +130,9 @@ async def test_an_initiator_cannot_skip_an_approval_that_excludes_them() -> None
     async with level2() as it:
         id = await waiting(it, {"nodes": [node("boss", "approval", not_starter=True)]}, by=SUE)
         with acting_as(SUE), pytest.raises(RequestInvalid, check=transcribed("jwt:sue")):
-            await it.engine.operate(id, skip)
+            await operate(it.engine, id, skip)
         with acting_as(Caller("jwt:tom", "default", "operator", "jwt")):
-            await it.engine.operate(id, skip)
+            await operate(it.engine, id, skip)
         assert output(await it.end(id))["by"] == "jwt:tom"
 
 
@@ -244,7 +245,7 @@ async def test_an_initiator_who_can_create_tokens_needs_an_sso_approver() -> Non
         await send(it, id, NAME, YES, BOB)
         assert output(await it.end(id))["by"] == BOB.subject
         with acting_as(ROOT):
-            fork = await it.engine.operate(id, ForkOperation("f" * 26, "boss"))
+            fork = await operate(it.engine, id, ForkOperation("f" * 26, "boss"))
         await until(lambda: waits(it, fork.id) == [NAME])
         with refused("not_an_approver", transcribed()):
             await send(it, fork.id, NAME, YES, ANN)
@@ -284,7 +285,7 @@ async def test_the_initiator_of_a_fork_or_parent_execution_cannot_decide() -> No
         await send(it, child, NAME, YES, EVE)
         assert (await it.end(parent.id)).status == "completed"
         with acting_as(EVE):
-            fork = await it.engine.operate(child, ForkOperation("f" * 26, "boss"))
+            fork = await operate(it.engine, child, ForkOperation("f" * 26, "boss"))
         await until(lambda: waits(it, fork.id) == [NAME])
         for who in (ANN, EVE):
             with refused("not_an_approver", transcribed()):
@@ -319,7 +320,7 @@ async def test_a_decision_that_came_early_is_checked_again_when_it_is_used() -> 
         await send(it, id, "break", None, EVE)
         assert (await it.end(id)).status == "failed"
         with acting_as(EVE):
-            await it.engine.operate(id, RetryOperation())
+            await operate(it.engine, id, RetryOperation())
         await until(lambda: waits(it, id) == ["go"])
         await send(it, id, "go", None, EVE)
         await until(lambda: waits(it, id) == [NAME])

@@ -8,13 +8,13 @@ from unittest import mock
 
 from msgspec.msgpack import encode as encode_move
 
-from node.coordinator.replay.source import RecordingSource
-from node.coordinator.replay.timeline import Timeline
 from node.coordinator.run.commands import Completed
 from node.coordinator.run.recordings import recorded_events as m
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.state import encode_execution
 from node.coordinator.state.tables import encode
+from node.features.debugging.recordings.source import RecordingSource
+from node.features.debugging.recordings.timeline import Timeline
 from tests.support.rigs.replay_checks import check_states, differing_fields
 
 

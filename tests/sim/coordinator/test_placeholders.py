@@ -5,13 +5,13 @@ import random
 
 import pytest
 
-from node.coordinator.replay.process.messages import LanguageEnvironment
-from node.coordinator.replay.source import RecordingSource
 from node.coordinator.state.executions.recordings import RecordingPart
 from node.coordinator.state.state import decode_execution
 from node.coordinator.state.tables import encode
 from node.features.debugging.bundles.format.builder import redact_sources
 from node.features.debugging.bundles.format.bundle import DebugBundle
+from node.features.debugging.recordings.process.messages import LanguageEnvironment
+from node.features.debugging.recordings.source import RecordingSource
 from node.values.references import array_of
 from tests.sim.coordinator.approval_world import ApprovalWorld
 from tests.sim.coordinator.cluster_world import ClusterWorld, simulate

@@ -23,14 +23,15 @@ from typing import Any
 
 from node.coordinator.compiler import language_compiler
 from node.coordinator.inprocess import InProcessEngine
-from node.coordinator.replay.process.messages import LanguageEnvironment
-from node.coordinator.replay.source import RecordingSource
 from node.coordinator.run import commands as c
 from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.executions.recordings import parts_of
 from node.coordinator.state.state import encode_execution, scopes_of
 from node.coordinator.state.tables import encode
+from node.features import schema
 from node.features.debugging.bundles.format.bundle import DebugBundle
+from node.features.debugging.recordings.process.messages import LanguageEnvironment
+from node.features.debugging.recordings.source import RecordingSource
 from node.features.editor.test_runs.planning.mock_services import preview_services
 from node.language import codec
 from node.language.runtime.executor import run_segment
@@ -109,7 +110,7 @@ class Run:
         self._coming, self._order, self._cleared, self._taken = [], itertools.count(), set(), set()
         main, _ = self._compile(payload_of(workflow))
         self.engine = InProcessEngine(
-            main, self._run_task, self, chance=random.Random(seed).random, world=self
+            schema(), main, self._run_task, self, chance=random.Random(seed).random, world=self
         )
         for name, child in (children or {}).items():
             self.do(c.RegisterWorkflow(name, self.put(child).plan, "", ""))

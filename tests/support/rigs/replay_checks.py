@@ -4,13 +4,13 @@ from collections import defaultdict
 
 import msgspec
 
-from node.coordinator.replay.jobs import job_result_type
-from node.coordinator.replay.source import RecordingSource
-from node.coordinator.replay.timeline import Timeline
 from node.coordinator.state.executions.recordings import parts_of
 from node.coordinator.state.state import decode_execution, encode_execution
 from node.coordinator.state.tables import encode
 from node.errors import NotFound
+from node.features.debugging.recordings.jobs import job_result_type
+from node.features.debugging.recordings.source import RecordingSource
+from node.features.debugging.recordings.timeline import Timeline
 from node.language import codec
 from node.language.loading.loader import load
 from node.language.plan import compile_plan

@@ -10,6 +10,7 @@ import pytest
 from node.coordinator import inprocess
 from node.coordinator.clock import SystemClock
 from node.coordinator.compiler import language_compiler
+from node.features import schema
 from node.language.messages import SegmentResult, Task
 from node.language.steps.registry import LEVEL1
 from tests.unit.coordinator.plans import failed
@@ -29,5 +30,5 @@ async def test_a_hanging_write_delays_the_end_of_a_failed_run_only_briefly(
         return failed("fails", retryable=False)
 
     async with asyncio.timeout(5):
-        x = await inprocess.InProcessEngine(compiled, run, SystemClock()).run("x", None)
+        x = await inprocess.InProcessEngine(schema(), compiled, run, SystemClock()).run("x", None)
     assert (x.status, x.error and x.error.node) == ("failed", "fails")

@@ -427,31 +427,35 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
             "expression_chars_max": "Length of an expression that is evaluated on a past state",
             "path_depth_max": "Nested loops in the `path` of a request",
         },
-        "node.coordinator.replay.inspector": {
+        "node.features.debugging.recordings.inspector": {
             "SHOWN_PARTS_MAX": "Fields and elements in one computed value",
             "SHOWN_BYTES_MAX": "Total size of the computed values in one response",
         },
-        "node.coordinator.replay.changes": {
+        "node.features.debugging.recordings.changes": {
             "CHANGED_MAX": "Changes listed for one event; `changed_more` indicates that there are more"
         },
-        "node.coordinator.replay.state_at_event": {
+        "node.features.debugging.recordings.state_at_event": {
             "ROUNDS_MAX": "Loop iterations listed for one event; `rounds_total` counts all"
         },
-        "node.coordinator.replay.step_values": {"INPUT_VALUES_MAX": "Input values listed for one step"},
-        "node.coordinator.replay.forks.forecast": {
+        "node.features.debugging.recordings.step_values": {
+            "INPUT_VALUES_MAX": "Input values listed for one step"
+        },
+        "node.features.debugging.recordings.forks.forecast": {
             "forecast_items_max": "Items in each list of a fork's dry run; `counts` has the totals"
         },
     },
     "lineage": {
-        "node.coordinator.replay.lineage.tree": {
+        "node.features.debugging.recordings.lineage.tree": {
             "LINES_MAX": "Lines in a lineage response; a truncated line has `more`",
             "DEPTH_MAX": "Nesting depth of a lineage response",
             "PASSES_MAX": "Step results that one request examines",
         },
-        "node.coordinator.replay.lineage.clues": {"EXECUTIONS_MAX": "Executions that one request examines"},
+        "node.features.debugging.recordings.lineage.clues": {
+            "EXECUTIONS_MAX": "Executions that one request examines"
+        },
     },
     "state_computation": {
-        "node.coordinator.replay.process.limits": {
+        "node.features.debugging.recordings.process.limits": {
             "computations_max": "Concurrent computations of past states, lineage and forks",
             "waiting_max": "Requests that wait for a free process; more are rejected",
             "turn_s_max": "Wait for a free process before a request is rejected",

@@ -10,6 +10,7 @@ import pytest
 
 from node import clocks
 from node.coordinator.operations import ForkOperation
+from node.features.executions.control.queries import operate
 from node.telemetry.trace_ids import (
     TraceParent,
     format_trace,
@@ -60,7 +61,7 @@ def test_a_traceparent_is_read_as_the_standard_says(text: str, found: TraceParen
 async def test_only_a_traceparent_enters_an_execution(tmp_path: Path, text: str, taken: str) -> None:
     async with running(tmp_path, {"plan": chain(1)}, behave=lambda task: None) as rig:
         (view,) = await rig.engine.start([rig.request(trace=text)])
-        await rig.engine.operate(view.id, ForkOperation("f", "s0", trace=text))
+        await operate(rig.engine, view.id, ForkOperation("f", "s0", trace=text))
         assert [x.trace for x in rig.engine.replica.state.executions.values()] == [taken, taken]
 
 
@@ -72,7 +73,7 @@ async def test_the_state_of_a_trace_enters_an_execution_once_all_members_can_rea
         )
         await rig.engine.raise_level()
         (view,) = await rig.engine.start([rig.request(trace=trace)])
-        await rig.engine.operate(view.id, ForkOperation("f", "s0", trace=trace))
+        await operate(rig.engine, view.id, ForkOperation("f", "s0", trace=trace))
         assert [x.trace for x in rig.engine.replica.state.executions.values()] == [trace, trace]
         [task] = rig.workers.seen[:1]
     assert (traceparent(task.trace)[:36], tracestate(task.trace)) == (CALLER[:36], "shop=1,other=x y")

@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
-from node.coordinator.leader.operations.forks import definition_to_restore
+from node.coordinator.leader.operations.reruns import definition_to_restore
 from node.coordinator.run import commands as c
 from node.coordinator.run.commands.children import waiting_step
 from node.coordinator.state.effects import EndedChild

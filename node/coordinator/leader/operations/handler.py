@@ -1,4 +1,4 @@
-"""Turns operator requests (pause, resume, terminate, retry, skip, fork) into commands.
+"""Turns operator requests (pause, resume, terminate, retry, skip) into commands.
 
 This module is part of the coordinator and uses its private members.
 """
@@ -15,11 +15,10 @@ from node.caller import current_caller
 from node.coordinator.engine import ExecutionView
 from node.coordinator.leader.admission.starts import may_create_tokens
 from node.coordinator.leader.operations.approval_bypass import check_skip
-from node.coordinator.leader.operations.forks import check_not_refused, definition_to_restore, fork
+from node.coordinator.leader.operations.reruns import check_not_refused, definition_to_restore
 from node.coordinator.leader.reads.views import nobody_runs, view_of
 from node.coordinator.operations import (
-    ForkOperation,
-    Operation,
+    InPlaceOperation,
     PauseOperation,
     ResumeOperation,
     RetryOperation,
@@ -54,7 +53,7 @@ class OperationHandler:
         self._coordinator = coordinator
         self._reviving: set[str] = set()
 
-    async def execute(self, id: str, operation: Operation, key: str) -> ExecutionView:
+    async def execute(self, id: str, operation: InPlaceOperation, key: str) -> ExecutionView:
         """Execute the operation, and return the execution's view. See `Coordinator.operate`."""
         (by, claimed_by), reason = self._coordinator.caller_names(operation.by), operation.reason
         command: c.Command
@@ -69,8 +68,6 @@ class OperationHandler:
                 return await self._revive(id, operation, key)
             case SkipOperation():
                 return await self._skip(id, operation, key)
-            case ForkOperation():
-                return await fork(self._coordinator, id, operation, key)
         try:
             x: Execution = await self._coordinator.propose(
                 command, size=len(by) + len(claimed_by) + len(reason)

@@ -298,7 +298,7 @@ class Fork(Command, frozen=True, tag=36):
 class ForkAt(Fork, frozen=True, tag=396):
     """Accept a fork from an event, or one that starts paused.
 
-    node/coordinator/replay/forks/ builds the record. If `at` is None, the record is that of a plain `Fork`.
+    node/features/debugging/recordings/forks/ builds the record. If `at` is None, the record is that of a plain `Fork`.
     """
 
     feature_level = RECORDING_LEVEL

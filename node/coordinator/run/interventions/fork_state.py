@@ -1,6 +1,6 @@
 """Continues the work that was in progress at the event that a fork starts from. From feature level 15 on.
 
-A fork's record, which node/coordinator/replay/forks/ builds, has no attempts. Its steps are opened and take slots, rate
+A fork's record, which is built from a recording, has no attempts. Its steps are opened and take slots, rate
 reservations and keys as usual. Their earlier progress is stored in their scope, as `InheritedProgress` and as
 `SavedLoopProgress` with a `spawn`.
 """

@@ -15,12 +15,13 @@ from node.api.auth.policy_checks import resource_of_route
 from node.api.router import CHECKED_ON_LOOKUP, Route
 from node.authorization.evaluator import SOME, TENANT, AuthorizationDecision, PolicyEvaluator, PolicyResource
 from node.caller import Caller, acting_as
-from node.coordinator.audit_log.record_filter import AuditRecordFilter
 from node.coordinator.leader.security.authorizer import workflow_of
 from node.coordinator.run.commands.interventions import affected_execution, intervention_kind
 from node.coordinator.run.commands.workflows import SIGNED_BY
 from node.coordinator.state.audit.audit_records import DONE, AuditRecord, record_of
 from node.errors import ThaiyyalError
+from node.features.audit.storage.reader import AuditLog
+from node.features.audit.storage.record_filter import AuditRecordFilter
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -61,12 +62,12 @@ class PastCallHistory(Struct, frozen=True, array_like=True):
 
 async def read_past_calls(leader: Coordinator, tenant: str, since: float) -> PastCallHistory:
     """Return a tenant's calls since the given time, with identical calls grouped."""
-    await leader.audit_log.head()
+    await leader.singleton(AuditLog).head()
     counts: dict[tuple[Any, ...], list[float]] = {}
     record_filter = AuditRecordFilter(tenant=tenant, since_ms=since * 1000)
     below, scanned, reached = (1 << 63) - 1, 0, since
     while scanned < _SCANNED_MAX and len(counts) < _KINDS_MAX:
-        texts, more = await leader.audit_log.newest(record_filter, below=below, limit=_SLICE)
+        texts, more = await leader.singleton(AuditLog).newest(record_filter, below=below, limit=_SLICE)
         for record in map(record_of, texts):
             scanned, reached = scanned + 1, record.at / 1000
             if record.how == "step":  # Not an API call. The egress log covers steps.

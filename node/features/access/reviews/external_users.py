@@ -10,10 +10,11 @@ import asyncio
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from node.authorization.permissions import role_in
-from node.coordinator.audit_log.record_filter import AuditRecordFilter
 from node.coordinator.state.audit.audit_records import CLUSTER, record_of
 from node.coordinator.state.auth.api_tokens import EXTERNAL_LOGIN_PREFIXES
 from node.coordinator.state.auth.rbac import ALL
+from node.features.audit.storage.reader import AuditLog
+from node.features.audit.storage.record_filter import AuditRecordFilter
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -42,7 +43,7 @@ async def find_external_users(
 
     `with_cluster` includes the users whose role applies to all tenants.
     """
-    head, clock = await leader.audit_log.head(), asyncio.get_running_loop().time
+    head, clock = await leader.singleton(AuditLog).head(), asyncio.get_running_loop().time
     since_ms = max(leader.cluster_clock.now() - LOOKBACK_S, 0.0) * 1000
     searches = [
         AuditRecordFilter(tenant=tenant, who=kind, since_ms=since_ms) for kind in EXTERNAL_LOGIN_PREFIXES
@@ -57,7 +58,7 @@ async def find_external_users(
         below: int | None = head.number + 1
         deadline = clock() + _SEARCH_S
         while below is not None and clock() < deadline and len(found) < users_max:
-            texts, below = await leader.audit_log.newest(record_filter, below=below, limit=_PAGE)
+            texts, below = await leader.singleton(AuditLog).newest(record_filter, below=below, limit=_PAGE)
             for record in map(record_of, texts):
                 if record.who.startswith(EXTERNAL_LOGIN_PREFIXES) and (
                     record.role or record.action in _LOGINS

@@ -6,7 +6,6 @@ import math
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from node.coordinator.audit_log.reader import AuditLog
 from node.coordinator.state.audit.audit_records import CLUSTER, AuditRecord, record_of
 from node.features.audit.compliance.findings import (
     DAY_MS,
@@ -17,6 +16,7 @@ from node.features.audit.compliance.findings import (
 )
 from node.features.audit.compliance.log_checks import REVIEW_MS
 from node.features.audit.compliance.report import AuditLogCoverage, ReportPeriod
+from node.features.audit.storage.reader import AuditLog
 
 SETTLED_MS: Final = 60_000
 """The delay after which a period counts as over, because none of its entries can still be in flight."""

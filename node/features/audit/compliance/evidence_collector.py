@@ -18,8 +18,6 @@ import msgspec
 from msgspec.structs import replace
 
 from node.caller import current_caller
-from node.coordinator.audit_log.corruption import report_corruption
-from node.coordinator.audit_log.record_filter import AuditRecordFilter
 from node.coordinator.state.audit.audit_records import CLUSTER, AuditRecord, record_of
 from node.coordinator.state.auth.rbac import ALL
 from node.coordinator.state.store.audit import ChainPosition
@@ -33,6 +31,9 @@ from node.features.audit.compliance.log_checks import LOOKBACK_ACTIONS, PERIOD_A
 from node.features.audit.compliance.processing_record import ProcessingRecordBuilder
 from node.features.audit.compliance.report import ReportEvidence, ReportPeriod
 from node.features.audit.compliance.state_checks import ClusterStateChecker, to_milliseconds
+from node.features.audit.storage.corruption import report_corruption
+from node.features.audit.storage.reader import AuditLog
+from node.features.audit.storage.record_filter import AuditRecordFilter
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -139,7 +140,9 @@ class EvidenceCollector:
         return sum(max(each.up_to - each.after, 0) for each in self._scans)
 
     async def _read(self, scan: _LogScan) -> None:
-        found = await self._leader.audit_log.oldest(scan.record_filter, after=scan.after, up_to=scan.up_to)
+        found = await self._leader.singleton(AuditLog).oldest(
+            scan.record_filter, after=scan.after, up_to=scan.up_to
+        )
         for position, text in enumerate(found.texts, 1):
             record = record_of(text)
             scan.consume(record)
@@ -152,7 +155,7 @@ class EvidenceCollector:
         """Verify the next rows of history.db against the chain. Segments are verified on every read. Raises
         `Conflict`.
         """
-        log, position, extent = self._leader.audit_log, self._checked, self._extent
+        log, position, extent = self._leader.singleton(AuditLog), self._checked, self._extent
         found = await log.read_rows(extent.before if position is None else position.number, extent.last)
         if found.texts:
             if position is not None and found.start.number == position.number and found.start != position:
@@ -218,7 +221,7 @@ async def collect_evidence(leader: Coordinator, period: ReportPeriod) -> ReportE
         del known[abandoned]
     if period not in known:
         now = to_milliseconds(leader.cluster_clock.now())
-        extent = await find_period_extent(leader.audit_log, period, now)
+        extent = await find_period_extent(leader.singleton(AuditLog), period, now)
         own = sum(each.tenant == period.tenant for each in known)
         if own >= under_way_max or len(known) >= running_total_max:
             text = f"reports of {len(known)} periods are being made; wait for one of them"

@@ -32,6 +32,7 @@ from node.features.audit.compliance.findings import (
     format_duration,
 )
 from node.features.audit.compliance.log_checks import REVIEW_MS, AuditLogChecker
+from node.features.audit.storage.reader import AuditLog
 from node.identity.master_keys import ID_BYTES
 from node.tenants import name_of
 from node.values.signed_links import KEY_BYTES as LINK_KEY_BYTES
@@ -251,7 +252,7 @@ class ClusterStateChecker:
 
     async def _segments(self) -> None:
         """Check that segments are archived and timestamped. A timestamp also covers all earlier segments."""
-        segments = self._leader.audit_log.segments
+        segments = self._leader.singleton(AuditLog).segments
         first, later = segments.find_by_time(self.at - REVIEW_MS), segments.find_by_time(self.at + DAY_MS)
         numbers = range((later or segments.newest).number, first.number - 1, -1) if first is not None else ()
         lacking: dict[str, list[tuple[int, int]]] = {"log-archived": [], "log-stamped": []}

@@ -1,7 +1,7 @@
 """The tamper-evident audit log: who did what, from where, when, and with which outcome.
 
 Records form a replicated hash chain (`node/coordinator/state/audit/audit_chain.py`). `node/coordinator/run/audit.py`
-decides which record each command produces, and all readers go through `node/coordinator/audit_log`. Records are grouped
+decides which record each command produces, and all readers go through `../storage/`. Records are grouped
 into segments. A seal is a node's signature over a segment or over a position in the chain.
 
 - Start with `maintenance.py`, which runs a voter's background jobs: `segment_finalizer.py`, `local_segments.py`,

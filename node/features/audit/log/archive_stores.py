@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final, Protocol
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
-from node.coordinator.audit_log.files import read_piece
+from node.features.audit.storage.files import read_piece
 from node.identity.identity import sync_directory
 
 _S3: Final = "s3://"

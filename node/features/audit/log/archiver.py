@@ -17,18 +17,6 @@ import msgspec
 from cryptography import x509
 from msgspec.structs import replace
 
-from node.coordinator.audit_log.files import SegmentDrafts
-from node.coordinator.audit_log.finalized_segments import SegmentLost, SegmentUnreadable
-from node.coordinator.audit_log.index import (
-    BLOCKS_MAX,
-    GZIP,
-    INDEX,
-    RECORDS,
-    STAMP,
-    SegmentDamaged,
-    with_offsets,
-)
-from node.coordinator.audit_log.segment_copy import SegmentCopy, SegmentSource
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.audit.audit_segments import AuditSegment
 from node.errors import Conflict
@@ -45,6 +33,19 @@ from node.features.audit.log.archive_format import (
 from node.features.audit.log.certificate_authorities import CertificateAuthorityTracker, sign_chain_head
 from node.features.audit.log.local_segments import load_timestamp
 from node.features.audit.log.state import ARCHIVES, ArchiveProgress, RecordArchiveProgress, find_archive
+from node.features.audit.storage.files import SegmentDrafts
+from node.features.audit.storage.finalized_segments import SegmentLost, SegmentUnreadable
+from node.features.audit.storage.index import (
+    BLOCKS_MAX,
+    GZIP,
+    INDEX,
+    RECORDS,
+    STAMP,
+    SegmentDamaged,
+    with_offsets,
+)
+from node.features.audit.storage.reader import AuditLog
+from node.features.audit.storage.segment_copy import SegmentCopy, SegmentSource
 from node.identity.chain_signatures import SignedHeadInvalid, verify_signed_head
 
 ENCLOSED: Final = ("FORMAT.md", "verify.py")
@@ -60,7 +61,7 @@ class SegmentArchiver:
         self, coordinator: Coordinator, folder: ArchiveFolder, authorities: CertificateAuthorityTracker
     ) -> None:
         self._coordinator = coordinator
-        self._log = coordinator.audit_log
+        self._log = coordinator.singleton(AuditLog)
         self.folder = folder
         self._authorities = authorities
         self._checked_at = float("-inf")

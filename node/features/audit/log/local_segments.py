@@ -14,10 +14,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.audit_log.finalized_segments import SegmentLost
-from node.coordinator.audit_log.index import BLOCK_RECORDS, STAMP, SegmentDamaged
-from node.coordinator.audit_log.segment_copy import SegmentCopy
-from node.coordinator.audit_log.segment_writer import write_segment
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.audit.audit_segments import BEFORE_ALL, AuditSegment
 from node.coordinator.state.store.audit import ChainPosition
@@ -32,6 +28,11 @@ from node.features.audit.log.retention import (
 from node.features.audit.log.state import STAMPS
 from node.features.audit.log.timestamps.rfc3161 import STAMP_BYTES_MAX, TimestampInvalid
 from node.features.audit.log.verification.timestamp_verifier import verify_timestamp
+from node.features.audit.storage.finalized_segments import SegmentLost
+from node.features.audit.storage.index import BLOCK_RECORDS, STAMP, SegmentDamaged
+from node.features.audit.storage.reader import AuditLog
+from node.features.audit.storage.segment_copy import SegmentCopy
+from node.features.audit.storage.segment_writer import write_segment
 
 log = logging.getLogger(__name__)
 
@@ -47,8 +48,8 @@ class LocalSegmentManager:
 
     def __init__(self, coordinator: Coordinator) -> None:
         self._coordinator = coordinator
-        self._log = coordinator.audit_log
-        self._files = coordinator.audit_log.files
+        self._log = coordinator.singleton(AuditLog)
+        self._files = coordinator.singleton(AuditLog).files
         self.unpackable: set[int] = set()
         """The segments that cannot be reproduced from the local rows."""
         self.unobtainable: set[int] = set()
@@ -255,7 +256,7 @@ async def read_record_blocks(coordinator: Coordinator, after: int, last: int) ->
     `Conflict`.
     """
     for at in range(after, last, BLOCK_RECORDS):
-        found = await coordinator.audit_log.read_rows(at, last)
+        found = await coordinator.singleton(AuditLog).read_rows(at, last)
         if found.start.number != at:
             raise AuditRowsTruncated("old records were cut off while they were packed")
         if len(found.texts) != min(BLOCK_RECORDS, last - at):
@@ -270,7 +271,7 @@ async def load_timestamp(coordinator: Coordinator, segment: AuditSegment) -> byt
     """
     if (stamp := STAMPS.of(coordinator.state).get(segment.number)) is not None:
         return stamp.answer
-    audit, trouble = coordinator.audit_log, ""
+    audit, trouble = coordinator.singleton(AuditLog), ""
     for source in (audit.files, *audit.finalized.other_sources(segment)) if segment.stamped else ():
         try:
             if found := await source.piece(segment, STAMP, 0, STAMP_BYTES_MAX):

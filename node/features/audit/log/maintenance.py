@@ -19,7 +19,6 @@ from weakref import WeakKeyDictionary
 from node.beat import until_beat
 from node.caller import Caller
 from node.cluster.background import NodeContext
-from node.coordinator.audit_log.segment_copy import SegmentSource
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.audit.audit_records import CLUSTER
 from node.coordinator.state.audit.audit_segments import AuditSegment
@@ -43,6 +42,8 @@ from node.features.audit.log.state import (
     RecordExternalServiceStatus,
 )
 from node.features.audit.log.timestamps.timestamper import SegmentTimestamper
+from node.features.audit.storage.reader import AuditLog
+from node.features.audit.storage.segment_copy import SegmentSource
 
 log = logging.getLogger(__name__)
 
@@ -112,7 +113,7 @@ class AuditMaintenance:
         node.calls.serve_stream(
             SEGMENT_RANGE_METHOD, partial(serve_segment_range, coordinator, self.disk.unpackable)
         )
-        coordinator.audit_log.finalized.other_sources = self._remote_sources
+        coordinator.singleton(AuditLog).finalized.other_sources = self._remote_sources
         coordinator.segments_complete = self.disk.is_complete
         _by_coordinator[coordinator] = self
 
@@ -149,7 +150,7 @@ class AuditMaintenance:
         coordinator, job = self.coordinator, self.jobs["cutting"]
         self.finalizer.requested_up_to = up_to = coordinator.state.audit.number
         job.next_at, failures = 0.0, job.failures
-        while (segment := coordinator.audit_log.segments.find_by_record(up_to)) is None:
+        while (segment := coordinator.singleton(AuditLog).segments.find_by_record(up_to)) is None:
             if not coordinator.is_leading:
                 raise NotLeader("this node does not lead any more")
             if job.failures > failures or not coordinator.history_complete:

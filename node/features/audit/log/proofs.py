@@ -6,10 +6,6 @@ import asyncio
 
 import msgspec
 
-from node.coordinator.audit_log.corruption import decode_audit_row
-from node.coordinator.audit_log.merkle import leaves_of, path_of, root_of
-from node.coordinator.audit_log.reader import AuditRecordRange
-from node.coordinator.audit_log.segment_copy import SegmentCopy
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.audit.audit_segments import AuditSegment
 from node.errors import NotFound
@@ -23,6 +19,10 @@ from node.features.audit.log.archive_format import (
 from node.features.audit.log.certificate_authorities import sign_chain_head
 from node.features.audit.log.local_segments import load_timestamp
 from node.features.audit.log.maintenance import get_audit_maintenance
+from node.features.audit.storage.corruption import decode_audit_row
+from node.features.audit.storage.merkle import leaves_of, path_of, root_of
+from node.features.audit.storage.reader import AuditLog, AuditRecordRange
+from node.features.audit.storage.segment_copy import SegmentCopy
 
 
 async def build_inclusion_proof(leader: Coordinator, number: int, tenant: str | None) -> InclusionProof:
@@ -30,7 +30,7 @@ async def build_inclusion_proof(leader: Coordinator, number: int, tenant: str | 
 
     Raises `NotFound`, `Unavailable` or `Conflict`.
     """
-    log = leader.audit_log
+    log = leader.singleton(AuditLog)
     head = await log.head()
     if not 1 <= number <= head.number:
         raise _no_record(number)

@@ -16,8 +16,6 @@ from msgspec import Struct
 
 from node.caller import Caller
 from node.cluster.rpc.queries import LeaderCaller, Mutation, Query
-from node.coordinator.audit_log.corruption import report_corruption
-from node.coordinator.audit_log.record_filter import AuditRecordFilter
 from node.coordinator.engine import ExecutionEvent
 from node.coordinator.run import commands as c
 from node.coordinator.state.audit.audit_chain import START, digest, link
@@ -34,6 +32,9 @@ from node.features.audit.log.proofs import build_inclusion_proof
 from node.features.audit.log.state import RecordFinalizeRequest
 from node.features.audit.log.status import AuditStatus, build_audit_status
 from node.features.audit.log.verification.export_verifier import record_line, seal_line, withheld_line
+from node.features.audit.storage.corruption import report_corruption
+from node.features.audit.storage.reader import AuditLog
+from node.features.audit.storage.record_filter import AuditRecordFilter
 from node.identity.chain_signatures import AUDIT
 from node.values.classified_format import mask_classified_text, may_contain_classified
 from node.values.fields import Plain
@@ -106,9 +107,11 @@ class ListAudit(Query[AuditPage], frozen=True, tag=1):
     limit: int = 50
 
     async def execute(self, leader: Coordinator) -> AuditPage:
-        await leader.audit_log.head()
+        await leader.singleton(AuditLog).head()
         return AuditPage(
-            *await leader.audit_log.newest(self.filter.to_reader_filter(), below=self.below, limit=self.limit)
+            *await leader.singleton(AuditLog).newest(
+                self.filter.to_reader_filter(), below=self.below, limit=self.limit
+            )
         )
 
 
@@ -126,7 +129,7 @@ class ExportAudit(Query[AuditExportChunk], frozen=True, tag=2):
     up_to: int = 0
 
     async def execute(self, leader: Coordinator) -> AuditExportChunk:
-        log, audit_filter, after, up_to = leader.audit_log, self.filter, self.after, self.up_to
+        log, audit_filter, after, up_to = leader.singleton(AuditLog), self.filter, self.after, self.up_to
         await log.head()
         if not leader.history_complete:
             raise Unavailable("this node copies the audit log from another one; ask again in a moment")
@@ -256,9 +259,9 @@ def _signed_head_line(leader: Coordinator, chain: str, number: int, hash: bytes)
 
 async def _check_no_gaps(leader: Coordinator, after: int, up_to: int) -> None:
     """Raise `Conflict` if records in the range are missing, because an export must be one unbroken chain."""
-    for first, last in await leader.audit_log.deleted_ranges():
+    for first, last in await leader.singleton(AuditLog).deleted_ranges():
         if after < first <= up_to:
-            segment = leader.audit_log.segments.find_by_record(last)
+            segment = leader.singleton(AuditLog).segments.find_by_record(last)
             ends = datetime.fromtimestamp((segment.until if segment else 0) // 1000 + 1, UTC)
             raise Conflict(
                 f"records {first} to {last} are gone, and an export has no gap: export from {ends:%FT%TZ} on, or take "

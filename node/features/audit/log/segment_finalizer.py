@@ -8,14 +8,15 @@ from typing import Final
 from msgspec.structs import replace
 
 from node.caller import Caller
-from node.coordinator.audit_log.corruption import decode_audit_row, report_corruption
-from node.coordinator.audit_log.index import INDEX, RECORDS, SegmentDamaged
-from node.coordinator.audit_log.segment_writer import write_segment
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.audit.audit_segments import BEFORE_ALL, AuditSegment
 from node.coordinator.state.store.audit import ChainPosition
 from node.features.audit.log.local_segments import LocalSegmentManager, read_record_blocks
 from node.features.audit.log.state import AddFinalizedSegment, DropSegments, RestoreSegment
+from node.features.audit.storage.corruption import decode_audit_row, report_corruption
+from node.features.audit.storage.index import INDEX, RECORDS, SegmentDamaged
+from node.features.audit.storage.reader import AuditLog
+from node.features.audit.storage.segment_writer import write_segment
 
 log = logging.getLogger(__name__)
 
@@ -30,7 +31,7 @@ class SegmentFinalizer:
 
     def __init__(self, coordinator: Coordinator, disk: LocalSegmentManager, node_caller: Caller) -> None:
         self._coordinator = coordinator
-        self._log = coordinator.audit_log
+        self._log = coordinator.singleton(AuditLog)
         self._disk = disk
         self._node_caller = node_caller
         self.requested_up_to = 0

@@ -10,13 +10,14 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from node.coordinator.audit_log.files import FILE_NAME
-from node.coordinator.audit_log.index import STAMP
-from node.coordinator.audit_log.segment_copy import read_timeout_s
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.audit.audit_segments import AuditSegment
 from node.coordinator.state.store.history_copy import chunks_of
 from node.errors import RequestInvalid, Unavailable
+from node.features.audit.storage.files import FILE_NAME
+from node.features.audit.storage.index import STAMP
+from node.features.audit.storage.reader import AuditLog
+from node.features.audit.storage.segment_copy import read_timeout_s
 from node.peers import PeerRpc
 
 SEGMENT_RANGE_METHOD: Final = "audit.piece"
@@ -72,7 +73,7 @@ async def serve_segment_range(
     named = FILE_NAME.fullmatch(request.file)
     if named is None or not (0 <= request.start < 1 << 62 and 0 <= request.size <= _RANGE_BYTES_MAX):
         raise RequestInvalid("no segment has such a piece", status=400)
-    log, number = coordinator.audit_log, int(request.file[:10])
+    log, number = coordinator.singleton(AuditLog), int(request.file[:10])
     start = await log.start()
     found = await log.files.piece_of(request.file, request.start, request.size)
     if found is not None and (named[2] == STAMP or named[1] not in log.files.damaged):

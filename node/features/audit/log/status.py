@@ -9,6 +9,7 @@ from msgspec import Struct
 from node.coordinator.state.audit.audit_segments import AuditSegment
 from node.feature_levels import AUDIT_LOG_LEVEL
 from node.features.audit.log.maintenance import AuditMaintenance
+from node.features.audit.storage.reader import AuditLog
 
 _DAY_MS = 86_400_000
 
@@ -63,8 +64,8 @@ class AuditStatus(Struct, frozen=True):
 async def build_audit_status(maintenance: AuditMaintenance, *, include_details: bool) -> AuditStatus:
     """Return the current status. Runs on the leader."""
     coordinator = maintenance.coordinator
-    gone = await coordinator.audit_log.deleted_ranges()
-    segments = coordinator.audit_log.segments
+    gone = await coordinator.singleton(AuditLog).deleted_ranges()
+    segments = coordinator.singleton(AuditLog).segments
     return AuditStatus(
         records=coordinator.state.audit.number,
         segments=segments.newest.number,
@@ -80,7 +81,7 @@ async def build_audit_status(maintenance: AuditMaintenance, *, include_details: 
 
 def collect_audit_metrics(maintenance: AuditMaintenance) -> dict[str, Any]:
     """Return the values of the metrics in `metrics.py`."""
-    disk, segments = _disk_status(maintenance), maintenance.coordinator.audit_log.segments
+    disk, segments = _disk_status(maintenance), maintenance.coordinator.singleton(AuditLog).segments
     found: dict[str, Any] = {
         "records_total": maintenance.coordinator.state.audit.number,
         "disk_bytes": disk.bytes,
@@ -111,11 +112,11 @@ def _disk_status(maintenance: AuditMaintenance) -> AuditDiskStatus:
     coordinator, disk = maintenance.coordinator, maintenance.disk
     budget_bytes = int(disk.budget.unarchived)
     return AuditDiskStatus(
-        bytes=coordinator.audit_log.files.size,
+        bytes=coordinator.singleton(AuditLog).files.size,
         bytes_max=budget_bytes,
         unarchived_bytes=sum(each.size for each in disk.retained if not each.archive),
         reaches_s=_estimate_capacity_s(disk.retained, budget_bytes, coordinator.cluster_clock.now() * 1000),
-        lost_at=max(coordinator.audit_log.segments.lost_at.values(), default=None),
+        lost_at=max(coordinator.singleton(AuditLog).segments.lost_at.values(), default=None),
         keep_s=coordinator.settings.audit_keep_s,
         problem=_problem(maintenance, "cutting", "disk"),
     )
@@ -132,7 +133,10 @@ def _estimate_capacity_s(retained: list[AuditSegment], budget_bytes: int, now_ms
 def _archive_status(maintenance: AuditMaintenance) -> ArchiveStatus | None:
     if maintenance.archiver is None:
         return None
-    segments, written = maintenance.coordinator.audit_log.segments, maintenance.archiver.progress.written
+    segments, written = (
+        maintenance.coordinator.singleton(AuditLog).segments,
+        maintenance.archiver.progress.written,
+    )
     last = segments.get(written)
     behind = segments.newest.last - (last.last if last is not None else 0)
     return ArchiveStatus(maintenance.addresses["Archive"], written, behind, _problem(maintenance, "Archive"))
@@ -141,6 +145,6 @@ def _archive_status(maintenance: AuditMaintenance) -> ArchiveStatus | None:
 def _timestamp_status(maintenance: AuditMaintenance) -> TimestampStatus | None:
     if maintenance.timestamper is None:
         return None
-    segments = maintenance.coordinator.audit_log.segments
+    segments = maintenance.coordinator.singleton(AuditLog).segments
     behind = segments.newest.number - segments.stamped.number
     return TimestampStatus(maintenance.addresses["Stamps"], behind, _problem(maintenance, "Stamps"))

@@ -21,8 +21,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from node.beat import BEAT_S, until_beat
-from node.coordinator.audit_log.reader import AuditRecordRange
 from node.errors import ThaiyyalError
+from node.features.audit.storage.reader import AuditRecordRange
 from node.features.audit.streams.formatter import AuditStreamFormatter
 from node.features.audit.streams.progress import StreamProgress
 from node.features.audit.streams.sink import AuditSink, SinkUnavailable, in_flight_bytes_max

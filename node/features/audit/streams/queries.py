@@ -11,6 +11,7 @@ from node.caller import current_caller
 from node.cluster.rpc.queries import Mutation, Query
 from node.errors import NotFound, RequestInvalid
 from node.feature_levels import AUDIT_LOG_LEVEL
+from node.features.audit.storage.reader import AuditLog
 from node.features.audit.streams import state
 from node.features.audit.streams.background import get_stream_manager
 from node.features.audit.streams.destinations import parse_destination
@@ -69,8 +70,8 @@ class PutAuditStreamRequest(Mutation[StreamView], frozen=True, tag=230):
             ) from None
         after = None
         if self.since is not None:
-            await leader.audit_log.head()
-            after = (await leader.audit_log.between(self.since * 1000, 0))[0]
+            await leader.singleton(AuditLog).head()
+            after = (await leader.singleton(AuditLog).between(self.since * 1000, 0))[0]
         origin = parse_destination(spec.to).origin
         await _propose(leader, state.PutStream(self.owner, self.name, spec, origin, after))
         return await _view(leader, (self.owner, self.name))

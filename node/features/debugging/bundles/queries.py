@@ -11,6 +11,7 @@ from node.cluster.rpc.queries import Query
 from node.coordinator.state.audit.audit_records import TEXT_CHARS_MAX
 from node.errors import Overloaded, StorageFull, Unavailable
 from node.features.debugging.bundles.state import RecordExport
+from node.features.debugging.recordings.process.pool import RecordingJobPool
 from node.values.fields import BigValue, Plain
 
 if TYPE_CHECKING:
@@ -44,7 +45,9 @@ class GetBundle(Query[BundleExportResponse], frozen=True):
         from node.features.debugging.bundles.format.job import ExportBundleJob  # most nodes never make one
 
         leader.check_level(RecordExport.feature_level)
-        made, _, on_record = await leader.replays.compute(ExportBundleJob(self.execution_id, self.values))
+        made, _, on_record = await leader.singleton(RecordingJobPool).compute(
+            ExportBundleJob(self.execution_id, self.values)
+        )
         try:
             for about in _audit_details(self.values, len(made.ids) - 1, with_logs=self.with_logs):
                 await leader.propose(RecordExport(self.execution_id, about), size=len(about))

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Final
 
-from node.coordinator.replay.jobs import RecordingReader
 from node.coordinator.state.state import Execution
+from node.features.debugging.recordings.jobs import RecordingReader
 from node.features.debugging.replay.change import ReplayChange
 from node.features.debugging.replay.decryption import RecordingDecryptor
 from node.features.debugging.replay.definitions import (

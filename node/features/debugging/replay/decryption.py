@@ -7,8 +7,8 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from node.coordinator.replay.jobs import RecordingReader
 from node.features.debugging.bundles.format.reader import BundleRecordingReader
+from node.features.debugging.recordings.jobs import RecordingReader
 from node.language import codec
 from node.language.messages import SegmentResult, StepError, Task
 from node.values.encrypted_format import ENCRYPTED_MARKER, ENCRYPTED_TEXT_MARKER_BYTES

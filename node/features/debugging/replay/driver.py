@@ -28,6 +28,7 @@ from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.recordings import NumberedEvent
 from node.coordinator.state.state import Attempt, AttemptKey, Execution, Scope, Stage, scope_at, scopes_of
 from node.coordinator.state.timers import TimerSet
+from node.features import schema
 from node.features.debugging.replay import external_events, startup
 from node.features.debugging.replay.context import ReplayContext
 from node.features.debugging.replay.continuation import continue_past_recording
@@ -79,6 +80,7 @@ class ReplayDriver:
         self._turns = context.recording.timeline.turns
         self._next = (start or 0) + 1
         self._engine = InProcessEngine(
+            schema(),
             context.definition.compiled,
             self._run_task,
             self,

@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from node.coordinator.replay.timeline import TimelineTurn
 from node.coordinator.run import commands as c
 from node.coordinator.run.commands.approvals import PostApprovalMessage
 from node.coordinator.run.commands.breakpoints import Continue
@@ -30,6 +29,7 @@ from node.coordinator.state.state import (
     encode_execution,
     times_migrated,
 )
+from node.features.debugging.recordings.timeline import TimelineTurn
 from node.features.debugging.replay import startup
 from node.features.debugging.replay.recording_index import StepInRound
 from node.features.debugging.replay.rule import CallbackCommand

@@ -8,8 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
 from typing import Any, NamedTuple, TypeVar
 
-from node.coordinator.replay.ledger import SharedStateWrite
-from node.coordinator.replay.shared_state import values_set_by
+from node.features.debugging.recordings.ledger import SharedStateWrite
+from node.features.debugging.recordings.shared_state import values_set_by
 from node.features.debugging.replay.masked_reads import make_runnable
 from node.features.debugging.replay.recording_index import StepVisit
 from node.features.debugging.replay.value_diff import ValueDiff, diff_values, fields_max, preview_value

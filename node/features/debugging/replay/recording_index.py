@@ -11,14 +11,14 @@ from typing import Any, Final, Literal
 from msgspec.structs import replace
 
 from node.coordinator.leader.workers.task_builder import task_for
-from node.coordinator.replay.player import DeadLetterRedriven, InputEdited
-from node.coordinator.replay.timeline import Timeline, TimelineTurn
 from node.coordinator.run import commands as c
 from node.coordinator.run.commands.breakpoints import Continue
 from node.coordinator.run.lifecycle.attempts import duration_s
 from node.coordinator.run.recordings import recorded_events as m
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.state import Execution, Stage, scope_at, scopes_of
+from node.features.debugging.recordings.player import DeadLetterRedriven, InputEdited
+from node.features.debugging.recordings.timeline import Timeline, TimelineTurn
 from node.features.debugging.replay.decryption import RecordingDecryptor
 from node.features.debugging.replay.definitions import DefinitionPairing, anchor_of
 from node.language.messages import BREAKPOINT, SegmentResult, StepError, Task, override_key, steps_to_run

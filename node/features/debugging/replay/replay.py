@@ -7,11 +7,11 @@ from functools import cached_property
 from types import MappingProxyType
 from typing import Final
 
-from node.coordinator.replay.jobs import RecordingReader
-from node.coordinator.replay.source import RecordingSource
-from node.coordinator.replay.timeline import Timeline, TimelineTurn
 from node.errors import Forbidden, NotFound, ThaiyyalError
 from node.features.debugging.bundles.format.reader import BundleRecordingReader
+from node.features.debugging.recordings.jobs import RecordingReader
+from node.features.debugging.recordings.source import RecordingSource
+from node.features.debugging.recordings.timeline import Timeline, TimelineTurn
 from node.features.debugging.replay.change import ReplayChange
 from node.features.debugging.replay.context import ReplayContext, ReplaySession
 from node.features.debugging.replay.decryption import RecordingDecryptor

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from node.coordinator.replay.timeline import Timeline
 from node.coordinator.run.apply import outstanding
 from node.coordinator.run.lifecycle.activation import accept
 from node.coordinator.run.lifecycle.admission import open_roots
@@ -14,6 +13,7 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.recordings import RecordedRules
 from node.coordinator.state.state import Execution, Gate, StoredDefinition, decode_execution, encode_execution
 from node.coordinator.state.timers import TimerKey, TimerSet
+from node.features.debugging.recordings.timeline import Timeline
 from node.features.debugging.replay.context import ReplayContext
 from node.features.debugging.replay.decryption import RecordingDecryptor
 from node.features.debugging.replay.definitions import REMOVED_PREFIX, DefinitionPairing, NotReplayed

@@ -20,8 +20,8 @@ from node.authorization.permissions import Permission
 from node.caller import masked_reads
 from node.cluster.payloads.offload import offload_if_large
 from node.cluster.rpc.queries import Query
-from node.coordinator.replay.process.pool import recording_level_error
 from node.feature_levels import RECORDING_LEVEL
+from node.features.debugging.recordings.process.pool import recording_level_error
 from node.features.debugging.time_travel.openapi import SCHEMAS as SCHEMAS
 from node.features.debugging.time_travel.queries import (
     EvaluateAtEvent,

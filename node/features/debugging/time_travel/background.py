@@ -1,4 +1,4 @@
-"""Connects the coordinator's recording job processes to the node's resources, and stops idle ones."""
+"""Connects the recording job processes to the node's resources, and stops idle ones."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from collections.abc import Mapping
 from typing import Any, Self
 
 from node.cluster.background import BackgroundService, NodeContext
-from node.coordinator.replay.process import limits
-from node.coordinator.replay.process.data_provider import JobResources
-from node.coordinator.replay.process.messages import JobKeys
-from node.coordinator.replay.process.pool import RecordingJobPool
+from node.features.debugging.recordings.process import limits
+from node.features.debugging.recordings.process.data_provider import JobResources
+from node.features.debugging.recordings.process.messages import JobKeys
+from node.features.debugging.recordings.process.pool import RecordingJobPool
 
 
 class TimeTravelService(BackgroundService):
@@ -21,13 +21,14 @@ class TimeTravelService(BackgroundService):
         """Configure the pool, without starting any process."""
         if node.coordinator is None:
             return cls(None)
-        node.coordinator.replays.resources = JobResources(
+        pool = node.coordinator.singleton(RecordingJobPool)
+        pool.resources = JobResources(
             keys=lambda tenant: JobKeys(node.vault.keys(tenant), node.vault.class_key(tenant)),
             payload=node.payloads.read,
             python_steps=node.python_steps,
             language=node.worker.language,
         )
-        return cls(node.coordinator.replays)
+        return cls(pool)
 
     def __init__(self, pool: RecordingJobPool | None) -> None:
         self._pool = pool

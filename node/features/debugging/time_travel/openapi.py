@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final, get_args
 
 from node.api.openapi.schema import ANY, COUNT, COUNT_OR_NULL, TEXT, TEXT_OR_NULL, Json, object_of, ref
-from node.coordinator.replay.lineage.lines import LineageKind
-from node.coordinator.replay.responses import RoundStatus
+from node.features.debugging.recordings.lineage.lines import LineageKind
+from node.features.debugging.recordings.responses import RoundStatus
 
 
 def _list_of(items: Json, description: str) -> Json:

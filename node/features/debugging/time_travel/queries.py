@@ -11,11 +11,12 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from node.cluster.rpc.queries import Query
-from node.coordinator.replay.evaluation import EvaluateJob, FindFirstEventJob
-from node.coordinator.replay.lineage.job import LineageJob
-from node.coordinator.replay.lineage.lines import ValueLineage
-from node.coordinator.replay.responses import EvaluationResult, StateAtEvent
-from node.coordinator.replay.state_at_event import StateAtEventJob
+from node.features.debugging.recordings.evaluation import EvaluateJob, FindFirstEventJob
+from node.features.debugging.recordings.lineage.job import LineageJob
+from node.features.debugging.recordings.lineage.lines import ValueLineage
+from node.features.debugging.recordings.process.pool import RecordingJobPool
+from node.features.debugging.recordings.responses import EvaluationResult, StateAtEvent
+from node.features.debugging.recordings.state_at_event import StateAtEventJob
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
@@ -62,7 +63,7 @@ class GetStateAtEvent(Query[StateAtEventResponse], frozen=True, tag=1):
 
     async def execute(self, leader: Coordinator) -> StateAtEventResponse:
         job = StateAtEventJob(self.execution_id, self.at, self.path, self.step)
-        return StateAtEventResponse(*await leader.replays.compute(job, until=self.at))
+        return StateAtEventResponse(*await leader.singleton(RecordingJobPool).compute(job, until=self.at))
 
 
 class EvaluateAtEvent(Query[EvaluationResponse], frozen=True, tag=2):
@@ -80,7 +81,9 @@ class EvaluateAtEvent(Query[EvaluationResponse], frozen=True, tag=2):
     async def execute(self, leader: Coordinator) -> EvaluationResponse:
         kind = FindFirstEventJob if self.first else EvaluateJob
         job = kind(self.execution_id, self.expression, self.at, self.path, self.step)
-        return EvaluationResponse(*await leader.replays.compute(job, until=None if self.first else self.at))
+        return EvaluationResponse(
+            *await leader.singleton(RecordingJobPool).compute(job, until=None if self.first else self.at)
+        )
 
 
 class GetValueLineage(Query[ValueLineageResponse], frozen=True, tag=3):
@@ -96,4 +99,4 @@ class GetValueLineage(Query[ValueLineageResponse], frozen=True, tag=3):
 
     async def execute(self, leader: Coordinator) -> ValueLineageResponse:
         job = LineageJob(self.execution_id, self.expression, self.at, self.path, self.step)
-        return ValueLineageResponse(*await leader.replays.compute(job, until=self.at))
+        return ValueLineageResponse(*await leader.singleton(RecordingJobPool).compute(job, until=self.at))

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from node.api.responses.render import error_object, event_object, execution_json, step_object, value_json
 from node.api.responses.replies import as_json
 from node.coordinator.engine import StepView
-from node.coordinator.replay.responses import StateAtEvent, StepValues
+from node.features.debugging.recordings.responses import StateAtEvent, StepValues
 from node.features.debugging.time_travel.queries import (
     EvaluationResponse,
     StateAtEventResponse,

@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING
 
 from node.cluster.rpc.queries import Mutation, OnceKey, Query
 from node.coordinator.engine import ExecutionView
-from node.coordinator.leader.operations.forks import forecast
 from node.coordinator.operations import ExecutionExplanation, ForkOperation, ForkPreview, Operation
 from node.errors import Conflict
+from node.features.executions.control.forks import forecast, fork
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -59,7 +59,7 @@ class CancelExecution(Mutation[ExecutionView], frozen=True, tag=1):
 
 
 class OperateOnExecution(Mutation[ExecutionView], frozen=True, tag=30):
-    """Performs an operator's action, such as a pause or retry. See `Coordinator.operate`."""
+    """Performs an operator's action, such as a pause or retry."""
 
     allowed_callers = "any node"
     execution_id: str
@@ -67,4 +67,13 @@ class OperateOnExecution(Mutation[ExecutionView], frozen=True, tag=30):
     key: OnceKey = ""
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ExecutionView:
-        return await leader.operate(self.execution_id, self.operation, key=self.key)
+        return await operate(leader, self.execution_id, self.operation, key=self.key)
+
+
+async def operate(
+    leader: Coordinator, execution_id: str, operation: Operation, *, key: str = ""
+) -> ExecutionView:
+    """Fork an execution, or apply any other operation with `Coordinator.operate`."""
+    if isinstance(operation, ForkOperation):
+        return await fork(leader, execution_id, operation, key)
+    return await leader.operate(execution_id, operation, key=key)

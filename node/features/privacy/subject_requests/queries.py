@@ -14,11 +14,12 @@ from node.authorization.permissions import Permission
 from node.caller import acting_as, current_caller, person_of
 from node.cluster.payloads.value_crypto import callers_tenant
 from node.cluster.rpc.queries import Query
-from node.coordinator.audit_log.record_filter import AuditRecordFilter
 from node.coordinator.leader.security.key_release import ClassifiedDataRead, recorded_reads_of
 from node.coordinator.run.approvals.decisions import names_of_login
 from node.coordinator.state.audit.audit_records import record_of
 from node.errors import Forbidden, NotFound, RequestInvalid
+from node.features.audit.storage.reader import AuditLog
+from node.features.audit.storage.record_filter import AuditRecordFilter
 from node.features.privacy.subject_requests.execution_values import (
     ExecutionValues,
     LocatedValue,
@@ -291,10 +292,12 @@ class GetLoginRecords(Query[LoginRecordPage], frozen=True, tag=7):
 
     async def execute(self, leader: Coordinator) -> LoginRecordPage:
         require_complete_history(leader)
-        await leader.audit_log.head()
+        await leader.singleton(AuditLog).head()
         # common to all its names
         audit_filter = AuditRecordFilter(tenant=self.of_tenant, who=self.login.rpartition(":")[2])
-        texts, more = await leader.audit_log.newest(audit_filter, below=self.below, limit=_RECORDS_PAGE_SIZE)
+        texts, more = await leader.singleton(AuditLog).newest(
+            audit_filter, below=self.below, limit=_RECORDS_PAGE_SIZE
+        )
         callers = [record_of(text).who for text in texts]
         matching = {
             who for who in set(callers) if self.login in names_of_login(who) | names_of_login(person_of(who))

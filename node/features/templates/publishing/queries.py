@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from node.cluster.rpc.queries import Query
+from node.features.debugging.recordings.process.pool import RecordingJobPool
 from node.values.fields import BigValue
 
 if TYPE_CHECKING:
@@ -33,5 +34,7 @@ class GetExecutionSample(Query[ExecutionSampleResponse], frozen=True):
         # lazy: most nodes never need it
         from node.features.templates.publishing.sample_job import BuildExecutionSample
 
-        encoded, _, _ = await leader.replays.compute(BuildExecutionSample(self.execution_id))
+        encoded, _, _ = await leader.singleton(RecordingJobPool).compute(
+            BuildExecutionSample(self.execution_id)
+        )
         return ExecutionSampleResponse(encoded)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from datetime import UTC, datetime
 
 from node.coordinator.leader.reads.views import nobody_runs, view_of
-from node.coordinator.replay.jobs import RecordingJob, RecordingReader
 from node.errors import Conflict, NotRecorded, TooLarge
+from node.features.debugging.recordings.jobs import RecordingJob, RecordingReader
 from node.features.editor.test_runs.planning.editor_workflow import parse_workflow_json
 from node.features.editor.test_runs.planning.sample_definition import load_with_placeholders
 from node.features.editor.test_runs.sample_runs.finished_run import read_finished_run

@@ -12,7 +12,6 @@ import pytest
 
 from node.api.audit.call_reports import is_read_only_route
 from node.caller import Caller, acting_as
-from node.coordinator.audit_log.record_filter import AuditRecordFilter
 from node.coordinator.state.audit.audit_records import record_of
 from node.features.access.policies.queries import PutPoliciesRequest
 from node.features.api import routes
@@ -22,6 +21,8 @@ from node.features.approvals.change_requests.queries import (
     GetApprovedChangeRequest,
     GetChangeRequest,
 )
+from node.features.audit.storage.reader import AuditLog
+from node.features.audit.storage.record_filter import AuditRecordFilter
 from node.features.kv.api import put_value
 from tests.support.rigs.approvals_rig import ApprovalsNode, approvals_node, request_as
 from tests.transcripts import Transcribed, transcribed
@@ -458,7 +459,7 @@ async def test_an_event_is_stored_with_its_attribute_headers(node: ApprovalsNode
 async def test_the_audit_log_records_each_approval_and_its_outcome(node: ApprovalsNode) -> None:
     await request_and_approve(node, "PUT", "/v1/kv/a", {"value": 1})
     await request_and_approve(node, "PUT", "/v1/kv/a", {"valeu": 1})
-    log = node.level2.engine.audit_log
+    log = node.level2.engine.singleton(AuditLog)
     found = await log.oldest(AuditRecordFilter(tenant="default"), after=0, up_to=(await log.head()).number)
     records = list(map(record_of, found.texts))
     lines = [(each.who, each.action, each.target, each.about, each.request) for each in records]

@@ -35,6 +35,7 @@ from node.features.audit.compliance.report import ReportEvidence, ReportPeriod, 
 from node.features.audit.compliance.standards import STANDARDS
 from node.features.audit.compliance.state_checks import ClusterStateChecker
 from node.features.audit.events.queries import ReportNodeSettings
+from node.features.audit.storage.reader import AuditLog
 from node.features.audit.streams.state import AuditStreamSpec, PutStream
 from tests.features.privacy.erasure.rig import MovedClock
 from tests.transcripts import transcribed
@@ -308,7 +309,7 @@ async def test_missing_records_are_reported_in_the_first_line_and_as_an_exceptio
     async def gone():
         return [(1, 5), (13, 20)]
 
-    monkeypatch.setattr(leader.audit_log, "deleted_ranges", gone)
+    monkeypatch.setattr(leader.singleton(AuditLog), "deleted_ranges", gone)
     lacking, behind, whole = [await gathered(leader, day) for day in days[1:4]]
     assert lacking.coverage.text == transcribed("13", "20")
     assert lacking.findings["log-whole"].count == 1
@@ -322,7 +323,7 @@ async def test_records_that_are_gone_shortly_before_the_period_are_a_note(leader
     async def gone():
         return [(3, 8)]
 
-    monkeypatch.setattr(leader.audit_log, "deleted_ranges", gone)
+    monkeypatch.setattr(leader.singleton(AuditLog), "deleted_ranges", gone)
     near, far = [build_report("soc2", "c", day, await gathered(leader, day)) for day in days[2:]]
     assert near.coverage.is_whole
     assert (near.notes[-1], len(near.notes)) == (transcribed(), len(far.notes) + 1)
@@ -364,7 +365,7 @@ async def test_a_fix_after_the_period_does_not_count_for_it(leader):
 
 async def test_no_report_is_made_of_a_record_that_was_changed_on_the_disk(leader, tmp_path):
     day = await skips_on(leader, 1, 3)
-    await leader.audit_log.head()
+    await leader.singleton(AuditLog).head()
     with closing(sqlite3.connect(tmp_path / "history.db")) as db, db:
         hidden = "CAST(replace(CAST(record AS TEXT), 'skipStep', 'listKeys') AS BLOB)"
         assert db.execute(f"UPDATE audit SET record = {hidden} WHERE number = 2").rowcount == 1
@@ -373,7 +374,7 @@ async def test_no_report_is_made_of_a_record_that_was_changed_on_the_disk(leader
 
 
 async def test_segments_not_archived_or_timestamped_in_time_are_reported_by_record_range(leader):
-    at, segments = 100 * DAY_MS, leader.audit_log.segments
+    at, segments = 100 * DAY_MS, leader.singleton(AuditLog).segments
     # (day, archive, timestamp)
     ends = [
         (1, 0, 0),

@@ -15,6 +15,7 @@ from node.feature_levels import LEVEL_0_23
 from node.features.audit.compliance.evidence_collector import collect_evidence
 from node.features.audit.compliance.report import ReportEvidence, ReportPeriod, build_report
 from node.features.audit.compliance.signed_files import render_report_files
+from node.features.audit.storage.reader import AuditLog
 from node.features.graphql.background import GraphqlResolverService
 from tests.support.rigs.approvals_rig import approvals_node, request_as, token
 from tests.support.rigs.classified_data import flow, step
@@ -249,7 +250,7 @@ async def test_during_an_upgrade_the_rule_is_refused_and_audit_records_keep_thei
         _, dead_letter = await shop.dead_letter()
         await shop.call(OPERATOR, f"/v1/dead-letters/{dead_letter}/resolve", {"value": 1})
         [listed] = (await shop.report()).interventions
-        [text] = (await shop.leader.audit_log.read(listed.record - 1, listed.record)).texts
+        [text] = (await shop.leader.singleton(AuditLog).read(listed.record - 1, listed.record)).texts
         assert (listed.kind, record_of(text).about) == ("supplied_result", "")
 
 

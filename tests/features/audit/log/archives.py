@@ -15,9 +15,9 @@ from typing import Any
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.hashes import SHA256
 
-from node.coordinator.audit_log.merkle import leaves_of, path_of, root_of
 from node.coordinator.state.audit.audit_chain import digest, link
 from node.coordinator.state.audit.audit_records import AuditRecord, text_of
+from node.features.audit.storage.merkle import leaves_of, path_of, root_of
 from node.identity.authority import CertificateAuthority, fingerprint, make_key_and_csr, read_key
 from tests.support.servers.timestamp_authority import TimeAuthority
 

@@ -15,14 +15,15 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.coordinator.audit_log import segmenter
-from node.coordinator.audit_log.record_filter import AuditRecordFilter
 from node.errors import NotFound, Unavailable
 from node.features.audit.log import state
 from node.features.audit.log.archive_format import build_statement
 from node.features.audit.log.archive_stores import normalize_archive_location
 from node.features.audit.log.proofs import build_inclusion_proof
 from node.features.audit.log.status import build_audit_status
+from node.features.audit.storage import segmenter
+from node.features.audit.storage.reader import AuditLog
+from node.features.audit.storage.record_filter import AuditRecordFilter
 from node.identity.identity import bootstrap_cluster
 from tests.features.audit.log.voters_rig import HOUR_S, Voters, voters
 from tests.support.nodes.node_process import ROOT
@@ -65,7 +66,7 @@ async def test_segments_deleted_from_disk_are_searched_in_the_archive(tmp_path, 
         for _ in range(6):
             await rig.write(100)
             await rig.work(HOUR_S)
-        segments = rig.leader.audit_log.segments
+        segments = rig.leader.singleton(AuditLog).segments
         assert len(rig.on_disk("a")) == 2
         assert await rig.numbers() == list(range(1, 603))
         assert [each["number"] for each in await rig.found(AuditRecordFilter(target="k7"))] == [7]
@@ -94,7 +95,7 @@ async def test_the_next_leader_resumes_after_any_file_even_with_another_zlib(
         rig.away.add("b")
         await rig.work(HOUR_S, but=["Archive"])
         # The write is not recorded in the state.
-        await rig.all["a"].archiver._write(rig.leader.audit_log.segments[1])
+        await rig.all["a"].archiver._write(rig.leader.singleton(AuditLog).segments[1])
         ends = [".jsonl.gz", ".index", ".seal.json"]
         for end in ends[ends.index(left) + 1 :]:
             written(archive, f"*{end}")[0].unlink()
@@ -103,7 +104,7 @@ async def test_the_next_leader_resumes_after_any_file_even_with_another_zlib(
         rig.away = {"a"}
         await rig.lead("b")
         await rig.work()
-        assert rig.leader.audit_log.segments[1].archive
+        assert rig.leader.singleton(AuditLog).segments[1].archive
         assert before.items() <= {path: path.stat().st_ino for path in written(archive, "*")}.items()
         shutil.rmtree(tmp_path / "b" / "audit")
         assert [each["number"] for each in await rig.found(AuditRecordFilter(target="k4500"))] == [4500]
@@ -115,13 +116,18 @@ async def test_a_conflicting_file_is_reported_and_not_overwritten(tmp_path, iden
     async with voters(tmp_path, identity, audit_archive=str(archive)) as rig:
         await rig.write(3)
         await rig.work(HOUR_S, but=["Archive"])
-        planted = archive / identity.cluster_id / "segments" / (rig.leader.audit_log.segments[1].name + end)
+        planted = (
+            archive
+            / identity.cluster_id
+            / "segments"
+            / (rig.leader.singleton(AuditLog).segments[1].name + end)
+        )
         planted.parent.mkdir(parents=True)
         planted.write_bytes(forged := gzip.compress(b"{}\n"))
         await rig.work()
         await rig.work(61)
         assert rig.all["a"].jobs["Archive"].problem == transcribed()
-        assert (planted.read_bytes(), rig.leader.audit_log.segments[1].archive) == (forged, 0)
+        assert (planted.read_bytes(), rig.leader.singleton(AuditLog).segments[1].archive) == (forged, 0)
         planted.unlink()
         await rig.work()
         assert await node_actions(rig) == ["startAuditArchive", "failAuditArchive", "resumeAuditArchive"]
@@ -139,7 +145,7 @@ async def test_segments_dropped_during_an_archive_outage_are_recorded_as_missing
         await rig.work()
         found = run_verifier(archive, identity.ca_cert)
         assert (found["records"], found["missing"]) == ([1, 500], [[101, 300]])
-        assert await rig.leader.audit_log.deleted_ranges() == [(101, 300)]
+        assert await rig.leader.singleton(AuditLog).deleted_ranges() == [(101, 300)]
 
 
 async def test_a_new_archive_starts_at_the_first_segment_and_a_moved_one_is_reused(
@@ -219,7 +225,7 @@ async def test_a_restored_cluster_finds_what_was_archived_after_its_backup(tmp_p
         await rig.work(HOUR_S)
         await rig.write(2)
         await rig.work(HOUR_S, but=["Archive"])
-        await rig.all["a"].archiver._write(rig.leader.audit_log.segments[2])
+        await rig.all["a"].archiver._write(rig.leader.singleton(AuditLog).segments[2])
         await rig.stop("a")
         shutil.rmtree(tmp_path / "a" / "audit")
         rig.keeper.identity = restored
@@ -265,7 +271,11 @@ async def test_old_segments_get_no_late_timestamp_and_a_returning_voter_copies_t
         for hours in (45, 1, 1):
             await rig.write(1)
             await rig.work(hours * HOUR_S)
-        assert [bool(each.stamped) for each in rig.leader.audit_log.segments.values()] == [False, True, True]
+        assert [bool(each.stamped) for each in rig.leader.singleton(AuditLog).segments.values()] == [
+            False,
+            True,
+            True,
+        ]
         run_verifier(archive, identity.ca_cert, "--tsa-ca", authority.ca_file)
         rig.away.clear()
         await rig.work()
@@ -277,7 +287,7 @@ async def test_a_timestamp_older_than_its_records_is_discarded(tmp_path, identit
         await rig.write(1)
         await rig.work(HOUR_S)
         assert rig.all["a"].jobs["Stamps"].problem == transcribed()
-        assert not rig.leader.audit_log.segments.newest.stamped
+        assert not rig.leader.singleton(AuditLog).segments.newest.stamped
 
 
 async def test_the_first_ca_suffices_to_verify_segments_signed_under_the_next(tmp_path, identity, archive):

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from node.coordinator.audit_log.merkle import leaves_of, path_of, root_of, verify_inclusion
+from node.features.audit.storage.merkle import leaves_of, path_of, root_of, verify_inclusion
 
 VECTORS = Path(__file__).resolve().parents[5] / "shared" / "public" / "merkle" / "testdata" / "inclusion"
 FILES = sorted(VECTORS.rglob("*.json"))

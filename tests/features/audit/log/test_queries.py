@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from node.caller import Caller, acting_as
-from node.coordinator.audit_log import reader
 from node.coordinator.settings import Settings
 from node.coordinator.state.audit.audit_chain import digest, link
 from node.coordinator.state.audit.audit_records import ReportedCall
@@ -27,6 +26,7 @@ from node.features.audit.log.queries import (
     RecordAuditCalls,
 )
 from node.features.audit.log.verification.export_verifier import VerifiedExport, read_authorities, verify
+from node.features.audit.storage import reader
 from node.features.queues.queries import SetQueuePaused
 from node.identity.chain_signatures import signer_of
 from node.identity.identity import NodeIdentity, bootstrap_cluster

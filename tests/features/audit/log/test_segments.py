@@ -17,9 +17,6 @@ import pytest
 
 from cli.doctor.audit_checks import findings
 from node.caller import Caller
-from node.coordinator.audit_log import index, search
-from node.coordinator.audit_log.merkle import leaves_of, root_of
-from node.coordinator.audit_log.record_filter import AuditRecordFilter
 from node.coordinator.state.audit import audit_segments
 from node.coordinator.state.audit.audit_chain import START, extend_chain
 from node.coordinator.state.audit.audit_records import AuditRecord, ReportedCall
@@ -31,6 +28,10 @@ from node.features.audit.log.retention import SegmentDiskBudget, compute_disk_bu
 from node.features.audit.log.state import AddFinalizedSegment
 from node.features.audit.log.status import build_audit_status
 from node.features.audit.log.verification.export_verifier import verify
+from node.features.audit.storage import index, search
+from node.features.audit.storage.merkle import leaves_of, root_of
+from node.features.audit.storage.reader import AuditLog
+from node.features.audit.storage.record_filter import AuditRecordFilter
 from tests.features.audit.log.voters_rig import HOUR_S, NEWEST, Voters, voters
 from tests.support.rigs.forwarding_rig import engine_of
 from tests.support.system.small_disk import fill, mounted
@@ -64,11 +65,11 @@ def change_rows(rig: Voters, name: str, statement: str) -> None:
 
 
 def file_of(rig: Voters, name: str, number: int, end: str) -> Path:
-    return rig.directory / name / "audit" / (rig.leader.audit_log.segments[number].name + end)
+    return rig.directory / name / "audit" / (rig.leader.singleton(AuditLog).segments[number].name + end)
 
 
 async def all_texts(rig: Voters) -> list[bytes]:
-    log, texts = rig.leader.audit_log, []
+    log, texts = rig.leader.singleton(AuditLog), []
     head = await log.head()
     while len(texts) < head.number:
         texts += (await log.read(len(texts), head.number)).texts
@@ -86,13 +87,13 @@ async def test_a_segment_ends_by_hour_or_by_count_and_is_identical_on_every_vote
     async with voters(tmp_path, identity, "ab", audit_segment_max=10) as rig:
         await rig.write(3)
         await rig.work(HOUR_S - 10)
-        assert not rig.leader.audit_log.segments
+        assert not rig.leader.singleton(AuditLog).segments
         await rig.write(1)
         rig.clock.passed += 20
         await rig.write(23)
         texts = await all_texts(rig)
         await rig.work()
-        segments = list(rig.leader.audit_log.segments.values())
+        segments = list(rig.leader.singleton(AuditLog).segments.values())
         assert [(each.first, each.last) for each in segments] == [(1, 4), (5, 14), (15, 24)]
         for each in segments:
             own = texts[each.first - 1 : each.last]
@@ -120,7 +121,7 @@ async def test_a_search_finds_the_same_records_as_a_full_scan(tmp_path, identity
             rig.clock.passed += HOUR_S if count == 40 else 60
         texts = await all_texts(rig)
         await rig.work()
-        log = rig.leader.audit_log
+        log = rig.leader.singleton(AuditLog)
         assert [each.last for each in log.segments.values()] == [9000, 9137]
         records = [msgspec.json.decode(text, type=AuditRecord) for text in texts]
         times = sorted({record.at for record in records})
@@ -185,7 +186,7 @@ async def test_a_segment_that_does_not_continue_the_last_one_is_rejected(tmp_pat
     async with voters(tmp_path, identity, audit_segment_max=5) as rig:
         await rig.write(7)
         await rig.work()
-        first = rig.leader.audit_log.segments[1]
+        first = rig.leader.singleton(AuditLog).segments[1]
         following = msgspec.structs.replace(first, number=2, first=6, last=7, previous=first.hash)
         for wrong in (first, following, msgspec.structs.replace(following, last=8)):
             with pytest.raises(Conflict, check=transcribed()):
@@ -210,7 +211,7 @@ async def test_a_leader_does_not_finalize_modified_rows_and_a_follower_copies_th
         texts = await all_texts(rig)
         change_rows(rig, "a", change)
         await rig.work()
-        assert not rig.leader.audit_log.segments
+        assert not rig.leader.singleton(AuditLog).segments
         assert rig.all["a"].jobs["cutting"].problem == transcribed()
         await rig.lead("b")
         await rig.work()
@@ -224,7 +225,7 @@ async def test_no_changed_byte_of_a_file_changes_what_is_read(tmp_path, identity
         await rig.write(5)
         await rig.work()
         expected, path = await rig.found(AuditRecordFilter(target="k3")), file_of(rig, "a", 1, end)
-        sound, log = path.read_bytes(), rig.leader.audit_log
+        sound, log = path.read_bytes(), rig.leader.singleton(AuditLog)
         for at in range(len(sound)):
             path.write_bytes(sound[:at] + bytes([sound[at] ^ 0x81]) + sound[at + 1 :])
             log.files.damaged.clear()
@@ -254,9 +255,9 @@ async def test_a_voter_that_sends_garbage_is_skipped_and_an_invalid_request_is_r
 
         rig._serving["b"] = garbage
         for _ in range(100):
-            rig.leader.audit_log.finalized._open.clear()
+            rig.leader.singleton(AuditLog).finalized._open.clear()
             assert await rig.numbers() == [1, 2, 3, 4, 5]
-        name = rig.leader.audit_log.segments[1].name + index.INDEX
+        name = rig.leader.singleton(AuditLog).segments[1].name + index.INDEX
         for asked in (7, ["../live.db", 0, 9], [name, -1, 9], [name, 0, 1 << 40]):
             with pytest.raises(RequestInvalid):
                 await anext(honest("a", msgspec.msgpack.encode(asked)))
@@ -295,15 +296,15 @@ async def test_without_disk_space_the_oldest_segments_are_dropped_and_the_loss_i
         assert rig.on_disk("a") == rig.on_disk("b") == [3, 4]
         rig.away.add("b")
         await rig.work(11)
-        assert await rig.leader.audit_log.deleted_ranges() == [], "it may have them"
+        assert await rig.leader.singleton(AuditLog).deleted_ranges() == [], "it may have them"
         rig.away.clear()
         await rig.work(11)
-        assert await rig.leader.audit_log.deleted_ranges() == [(1, 200)]
+        assert await rig.leader.singleton(AuditLog).deleted_ranges() == [(1, 200)]
         assert await rig.numbers() == list(range(201, 452))
         assert (await rig.found(AuditRecordFilter(actions=frozenset(["dropAuditRecords"]))))[0][
             "target"
         ] == "1-200"
-        assert (await rig.leader.audit_log.read(0, 451)).start.number == 200
+        assert (await rig.leader.singleton(AuditLog).read(0, 451)).start.number == 200
         assert verify(await exported(rig), authorities).first == 201
         with pytest.raises(NotFound, check=transcribed()):
             await build_inclusion_proof(rig.leader, 200, None)
@@ -331,7 +332,7 @@ async def test_an_export_names_a_gap_in_its_middle(tmp_path, identity, authoriti
         assert await rig.numbers() == [1, 2, 5, 6, 7]
         with pytest.raises(Conflict, check=transcribed("3", "4")):
             await exported(rig)
-        since = rig.leader.audit_log.segments[2].until // 1000 + 1
+        since = rig.leader.singleton(AuditLog).segments[2].until // 1000 + 1
         assert verify(await exported(rig, since=since), authorities).first == 5
 
 
@@ -343,14 +344,14 @@ async def test_retention_by_age_or_count_deletes_segments_without_a_loss_record(
             await rig.work(HOUR_S)
         assert rig.on_disk("a") == [3, 4]
         assert await rig.numbers() == [5, 6, 7, 8]
-        assert await rig.leader.audit_log.deleted_ranges() == [(1, 4)]
+        assert await rig.leader.singleton(AuditLog).deleted_ranges() == [(1, 4)]
 
 
 async def test_records_deleted_before_finalization_still_form_a_segment(tmp_path, identity):
     async with voters(tmp_path, identity, audit_keep_max=4) as rig:
         await rig.write(10)
         await rig.work(HOUR_S)
-        segments = rig.leader.audit_log.segments
+        segments = rig.leader.singleton(AuditLog).segments
         assert [(each.first, each.last, each.is_gone) for each in segments.values()] == [
             (1, 6, True),
             (7, 10, False),
@@ -364,15 +365,15 @@ async def test_short_retention_does_not_create_a_segment_for_each_flush(tmp_path
             await rig.write(10)
             await rig.leader.flush()
             await rig.work(1)
-        assert len(rig.leader.audit_log.segments) == 1
-        assert await rig.leader.audit_log.deleted_ranges() == [(1, 96)]
+        assert len(rig.leader.singleton(AuditLog).segments) == 1
+        assert await rig.leader.singleton(AuditLog).deleted_ranges() == [(1, 96)]
 
 
 async def test_a_segment_is_finalized_before_retention_by_count_would_delete_its_rows(tmp_path, identity):
     async with voters(tmp_path, identity, audit_keep_max=20_000) as rig:
         await rig.write(10_001)
         await rig.work()
-        assert rig.leader.audit_log.segments.newest.last == 10_000
+        assert rig.leader.singleton(AuditLog).segments.newest.last == 10_000
 
 
 async def test_slow_flushes_do_not_prevent_finalization(tmp_path, identity, monkeypatch):
@@ -425,7 +426,7 @@ async def test_files_that_are_put_back_count_again(tmp_path, identity):
         await rig.write(12)
         await rig.work()
         await restart("a/audit", "kept")
-        assert await rig.leader.audit_log.deleted_ranges() == [(1, 10)]
+        assert await rig.leader.singleton(AuditLog).deleted_ranges() == [(1, 10)]
         await restart("kept", "a/audit")
         assert await rig.numbers() == list(range(1, 16))
         assert (await build_audit_status(rig.all["a"], include_details=True)).disk.lost_at is None
@@ -449,10 +450,10 @@ async def test_deleted_segments_are_skipped_without_a_disk_read_for_each(tmp_pat
         await rig.work()
         await rig.work(3 * HOUR_S)
         await rig.write(1)
-        await rig.leader.audit_log.head()
+        await rig.leader.singleton(AuditLog).head()
         looks, read = [], rig.leader.stores.read_history
         monkeypatch.setattr(rig.leader.stores, "read_history", lambda query: looks.append(1) or read(query))
-        assert (await rig.leader.audit_log.read(0, 31)).start.number == 30
+        assert (await rig.leader.singleton(AuditLog).read(0, 31)).start.number == 30
         assert len(looks) == 2
 
 
@@ -464,8 +465,8 @@ async def test_the_state_forgets_the_oldest_segments_and_says_that_they_are_gone
         await rig.write(9)
         await rig.work()
         assert (rig.on_disk("a"), await rig.numbers()) == ([3, 4], [5, 6, 7, 8, 9])
-        assert await rig.leader.audit_log.deleted_ranges() == [(1, 4)]
-        assert (await rig.leader.audit_log.read(0, NEWEST)).start.number == 4
+        assert await rig.leader.singleton(AuditLog).deleted_ranges() == [(1, 4)]
+        assert (await rig.leader.singleton(AuditLog).read(0, NEWEST)).start.number == 4
 
 
 async def test_a_restart_finds_its_segments_and_removes_partial_files(tmp_path, identity):

@@ -11,7 +11,6 @@ from types import SimpleNamespace
 from typing import Any
 
 from node.caller import Caller
-from node.coordinator.audit_log.record_filter import AuditRecordFilter
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
@@ -19,6 +18,8 @@ from node.coordinator.state.audit.audit_records import ReportedCall
 from node.errors import Unavailable
 from node.features import schema
 from node.features.audit.log.maintenance import AuditMaintenance
+from node.features.audit.storage.reader import AuditLog
+from node.features.audit.storage.record_filter import AuditRecordFilter
 from node.identity.chain_signatures import signer_of
 from node.identity.identity import NodeIdentity
 from node.identity.manager import IdentityManager
@@ -136,10 +137,10 @@ class Voters:
         self, wanted: AuditRecordFilter | None = None, *, limit: int = 500
     ) -> list[dict[str, Any]]:
         """Search the whole log page by page, and return the matching records oldest first."""
-        await self.leader.audit_log.head()
+        await self.leader.singleton(AuditLog).head()
         texts, below = [], NEWEST
         while below is not None:
-            page, below = await self.leader.audit_log.newest(
+            page, below = await self.leader.singleton(AuditLog).newest(
                 wanted or AuditRecordFilter(), below=below, limit=limit
             )
             assert len(page) <= limit

@@ -15,6 +15,7 @@ from node.coordinator.run.commands.tenants import ReportCalls
 from node.coordinator.settings import Settings
 from node.coordinator.state.audit.audit_records import DONE, AuditRecord, ReportedCall, record_of
 from node.feature_levels import AUDIT_LOG_LEVEL
+from node.features.audit.storage.reader import AuditLog
 from node.features.audit.streams.background import AuditStreamManager
 from node.features.audit.streams.feed import StreamTiming
 from node.features.audit.streams.queries import GetAuditStream, PutAuditStreamRequest
@@ -92,9 +93,9 @@ class Leader:
 
     async def own_records(self) -> list[AuditRecord]:
         """Return the audit records about the streams themselves."""
-        found, after, head = [], 0, await self.engine.audit_log.head()
+        found, after, head = [], 0, await self.engine.singleton(AuditLog).head()
         while after < head.number:
-            read = await self.engine.audit_log.read(after, head.number)
+            read = await self.engine.singleton(AuditLog).read(after, head.number)
             found += [record_of(text) for text in read.texts if b"uditStream" in text]
             after = read.end.number
         return found

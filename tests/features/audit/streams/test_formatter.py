@@ -11,9 +11,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from ocsf_json_schema import OcsfJsonSchema, OcsfJsonSchemaEmbedded, get_ocsf_schema
 
-from node.coordinator.audit_log.record_filter import AuditRecordFilter
 from node.coordinator.state.audit.audit_records import AuditRecord, text_of
 from node.features.api import routes
+from node.features.audit.storage.record_filter import AuditRecordFilter
 from node.features.audit.streams import ocsf, otlp_logs
 from node.features.audit.streams.destinations import parse_destination
 from node.features.audit.streams.formatter import AuditStreamFormatter, parse_record_number, parse_record_time

@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
-from node.coordinator.audit_log.reader import AuditRecordRange
 from node.errors import RequestInvalid
+from node.features.audit.storage.reader import AuditLog, AuditRecordRange
 from node.features.audit.streams import otlp_logs
 from node.features.audit.streams.source import AuditStreamSource
 from node.language.steps.base import Settings
@@ -64,24 +64,24 @@ async def test_an_unreadable_record_does_not_stop_the_node(tmp_path, monkeypatch
     with http_receiver() as receiver:
         receiver.judge = lambda bodies: (503, {}, b"")
         async with leading(tmp_path) as leader:
-            read = leader.engine.audit_log.read
+            read = leader.engine.singleton(AuditLog).read
 
             async def damaged(after: int, up_to: int) -> AuditRecordRange:
                 found = await read(after, up_to)
                 return found._replace(texts=[b"\0" for _ in found.texts])
 
-            monkeypatch.setattr(leader.engine.audit_log, "read", damaged)
+            monkeypatch.setattr(leader.engine.singleton(AuditLog), "read", damaged)
             await leader.put(f"http://127.0.0.1:{receiver.port}")
-            await leader.engine.audit_log.head()
+            await leader.engine.singleton(AuditLog).head()
             await leader.until(lambda view: view.state == "down")
 
 
 async def test_a_stream_that_waits_for_old_records_does_not_block_others(tmp_path, monkeypatch):
     async with leading(tmp_path) as leader:
         await leader.make(5)
-        await leader.engine.audit_log.head()
+        await leader.engine.singleton(AuditLog).head()
         read, answered, source = (
-            leader.engine.audit_log.read,
+            leader.engine.singleton(AuditLog).read,
             asyncio.Event(),
             AuditStreamSource(leader.engine),
         )
@@ -91,7 +91,7 @@ async def test_a_stream_that_waits_for_old_records_does_not_block_others(tmp_pat
                 await answered.wait()
             return await read(after, up_to)
 
-        monkeypatch.setattr(leader.engine.audit_log, "read", slow_for_the_first)
+        monkeypatch.setattr(leader.engine.singleton(AuditLog), "read", slow_for_the_first)
         waiting = asyncio.gather(source.read_new(0), source.read_new(0))
         await asyncio.sleep(0)
         try:

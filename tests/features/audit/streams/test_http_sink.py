@@ -8,9 +8,9 @@ import threading
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.audit_log.reader import AuditRecordRange
 from node.coordinator.state.cluster.regions import Drill
 from node.errors import RequestInvalid, Unavailable
+from node.features.audit.storage.reader import AuditLog, AuditRecordRange
 from node.features.audit.streams.queries import DeleteAuditStreamRequest, PauseAuditStreamRequest
 from node.features.audit.streams.sink import in_flight_bytes_max
 from node.language.steps.base import Settings
@@ -262,7 +262,7 @@ async def test_a_paused_stream_retains_its_position_and_a_deleted_one_stops_send
             await leader.until(lambda view: view.sent)
             await PauseAuditStreamRequest("", "siem", True).execute(leader.engine, False)
             await leader.make(5)
-            await leader.engine.audit_log.head()
+            await leader.engine.singleton(AuditLog).head()
             view = await leader.until(lambda view: view.behind_s > 0.1)
             assert (view.state, view.behind, receiver.numbers()) == ("paused", 5, [1])
             await PauseAuditStreamRequest("", "siem", False).execute(leader.engine, False)
@@ -281,14 +281,14 @@ async def test_lost_records_are_reported_and_an_unavailable_archive_does_not_blo
     with http_receiver() as receiver:
         async with leading(tmp_path) as leader:
             await leader.make(50)
-            read, is_away = leader.engine.audit_log.read, True
+            read, is_away = leader.engine.singleton(AuditLog).read, True
 
             async def without_the_first_20(after: int, up_to: int) -> AuditRecordRange:
                 if after < 50 and is_away:
                     raise Unavailable("the archive does not answer")
                 return await read(max(after, 20), up_to)
 
-            monkeypatch.setattr(leader.engine.audit_log, "read", without_the_first_20)
+            monkeypatch.setattr(leader.engine.singleton(AuditLog), "read", without_the_first_20)
             await leader.put(at(receiver), since=0.0, backlog_per_s=15)
             new = await leader.make(1)
             view = await leader.until(lambda view: view.up_to == new and view.problem)

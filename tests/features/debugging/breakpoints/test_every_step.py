@@ -12,9 +12,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.coordinator.replay.state_at_event import StateAtEventJob
 from node.coordinator.run import commands as c
 from node.coordinator.run.interventions.breakpoints import attempts_at_breakpoints
+from node.features.debugging.recordings.state_at_event import StateAtEventJob
 from tests.features.debugging.breakpoints.rig import BreakpointRig
 from tests.features.workflows.migrations.test_random_workflows import (
     changed_version,

@@ -5,9 +5,6 @@ from __future__ import annotations
 import pytest
 
 from node.coordinator.leader.operations.approval_bypass import check_no_downstream_approval, check_skip
-from node.coordinator.replay.evaluation import EvaluateJob
-from node.coordinator.replay.forks.started_steps import steps_started_in
-from node.coordinator.replay.state_at_event import StateAtEventJob
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import outstanding
 from node.coordinator.state.effects import CommandRefused
@@ -15,6 +12,9 @@ from node.coordinator.state.executions import breakpoints as rows
 from node.coordinator.state.state import Stage, encode_execution
 from node.errors import Conflict
 from node.features.debugging.breakpoints.state import ExtendBreakpoint
+from node.features.debugging.recordings.evaluation import EvaluateJob
+from node.features.debugging.recordings.forks.started_steps import steps_started_in
+from node.features.debugging.recordings.state_at_event import StateAtEventJob
 from node.language import codec
 from node.language.messages import BREAKPOINT, SegmentResult, Wait, try_number_of
 from tests.features.debugging.breakpoints.rig import BreakpointRig, post

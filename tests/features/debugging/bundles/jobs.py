@@ -6,8 +6,8 @@ import os
 import time
 from pathlib import Path
 
-from node.coordinator.replay.jobs import RecordingJob, RecordingReader
 from node.features.debugging.bundles.format.job import ExportBundleJob
+from node.features.debugging.recordings.jobs import RecordingJob, RecordingReader
 
 
 class Bulk(RecordingJob[int], frozen=True):

@@ -6,9 +6,10 @@ import asyncio
 
 import pytest
 
-from node.coordinator.replay.process import limits
 from node.errors import Conflict, Overloaded
 from node.features.debugging.bundles.queries import GetBundle
+from node.features.debugging.recordings.process import limits
+from node.features.debugging.recordings.process.pool import RecordingJobPool
 from tests.features.debugging.bundles.jobs import Bulk
 from tests.features.debugging.time_travel.probes import Probe
 from tests.support.rigs.approvals_rig import approvals_node, request_as
@@ -25,7 +26,10 @@ async def test_exports_leave_a_process_free_for_time_travel_even_if_a_requester_
     monkeypatch, tmp_path
 ):
     async with level2() as bench:
-        replays, (a, b) = bench.engine.replays, [(await bench.run(SUM)).id for _ in range(2)]
+        replays, (a, b) = (
+            bench.engine.singleton(RecordingJobPool),
+            [(await bench.run(SUM)).id for _ in range(2)],
+        )
         began, ends = tmp_path / "began", tmp_path / "ends"
         monkeypatch.setattr(limits, "job_s_max", 100.0)
         monkeypatch.setattr(limits, "turn_s_max", 100.0)
@@ -48,7 +52,7 @@ async def test_below_its_feature_level_nothing_is_exported_and_no_process_starts
     async with level2(level=16) as bench:
         with pytest.raises(Conflict, match="17"):
             await GetBundle((await bench.run(SUM)).id, ("*",), False).execute(bench.engine)
-        assert bench.engine.replays.figures()["processes"] == 0
+        assert bench.engine.singleton(RecordingJobPool).figures()["processes"] == 0
 
 
 async def test_the_route_checks_the_feature_level_without_querying_an_older_leader(tmp_path):

@@ -15,11 +15,11 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from node.coordinator.replay.evaluation import EvaluateJob
 from node.coordinator.state.executions.journal import EntryKind
 from node.coordinator.state.state import decode_execution
 from node.features.debugging.bundles.format.file import unpack_bundle
 from node.features.debugging.bundles.format.reader import BundleRecordingReader
+from node.features.debugging.recordings.evaluation import EvaluateJob
 from node.language import codec
 from tests.features.debugging.bundles.sentinels import Sentinels, encodings_of
 from tests.support.nodes.cluster_process import running_cluster

@@ -9,10 +9,10 @@ from weakref import WeakSet
 
 from msgspec import Struct
 
-from node.coordinator.replay.jobs import RecordingJob, RecordingReader
-from node.coordinator.replay.ledger_builder import _ledgers
-from node.coordinator.replay.timeline import Timeline
 from node.errors import NotRecorded
+from node.features.debugging.recordings.jobs import RecordingJob, RecordingReader
+from node.features.debugging.recordings.ledger_builder import _ledgers
+from node.features.debugging.recordings.timeline import Timeline
 
 _seen: list[Timeline] = []
 _readings: WeakSet[RecordingReader] = WeakSet()

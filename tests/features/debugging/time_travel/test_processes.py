@@ -14,9 +14,10 @@ import pytest
 
 from node.caller import Caller, acting_as
 from node.cluster.rpc.wire import from_wire, to_wire
-from node.coordinator.replay.lineage.job import LineageJob
-from node.coordinator.replay.process import limits
 from node.errors import NotFound, NotRecorded, Overloaded, ThaiyyalError, TooLarge, error_location
+from node.features.debugging.recordings.lineage.job import LineageJob
+from node.features.debugging.recordings.process import limits
+from node.features.debugging.recordings.process.pool import RecordingJobPool
 from node.language import codec
 from tests.features.debugging.time_travel.probes import Fail, Linger, Probe
 from tests.support.rigs.classification_rig import step
@@ -45,7 +46,7 @@ async def waiting_at(bench: LanguageV2Rig, id: str, name: str) -> None:
 async def test_a_timeline_is_cached_until_the_execution_advances_and_only_for_authorized_readers(
     bench: LanguageV2Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    replays, id = bench.engine.replays, (await bench.start(WAITS)).id
+    replays, id = bench.engine.singleton(RecordingJobPool), (await bench.start(WAITS)).id
     await waiting_at(bench, id, "a")
     assert replays.figures()["processes"] == 0
     first = await replays.run_job(Probe(id, timeline_s=0.25))
@@ -82,7 +83,7 @@ async def test_a_timeline_is_cached_until_the_execution_advances_and_only_for_au
 async def test_a_failed_job_reports_its_error_and_the_next_job_runs(
     bench: LanguageV2Rig, caplog: pytest.LogCaptureFixture
 ) -> None:
-    replays, id = bench.engine.replays, (await bench.run(SUM)).id
+    replays, id = bench.engine.singleton(RecordingJobPool), (await bench.run(SUM)).id
     with pytest.raises(NotRecorded) as raised:
         await replays.run_job(Fail(id, "rule"))
     assert error_location(from_wire(to_wire(raised.value))) == {"last_event": 4, "exact_until": 5}
@@ -103,7 +104,7 @@ async def test_a_failed_job_reports_its_error_and_the_next_job_runs(
 async def test_a_slow_timeline_continues_a_slow_job_is_killed_and_a_third_job_is_rejected(
     bench: LanguageV2Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    replays = bench.engine.replays
+    replays = bench.engine.singleton(RecordingJobPool)
     a, b, c, slow = [(await bench.run(SUM)).id for _ in range(4)]
     of_a, of_b = await asyncio.gather(replays.run_job(Probe(a)), replays.run_job(Probe(b)))
     assert of_a.pid != of_b.pid
@@ -135,7 +136,7 @@ async def test_a_slow_timeline_continues_a_slow_job_is_killed_and_a_third_job_is
 async def test_a_process_starts_in_any_folder_follows_deep_expressions_and_keeps_nothing_of_a_job(
     bench: LanguageV2Rig, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    replays, id = bench.engine.replays, (await bench.run(SUM)).id
+    replays, id = bench.engine.singleton(RecordingJobPool), (await bench.run(SUM)).id
     (tmp_path / "node.py").write_text("raise SystemExit")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("sys.path", [path for path in sys.path if path])
@@ -147,7 +148,7 @@ async def test_a_process_starts_in_any_folder_follows_deep_expressions_and_keeps
 async def test_a_job_waits_for_the_process_that_has_cached_its_expensive_timeline(
     bench: LanguageV2Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    replays, id = bench.engine.replays, (await bench.run(SUM)).id
+    replays, id = bench.engine.singleton(RecordingJobPool), (await bench.run(SUM)).id
     monkeypatch.setattr(limits, "turn_s_max", 0.05)
     await replays.run_job(Linger(id))
     first = asyncio.create_task(replays.run_job(Probe(id, timeline_s=0.1, own_s=1.0)))
@@ -158,5 +159,5 @@ async def test_a_job_waits_for_the_process_that_has_cached_its_expensive_timelin
 async def test_below_its_feature_level_nothing_is_recorded_and_no_process_starts() -> None:
     async with level2(level=14) as bench:
         with pytest.raises(NotRecorded, check=transcribed("15")):
-            await bench.engine.replays.run_job(Probe((await bench.run(SUM)).id))
-        assert bench.engine.replays.figures()["processes"] == 0
+            await bench.engine.singleton(RecordingJobPool).run_job(Probe((await bench.run(SUM)).id))
+        assert bench.engine.singleton(RecordingJobPool).figures()["processes"] == 0

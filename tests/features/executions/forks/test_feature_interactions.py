@@ -19,6 +19,8 @@ from node.features.cost.budgets.state import (
     RecordBudgetVerdicts,
     ReleaseBlockedExecutions,
 )
+from node.features.debugging.recordings.process.pool import RecordingJobPool
+from node.features.executions.control.queries import operate
 from node.features.workflows.migrations.compatibility import MigrationFit
 from node.features.workflows.migrations.execution_move import move_execution
 from node.features.workflows.migrations.inputs import MigratedInputs
@@ -147,13 +149,16 @@ async def test_a_request_repeated_while_its_fork_is_computed_creates_no_second_f
     async with approvals_node(tmp_path) as node:
         origin, leader = (await forking(node)).split("/")[3], node.level2.engine
         last = (await request_as(node, ADA, "GET", f"/v1/executions/{origin}/at/last"))[1]["at"]
-        operation, compute = ForkOperation(new_execution_id(), "", at=last), leader.replays.run_job
+        operation, compute = (
+            ForkOperation(new_execution_id(), "", at=last),
+            leader.singleton(RecordingJobPool).run_job,
+        )
 
         async def overtaken(job):
             monkeypatch.undo()
-            assert (await leader.operate(origin, operation)).status == "completed"
+            assert (await operate(leader, origin, operation)).status == "completed"
             return await compute(job)
 
-        monkeypatch.setattr(leader.replays, "run_job", overtaken)
-        assert (await leader.operate(origin, operation)).id == operation.id
+        monkeypatch.setattr(leader.singleton(RecordingJobPool), "run_job", overtaken)
+        assert (await operate(leader, origin, operation)).id == operation.id
         assert leader.state.accepted == 2

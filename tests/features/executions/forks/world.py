@@ -11,8 +11,6 @@ import msgspec
 
 from node.coordinator.compiler import language_compiler
 from node.coordinator.leader.workers.task_builder import task_for
-from node.coordinator.replay.forks.graph import format_step_in_round
-from node.coordinator.replay.forks.job import PrepareForkJob
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply, outstanding
 from node.coordinator.run.recordings.recorded_events import InheritedValues
@@ -22,6 +20,8 @@ from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.state import Stage, decode_execution, encode_execution
 from node.features import schema
+from node.features.debugging.recordings.forks.graph import format_step_in_round
+from node.features.debugging.recordings.forks.job import PrepareForkJob
 from node.language import codec
 from node.language.runtime.executor import run_segment
 from node.language.steps.base import HttpResponse, Services, Settings

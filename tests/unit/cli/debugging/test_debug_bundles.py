@@ -21,8 +21,8 @@ from cli.debugging import bundle_files
 from cli.debugging.bundle_encryption import encrypt_bundle, parse_recipients
 from cli.debugging.bundle_files import create_private_file, is_bundle_path, open_bundle
 from cli.debugging.time_travel.bundle_client import BundleClient
-from node.coordinator.replay.process import limits
 from node.features.debugging.bundles.format.file import pack_bundle, unpack_bundle
+from node.features.debugging.recordings.process import limits
 from tests.support.rigs import bundles_rig
 from tests.support.rigs.classified_data import flow, step
 from tests.transcripts import transcribed

@@ -18,6 +18,7 @@ from node.coordinator.operations import (
     TerminateOperation,
 )
 from node.errors import NotFound
+from node.features.executions.control.queries import operate
 from node.features.executions.statistics.queries import GetExecutionDefinition, GetStatistics
 from node.tenants import key_of, name_of
 from tests.unit.coordinator.plans import chain
@@ -59,12 +60,12 @@ BY_ID: dict[str, Callable[[Coordinator, str], Awaitable[object]]] = {
     "definition": lambda engine, id: GetExecutionDefinition(id).execute(engine),
     "cancel": lambda engine, id: engine.cancel(id),
     "signal": lambda engine, id: engine.signal(id, "go", b"\xc0"),
-    "pause": lambda engine, id: engine.operate(id, PauseOperation()),
-    "resume": lambda engine, id: engine.operate(id, ResumeOperation()),
-    "terminate": lambda engine, id: engine.operate(id, TerminateOperation()),
-    "retry": lambda engine, id: engine.operate(id, RetryOperation()),
-    "skip": lambda engine, id: engine.operate(id, SkipOperation("s0")),
-    "fork": lambda engine, id: engine.operate(id, ForkOperation("f" * 26, "s0")),
+    "pause": lambda engine, id: operate(engine, id, PauseOperation()),
+    "resume": lambda engine, id: operate(engine, id, ResumeOperation()),
+    "terminate": lambda engine, id: operate(engine, id, TerminateOperation()),
+    "retry": lambda engine, id: operate(engine, id, RetryOperation()),
+    "skip": lambda engine, id: operate(engine, id, SkipOperation("s0")),
+    "fork": lambda engine, id: operate(engine, id, ForkOperation("f" * 26, "s0")),
 }
 
 

@@ -19,6 +19,7 @@ from node.coordinator.state.store.history_copy import HistoryCopier, HistoryPage
 from node.coordinator.state.store.stores import Stores
 from node.errors import Unavailable
 from node.features import schema
+from node.features.audit.storage.reader import AuditLog
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, chain, image, start
 from tests.unit.coordinator.rig import running
@@ -263,9 +264,9 @@ async def test_a_reader_cancelled_during_its_flush_does_not_block_later_flushes(
     async with running(tmp_path, {"plan": chain(1)}, serve=True) as rig:
         ann = Caller("local:ann", "default", "admin", "local")
         await rig.run(by=ann)
-        reader = asyncio.create_task(rig.engine.audit_log.head())
+        reader = asyncio.create_task(rig.engine.singleton(AuditLog).head())
         await asyncio.sleep(0)
         assert rig.engine.stores.is_flushing
         reader.cancel()
         await rig.run(by=ann)
-        assert (await rig.engine.audit_log.head()).number == 2
+        assert (await rig.engine.singleton(AuditLog).head()).number == 2

@@ -8,8 +8,6 @@ import pytest
 from msgspec.structs import replace
 
 from node.coordinator.leader.scheduling.scheduler import key_of
-from node.coordinator.replay.source import RecordingSource
-from node.coordinator.replay.timeline import Timeline
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply, outstanding
 from node.coordinator.run.lifecycle.resolution import propagate_resolution, scope_done
@@ -25,6 +23,8 @@ from node.coordinator.state.state import Stage, encode_execution, scopes_of
 from node.coordinator.state.tables import encode
 from node.feature_levels import RECORDING_LEVEL
 from node.features import schema
+from node.features.debugging.recordings.source import RecordingSource
+from node.features.debugging.recordings.timeline import Timeline
 from node.language import codec
 from node.language.messages import Concurrency, RateLimit, SegmentResult, StepError, Usage
 from tests.patching import patches_for

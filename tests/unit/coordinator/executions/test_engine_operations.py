@@ -26,6 +26,7 @@ from node.coordinator.state.store.history import (
 from node.coordinator.state.store.live import LiveStore
 from node.errors import Conflict, NotFound, RequestInvalid
 from node.features import schema
+from node.features.executions.control.queries import operate
 from node.features.queues.queries import ListQueues, SetQueuePaused
 from node.language.messages import StepPolicy
 from tests.support.rigs.forwarding_rig import engine_of
@@ -51,7 +52,7 @@ async def settle():
 async def test_a_paused_execution_is_not_dispatched_while_others_are(tmp_path):
     async with running(tmp_path, {"plan": ONE}, capacity=0) as rig:
         first, second = await rig.engine.start([rig.request(), rig.request()])
-        paused = await rig.engine.operate(first.id, PauseOperation("ann", "why"))
+        paused = await operate(rig.engine, first.id, PauseOperation("ann", "why"))
         assert paused.status == "paused"
         rig.engine.leader.set_capacity("w1", 10)
         assert (await rig.engine.get(second.id, wait_s=5)).status == "completed"
@@ -60,7 +61,7 @@ async def test_a_paused_execution_is_not_dispatched_while_others_are(tmp_path):
         steps = (await rig.engine.get(first.id, steps=True)).steps
         assert [(step.status, step.waits_for) for step in steps] == [("waiting", "resume")]
         assert [item.id for item in (await rig.engine.list(status="paused")).items] == [first.id]
-        await rig.engine.operate(first.id, ResumeOperation())
+        await operate(rig.engine, first.id, ResumeOperation())
         assert (await rig.engine.get(first.id, wait_s=5)).status == "completed"
         assert rig.engine.count_without_next_step() == 0
 
@@ -69,12 +70,12 @@ async def test_a_result_of_a_step_that_ran_at_the_pause_counts(tmp_path):
     async with running(tmp_path, {"plan": TWO}, behave=never) as rig:
         (view,) = await rig.engine.start([rig.request()])
         await settle()
-        await rig.engine.operate(view.id, PauseOperation())
+        await operate(rig.engine, view.id, PauseOperation())
         rig.workers.finish(rig.workers.seen[0], done(TWO, 0))
         await settle()
         assert len(rig.workers.seen) == 1
         assert (await rig.engine.get(view.id)).node_results == {"s0": b"\x01"}
-        await rig.engine.operate(view.id, ResumeOperation())
+        await operate(rig.engine, view.id, ResumeOperation())
         await settle()
         assert [task.segment for task in rig.workers.seen] == [0, 1]
 
@@ -83,7 +84,7 @@ async def test_a_pause_survives_a_restart_and_paused_writes_are_not_in_doubt(tmp
     log = MemoryLog()
     async with running(tmp_path, {"plan": ONE}, log=log, capacity=0) as rig:
         (view,) = await rig.engine.start([rig.request()])
-        await rig.engine.operate(view.id, PauseOperation("ann", "why"))
+        await operate(rig.engine, view.id, PauseOperation("ann", "why"))
         await settle()
         await rig.engine.flush()
     async with running(tmp_path, {"plan": ONE}, log=log) as rig:
@@ -92,7 +93,7 @@ async def test_a_pause_survives_a_restart_and_paused_writes_are_not_in_doubt(tmp
         assert rig.workers.seen == []
         paused = rig.engine.replica.state.executions[view.id].paused
         assert (paused.by, paused.reason) == ("ann", "why")
-        await rig.engine.operate(view.id, ResumeOperation())
+        await operate(rig.engine, view.id, ResumeOperation())
         assert (await rig.engine.get(view.id, wait_s=5)).status == "completed"
 
 
@@ -102,9 +103,9 @@ async def test_many_pauses_and_resumes_lose_and_repeat_nothing(tmp_path):
         for turn in range(30):
             view = views[turn % 20]
             with contextlib.suppress(Conflict):  # it has ended meanwhile
-                await rig.engine.operate(view.id, PauseOperation())
+                await operate(rig.engine, view.id, PauseOperation())
                 await asyncio.sleep(0)
-                await rig.engine.operate(view.id, ResumeOperation())
+                await operate(rig.engine, view.id, ResumeOperation())
         for view in views:
             assert (await rig.engine.get(view.id, wait_s=5)).status == "completed"
         keys = [(task.execution_id, task.segment) for task in rig.workers.seen]
@@ -116,7 +117,7 @@ async def test_terminate_stops_a_running_attempt_and_drops_its_late_result(tmp_p
         (view,) = await rig.engine.start([rig.request()])
         waiting = asyncio.ensure_future(rig.engine.get(view.id, wait_s=5))
         await settle()
-        ended = await rig.engine.operate(view.id, TerminateOperation("ann", "wrong"))
+        ended = await operate(rig.engine, view.id, TerminateOperation("ann", "wrong"))
         assert (ended.status, ended.error.message) == ("terminated", "terminated: wrong")
         assert (await waiting).status == "terminated"
         assert rig.workers.cancelled == [(view.id, 0, (), 1)]
@@ -136,19 +137,19 @@ async def test_operations_on_ended_or_unknown_executions_are_rejected(tmp_path):
         view = await rig.run()
         for operation in (PauseOperation(), ResumeOperation(), TerminateOperation()):
             with pytest.raises(Conflict, match="is completed already"):
-                await rig.engine.operate(view.id, operation)
+                await operate(rig.engine, view.id, operation)
             with pytest.raises(NotFound):
-                await rig.engine.operate("0" * 26, operation)
+                await operate(rig.engine, "0" * 26, operation)
 
 
 async def test_an_operation_repeated_after_the_end_returns_the_final_state(tmp_path):
     async with running(tmp_path, {"plan": ONE}, behave=never) as rig:
         (view,) = await rig.engine.start([rig.request()])
-        await rig.engine.operate(view.id, TerminateOperation(), key="k")
+        await operate(rig.engine, view.id, TerminateOperation(), key="k")
         await rig.engine.flush()
-        assert (await rig.engine.operate(view.id, TerminateOperation(), key="k")).status == "terminated"
+        assert (await operate(rig.engine, view.id, TerminateOperation(), key="k")).status == "terminated"
         with pytest.raises(Conflict):
-            await rig.engine.operate(view.id, TerminateOperation(), key="other")
+            await operate(rig.engine, view.id, TerminateOperation(), key="other")
 
 
 # ---- retry, skip, fork -----------------------------------------------------------------------------------------
@@ -175,7 +176,7 @@ async def test_a_failed_execution_is_retried_from_history(tmp_path, flushed):
         if flushed:
             await rig.engine.flush()
         state["mended"] = True
-        await rig.engine.operate(view.id, RetryOperation("ann", "mended"))
+        await operate(rig.engine, view.id, RetryOperation("ann", "mended"))
         again = await rig.engine.get(view.id, wait_s=5, steps=True)
         assert (again.status, again.error) == ("completed", None)
         assert [step.status for step in again.steps] == ["completed"] * 3
@@ -187,9 +188,9 @@ async def test_a_failed_execution_is_retried_from_history(tmp_path, flushed):
         assert [item.status for item in (await rig.engine.list()).items] == ["completed"]
         assert (await rig.engine.list(status="failed")).items == []
         with pytest.raises(Conflict, check=transcribed("completed")):
-            await rig.engine.operate(view.id, RetryOperation())
+            await operate(rig.engine, view.id, RetryOperation())
         with pytest.raises(NotFound):
-            await rig.engine.operate("0" * 26, RetryOperation())
+            await operate(rig.engine, "0" * 26, RetryOperation())
         assert rig.engine.count_without_next_step() == 0
 
 
@@ -201,13 +202,13 @@ async def test_a_retried_execution_is_listed_once_and_survives_a_restart(tmp_pat
         await rig.engine.flush()
         state["mended"] = True
         rig.workers.behave = never
-        await rig.engine.operate(view.id, RetryOperation(), key="k")
+        await operate(rig.engine, view.id, RetryOperation(), key="k")
         await settle()
         assert [item.status for item in (await rig.engine.list()).items] == ["running"]
         assert (await rig.engine.list(status="failed")).items == []
         with pytest.raises(Conflict, check=transcribed()):
-            await rig.engine.operate(view.id, RetryOperation(), key="other")
-        assert (await rig.engine.operate(view.id, RetryOperation(), key="k")).status == "running"
+            await operate(rig.engine, view.id, RetryOperation(), key="other")
+        assert (await operate(rig.engine, view.id, RetryOperation(), key="k")).status == "running"
         await rig.engine.flush()
     async with running(tmp_path, {"plan": THREE}, behave=behave, log=log) as rig:
         assert (await rig.engine.get(view.id, wait_s=5)).status in ("completed", "failed")
@@ -224,7 +225,7 @@ async def test_concurrent_retries_run_the_execution_once(tmp_path):
         await rig.engine.flush()
         state["mended"] = True
         results = await asyncio.gather(
-            *[rig.engine.operate(view.id, RetryOperation(), key=f"k{n}") for n in range(5)],
+            *[operate(rig.engine, view.id, RetryOperation(), key=f"k{n}") for n in range(5)],
             return_exceptions=True,
         )
         assert sum(isinstance(result, Conflict) for result in results) == 4
@@ -239,7 +240,7 @@ async def test_a_retry_restores_a_dropped_definition(tmp_path):
         await rig.engine.flush()
         del rig.engine.replica.state.definitions[THREE.hash]
         state["mended"] = True
-        await rig.engine.operate(view.id, RetryOperation())
+        await operate(rig.engine, view.id, RetryOperation())
         assert (await rig.engine.get(view.id, wait_s=5)).status == "completed"
 
 
@@ -247,19 +248,19 @@ async def test_a_queued_step_is_skipped_and_a_running_one_is_not(tmp_path):
     async with running(tmp_path, {"plan": THREE}, capacity=0, behave=never) as rig:
         (view,) = await rig.engine.start([rig.request()])
         await settle()
-        skipped = await rig.engine.operate(
-            view.id, SkipOperation("s0", value=b"\x09", by="ann", reason="why")
+        skipped = await operate(
+            rig.engine, view.id, SkipOperation("s0", value=b"\x09", by="ann", reason="why")
         )
         assert skipped.node_results == {"s0": b"\x09"}
         rig.engine.leader.set_capacity("w1", 1)
         await settle()
         assert [task.segment for task in rig.workers.seen] == [1]
         with pytest.raises(Conflict, check=transcribed("s1", "w1")):
-            await rig.engine.operate(view.id, SkipOperation("s1"))
+            await operate(rig.engine, view.id, SkipOperation("s1"))
         with pytest.raises(NotFound, check=transcribed("nope")):
-            await rig.engine.operate(view.id, SkipOperation("nope"))
+            await operate(rig.engine, view.id, SkipOperation("nope"))
         with pytest.raises(Conflict, check=transcribed()):
-            await rig.engine.operate(view.id, SkipOperation("s2"))
+            await operate(rig.engine, view.id, SkipOperation("s2"))
         steps = (await rig.engine.get(view.id, steps=True)).steps
         assert [step.status for step in steps] == ["skipped", "running", "pending"]
 
@@ -269,7 +270,7 @@ async def test_a_step_that_is_skipped_just_after_a_cancel_does_not_keep_its_exec
         (view,) = await rig.engine.start([rig.request()])
         _, refused = await asyncio.gather(
             rig.engine.cancel(view.id),
-            rig.engine.operate(view.id, SkipOperation("s0")),
+            operate(rig.engine, view.id, SkipOperation("s0")),
             return_exceptions=True,
         )
         assert isinstance(refused, Conflict)
@@ -282,8 +283,8 @@ async def test_the_failed_step_of_a_failed_execution_is_skipped(tmp_path):
     async with running(tmp_path, {"plan": THREE}, behave=behave) as rig:
         view = await rig.run()
         with pytest.raises(Conflict, check=transcribed("s1")):
-            await rig.engine.operate(view.id, SkipOperation("s0"))
-        await rig.engine.operate(view.id, SkipOperation("s1", value=b"\x09"))
+            await operate(rig.engine, view.id, SkipOperation("s0"))
+        await operate(rig.engine, view.id, SkipOperation("s1", value=b"\x09"))
         again = await rig.engine.get(view.id, wait_s=5)
         assert (again.status, again.node_results["s1"]) == ("completed", b"\x09")
 
@@ -293,7 +294,7 @@ async def test_a_fork_runs_independently_of_its_source(tmp_path):
         view = await rig.run()
         rig.workers.seen.clear()
         new_id = "f" * 26
-        made = await rig.engine.operate(view.id, ForkOperation(new_id, "s1", results={"s0": b"\x07"}))
+        made = await operate(rig.engine, view.id, ForkOperation(new_id, "s1", results={"s0": b"\x07"}))
         assert (made.id, made.origin) == (new_id, view.id)
         ended = await rig.engine.get(new_id, wait_s=5, steps=True)
         assert (ended.status, ended.node_results["s0"]) == ("completed", b"\x07")
@@ -301,11 +302,11 @@ async def test_a_fork_runs_independently_of_its_source(tmp_path):
         assert rig.workers.seen[0].inputs in ({0: b"\x07"}, {})
         assert [step.status for step in ended.steps] == ["completed"] * 3
         assert (await rig.engine.get(view.id)).node_results["s0"] == b"\x01"
-        assert (await rig.engine.operate(view.id, ForkOperation(new_id, "s1"))).id == new_id  # a repetition
+        assert (await operate(rig.engine, view.id, ForkOperation(new_id, "s1"))).id == new_id  # a repetition
         with pytest.raises(Conflict, check=transcribed()):
-            await rig.engine.operate(view.id, ForkOperation("e" * 26, "nope"))
+            await operate(rig.engine, view.id, ForkOperation("e" * 26, "nope"))
         with pytest.raises(NotFound):
-            await rig.engine.operate("0" * 26, ForkOperation("e" * 26, "s0"))
+            await operate(rig.engine, "0" * 26, ForkOperation("e" * 26, "s0"))
 
 
 async def test_forks_without_a_key_are_not_deduplicated(tmp_path):
@@ -313,7 +314,7 @@ async def test_forks_without_a_key_are_not_deduplicated(tmp_path):
         view = await rig.run()
         for key in ("", "~1"):
             made = [
-                await rig.engine.operate(view.id, ForkOperation(f"{key:e>25}{n}", step), key=key)
+                await operate(rig.engine, view.id, ForkOperation(f"{key:e>25}{n}", step), key=key)
                 for n, step in enumerate(("s1", "s2"))
             ]
             assert len({one.id for one in made}) == 2
@@ -322,11 +323,11 @@ async def test_forks_without_a_key_are_not_deduplicated(tmp_path):
 async def test_a_fork_under_a_clients_key_is_made_once(tmp_path):
     async with running(tmp_path, {"plan": THREE}, behave=lambda task: done(THREE, task.segment)) as rig:
         view = await rig.run()
-        first = await rig.engine.operate(view.id, ForkOperation("e" * 26, "s1"), key="k")
-        again = await rig.engine.operate(view.id, ForkOperation("f" * 26, "s1"), key="k")
+        first = await operate(rig.engine, view.id, ForkOperation("e" * 26, "s1"), key="k")
+        again = await operate(rig.engine, view.id, ForkOperation("f" * 26, "s1"), key="k")
         assert again.id == first.id
         with pytest.raises(RequestInvalid, check=transcribed()):
-            await rig.engine.operate(view.id, ForkOperation("f" * 26, "s2"), key="k")
+            await operate(rig.engine, view.id, ForkOperation("f" * 26, "s2"), key="k")
 
 
 # ---- queues ----------------------------------------------------------------------------------------------------
@@ -427,17 +428,17 @@ async def test_the_actor_is_the_login_and_a_claimed_name_is_recorded_separately(
 
         with acting_as(mallory):
             view, other = await engine.start([rig.request(), rig.request()])
-            await engine.operate(view.id, PauseOperation("ann"))
+            await operate(engine, view.id, PauseOperation("ann"))
             assert engine.replica.state.executions[view.id].paused.by == mallory.subject
-            await engine.operate(view.id, ResumeOperation("ann"))
+            await operate(engine, view.id, ResumeOperation("ann"))
             await settle()
             rig.workers.finish(rig.workers.seen[0], done(THREE, 0))
             assert (await engine.get(view.id, wait_s=5)).status == "failed"
-            await engine.operate(view.id, RetryOperation("ann"))
+            await operate(engine, view.id, RetryOperation("ann"))
             assert (await engine.get(view.id, wait_s=5)).status == "failed"
-            await engine.operate(view.id, SkipOperation("s1", (), b"\x01", "ann"))
-            fork = await engine.operate(view.id, ForkOperation("f" * 26, "s1", by="ann"))
-            await engine.operate(other.id, TerminateOperation("ann"))
+            await operate(engine, view.id, SkipOperation("s1", (), b"\x01", "ann"))
+            fork = await operate(engine, view.id, ForkOperation("f" * 26, "s1", by="ann"))
+            await operate(engine, other.id, TerminateOperation("ann"))
             assert [what for what, _ in await actors_in_history(view.id)] == [
                 "execution_paused",
                 "execution_resumed",

@@ -6,13 +6,13 @@ import io
 import json
 import zipfile
 
-from node.coordinator.replay.process.messages import LanguageEnvironment
-from node.coordinator.replay.source import RecordingSource
 from node.coordinator.run import commands as c
 from node.coordinator.state.executions.recordings import parts_of
 from node.coordinator.state.state import encode_execution
 from node.coordinator.state.tables import encode
 from node.features.debugging.bundles.format.bundle import DebugBundle
+from node.features.debugging.recordings.process.messages import LanguageEnvironment
+from node.features.debugging.recordings.source import RecordingSource
 from node.language.steps.base import HttpResponse, Settings
 from node.worker.settings import language_settings_to_plain
 from tests.support.rigs import bundles_rig

@@ -14,13 +14,13 @@ import msgpack
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.replay.evaluation import EvaluateJob
-from node.coordinator.replay.state_at_event import StateAtEventJob
 from node.coordinator.state.state import decode_execution, encode_execution
 from node.errors import Conflict, NotFound
 from node.features.debugging.bundles.format import json_text, reader, value_json
 from node.features.debugging.bundles.format.file import pack_bundle, unpack_bundle, with_logs
 from node.features.debugging.bundles.format.reader import BundleRecordingReader
+from node.features.debugging.recordings.evaluation import EvaluateJob
+from node.features.debugging.recordings.state_at_event import StateAtEventJob
 from node.language import codec
 from node.language.packages.pins import pins_in
 from node.language.values import (

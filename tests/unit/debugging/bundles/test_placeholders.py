@@ -10,8 +10,6 @@ import pytest
 from msgspec import Struct, msgpack
 from msgspec.structs import replace
 
-from node.coordinator.replay.evaluation import EvaluateJob
-from node.coordinator.replay.lineage.job import LineageJob
 from node.coordinator.run import commands as c
 from node.coordinator.run.retries import in_doubt_writes, write_errors
 from node.coordinator.state.state import decode_execution, encode_execution
@@ -28,6 +26,8 @@ from node.features.debugging.bundles.format.value_selectors import (
     parse_selectors,
 )
 from node.features.debugging.bundles.format.vocabulary import CODES
+from node.features.debugging.recordings.evaluation import EvaluateJob
+from node.features.debugging.recordings.lineage.job import LineageJob
 from node.language import codec
 from node.language.values import (
     Bytes,

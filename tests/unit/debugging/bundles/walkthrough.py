@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from node.coordinator.replay.inspector import ExecutionInspector
-from node.coordinator.replay.lineage.job import LineageJob
-from node.coordinator.replay.state_at_event import StateAtEventJob
 from node.features.debugging.bundles.format.reader import BundleRecordingReader
+from node.features.debugging.recordings.inspector import ExecutionInspector
+from node.features.debugging.recordings.lineage.job import LineageJob
+from node.features.debugging.recordings.state_at_event import StateAtEventJob
 
 
 def step_through(bundle, *, every=1, reading=None):

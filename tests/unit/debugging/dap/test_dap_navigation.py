@@ -14,10 +14,10 @@ from msgspec.structs import replace
 from cli.debugging.dap import launch_mode
 from cli.debugging.dap.framing import encode_message
 from node.coordinator import inprocess
-from node.coordinator.replay.timeline import Timeline
 from node.coordinator.state.state import State
 from node.features import schema
 from node.features.debugging.bundles.format.file import pack_bundle
+from node.features.debugging.recordings.timeline import Timeline
 from tests.support.rigs.bundles_rig import bundle_of, step_types_of
 from tests.support.rigs.dap_rig import (
     ORDER,

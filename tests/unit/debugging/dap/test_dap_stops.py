@@ -7,8 +7,8 @@ import os
 from cli.debugging.dap.navigation import StopNavigator
 from cli.debugging.dap.stop_inspector import ReplayOverlay, StopInspector
 from cli.debugging.dap.stops import stops_of
-from node.coordinator.replay.evaluation import compile_request_expression
 from node.features.debugging.bundles.format.reader import BundleRecordingReader
+from node.features.debugging.recordings.evaluation import compile_request_expression
 from node.features.debugging.replay.change import ReplayChange, ValueOverride
 from node.features.debugging.replay.replay import replay
 from node.language import codec

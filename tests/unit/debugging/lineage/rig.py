@@ -9,10 +9,10 @@ from functools import cache
 from urllib.parse import urlsplit
 
 from node.coordinator.compiler import language_compiler
-from node.coordinator.replay.evaluation import EvaluateJob
-from node.coordinator.replay.lineage.job import LineageJob
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
+from node.features.debugging.recordings.evaluation import EvaluateJob
+from node.features.debugging.recordings.lineage.job import LineageJob
 from node.language import codec
 from node.language.steps.base import HttpResponse, Services, Settings
 from node.language.steps.registry import LEVEL1

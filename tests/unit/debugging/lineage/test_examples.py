@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from examples.services import Services
-from node.coordinator.replay.lineage.clues import name_of
 from node.coordinator.run import commands as c
+from node.features.debugging.recordings.lineage.clues import name_of
 from node.language import codec
 from node.language.steps.base import NamedClient, StepType
 from node.language.v2.lineage.traces import keys_of

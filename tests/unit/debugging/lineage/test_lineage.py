@@ -4,9 +4,6 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.replay.forks.job import PrepareForkJob
-from node.coordinator.replay.lineage import step_rules, tree
-from node.coordinator.replay.lineage.job import LineageJob
 from node.coordinator.run import commands as c
 from node.coordinator.run.commands.operations import ForkAt
 from node.coordinator.run.interventions.operation_rules import build_fork
@@ -15,6 +12,9 @@ from node.coordinator.state.limits import Limits
 from node.coordinator.state.state import decode_execution, encode_execution
 from node.coordinator.state.tables import encode
 from node.errors import ExpressionInvalid, NoSuchEvent
+from node.features.debugging.recordings.forks.job import PrepareForkJob
+from node.features.debugging.recordings.lineage import step_rules, tree
+from node.features.debugging.recordings.lineage.job import LineageJob
 from node.language import codec
 from node.language.steps.base import StepType
 from node.language.v2.step_types import SHAPES

@@ -9,15 +9,15 @@ from datetime import UTC, datetime
 import msgspec
 
 from node.coordinator.leader.reads.views import nobody_runs, view_of
-from node.coordinator.replay.evaluation import EvaluateJob, FindFirstEventJob
-from node.coordinator.replay.forks.job import PrepareForkJob
-from node.coordinator.replay.state_at_event import StateAtEventJob
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
 from node.coordinator.run.recordings.recorded_events import InheritedValues
 from node.coordinator.state.executions.journal import expand
 from node.coordinator.state.state import decode_execution, encode_execution
 from node.coordinator.state.tables import encode
+from node.features.debugging.recordings.evaluation import EvaluateJob, FindFirstEventJob
+from node.features.debugging.recordings.forks.job import PrepareForkJob
+from node.features.debugging.recordings.state_at_event import StateAtEventJob
 from node.language import codec
 from node.language.steps.base import HttpResponse
 from node.language.values import from_json, to_json

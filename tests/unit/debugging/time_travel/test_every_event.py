@@ -9,9 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from node.coordinator.leader.reads.views import nobody_runs, view_of
-from node.coordinator.replay import incremental_views
-from node.coordinator.replay.inspector import ExecutionInspector
-from node.coordinator.replay.state_at_event import StateAtEventJob
+from node.features.debugging.recordings import incremental_views
+from node.features.debugging.recordings.inspector import ExecutionInspector
+from node.features.debugging.recordings.state_at_event import StateAtEventJob
 from tests.features.workflows.migrations.test_random_workflows import (
     changed_version,
     compatible_version,

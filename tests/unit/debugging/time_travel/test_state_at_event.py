@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.replay import changes, inspector, state_at_event
 from node.coordinator.run import commands as c
 from node.errors import ExpressionInvalid, NoSuchEvent, NotRecorded, RequestInvalid, TooLarge
+from node.features.debugging.recordings import changes, inspector, state_at_event
 from node.language.steps.base import StepFailed, StepType
 from tests.features.workflows.migrations.driver import DEAD_LETTER, OWN_SEGMENT, delay, signal, value
 from tests.support.rigs.classified_data import flow, step

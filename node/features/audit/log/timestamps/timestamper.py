@@ -10,6 +10,7 @@ from node.errors import Unavailable
 from node.features.audit.log.archive_format import build_statement
 from node.features.audit.log.state import StoreTimestamp
 from node.features.audit.log.timestamps.tsa_client import fetch_timestamp
+from node.features.audit.storage.reader import AuditLog
 
 _AGE_MS_MAX: Final = 23 * 3_600_000
 """The maximum age at which a segment gets its own timestamp.
@@ -30,7 +31,7 @@ class SegmentTimestamper:
 
     def is_due(self) -> bool:
         """Return whether a segment is waiting for a timestamp."""
-        segments = self._coordinator.audit_log.segments
+        segments = self._coordinator.singleton(AuditLog).segments
         return segments.newest.number > max(segments.stamped.number, self._last_requested)
 
     async def step(self) -> None:
@@ -50,7 +51,7 @@ class SegmentTimestamper:
         """Return the next segment to timestamp. If all are too old, use the newest to check that the authority
         responds.
         """
-        segments = self._coordinator.audit_log.segments
+        segments = self._coordinator.singleton(AuditLog).segments
         young = (
             segments.find_by_time(self._coordinator.cluster_clock.now() * 1000 - _AGE_MS_MAX)
             or segments.newest

@@ -9,12 +9,12 @@ from typing import Any, Final
 from cryptography import x509
 from msgspec import Struct
 
-from node.coordinator.audit_log.merkle import leaves_of, verify_inclusion
 from node.features.audit.log import archive_format
 from node.features.audit.log.archive_format import SegmentStatement, SignedSegment
 from node.features.audit.log.verification import common_checks as common
 from node.features.audit.log.verification.common_checks import AuditVerificationError
 from node.features.audit.log.verification.record_verifier import TEXT_BYTES_MAX, parse_number_and_time
+from node.features.audit.storage.merkle import leaves_of, verify_inclusion
 
 PROOF_BYTES_MAX: Final = 16 * 1024 * 1024
 _UTF16_BOMS: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)

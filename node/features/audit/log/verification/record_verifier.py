@@ -11,9 +11,9 @@ from collections.abc import Iterator, Sequence
 from hashlib import sha256
 from typing import IO, Final
 
-from node.coordinator.audit_log.merkle import leaves_of, root_of
 from node.features.audit.log.archive_format import SegmentStatement
 from node.features.audit.log.verification.common_checks import NUMBER_MAX, AuditVerificationError
+from node.features.audit.storage.merkle import leaves_of, root_of
 
 TEXT_BYTES_MAX: Final = 1024 * 1024
 # Less than `TEXT_BYTES_MAX`, so only the first line of a block can be too long.

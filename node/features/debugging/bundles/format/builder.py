@@ -11,8 +11,6 @@ from typing import Any, Final, Protocol
 
 from msgspec.structs import replace
 
-from node.coordinator.replay.process.messages import LanguageEnvironment
-from node.coordinator.replay.source import RecordingSource, decode_moves
 from node.coordinator.run.recordings.recorded_events import LookupKind, PriorRecord, RecordSnapshot
 from node.coordinator.state.executions.journal import EntryKind
 from node.coordinator.state.executions.recordings import RecordedRules
@@ -26,6 +24,8 @@ from node.features.debugging.bundles.format.selector_validation import check_sel
 from node.features.debugging.bundles.format.value_selectors import parse_selector
 from node.features.debugging.bundles.format.visitor import FieldContent, RecordingVisitor
 from node.features.debugging.bundles.format.vocabulary import PublicVocabulary
+from node.features.debugging.recordings.process.messages import LanguageEnvironment
+from node.features.debugging.recordings.source import RecordingSource, decode_moves
 from node.language.packages.pins import pins_in
 from node.values.encrypted_format import ENCRYPTED_MARKER, ENCRYPTED_TEXT_MARKER_BYTES
 from node.values.references import REFERENCE_MARKER

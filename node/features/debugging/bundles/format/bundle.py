@@ -6,8 +6,8 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from node.coordinator.replay.process.messages import LanguageEnvironment
-from node.coordinator.replay.source import RecordingSource
+from node.features.debugging.recordings.process.messages import LanguageEnvironment
+from node.features.debugging.recordings.source import RecordingSource
 
 ALL_VALUES: Final = "*"
 

@@ -12,7 +12,6 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from node.coordinator.replay.source import RecordingSource
 from node.coordinator.run import commands as c
 from node.coordinator.run.recordings.recorded_events import LookupKind, LookupResult
 from node.coordinator.state.executions.approval_request import ApprovalRequest
@@ -21,6 +20,7 @@ from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import Attempt, Execution, InheritedProgress, LoopBody, Stage
 from node.features.debugging.bundles.format.visitor import RecordingVisitor
 from node.features.debugging.bundles.format.vocabulary import PublicVocabulary
+from node.features.debugging.recordings.source import RecordingSource
 from node.language.messages import BREAKPOINT, ApprovalPrompt, ControlPlan, Wait
 
 _DAY_S: Final = 86_400.0

@@ -21,8 +21,6 @@ from zlib import crc32
 import msgspec
 from msgspec import Meta, Struct
 
-from node.coordinator.replay.process.messages import LanguageEnvironment
-from node.coordinator.replay.source import AnyMove, RecordingSource, decode_moves
 from node.coordinator.run.recordings.recorded_events import PriorRecord
 from node.coordinator.state.executions.journal import JournalEntry
 from node.coordinator.state.executions.recordings import RecordingPart, encode_recorded_events
@@ -37,6 +35,8 @@ from node.features.debugging.bundles.format.errors import BundleInvalid as Bundl
 from node.features.debugging.bundles.format.errors import quoted
 from node.features.debugging.bundles.format.expansion_check import ExpansionCounter
 from node.features.debugging.bundles.format.struct_json import KIND, JsonMismatch, converter_for
+from node.features.debugging.recordings.process.messages import LanguageEnvironment
+from node.features.debugging.recordings.source import AnyMove, RecordingSource, decode_moves
 from node.language.codec import CodecError
 from node.language.messages import ControlPlan
 from node.language.steps.base import Settings

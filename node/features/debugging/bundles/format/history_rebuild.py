@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from node.coordinator.replay.source import RecordingSource
-from node.coordinator.replay.timeline import Timeline
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_of
 from node.coordinator.state.state import encode_execution
+from node.features.debugging.recordings.source import RecordingSource
+from node.features.debugging.recordings.timeline import Timeline
 from node.language import codec
 from node.language.messages import ControlPlan
 from node.language.v2.steps.control import caught_error

@@ -10,8 +10,8 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.replay.jobs import RecordingJob, RecordingReader
 from node.errors import TooLarge
+from node.features.debugging.recordings.jobs import RecordingJob, RecordingReader
 from node.language import codec
 from node.language.values import Bytes
 from node.values.fields import BigValue
@@ -37,10 +37,10 @@ class ExportBundleJob(RecordingJob[ExportedBundleFile], frozen=True, tag="MakeBu
     def execute(self, reader: RecordingReader) -> ExportedBundleFile:
         """Build the file. Raises `NotFound`, `NotRecorded`, `RequestInvalid` or `TooLarge`."""
         # Imported here because the leader needs only the class, not its implementation.
-        from node.coordinator.replay.process.reader import ClusterRecordingReader
         from node.features.debugging.bundles.format.builder import build_bundle
         from node.features.debugging.bundles.format.file import pack_bundle
         from node.features.debugging.bundles.format.placeholders import KEY_BYTES
+        from node.features.debugging.recordings.process.reader import ClusterRecordingReader
 
         assert isinstance(reader, ClusterRecordingReader), "a bundle is made of what a cluster has"
         key = os.urandom(KEY_BYTES)

@@ -10,13 +10,13 @@ from typing import Final
 
 import msgspec
 
-from node.coordinator.replay.plans import compile_for_inspection
-from node.coordinator.replay.source import RecordingSource
-from node.coordinator.replay.timeline import Timeline
 from node.errors import NotFound, TooLarge
 from node.features.debugging.bundles.format import file_limits as limits
 from node.features.debugging.bundles.format.bundle import DebugBundle
 from node.features.debugging.bundles.format.errors import BundleInvalid, printable, quoted
+from node.features.debugging.recordings.plans import compile_for_inspection
+from node.features.debugging.recordings.source import RecordingSource
+from node.features.debugging.recordings.timeline import Timeline
 from node.language import codec
 from node.language.plan import Plan
 from node.language.values import Value

@@ -13,7 +13,6 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from node.coordinator.replay.source import RecordingSource
 from node.coordinator.run import commands as c
 from node.coordinator.run.retries.failures import RETRY_AFTER_S_MAX
 from node.coordinator.state.executions.deadletters import BY_POLICY
@@ -24,6 +23,7 @@ from node.features.debugging.bundles.format.placeholders import PlaceholderGener
 from node.features.debugging.bundles.format.value_selectors import Path
 from node.features.debugging.bundles.format.visitor import FieldContent, RecordingVisitor
 from node.features.debugging.bundles.format.vocabulary import CODES, PublicVocabulary
+from node.features.debugging.recordings.source import RecordingSource
 from node.language import codec
 from node.language.messages import REGION_WAIT_METER, Spawn, Usage
 from node.language.values import (

@@ -8,10 +8,10 @@ from difflib import get_close_matches
 from itertools import islice
 from typing import Final
 
-from node.coordinator.replay.source import RecordingSource
 from node.errors import RequestInvalid
 from node.features.debugging.bundles.format.value_selectors import Path, format_selector, parse_selector
 from node.features.debugging.bundles.format.visitor import FieldContent, RecordingVisitor
+from node.features.debugging.recordings.source import RecordingSource
 from node.language import codec
 from node.language.values import MapSlice, SliceMap, StringSlice, Value
 from node.language.versions.fingerprint import parse_definition_json

@@ -15,7 +15,6 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.replay.source import AnyMove, RecordingSource, decode_moves
 from node.coordinator.run import commands as c
 from node.coordinator.run.recordings import recorded_events as m
 from node.coordinator.state.cost.usage import decode_usage, encode_usage
@@ -23,6 +22,7 @@ from node.coordinator.state.executions.deadletters import letter_id
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_of, steps_of
 from node.coordinator.state.executions.recordings import RecordingPart, encode_recorded_events
 from node.coordinator.state.state import Execution, decode_control, decode_execution, encode_execution
+from node.features.debugging.recordings.source import AnyMove, RecordingSource, decode_moves
 from node.language.messages import BREAKPOINT, ControlPlan
 
 T = TypeVar("T")

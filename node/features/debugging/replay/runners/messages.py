@@ -11,7 +11,7 @@ from node.features.debugging.replay.change import ReplayChange
 from node.features.debugging.replay.verdicts import ReplayVerdict
 
 if TYPE_CHECKING:
-    from node.coordinator.replay.source import RecordingSource
+    from node.features.debugging.recordings.source import RecordingSource
 
 Isolation = Literal["namespace", "audit_hook"]
 """How a process is isolated. `namespace` includes the audit hook."""
@@ -72,7 +72,9 @@ class ReplayJobResult(Struct, frozen=True, kw_only=True):
     @property
     def sources(self) -> dict[str, RecordingSource]:
         """The replay's own recordings, if they were requested and the replay finished."""
-        from node.coordinator.replay.source import RecordingSource  # imports much of the coordinator
+        from node.features.debugging.recordings.source import (
+            RecordingSource,  # imports much of the coordinator
+        )
 
         return msgspec.msgpack.decode(self.encoded_sources or b"\x80", type=dict[str, RecordingSource])
 

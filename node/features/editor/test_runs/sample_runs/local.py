@@ -15,6 +15,7 @@ from node.coordinator.clock import SystemClock
 from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.inprocess import InProcessEngine
 from node.coordinator.leader.reads.views import nobody_runs, view_of
+from node.features import schema
 from node.features.editor.test_runs.planning.editor_workflow import parse_workflow_json
 from node.features.editor.test_runs.planning.sample_definition import NO_TYPES, build_sample_run
 from node.features.editor.test_runs.planning.samples import read_sample
@@ -77,5 +78,5 @@ async def _run(
     compiled = CompiledDefinition(
         plan.hash, plan.definition.canonical, control, msgspec.msgpack.encode(control), "", None
     )
-    x = await InProcessEngine(compiled, run_task, SystemClock()).run(SAMPLE_ID, inputs)
+    x = await InProcessEngine(schema(), compiled, run_task, SystemClock()).run(SAMPLE_ID, inputs)
     return read_finished_run(view_of(x, control, nobody_runs, steps=True), results, codec.decode)

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from node.cluster.rpc.queries import Query
+from node.features.debugging.recordings.process.pool import RecordingJobPool
 from node.values.fields import BigValue, Plain
 
 if TYPE_CHECKING:
@@ -38,5 +39,7 @@ class GetVerdict(Query[VerdictResponse], frozen=True):
         # lazy: most nodes never need it
         from node.features.editor.test_runs.sample_runs.recorded_verdict import ComputeVerdict
 
-        outcome, _, on_record = await leader.replays.compute(ComputeVerdict(self.execution_id))
+        outcome, _, on_record = await leader.singleton(RecordingJobPool).compute(
+            ComputeVerdict(self.execution_id)
+        )
         return VerdictResponse(outcome, on_record)

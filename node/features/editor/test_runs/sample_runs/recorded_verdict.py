@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import Any, Final
 
 from node.coordinator.leader.reads.views import nobody_runs, view_of
-from node.coordinator.replay.jobs import RecordingJob, RecordingReader
 from node.errors import Forbidden, NotFound, NotRecorded
+from node.features.debugging.recordings.jobs import RecordingJob, RecordingReader
 from node.features.editor.test_runs.planning.verdicts import build_verdict
 from node.features.editor.test_runs.sample_runs.finished_run import read_finished_run
 from node.language.mocks.provided_results import PREFIX

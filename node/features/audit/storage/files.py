@@ -1,0 +1,137 @@
+"""Manages the audit segments on this node's disk, in the `audit` folder of its data directory."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import re
+import secrets
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import BinaryIO, Final
+
+from node.coordinator.state.audit.audit_segments import AuditSegment
+from node.features.audit.storage.index import INDEX, RECORDS, STAMP, SUFFIXES
+from node.identity.identity import sync_directory
+
+FOLDER: Final = "audit"
+FILE_NAME: Final = re.compile(rf"([0-9]{{10}}-[0-9a-f]{{16}})({'|'.join(map(re.escape, SUFFIXES))})")
+_DRAFT: Final = ".part"
+
+
+@dataclass(frozen=True, slots=True)
+class SegmentDrafts:
+    """The temporary files of a segment that is being written."""
+
+    records: BinaryIO
+    index: BinaryIO
+
+
+class SegmentFiles:
+    """The local `SegmentSource`. It tracks its files in memory, so existence checks need no disk access."""
+
+    where = "this node's disk"
+
+    def __init__(self, data_dir: Path) -> None:
+        """Scan the folder, and delete leftover drafts. This blocks. Raises OSError."""
+        self.folder = data_dir / FOLDER
+        self._sizes: dict[str, int] = {}  # By file name.
+        self.size = 0
+        self.damaged: set[str] = set()
+        """The names of segments whose files were found to be damaged."""
+        with contextlib.suppress(FileNotFoundError):
+            for entry in list(os.scandir(self.folder)):
+                if entry.name.endswith(_DRAFT):
+                    os.unlink(entry.path)
+                elif FILE_NAME.fullmatch(entry.name):
+                    self._count(entry.name, entry.stat().st_size)
+
+    def _count(self, file: str, size: int | None) -> None:
+        self.size += (size or 0) - self._sizes.pop(file, 0)
+        if size is not None:
+            self._sizes[file] = size
+
+    def names(self) -> set[str]:
+        """Return the names of the segments that have at least one file here."""
+        return {file.partition(".")[0] for file in self._sizes}
+
+    def has(self, segment: AuditSegment) -> bool:
+        """Return whether the segment's records and index are here and not known to be damaged."""
+        name = segment.name
+        return name + RECORDS in self._sizes and name + INDEX in self._sizes and name not in self.damaged
+
+    def has_stamp(self, segment: AuditSegment) -> bool:
+        """Return whether the segment's timestamp file is here."""
+        return segment.name + STAMP in self._sizes
+
+    async def piece(self, segment: AuditSegment, end: str, start: int, size: int) -> bytes | None:
+        """Read a range of one of the segment's files. See `SegmentSource`."""
+        return await self.piece_of(segment.name + end, start, size)
+
+    async def piece_of(self, file: str, start: int, size: int) -> bytes | None:
+        """Read a range of the file with this name, or return None if it does not exist."""
+        if file not in self._sizes:
+            return None
+        try:
+            return await asyncio.to_thread(read_piece, self.folder / file, start, size)
+        except FileNotFoundError:
+            self._count(file, None)
+            return None
+
+    @contextlib.contextmanager
+    def drafts(self) -> Iterator[SegmentDrafts]:
+        """Create two temporary files, and delete them on exit unless they were stored. Raises OSError."""
+        with _draft(self.folder) as records, _draft(self.folder) as index:
+            yield SegmentDrafts(records, index)
+
+    async def store(self, segment: AuditSegment, drafts: SegmentDrafts) -> None:
+        """Durably store the drafts as the segment's files. Raises OSError."""
+        await self._store({segment.name + RECORDS: drafts.records, segment.name + INDEX: drafts.index})
+        self.damaged.discard(segment.name)
+
+    async def store_stamp(self, segment: AuditSegment, stamp: bytes) -> None:
+        """Durably store the segment's timestamp. Raises OSError."""
+        with _draft(self.folder) as draft:
+            draft.write(stamp)
+            await self._store({segment.name + STAMP: draft})
+
+    async def _store(self, drafts: dict[str, BinaryIO]) -> None:
+        def work() -> dict[str, int]:
+            for file, draft in drafts.items():
+                draft.flush()
+                os.fsync(draft.fileno())
+                os.replace(draft.name, self.folder / file)
+            sync_directory(self.folder)
+            sync_directory(self.folder.parent)
+            return {file: os.fstat(draft.fileno()).st_size for file, draft in drafts.items()}
+
+        for file, size in (await asyncio.to_thread(work)).items():
+            self._count(file, size)
+
+    async def remove(self, names: Iterable[str]) -> None:
+        """Delete all files of these segments. Raises OSError."""
+        for name in names:
+            for file in [name + end for end in SUFFIXES if name + end in self._sizes]:
+                await asyncio.to_thread((self.folder / file).unlink, missing_ok=True)
+                self._count(file, None)
+            self.damaged.discard(name)
+
+
+@contextlib.contextmanager
+def _draft(folder: Path) -> Iterator[BinaryIO]:
+    folder.mkdir(mode=0o700, exist_ok=True)
+    path = folder / (secrets.token_hex(8) + _DRAFT)
+    try:
+        with open(path, "x+b", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
+            yield file
+    finally:
+        path.unlink(missing_ok=True)
+
+
+def read_piece(path: Path, start: int, size: int) -> bytes:
+    """Read up to `size` bytes from offset `start`. This blocks."""
+    with path.open("rb") as file:
+        file.seek(start)
+        return file.read(size)

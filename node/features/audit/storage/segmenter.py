@@ -1,0 +1,170 @@
+"""Computes a segment's hash chain, Merkle tree, index and compressed blocks. `Segmenter` does no I/O.
+
+segment_writer.py also runs this module as a program. It sends an empty response when it is ready, and then handles each
+request on its standard input. Responses go to the file descriptor in its argument, because a `sitecustomize` may print
+to standard output.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sys
+import zlib
+from collections.abc import Sequence
+from functools import partial
+from hashlib import sha256
+from typing import IO, Final, TypeVar
+
+import msgspec
+from msgspec import Struct
+
+from node.coordinator.state.audit.audit_chain import extend_chain
+from node.coordinator.state.audit.audit_records import DONE, REPEATED
+from node.coordinator.state.audit.audit_segments import AuditSegment
+from node.features.audit.storage import index
+from node.features.audit.storage.index import BLOCK_RECORDS, GZIP, SegmentBlock, SegmentDamaged
+from node.features.audit.storage.merkle import leaves_of, root_of
+from thaiyyal.host.limits import keep_memory_private
+
+T = TypeVar("T")
+
+_COMPRESSION_LEVEL: Final = 3  # 10% larger than zlib level 6, in half the time.
+_NICE: Final = 5
+"""The process's niceness. On a busy core it gets a third of the node's CPU time, ten times what it needs to
+keep up.
+"""
+_HEAD_BYTES: Final = 4
+
+
+class SegmenterRequest(Struct, array_like=True):
+    """The next block of the segment after `before`, which has `count` records. Empty `lines` finish the segment."""
+
+    before: AuditSegment
+    count: int
+    lines: bytes = b""
+
+
+class SegmenterResponse(Struct, array_like=True):
+    """A compressed block in `data`. The final response has the index in `data` instead, and sets `segment`."""
+
+    data: bytes = b""
+    segment: AuditSegment | None = None
+    damage: str = ""
+
+
+class _IndexedFields(Struct, gc=False):
+    """The fields of an audit record that the index needs."""
+
+    number: int
+    at: int
+    tenant: str
+    who: str
+    action: str
+    target: str = ""
+    outcome: str = DONE
+
+
+_decode_indexed_fields: Final = msgspec.json.Decoder(_IndexedFields).decode
+
+
+class Segmenter:
+    """Builds one segment, block by block."""
+
+    def __init__(self) -> None:
+        self._blocks: list[SegmentBlock] = []
+        self._offsets = [0]
+        self._names: tuple[dict[str, int], ...] = ({}, {}, {})
+        self._refused = 0
+        self._buckets: list[bytearray] = []
+        self._last, self._hash = 0, b""
+
+    def handle(self, request: SegmenterRequest) -> SegmenterResponse:
+        """Process one request. Do not call this again after a response with `damage`."""
+        if not self._blocks:
+            self._last, self._hash = request.before.last, request.before.hash
+            self._buckets = [bytearray() for _ in range(min(256, 1 + request.count // BLOCK_RECORDS))]
+        try:
+            return SegmenterResponse(self._add(request.lines)) if request.lines else self._end(request.before)
+        except SegmentDamaged as error:
+            return SegmenterResponse(damage=str(error))
+
+    def _add(self, lines: bytes) -> bytes:
+        texts, at = lines.split(b"\n")[:-1], len(self._blocks)
+        records = _read(texts, self._last + 1)
+        callers, actions, tenants = self._names
+        index.add_names(callers, {each.who for each in records}, at)
+        index.add_names(actions, {each.action for each in records}, at)
+        index.add_names(tenants, {each.tenant for each in records}, at)
+        if not {each.outcome for each in records} <= {DONE, REPEATED}:
+            self._refused |= 1 << at
+        buckets, end = self._buckets, bytes([at])
+        for target in dict.fromkeys([each.target for each in records if each.target]):
+            fingerprint = index.target_fingerprint(target)
+            buckets[fingerprint[0] % len(buckets)] += fingerprint[1:] + end
+        root, digest = root_of(leaves_of(texts)), sha256(lines).digest()
+        self._blocks.append(SegmentBlock(records[0].at, records[-1].at, self._hash, root, len(lines), digest))
+        self._last, self._hash = self._last + len(records), extend_chain(self._hash, texts)
+        packed = zlib.compress(lines, _COMPRESSION_LEVEL, GZIP)
+        self._offsets.append(self._offsets[-1] + len(packed))
+        return packed
+
+    def _end(self, before: AuditSegment) -> SegmenterResponse:
+        blocks, buckets = self._blocks, list(map(bytes, self._buckets))
+        file, digest = index.encode_index(blocks, self._offsets, self._names, self._refused, buckets)
+        segment = AuditSegment(
+            number=before.number + 1,
+            first=before.last + 1,
+            last=self._last,
+            since=blocks[0].since,
+            until=blocks[-1].until,
+            previous=before.hash,
+            hash=self._hash,
+            root=root_of([block.root for block in blocks]),
+            digest=digest,
+            size=self._offsets[-1] + len(file),
+        )
+        return SegmenterResponse(file, segment)
+
+
+def _read(texts: Sequence[bytes], first: int) -> list[_IndexedFields]:
+    try:
+        records = list(map(_decode_indexed_fields, texts))
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
+        raise SegmentDamaged(f"a record from {first} on cannot be read") from error
+    if [each.number for each in records] != list(range(first, first + len(records))):
+        raise SegmentDamaged(f"the records from {first} on have other numbers")
+    return records
+
+
+def send(pipe: IO[bytes], message: SegmenterRequest | SegmenterResponse) -> None:
+    """Write a length-prefixed message. This blocks. Raises OSError."""
+    data = msgspec.msgpack.encode(message)
+    pipe.write(len(data).to_bytes(_HEAD_BYTES, "big"))
+    pipe.write(data)
+    pipe.flush()
+
+
+def receive(pipe: IO[bytes], kind: type[T]) -> T:
+    """Block until a message arrives. Raises BrokenPipeError if the other side has exited."""
+    head = pipe.read(_HEAD_BYTES)
+    data = pipe.read(size := int.from_bytes(head, "big"))
+    if len(head) < _HEAD_BYTES or len(data) < size:
+        raise BrokenPipeError
+    return msgspec.msgpack.decode(data, type=kind)
+
+
+def main() -> None:
+    """Handle requests until the pipes close, so that the process exits with its node."""
+    for setup in (keep_memory_private, partial(os.nice, _NICE)):
+        with contextlib.suppress(OSError):
+            setup()
+    segmenter = Segmenter()
+    with contextlib.suppress(BrokenPipeError), open(int(sys.argv[1]), "wb") as responses:
+        send(responses, SegmenterResponse())
+        while True:
+            send(responses, segmenter.handle(receive(sys.stdin.buffer, SegmenterRequest)))
+
+
+if __name__ == "__main__":
+    main()

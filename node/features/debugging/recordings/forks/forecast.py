@@ -1,0 +1,238 @@
+"""Describes what a fork will reuse and run, based on the exact record that it would start from."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from functools import cache
+from typing import Final, NamedTuple
+
+from node.coordinator.operations import ForkPreview, RepeatedWrite, ReusedResult, UpcomingStep
+from node.coordinator.run.recordings.recorded_events import SpawnedLoop
+from node.coordinator.state.state import LIVE, PHASE_MASK, LoopBody
+from node.features.debugging.recordings.forks.graph import (
+    DefinitionGraph,
+    Path,
+    StepInRound,
+    format_step_in_round,
+)
+from node.features.debugging.recordings.forks.result_reuse import ResultReuse
+from node.features.debugging.recordings.forks.started_steps import (
+    inherited_loops,
+    steps_started_in,
+    unrecorded_loop_steps,
+)
+from node.features.debugging.recordings.timeline import Timeline
+from node.language.messages import SegmentPlan
+from node.language.v2.plan import ITEM
+
+forecast_items_max: Final = 1000
+"""The length limit of each list. The counts are not truncated."""
+_NAMED_MAX: Final = 8  # names in one sentence
+_CHILD: Final = "sub_workflow"
+
+
+class ForkOverrides(NamedTuple):
+    """The inputs and results that the fork overrides. A reused result may have read their old values."""
+
+    inputs: Collection[str]
+    results: Collection[StepInRound]
+
+
+def forecast_of(
+    timeline: Timeline,
+    at: int | None,
+    flow: DefinitionGraph,
+    reuse: ResultReuse,
+    changes: ForkOverrides,
+    notes: Sequence[str],
+) -> ForkPreview:
+    """Build the forecast of a fork. `notes` are extra lines for its summary."""
+    stale_reads, started = _StaleReadFinder(flow, changes), steps_started_in(timeline)
+    unrecorded = unrecorded_loop_steps(timeline)
+    reused_results = [
+        ReusedResult(*place, stale_reads.stale(place), place in changes.results)
+        for place, each in reuse.settled.items()
+        if each.value is not None
+    ]
+    runs = list(_RemainingSteps(flow, started, inherited_loops(timeline)).steps(reuse.root, is_certain=True))
+    writes = [
+        RepeatedWrite(each.step, each.path, started.get((each.step, each.path)))
+        for each in runs
+        if ((each.step, each.path) in started or each.step in unrecorded)
+        and (each.step, each.path) not in reuse.resumed
+        and (flow.effect_of(each.step) == "write" or flow.steps[each.step].type == _CHILD)
+    ]
+    stale = [each for each in reused_results if each.stale]
+    resumed_loops = dict.fromkeys([(each.step, each.path) for each in reuse.spawned])
+    old_items = [place for place in resumed_loops if place not in reuse.settled and stale_reads.stale(place)]
+    lines = [
+        _describe_reused(len(reused_results), stale),
+        _describe_runs(runs) + _describe_writes(flow, writes),
+        *notes,
+    ]
+    if old_items:
+        lines.append(
+            f"the items of {_join_steps(old_items)} stay as they were, though they come from what is changed"
+        )
+    most = forecast_items_max
+    counts = {
+        "kept": len(reused_results),
+        "stale": len(stale),
+        "runs": len(runs),
+        "writes_again": len(writes),
+    }
+    if len(reused_results) > most:
+        reused_results.sort(key=lambda each: not (each.stale or each.given))
+    return ForkPreview(
+        timeline.record.id, at, reused_results[:most], runs[:most], writes[:most], counts, lines
+    )
+
+
+class _StaleReadFinder:
+    """Finds the overridden values that each step reads directly."""
+
+    def __init__(self, flow: DefinitionGraph, changes: ForkOverrides) -> None:
+        self._flow, self._changes = flow, changes
+        self._of = cache(self._read_by)
+
+    def _read_by(self, id: str) -> tuple[list[str], list[tuple[str, int]]]:
+        flow, changes = self._flow, self._changes
+        read = flow.inputs_read(id) if changes.inputs else set()
+        inputs = [f"inputs.{name}" for name in changes.inputs if read is None or name in read]
+        steps = (
+            flow.results_read(id).intersection([step for step, _ in changes.results])
+            if changes.results
+            else ()
+        )
+        return inputs, [(step, len(flow.enclosing_loops(step))) for step in sorted(steps)]
+
+    def stale(self, place: StepInRound) -> list[str]:
+        given = self._changes.results
+        inputs, steps = ([], []) if place in given else self._of(place[0])
+        return inputs + [f"node.{step}" for step, depth in steps if (step, place[1][:depth]) in given]
+
+
+class _RemainingSteps:
+    """Lists the steps that a fork will run. Reminders and unknown rounds are assumed to match the source."""
+
+    def __init__(
+        self, flow: DefinitionGraph, started: Collection[StepInRound], loops_before: Sequence[SpawnedLoop]
+    ) -> None:
+        self._flow, self._started = flow, started
+        self._rounds: dict[StepInRound, set[int]] = {}
+        for each in loops_before:
+            rounds = range(each.first, each.first + len(each.spawn.items))
+            self._rounds.setdefault((each.step, each.path), set()).update(rounds)
+        for id, path in started:
+            loops = flow.enclosing_loops(id) if path and id in flow.numbers else []
+            for depth, loop in enumerate(loops[: len(path)]):
+                self._rounds.setdefault((loop, path[:depth]), set()).add(path[depth])
+
+    def steps(self, scope: LoopBody, *, is_certain: bool) -> Iterator[UpcomingStep]:
+        """Yield the steps of a scope that are not settled."""
+        flow, program = self._flow, self._flow.program
+        sure = {flow.ids[step] for step in scope.outputs} if program.level == 1 else {ITEM}
+        for segment in flow.scopes.get(scope.body, ()):
+            phase = scope.phases[program.local[segment.index]]
+            brought = (scope.brought or {}).get(segment.index)
+            left = () if phase & PHASE_MASK else segment.steps[len(brought.given) if brought else 0 :]
+            for step in left:
+                id = flow.ids[step]
+                sources = flow.steps[id].sources
+                is_reached = (
+                    program.level > 1 and step == left[0] and bool(phase & LIVE or step != segment.steps[0])
+                )
+                if (
+                    is_reached
+                    or not sources
+                    or any(port is None and source in sure for source, port in sources)
+                ):
+                    sure.add(id)
+                certain = is_certain and id in sure
+                is_over = brought is not None and brought.resume is not None  # no reminders are sent
+                if step == segment.steps[0] and segment.body is not None and not is_over:
+                    yield from self._loop(scope, segment, segment.body)
+                yield UpcomingStep(id, scope.path, certain, certain or (id, scope.path) in self._started)
+
+    def _loop(self, scope: LoopBody, segment: SegmentPlan, body: int) -> Iterator[UpcomingStep]:
+        id = self._flow.ids[segment.steps[0]]
+        reused_results, rounds = (
+            (scope.kept or {}).get(segment.index),
+            sorted(self._rounds.get((id, scope.path), ())),
+        )
+        if reused_results is None and not rounds:
+            yield from [
+                UpcomingStep(each, scope.path, False, False) for each in self._flow.program.steps_in(body)
+            ]
+        if reused_results is not None:
+            for index in [index for index, result in enumerate(reused_results.results) if not result]:
+                started = (reused_results.begun or {}).get(index) or self._fresh(
+                    body, (*scope.path, reused_results.items_before + index)
+                )
+                yield from self.steps(started, is_certain=True)
+            rounds = [
+                each for each in rounds if each >= reused_results.items_before + len(reused_results.results)
+            ]
+        for index in rounds:
+            yield from self.steps(self._fresh(body, (*scope.path, index)), is_certain=False)
+
+    def _fresh(self, body: int, path: Path) -> LoopBody:
+        size = self._flow.program.scope_size.get(body, 0)
+        return LoopBody(body, path, bytearray(size), size, {}, {}, {}, None)
+
+
+def _describe_reused(count: int, stale: list[ReusedResult]) -> str:
+    text = "keeps no result" if not count else f"keeps {count} result{'s' * (count > 1)}"
+    if not stale:
+        return text
+    names = dict.fromkeys([name for each in stale for name in each.stale])
+    read = [name.removeprefix("inputs.") if name[0] == "i" else f"result of {name[5:]}" for name in names]
+    places = _join_steps([(each.step, each.path) for each in stale])
+    return (
+        f"{text}, of which {places} {'has' if len(stale) == 1 else 'have'} read the old {_join_names(read)}"
+    )
+
+
+def _describe_runs(runs: list[UpcomingStep]) -> str:
+    parts = [
+        f"{verb} {_join_names(names, ', ')}"
+        for verb, expected in (("runs", True), ("may run", False))
+        if (
+            names := [
+                format_step_in_round((each.step, each.path)) for each in runs if each.expected == expected
+            ]
+        )
+    ]
+    return "; ".join(parts) or "runs nothing"
+
+
+def _describe_writes(flow: DefinitionGraph, writes: list[RepeatedWrite]) -> str:
+    text = ""
+    for is_child, one, several in (
+        (False, "is a write that the origin has sent too", "are writes that the origin has sent too"),
+        (True, "starts an execution as the origin has", "start executions as the origin has"),
+    ):
+        found = [each for each in writes if (flow.steps[each.step].type == _CHILD) == is_child]
+        events = [str(each.event) for each in found[:_NAMED_MAX] if each.event is not None]
+        if found:
+            text += (
+                f" · {_join_steps([(each.step, each.path) for each in found])} "
+                f"{one if len(found) == 1 else several}"
+            )
+            text += f" (event{'s' * (len(events) > 1)} {', '.join(events)})" if events else ""
+    return text
+
+
+def _join_steps(places: list[StepInRound]) -> str:
+    return _join_names([format_step_in_round(place) for place in places])
+
+
+def _join_names(names: list[str], last: str = " and ") -> str:
+    if len(names) > _NAMED_MAX:
+        return f"{', '.join(names[:_NAMED_MAX])} and {len(names) - _NAMED_MAX} more"
+    return last.join(filter(None, (", ".join(names[:-1]), names[-1])))
+
+
+def describe_changed_steps(ids: list[str]) -> str:
+    """Return a summary line that lists new or changed steps."""
+    return f"{_join_names(ids)} {'is' if len(ids) == 1 else 'are'} new or changed in this definition"

@@ -1,0 +1,282 @@
+"""The leader's pool of job processes, which start on demand and stop when idle.
+
+A job is routed to the process that has cached the timeline of its execution.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from asyncio.subprocess import Process
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+import msgspec
+
+from node import helper_process
+from node.errors import NotRecorded, Overloaded, Unavailable
+from node.failure import deserialize_error
+from node.feature_levels import RECORDING_LEVEL
+from node.features.debugging.recordings.jobs import RecordingJob, job_result_type
+from node.features.debugging.recordings.process import limits
+from node.features.debugging.recordings.process.data_provider import JobDataProvider, JobResources
+from node.features.debugging.recordings.process.job_session import JobSession
+from node.features.debugging.recordings.process.messages import JobFinished
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+log = logging.getLogger(__name__)
+
+A = TypeVar("A")
+
+# How long a job waits for the process that has its timeline, even if another is free.
+_AFFINITY_WAIT_S: Final = 0.5
+# Extra wait for a job that is about to be killed, since telling the caller to retry would be wrong.
+_GRACE_S: Final = 2.0
+_INEXACT_MAX: Final = 1000  # divergent executions remembered as already logged
+
+
+@dataclass(eq=False, slots=True)
+class _Slot:
+    """A pool slot, which holds one process at a time."""
+
+    process: Process | None = None
+    cached_ids: list[str] = field(default_factory=list)
+    busy: JobSession | None = None
+    used_at: float = 0.0
+
+    def has(self, id: str) -> bool:
+        return id in self.cached_ids or (self.busy is not None and self.busy.job.id == id)
+
+    def is_computing(self, id: str) -> bool:
+        """Return whether the process is computing this timeline, or has just finished a slow one.
+
+        In the second case, waiting for the rest of its job is faster than using another process.
+        """
+        session = self.busy
+        return session is not None and (
+            session.computing_id == id or session.took_s.get(id, 0.0) > limits.turn_s_max
+        )
+
+
+def recording_level_error() -> NotRecorded:
+    """Return the error for a cluster whose feature level is below `RECORDING_LEVEL`."""
+    return NotRecorded(
+        f"executions are recorded from feature level {RECORDING_LEVEL} of the cluster on: upgrade all nodes first"
+    )
+
+
+class RecordingJobPool:
+    """Owns the job processes and queues jobs for them."""
+
+    def __init__(self, coordinator: Coordinator) -> None:
+        self.resources = JobResources()
+        self._c = coordinator
+        self._slots = [_Slot() for _ in range(limits.computations_max)]
+        self._freed = asyncio.Event()
+        self._waiting = 0
+        self._bulk = asyncio.Lock()
+        self._bulk_waiting = 0
+        self._tasks: set[asyncio.Task[JobFinished]] = set()
+        self._inexact: dict[str, None] = {}
+        self._totals = {"jobs_total": 0, "refused_total": 0, "seconds_total": 0.0, "inexact_total": 0}
+        coordinator.close_callbacks.append(self.close)
+
+    async def run_job(self, job: RecordingJob[A]) -> A:
+        """Run a job on behalf of `current_caller()` and return its result.
+
+        Raises the job's own errors, `NotRecorded`, `Overloaded`, `TooLarge` or `Unavailable`.
+        """
+        return (await self.compute(job))[0]
+
+    async def compute(
+        self, job: RecordingJob[A], *, until: int | None = None
+    ) -> tuple[A, list[str], list[tuple[bytes, str]]]:
+        """Run a job. Return its result, the masks applied, and the (row, data class) pairs recorded as read.
+
+        `until` promises that the job reads no later event, so a stale timeline of a long-running execution can be used.
+        """
+        if not job.is_bulk:
+            return await self._compute(job, until)
+        await self._acquire_bulk_lock()
+        try:
+            return await self._compute(job, until)
+        finally:
+            self._bulk.release()
+
+    async def _acquire_bulk_lock(self) -> None:
+        self._bulk_waiting += 1
+        try:
+            if self._bulk_waiting <= limits.waiting_max:
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(limits.turn_s_max):
+                        await self._bulk.acquire()
+                        return
+        finally:
+            self._bulk_waiting -= 1
+        self._totals["refused_total"] += 1
+        raise Overloaded("other executions are being exported; ask again in a moment", limit="turn_s_max")
+
+    async def _compute(
+        self, job: RecordingJob[A], until: int | None
+    ) -> tuple[A, list[str], list[tuple[bytes, str]]]:
+        found = await self._c.live_or_ended(job.id)
+        if self._c.cluster_level() < RECORDING_LEVEL:
+            raise recording_level_error()
+        provider = JobDataProvider(self._c, self.resources, *found)
+        session = JobSession(job, until, provider, self._note_inexact)
+        deadline = asyncio.get_running_loop().time() + limits.job_s_max
+        try:
+            slot = await self._acquire_slot(session, deadline)
+            work = asyncio.create_task(self._work(slot, session), name="replays.job")
+            self._tasks.add(work)
+            work.add_done_callback(self._forget)
+            ended = await _wait_for_job(work, session, deadline)
+        except Overloaded:
+            self._totals["refused_total"] += 1
+            raise
+        finally:
+            session.is_awaited = False
+        if ended.failure is not None:
+            raise deserialize_error(ended.failure)
+        answer = msgspec.msgpack.decode(ended.answer, type=job_result_type(type(job)))
+        return answer, ended.masked, sorted(provider.audited_reads)
+
+    async def _acquire_slot(self, session: JobSession, deadline: float) -> _Slot:
+        now, id = asyncio.get_running_loop().time, session.job.id
+        began = now()
+        if self._waiting >= limits.waiting_max:
+            raise _busy_error()
+        self._waiting += 1
+        try:
+            while True:
+                free = [slot for slot in self._slots if slot.busy is None]
+                if session.job.is_bulk and any(slot.busy and slot.busy.job.is_bulk for slot in self._slots):
+                    free = []  # a bulk job is still running after its caller left
+                preferred = [slot for slot in self._slots if slot.has(id)]
+                is_coming = any(slot.is_computing(id) for slot in preferred)
+                has_affinity = is_coming or (preferred and now() < began + _AFFINITY_WAIT_S)
+                if fitting := [slot for slot in free if slot in preferred or not has_affinity]:
+                    slot = max(fitting, key=lambda slot: (slot in preferred, slot.process is not None))
+                    slot.busy = session
+                    return slot
+                ends = (
+                    deadline
+                    if is_coming
+                    else began + (_AFFINITY_WAIT_S if has_affinity else limits.turn_s_max)
+                )
+                if now() >= ends:
+                    raise _still_computing_error(id) if is_coming else _busy_error()
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout_at(ends):
+                        await self._freed.wait()
+        finally:
+            self._waiting -= 1
+
+    async def _work(self, slot: _Slot, session: JobSession) -> JobFinished:
+        now = asyncio.get_running_loop().time
+        began = now()
+        try:
+            ended = await self._run_session(slot, session)
+        except BaseException:
+            await _stop_process(slot)
+            raise
+        finally:
+            self._totals["jobs_total"] += 1
+            self._totals["seconds_total"] += now() - began
+            slot.busy, slot.used_at = None, now()
+            self._freed.set()
+            self._freed = asyncio.Event()
+        slot.cached_ids = ended.kept
+        if ended.fault:
+            about = {"event": "moments.fault", "execution_id": session.job.id, "trace": ended.fault}
+            log.error("a moment could not be computed by a fault of ours", extra=about)
+        return ended
+
+    async def _run_session(self, slot: _Slot, session: JobSession) -> JobFinished:
+        while True:
+            is_new = slot.process is None
+            slot.process = slot.process or await helper_process.start_helper(f"{__package__}.serving")
+            try:
+                return await session.run(slot.process)
+            except (EOFError, ConnectionError):
+                log.warning(
+                    "a process that computes moments has ended", extra={"event": "moments.process_lost"}
+                )
+                await _stop_process(slot)
+                # An older process may have died while idle. Jobs have no side effects, so that case is retried.
+                if is_new:
+                    raise Unavailable(
+                        "the process that computed this has ended; ask again, and see the leader's log if it stays so"
+                    ) from None
+
+    def _forget(self, work: asyncio.Task[JobFinished]) -> None:
+        self._tasks.discard(work)
+        if not work.cancelled():
+            work.exception()  # the caller has received it, or has left
+
+    def _note_inexact(self, id: str, exact_until: int) -> None:
+        if id in self._inexact:
+            return
+        self._inexact[id] = None
+        if len(self._inexact) > _INEXACT_MAX:
+            del self._inexact[next(iter(self._inexact))]
+        self._totals["inexact_total"] += 1
+        log.warning(
+            "an execution comes out otherwise than its history has it; its moments end before that event",
+            extra={"event": "moments.inexact", "execution_id": id, "exact_until": exact_until},
+        )
+
+    def figures(self) -> dict[str, Any]:
+        """Return the counters for the metrics."""
+        return {**self._totals, "processes": sum(slot.process is not None for slot in self._slots)}
+
+    async def end_idle(self, before: float) -> None:
+        """Stop the processes that were last used before the event loop time `before`."""
+        for slot in self._slots:
+            if slot.busy is None and slot.used_at < before:
+                await _stop_process(slot)
+
+    async def close(self) -> None:
+        """Cancel all jobs and stop all processes."""
+        for work in self._tasks:
+            work.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        for slot in self._slots:
+            await _stop_process(slot)
+
+
+async def _wait_for_job(work: asyncio.Task[JobFinished], session: JobSession, deadline: float) -> JobFinished:
+    """Wait for a job without cancelling it on timeout. Raises `Overloaded` if timelines used up the time."""
+    now = asyncio.get_running_loop().time
+    deadline = min(now(), deadline - limits.job_s_max + limits.turn_s_max) + limits.job_s_max
+    await asyncio.wait([work], timeout=deadline - now())
+    if not work.done() and not session.computing_id:
+        await asyncio.wait([work], timeout=_GRACE_S)
+    if not work.done():
+        raise _still_computing_error(session.job.id)
+    if work.cancelled():
+        raise Unavailable("the node is stopping")
+    return work.result()
+
+
+async def _stop_process(slot: _Slot) -> None:
+    process, slot.process, slot.cached_ids = slot.process, None, []
+    if process is not None:
+        await helper_process.kill_helper(process)
+
+
+def _busy_error() -> Overloaded:
+    return Overloaded(
+        f"{limits.computations_max} moments of executions are being computed; ask again in a moment",
+        limit="computations_max",
+    )
+
+
+def _still_computing_error(id: str) -> Overloaded:
+    return Overloaded(
+        f"the moments of execution {id} take more than {limits.job_s_max:g} s to compute; that goes on, so ask again",
+        limit="job_s_max",
+    )
