@@ -52,7 +52,7 @@ from node.telemetry.tracing import Tracer
 from node.worker.broker.access_broker import AccessBroker
 from node.worker.hosts.manager import HostManager
 from node.worker.messages import LogLine
-from node.worker.scheduling.output_buffer import log_to_logger
+from node.worker.step_log import log_to_logger
 
 TRACE_FLUSH_S: Final = 0.5
 """The time for exporting the last spans at shutdown. They are lost if the collector is slower."""

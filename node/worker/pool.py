@@ -80,12 +80,14 @@ from node.worker.scheduling.assignment import (
 )
 from node.worker.scheduling.dispatch import Dispatch
 from node.worker.scheduling.handover import NODE_LEAVING_REASON, TaskHandover
-from node.worker.scheduling.output_buffer import OnResults, PoolOutputBuffer, log_to_logger
+from node.worker.scheduling.output_buffer import OnResults, PoolOutputBuffer
 from node.worker.scheduling.pending_secrets import PendingSecrets
 from node.worker.scheduling.plan_cache import FetchPlan, PoolPlanCache
 from node.worker.scheduling.task_stopper import TaskStopper, outcome_after_runner_loss
 from node.worker.settings import WorkerSettings
-from node.worker.supervision.supervisor import KillReason, LostRunner, RunnerSlot, RunnerSupervisor
+from node.worker.step_log import log_to_logger
+from node.worker.supervision.runner_slot import KillReason, LostRunner, RunnerSlot
+from node.worker.supervision.supervisor import RunnerSupervisor
 
 OnTraced = Callable[
     [Task, SegmentKind, SegmentResult | AttemptLoss, float, float, Mapping[str, Mapping[str, str | int]]],
@@ -525,8 +527,8 @@ class WorkerPool:
             and not self._plans.forget(dispatch)
             and not self._limited_runners.forget(dispatch)
         ):
-            assert dispatch.backlog is not None
-            dispatch.backlog.remove(dispatch)
+            assert dispatch.queue is not None
+            dispatch.queue.remove(dispatch)
         self._finish(dispatch, dispatch.failed(dispatch.stop_error(stop)))
 
     # ---- runner events (SupervisorEvents)

@@ -9,11 +9,10 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from node.worker.scheduling.dispatch import Dispatch
-    from node.worker.supervision.supervisor import RunnerSlot
+from node.worker.scheduling.dispatch import Dispatch
+from node.worker.supervision.runner_slot import RunnerSlot
 
 AVERAGING_WINDOW_S: Final = 2.0
 """The time constant of the moving average: longer than a heartbeat interval, shorter than any decision."""
@@ -21,32 +20,6 @@ READ_S_MIN: Final = 0.1
 """The minimum time between readings. An earlier call returns the previous reading."""
 BACKLOG_CLEAR_S: Final = 1.0
 """Queued work counts as the number of runners that could finish it in this time."""
-
-
-class BusyTime:
-    """Tracks how long one runner has run CPU tasks since the last reading."""
-
-    __slots__ = ("_ended_s", "_since")
-
-    def __init__(self, now: float) -> None:
-        self._since = now  # time of the last reading
-        self._ended_s = 0.0
-
-    def ended(self, ran_s: float, now: float) -> None:
-        """Count a task that ran for `ran_s`, except for the part that the last reading already covered."""
-        self._ended_s += min(ran_s, now - self._since)
-
-    def take(self, now: float, runs_since: float | None) -> float:
-        """Return the busy fraction of the time since the last reading, and start a new interval.
-
-        `runs_since` is the earliest time at which the running task can have started.
-        """
-        span = now - self._since
-        busy = self._ended_s
-        if runs_since is not None:
-            busy += now - max(runs_since, self._since)
-        self._since, self._ended_s = now, 0.0
-        return min(busy / span, 1.0) if span > 0 else 0.0
 
 
 class LoadMeter:

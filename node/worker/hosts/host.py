@@ -34,8 +34,8 @@ from node.worker.hosts.process import HostProcess
 from node.worker.messages import LogLine
 from node.worker.sandbox.builder import SandboxBuilder
 from node.worker.sandbox.socket_handoff import SocketsInvalid, receive_sockets
-from node.worker.scheduling.output_buffer import WITHHELD, log_to_logger
 from node.worker.settings import WorkerSettings
+from node.worker.step_log import WITHHELD, log_to_logger
 from node.worker.supervision.child_process import exit_text
 from thaiyyal.contract.serialization import pack, unpack
 from thaiyyal.host import wire

@@ -14,8 +14,7 @@ import msgspec
 
 from node.authorization.step_evaluator import StepPermissions
 from node.worker.sandbox.builder import FIRST_PROCESS, PACKAGE, SandboxBuilder
-from node.worker.sandbox.folders import FolderRefused
-from node.worker.sandbox.sandboxed_runner import folders_max
+from node.worker.sandbox.folders import FolderRefused, folders_max
 from node.worker.settings import WorkerSettings
 from node.worker.supervision.child_process import ChildProcess, LaunchSpec
 from thaiyyal.host import wire

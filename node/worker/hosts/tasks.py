@@ -25,7 +25,7 @@ from node.worker.hosts.manager import HostManager
 from node.worker.messages import FromCalls, StepError, TaskOutcome, ToCalls
 from node.worker.scheduling.dispatch import Dispatch
 from node.worker.supervision.runner_process import RunnerProcess
-from node.worker.supervision.supervisor import RunnerSlot
+from node.worker.supervision.runner_slot import RunnerSlot
 from node.worker.task_errors import format_step_message
 from thaiyyal.contract.serialization import pack
 from thaiyyal.host import wire

@@ -12,7 +12,8 @@ from node.worker.messages import FromFailed, FromPlan, FromReady, FromRunner
 from node.worker.settings import WorkerSettings
 from node.worker.supervision.child_process import LaunchSpec, exit_text
 from node.worker.supervision.runner_process import RunnerProcess
-from node.worker.supervision.supervisor import LostRunner, RunnerSlot, SupervisorEvents, runner_settings
+from node.worker.supervision.runner_slot import LostRunner, RunnerSlot
+from node.worker.supervision.supervisor import SupervisorEvents, runner_settings
 
 
 class DedicatedRunner:

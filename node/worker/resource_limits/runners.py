@@ -30,7 +30,8 @@ from node.worker.sandbox.sandboxed_runner import SandboxedRunner
 from node.worker.scheduling.dispatch import Dispatch
 from node.worker.settings import WorkerSettings
 from node.worker.supervision.child_process import LaunchSpec
-from node.worker.supervision.supervisor import LostRunner, RunnerSlot, SupervisorEvents, log_loss
+from node.worker.supervision.runner_slot import LostRunner, RunnerSlot
+from node.worker.supervision.supervisor import SupervisorEvents, log_loss
 
 log = logging.getLogger("thaiyyal.worker")
 

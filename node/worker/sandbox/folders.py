@@ -16,6 +16,8 @@ from node.worker.supervision.runner_user import RunnerUser
 
 TENANT: Final = "{tenant}"
 """The placeholder for the tenant's name in an offered path."""
+folders_max: Final = 200
+"""The maximum number of writable directories per runner."""
 
 _NEVER: Final = ("/proc", "/sys", "/dev", "/run", "/var/run", "/etc", "/boot")
 

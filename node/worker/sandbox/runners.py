@@ -36,7 +36,8 @@ from node.worker.scheduling.assignment import TaskBacklog
 from node.worker.scheduling.dispatch import Dispatch, SegmentProfile
 from node.worker.settings import WorkerSettings
 from node.worker.supervision.child_process import LaunchSpec
-from node.worker.supervision.supervisor import LostRunner, RunnerSlot, SupervisorEvents, log_loss
+from node.worker.supervision.runner_slot import LostRunner, RunnerSlot
+from node.worker.supervision.supervisor import SupervisorEvents, log_loss
 
 log = logging.getLogger("thaiyyal.worker")
 

@@ -33,7 +33,7 @@ from node.worker.messages import (
     FromRunner,
 )
 from node.worker.sandbox.builder import FIRST_PROCESS, SandboxBuilder
-from node.worker.sandbox.folders import FolderRefused
+from node.worker.sandbox.folders import FolderRefused, folders_max
 from node.worker.sandbox.payload_server import SandboxPayloadServer
 from node.worker.sandbox.profiles import SandboxProfile
 from node.worker.sandbox.socket_handoff import SocketsInvalid, receive_sockets
@@ -42,21 +42,14 @@ from node.worker.settings import MIB, WorkerSettings
 from node.worker.shared_page import CPU_LAST_STARTED
 from node.worker.supervision.child_process import LaunchSpec, exit_text
 from node.worker.supervision.runner_process import RunnerProcess, encode_settings_frame
-from node.worker.supervision.supervisor import (
-    KillReason,
-    LostRunner,
-    RunnerSlot,
-    SupervisorEvents,
-    runner_settings,
-)
+from node.worker.supervision.runner_slot import KillReason, LostRunner, RunnerSlot
+from node.worker.supervision.supervisor import SupervisorEvents, runner_settings
 
 if TYPE_CHECKING:
     from node.worker.connections.egress_proxy import EgressProxy
 
 log = logging.getLogger("thaiyyal.worker")
 
-folders_max: Final = 200
-"""The maximum number of writable directories per runner."""
 # Beyond this, the runner is sending requests without reading the responses.
 _UNREAD_BYTES_MAX: Final = 256 * MIB
 _LOAD_FAILURE_HINT: Final = (

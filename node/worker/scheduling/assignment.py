@@ -27,7 +27,7 @@ from node.worker.scheduling.pending_secrets import PendingSecrets
 from node.worker.scheduling.plan_cache import PoolPlanCache
 from node.worker.settings import WorkerSettings
 from node.worker.supervision.runner_process import RunnerProcess
-from node.worker.supervision.supervisor import RunnerSlot
+from node.worker.supervision.runner_slot import RunnerSlot
 
 PACK_US: Final = 300.0  # Waiting for this much work is cheaper than waking another process.
 UNSENT_BYTES_MAX: Final = 8 * 1024 * 1024  # A runner with this much unread data gets no more tasks.
@@ -76,15 +76,11 @@ class TaskBacklog:
         """Queue a task. Its plan must be known."""
         assert dispatch.profile is not None
         waiting = self.io if dispatch.profile.kind.is_io else self.cpu
-        dispatch.backlog = self
+        dispatch.queue = waiting
         if in_front:
             waiting.appendleft(dispatch)
         else:
             waiting.append(dispatch)
-
-    def remove(self, dispatch: Dispatch) -> None:
-        """Remove a task, which must be in this backlog."""
-        (self.io if dispatch.is_io else self.cpu).remove(dispatch)
 
     def take_all(self) -> list[Dispatch]:
         """Remove and return all tasks."""

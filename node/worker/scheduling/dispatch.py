@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
@@ -23,8 +24,7 @@ from node.worker.task_errors import error_result, make_task_error, stop_error
 if TYPE_CHECKING:
     from node.worker.broker.access_broker import AccessSession
     from node.worker.hosts.tasks import HostedTask
-    from node.worker.scheduling.assignment import TaskBacklog
-    from node.worker.supervision.supervisor import RunnerSlot
+    from node.worker.supervision.runner_slot import RunnerSlot
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 
@@ -58,7 +58,7 @@ class Dispatch:
     key: TaskKey
     wall_s: float
     profile: SegmentProfile | None = None  # once the plan is known
-    backlog: TaskBacklog | None = None  # where it waits, or last waited
+    queue: deque[Dispatch] | None = None  # the backlog queue where it waits, or last waited
     runner: RunnerSlot | None = None  # the runner that it is assigned to
     ticket: int = 0  # its ID in that runner; 0 if unassigned
     assigned_at: float = 0.0  # monotonic

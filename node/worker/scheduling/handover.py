@@ -18,7 +18,7 @@ from node.worker.frames import encode_frame
 from node.worker.messages import TaskKey, ToCancelling, ToReturn
 from node.worker.scheduling.dispatch import Dispatch
 from node.worker.scheduling.task_stopper import TaskStopper
-from node.worker.supervision.supervisor import KillReason
+from node.worker.supervision.runner_slot import KillReason
 
 NODE_LEAVING_REASON: Final = "the node leaves"
 CHECK_INTERVAL_S: Final = 0.2

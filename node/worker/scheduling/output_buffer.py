@@ -3,21 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import logging
-from collections.abc import Callable, Iterable
-from typing import Final
+from collections.abc import Callable
 
 from node.language.messages import try_number_of
-from node.values.encrypted_format import redact_encrypted_texts
 from node.worker.messages import FromHeartbeat, FromLog, LogLine, Stream, TaskHeartbeat, TaskOutcome
 from node.worker.shared_page import CPU_TICKET
-from node.worker.supervision.supervisor import RunnerSlot
+from node.worker.step_log import WITHHELD
+from node.worker.supervision.runner_slot import RunnerSlot
 
-log = logging.getLogger("thaiyyal.worker")
-
-WITHHELD: Final = (
-    "… (a line that did not come through Python is withheld: it might hold sealed values or secrets)"
-)
 OnResults = Callable[[list[TaskOutcome]], None]
 
 
@@ -106,24 +99,3 @@ class PoolOutputBuffer:
         if self.outcomes:
             outcomes, self.outcomes = self.outcomes, []
             self._on_results(outcomes)
-
-
-def log_to_logger(lines: Iterable[LogLine]) -> None:
-    """Write the log lines and printed output of steps to the node's own log."""
-    for line in lines:
-        level = logging.WARNING if line.stream == "stderr" else logging.INFO
-        extra: dict[str, object] = {"event": f"step.{line.stream}", "runner_pid": line.runner_pid}
-        if line.execution_id is not None:
-            extra |= {
-                "execution_id": line.execution_id,
-                "step_id": line.step,
-                "segment": line.segment,
-                "path": line.path,
-                "attempt": line.attempt,
-            }
-        if line.fields:
-            extra["fields"] = {
-                name: redact_encrypted_texts(value) if isinstance(value, str) else value
-                for name, value in line.fields.items()
-            }
-        log.log(level, "%s", redact_encrypted_texts(line.text), extra=extra)

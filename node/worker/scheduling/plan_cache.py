@@ -18,7 +18,7 @@ from node.worker.messages import FromPlan
 from node.worker.scheduling.dispatch import Dispatch, SegmentProfile
 from node.worker.settings import WorkerSettings
 from node.worker.supervision.runner_process import RunnerProcess
-from node.worker.supervision.supervisor import RunnerSlot
+from node.worker.supervision.runner_slot import RunnerSlot
 
 log = logging.getLogger("thaiyyal.worker")
 

@@ -19,7 +19,7 @@ from node.worker.messages import LostCode, SegmentResult, TaskKey, TaskOutcome, 
 from node.worker.scheduling.dispatch import Dispatch
 from node.worker.settings import WorkerSettings
 from node.worker.supervision.child_process import exit_text
-from node.worker.supervision.supervisor import KillReason, LostRunner, RunnerSlot
+from node.worker.supervision.runner_slot import KillReason, LostRunner, RunnerSlot
 from node.worker.supervision.watchdog import RunnerHealth, blocks_loop, check_runner
 from node.worker.task_errors import was_cancelled
 

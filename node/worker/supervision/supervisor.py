@@ -14,18 +14,14 @@ import logging
 import os
 import sys
 from collections.abc import Sequence
-from dataclasses import dataclass, field
 from typing import Protocol
 
-from node import clocks
 from node.errors import ThaiyyalError
-from node.worker.autoscaling.load import BusyTime
-from node.worker.messages import FromFailed, FromReady, FromRunner, LostCode, RunnerSettings, StepError
-from node.worker.scheduling.dispatch import Dispatch
+from node.worker.messages import FromFailed, FromReady, FromRunner, RunnerSettings
 from node.worker.settings import WorkerSettings, language_settings_to_plain
-from node.worker.shared_page import CPU_LAST_STARTED, CPU_TICKET, LOOP_TICKET
 from node.worker.supervision.child_process import exit_text
 from node.worker.supervision.runner_process import RunnerProcess
+from node.worker.supervision.runner_slot import LostRunner, RunnerSlot
 
 log = logging.getLogger("thaiyyal.worker")
 
@@ -35,88 +31,6 @@ class WorkerStartFailed(ThaiyyalError):
 
     code = "worker_start_failed"
     definite = True
-
-
-@dataclass(frozen=True, slots=True)
-class KillReason:
-    """The reason why a runner was killed. If a task (`ticket`) was at fault, it fails with `error`."""
-
-    code: LostCode
-    reason: str
-    ticket: int = 0
-    error: StepError | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class LostRunner:
-    """The last known state of a runner that has exited. `tasks` are its assigned tasks, by ticket."""
-
-    pid: int
-    status: int
-    kill_reason: KillReason | None
-    tasks: dict[int, Dispatch]
-    running: int  # ticket of the running task; 0 if idle or waiting for I/O
-    cpu_last_started: int
-
-
-@dataclass(slots=True, eq=False)
-class RunnerSlot:
-    """A slot of the pool, with its current process and its assigned tasks.
-
-    The supervisor owns `process`, `is_ready` and `kill_reason`. The pool owns the rest.
-    """
-
-    slot: int
-    is_sandboxed: bool = False  # A sandboxed runner is not restarted, and is owned by a `SandboxedRunner`.
-    process: RunnerProcess | None = None
-    is_ready: bool = False
-    kill_reason: KillReason | None = None
-    restart_delay_s: float = 0.0
-    start_timer: asyncio.TimerHandle | None = None  # the startup timeout, or the restart delay
-    is_leaving: bool = False  # The pool has shrunk, and this slot is surplus.
-    is_retired: bool = False  # Its process was stopped because it is no longer needed.
-
-    is_slow: bool = False  # Its CPU task is slow, so no more are queued on it.
-    tasks: dict[int, Dispatch] = field(default_factory=dict)  # by ticket, ascending
-    cpu: int = 0  # number of CPU tasks in `tasks`
-    cpu_cost_us: float = 0.0  # their estimated total duration
-    pending_plans: set[bytes] = field(default_factory=set)  # plans that it has not responded to yet
-    busy: BusyTime = field(default_factory=lambda: BusyTime(clocks.awake()))
-
-    @property
-    def io(self) -> int:
-        return len(self.tasks) - self.cpu
-
-    @property
-    def can_be_used(self) -> bool:
-        return (
-            self.is_ready
-            and self.process is not None
-            and self.kill_reason is None
-            and not self.is_leaving
-            and not self.is_retired
-        )
-
-    def kill(self, kill_reason: KillReason) -> None:
-        """Kill the runner, unless it is already being killed. `on_lost` is called later."""
-        if self.process is None or self.kill_reason is not None:
-            return
-        self.kill_reason = kill_reason
-        self.process.kill()
-
-    def record_exit(self, status: int) -> LostRunner:
-        """Clear the slot after its process has exited, and return the runner's last known state."""
-        assert self.process is not None
-        words = self.process.page.words
-        running = words[CPU_TICKET] or words[LOOP_TICKET]
-        lost = LostRunner(
-            self.process.pid, status, self.kill_reason, self.tasks, running, words[CPU_LAST_STARTED]
-        )
-        self.process = self.kill_reason = None
-        self.is_ready = self.is_slow = self.is_retired = False
-        self.tasks, self.cpu, self.cpu_cost_us = {}, 0, 0.0
-        self.pending_plans.clear()
-        return lost
 
 
 class SupervisorEvents(Protocol):

@@ -10,7 +10,7 @@ from typing import Final
 
 from node.worker.settings import WorkerSettings
 from node.worker.shared_page import CPU_STARTED_NS, CPU_TICKET, LOOP_TICKET, LOOP_TURN_NS
-from node.worker.supervision.supervisor import KillReason, RunnerSlot
+from node.worker.supervision.runner_slot import KillReason, RunnerSlot
 
 _NS: Final = 1_000_000_000
 

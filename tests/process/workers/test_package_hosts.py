@@ -18,8 +18,8 @@ from node.worker.broker.access_broker import AccessBroker, StepRefused
 from node.worker.hosts.eviction import HostSlot, choose_hosts_to_evict
 from node.worker.hosts.interfaces import DecryptedConnection, HostFailed, PackageTrigger, TriggerReadOptions
 from node.worker.hosts.manager import HostManager
-from node.worker.scheduling.output_buffer import WITHHELD
 from node.worker.settings import WorkerSettings
+from node.worker.step_log import WITHHELD
 from node.worker.supervision.runner_user import find_runner_user
 from tests.process.worker_pool import PoolUnderTest, definition_of, is_alive
 from tests.support.rigs.sandbox_rig import needs_sandbox

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from node.worker.autoscaling.load import BusyTime, LoadMeter
+from node.worker.autoscaling.load import LoadMeter
 from node.worker.messages import SegmentKind, Task, TaskFrame
 from node.worker.scheduling.dispatch import Dispatch, SegmentProfile
-from node.worker.supervision.supervisor import RunnerSlot
+from node.worker.supervision.runner_slot import BusyTime, RunnerSlot
 
 IO_TASKS_MAX = 100
 _TASK = Task("x", 0, (), 1, b"plan", {}, None, None, None, None, "key", None)

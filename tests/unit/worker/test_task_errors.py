@@ -7,7 +7,7 @@ import logging
 import pytest
 
 from node.worker.messages import LogLine, SegmentKind
-from node.worker.scheduling.output_buffer import log_to_logger
+from node.worker.step_log import log_to_logger
 from node.worker.task_errors import make_task_error
 from tests.transcripts import transcribed
 

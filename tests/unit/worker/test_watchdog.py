@@ -15,7 +15,7 @@ from node.worker.shared_page import (
     LOOP_TURN_NS,
     PAGE_BYTES,
 )
-from node.worker.supervision.supervisor import KillReason, RunnerSlot
+from node.worker.supervision.runner_slot import KillReason, RunnerSlot
 from node.worker.supervision.watchdog import RunnerHealth, check_runner
 from tests.transcripts import transcribed
 
