@@ -17,6 +17,7 @@ from node.coordinator.state.flow_control.slots import SlotIndex
 from node.coordinator.state.state import (
     PHASE_MASK,
     Execution,
+    ExecutionIndex,
     Gate,
     SegmentPhase,
     Stage,
@@ -93,6 +94,8 @@ def check_invariants(state: State) -> None:
     state.rights.check_invariants()
     state.requests.check_invariants()
     _check_dead_letters(state)
+    for index in state.extensions[ExecutionIndex]:
+        index.check_invariants(state)
     _check_breakpoints(state)
     state.regions.check_invariants()
     _check_budgets(state)

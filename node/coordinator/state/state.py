@@ -37,7 +37,7 @@ from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.recordings import RulesInForce, rules_in_force
 from node.coordinator.state.executions.retry_state import RetryState
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
-from node.coordinator.state.extensions import Extensions
+from node.coordinator.state.extensions import Extension, Extensions
 from node.coordinator.state.flow_control.breakers import Breakers
 from node.coordinator.state.flow_control.keyed_state import KeyedState
 from node.coordinator.state.flow_control.slots import (
@@ -606,6 +606,8 @@ class State(TableOwner):
         self.held += execution.held
         self.count_live(execution.tenant, 1, execution.held)
         self.add_trigger_run(execution)
+        for index in self.extensions[ExecutionIndex]:
+            index.add_loaded(self, execution)
         if execution.gate == Gate.BUDGET:
             self.budgets.add_waiting(budget_queue_key(execution), execution.id, execution.number)
         execution.label = intern(execution.label)
@@ -686,6 +688,16 @@ class State(TableOwner):
         if self.frozen and number in self.frozen:
             self.images.append((number, encode_execution(self.frozen.pop(number))))
         self.changed[number] = execution
+
+
+class ExecutionIndex(Extension):
+    """The extension point for a feature that derives an index from the live executions."""
+
+    def add_loaded(self, state: State, x: Execution) -> None:
+        """Index an execution from the store. The tables are already loaded."""
+
+    def check_invariants(self, state: State) -> None:
+        """Raise `AssertionError` if the index disagrees with the executions."""
 
 
 class _DefinitionTable(Table[Rows[bytes, StoredDefinition]]):

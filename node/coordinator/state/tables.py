@@ -206,16 +206,13 @@ class Table(SqliteTable, Generic[T]):
         super().__init__(name, columns, home=home, keys=len(get_args(key)) or 1, **options)
         self.rows = rows
         self.at = at
-        self._get: Callable[[TableOwner], Any] = attrgetter(at) if at else self._feature_rows
+        self._get: Callable[[TableOwner], Any] = attrgetter(at)
         self._kind = kind
         self._decode = msgspec.msgpack.Decoder(kind).decode if self.has_blob else None
 
     def of(self, state: TableOwner) -> T:
         """Return this table's rows in a state."""
-        return cast(T, self._get(state))
-
-    def _feature_rows(self, state: TableOwner) -> Any:
-        return state.more[self.name]
+        return self._get(state) if self.at else state.more[self.name]  # type: ignore[no-any-return, return-value, unused-ignore]
 
     def pack(self, row: Any) -> Columns:
         """Convert a row to its non-key columns."""

@@ -7,6 +7,7 @@ from typing import Final
 
 from node.coordinator.run.approvals.approval_requests import archive_approval
 from node.coordinator.run.encoded_values import NIL
+from node.coordinator.run.extension_points import EndObserver
 from node.coordinator.run.lifecycle.attempts import close_attempt, drop_edit, take_dead_letter, unpark
 from node.coordinator.run.lifecycle.classification import adjust_key_row_users
 from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
@@ -169,6 +170,8 @@ def finish(t: Transition, x: Execution, status: str) -> None:
         state.drop_trigger_run(x)
     if x.release:
         count_ended(t, x)
+    for observer in state.extensions[EndObserver]:
+        observer.execution_ended(t, x)
     if x.key_rows:
         adjust_key_row_users(t, x, -1)
     if x.payloads:

@@ -6,7 +6,7 @@ from typing import ClassVar, Final
 
 from msgspec.structs import replace
 
-from node.coordinator.run.commands.executions import Start
+from node.coordinator.run.lifecycle.triggers import TriggerStart
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.refusal import Refusal
@@ -88,7 +88,7 @@ def is_next_step(state: State, key: Key, step: LedgerStep) -> bool:
     return row.stamp == trigger.stamp and not trigger.is_in_doubt
 
 
-def apply_ledger_step(t: Transition, key: Key, step: LedgerStep, start: Start | None = None) -> None:
+def apply_ledger_step(t: Transition, key: Key, step: LedgerStep, start: TriggerStart | None = None) -> None:
     """Apply a partition's next step and update its counters. `start` is the start that carries the step, if any."""
     row = PARTITIONS.of(t.state).for_update((*key, step.partition))
     row.ledger.advance(step)
