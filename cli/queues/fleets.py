@@ -18,6 +18,7 @@ from cli.common.addresses import format_address, is_loopback, loopback_towards, 
 from cli.queues.autoscaler import log_action
 from cli.server.processes import START_NODE, log_tail, node_environment, parent_death_hook
 from node.language.policies.resources import KIND_LABEL
+from thaiyyal._backoff import Backoff
 from thaiyyal.api.cluster import Member
 from thaiyyal.client import Client, ClientError
 
@@ -28,11 +29,11 @@ STOP_TIMEOUT_S: Final = 25.0
 """A node stops within 20 s. After this timeout it is killed, which loses no data."""
 
 
-class _Backoff:
-    """An exponential backoff after consecutive failures."""
+class _RetryTimer:
+    """Tracks when the next try is due after consecutive failures."""
 
     def __init__(self) -> None:
-        self._next_s = RETRY_DELAY_S
+        self._delays = Backoff(RETRY_DELAY_S, RETRY_DELAY_S_MAX)
         self._until = 0.0
 
     @property
@@ -40,11 +41,10 @@ class _Backoff:
         return time.monotonic() >= self._until
 
     def failed(self) -> None:
-        self._until = time.monotonic() + self._next_s
-        self._next_s = min(2 * self._next_s, RETRY_DELAY_S_MAX)
+        self._until = time.monotonic() + self._delays.advance()
 
     def reset(self) -> None:
-        self._next_s = RETRY_DELAY_S
+        self._delays.reset()
 
 
 class CommandFleet:
@@ -66,7 +66,7 @@ class CommandFleet:
         self._pool = pool
         self._command = command
         self._queue = queue
-        self._backoff = _Backoff()
+        self._backoff = _RetryTimer()
         self._requested = len(
             [member for member in self.own_members(members) if member.status in ("up", "joining")]
         )
@@ -160,7 +160,7 @@ class LocalFleet:
         self._options = ["--role", "worker", "--slots", str(slots), "--log-format", "json", *options]
         self._workers: list[_LocalWorker] = []
         self._ending: set[asyncio.Task[None]] = set()
-        self._backoff = _Backoff()
+        self._backoff = _RetryTimer()
         self._number = 0
 
     @property

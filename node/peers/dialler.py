@@ -27,6 +27,7 @@ from node.peers.hello import (
 )
 from node.peers.port_client import DialTimedOut, PortClient, dial_timeout, explain_dial_error
 from node.peers.settings import PeerSettings
+from thaiyyal._backoff import backoff_s
 
 LINK_PATH = "/cluster/link"
 _ADMISSION_POLL_S: Final = 0.5
@@ -127,7 +128,7 @@ class Dialler:
             self.dial_if_needed(pair)
 
     def _backoff_s(self, failures: int) -> float:
-        ceiling_s = min(self._settings.redial_max_s, self._settings.redial_s * 2.0 ** min(failures - 1, 16))
+        ceiling_s = backoff_s(failures - 1, self._settings.redial_s, self._settings.redial_max_s)
         return self._rng.random() * ceiling_s
 
     async def _pause(self, pair: PeerPair, delay_s: float) -> None:

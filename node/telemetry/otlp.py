@@ -8,6 +8,7 @@ until it is written into the request.
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import random
 import ssl
@@ -27,6 +28,7 @@ from opentelemetry.proto.resource.v1.resource_pb2 import Resource
 from opentelemetry.proto.trace.v1 import trace_pb2
 
 from node.language.steps.retry_after import retry_after_s
+from thaiyyal._backoff import Backoff
 
 Kind = Literal["internal", "server", "client"]
 _KINDS: Final[dict[Kind, Any]] = {
@@ -94,7 +96,7 @@ class OtlpExporter:
             parts.append(self.encode(spans[start : start + _ENCODE_BATCH]))
             await asyncio.sleep(0)
         body = b"".join(parts)  # Concatenating protobuf messages merges them.
-        pause_s = _PAUSE_S
+        backoff = Backoff(_PAUSE_S, math.inf)
         result = SpanExportResult("it does not answer", len(spans))
         deadline = asyncio.get_running_loop().time() + self._timeout_s
         try:
@@ -105,9 +107,8 @@ class OtlpExporter:
                         return result
                     if result.wait_s > deadline - asyncio.get_running_loop().time():
                         return result
-                    spread_s = pause_s * random.uniform(0.8, 1.2)  # noqa: S311 - no secret
+                    spread_s = backoff.advance() * random.uniform(0.8, 1.2)  # noqa: S311 - no secret
                     await asyncio.sleep(max(spread_s, result.wait_s))
-                    pause_s *= 2
         except TimeoutError:
             return result._replace(wait_s=0.0)
 

@@ -25,6 +25,7 @@ from typing import Any, Final, NamedTuple
 
 import aiohttp
 
+from thaiyyal._backoff import backoff_s
 from thaiyyal._transport.aborted_uploads import UploadAbortingResponse
 from thaiyyal._transport.credentials import is_loopback_host
 from thaiyyal._transport.endpoints import Endpoint, EndpointResolver
@@ -781,8 +782,7 @@ class AddressSelector:
 
 def retry_delay_s(failures: int, settings: RetrySettings, chance: float) -> float:
     """Return a full-jitter delay: the fraction `chance` (0 to 1) of the capped exponential backoff."""
-    ceiling: float = settings.delay_first_s * 2.0 ** min(max(failures, 1) - 1, 30)
-    return min(settings.delay_max_s, ceiling) * chance
+    return backoff_s(max(failures, 1) - 1, settings.delay_first_s, settings.delay_max_s) * chance
 
 
 _HOST_PORT: Final = re.compile(r"(\[[^\s/?#@\]]+\]|[^\s:/?#@\\\[\]]+)(?::([0-9]{0,5}))?", re.ASCII)

@@ -32,6 +32,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final, Literal
 
+from thaiyyal._backoff import backoff_s
+
 SETBACKS_MAX: Final = 5
 """The maximum number of times that `stable_s` is doubled, so 10 s grows to at most 320 s."""
 
@@ -253,7 +255,7 @@ def observe(
 def record_failure(memory: AutopilotMemory, action: Action, at: float) -> AutopilotMemory:
     """Return `memory` updated so that the failed or rejected `action` is retried with backoff."""
     count = memory.failures.get(action, (0, 0.0))[0] + 1
-    return replace(memory, failures={**memory.failures, action: (count, at + min(2.0**count, 30.0))})
+    return replace(memory, failures={**memory.failures, action: (count, at + backoff_s(count, 1.0, 30.0))})
 
 
 def _update_health(

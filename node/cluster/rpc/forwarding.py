@@ -105,6 +105,7 @@ from node.coordinator.engine import (
 from node.coordinator.state.feature_levels import LEVEL
 from node.errors import NotLeader, OutcomeUnknown, Overloaded, ThaiyyalError, Unavailable
 from node.feature_levels import GRAPHQL_LEVEL
+from thaiyyal._backoff import backoff_s
 
 T = TypeVar("T")
 
@@ -155,7 +156,7 @@ class _RetryState:
         self.may_have_applied = False  # an attempt may have had an effect
         self._failing_since: float | None = None
         self._term = 0
-        self._pause_s = self._settings.pause_s
+        self._pauses = 0
 
     def wait_left(self) -> float:
         """Return the seconds that remain of the client's wait."""
@@ -189,17 +190,17 @@ class _RetryState:
         waited = now - self._started_at > settings.leader_wait_s
         if self._failing_since is None or target.term > self._term or waited:
             self._failing_since = now
-            self._pause_s = settings.pause_s
+            self._pauses = 0
         self._term = max(self._term, target.term)
         if now - self._failing_since >= settings.leader_wait_s:
             raise self._final_error(error) from None
         watch = self._engine.watch
         if (watch.leader_id, watch.term) != target and watch.leader_id is not None:
             return
-        pause_s = self._pause_s * self._engine.rng.uniform(0.5, 1.0)
-        self._pause_s = min(2 * self._pause_s, settings.pause_s_max)
+        pause_s = backoff_s(self._pauses, settings.pause_s, settings.pause_s_max)
+        self._pauses += 1
         with contextlib.suppress(Unavailable):  # the pause is over, and the leader is the same
-            await watch.wait_after(target.term, pause_s)
+            await watch.wait_after(target.term, pause_s * self._engine.rng.uniform(0.5, 1.0))
 
     def _final_error(self, error: ThaiyyalError) -> ThaiyyalError:
         """Return the error to report to the client after the last attempt."""

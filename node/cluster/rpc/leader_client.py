@@ -17,6 +17,7 @@ from node.cluster.local_reads.request_context import current_regional_request
 from node.cluster.local_reads.topology import RegionTopology
 from node.cluster.membership.facts import UnaryRpc
 from node.errors import NotLeader, OutcomeUnknown, ThaiyyalError, Unavailable
+from thaiyyal._backoff import backoff_s
 
 PAUSE_MIN_S: Final = 0.05
 PAUSE_MAX_S: Final = 1.0
@@ -109,7 +110,7 @@ class LeaderClient:
         accepted the request within `patience_s`.
         """
         deadline = self._clock() + patience_s
-        pause_s = PAUSE_MIN_S
+        pauses = 0
         hint: str | None = None
         unknown: OutcomeUnknown | None = None
         while True:
@@ -143,8 +144,8 @@ class LeaderClient:
                 last = unknown = error
                 if once_unknown is not None:
                     once_unknown()
-            wait_s = pause_s * (0.5 + self._rng.random() / 2)
+            wait_s = backoff_s(pauses, PAUSE_MIN_S, PAUSE_MAX_S) * (0.5 + self._rng.random() / 2)
             if self._clock() + wait_s >= deadline:
                 raise last
             await asyncio.sleep(wait_s)
-            pause_s = min(pause_s * 2, PAUSE_MAX_S)
+            pauses += 1

@@ -32,6 +32,7 @@ from node.features.analytics.store import jobs
 from node.features.analytics.store.catalog import PartCatalog
 from node.features.analytics.store.jobs import IngesterContext, IngesterJob, IngesterResult
 from node.features.analytics.store.parts import CATALOG_FILE, WORK_FOLDER
+from thaiyyal._backoff import Backoff
 
 log = logging.getLogger(__name__)
 
@@ -99,7 +100,7 @@ class IngestionManager:
     async def run(self) -> None:
         """Ingest executions and maintain the parts until cancelled."""
         loop = asyncio.get_running_loop()
-        waits_since, pause_s = math.inf, _RETRY_S
+        waits_since, backoff = math.inf, Backoff(_RETRY_S, _RETRY_S_MAX)
         while True:
             await until_beat(unless=self._wakeup)
             self._wakeup.clear()
@@ -111,13 +112,13 @@ class IngestionManager:
                 continue
             try:
                 await self._drain_backlog()
-                waits_since, pause_s = math.inf, _RETRY_S
+                waits_since = math.inf
+                backoff.reset()
             except (ThaiyyalError, sqlite3.Error) as error:
                 about = {"event": "analytics.failed", "error": str(error)}
                 log.warning("the tables of analytics cannot be kept up; it will be tried again", extra=about)
                 self._notify_waiters()
-                await asyncio.sleep(pause_s)
-                pause_s = min(2 * pause_s, _RETRY_S_MAX)
+                await asyncio.sleep(backoff.advance())
 
     def _is_due(self, waited_s: float) -> bool:
         settings, backlog = self._coordinator.settings, self._stores.analytics_backlog

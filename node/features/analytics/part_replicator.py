@@ -32,6 +32,7 @@ from node.features.analytics.store.catalog import PartCatalog
 from node.features.analytics.store.coverage import TableCoverage, merge_coverage
 from node.features.analytics.store.parts import PartName, TablePart
 from node.peers import PeerRpc
+from thaiyyal._backoff import Backoff
 
 log = logging.getLogger(__name__)
 
@@ -105,7 +106,7 @@ class PartReplicator:
     async def run(self) -> None:
         """Compare and copy parts until cancelled."""
         loop = asyncio.get_running_loop()
-        due_at, pause_s = loop.time() + _INITIAL_DELAY_S, _INITIAL_DELAY_S
+        due_at, backoff = loop.time() + _INITIAL_DELAY_S, Backoff(_INITIAL_DELAY_S, _RETRY_S_MAX)
         compared: frozenset[str] = frozenset()
         last_request = 0
         while True:
@@ -113,10 +114,10 @@ class PartReplicator:
             self._wakeup.clear()
             others = self._other_voters()
             if self._ingestion.copy_request not in (0, last_request):  # A new request resets the backoff.
-                pause_s = _INITIAL_DELAY_S
+                backoff.reset()
             last_request = self._ingestion.copy_request
             if self._ingestion.copy_request or self.gaps() or not others <= compared:
-                due_at = min(due_at, loop.time() + pause_s)
+                due_at = min(due_at, loop.time() + backoff.delay_s)
             if not others or (loop.time() < due_at and not self._is_requested):
                 continue
             self._is_requested = False
@@ -124,8 +125,11 @@ class PartReplicator:
                 sorted(others, key=lambda id: (id == self._node.watch.leader_id, id))
             )
             compared = others if succeeded else frozenset()
-            pause_s = _INITIAL_DELAY_S if succeeded else min(2 * pause_s, _RETRY_S_MAX)
-            due_at = loop.time() + (COMPARE_EVERY_S if succeeded else pause_s)
+            if succeeded:
+                backoff.reset()
+            else:
+                backoff.advance()
+            due_at = loop.time() + (COMPARE_EVERY_S if succeeded else backoff.delay_s)
 
     async def _compare(self, others: list[str]) -> bool:
         """Copy missing parts from the other voters. Return False if this should be retried soon."""

@@ -11,6 +11,7 @@ from typing import Final, TypeVar
 from node.errors import ThaiyyalError
 from node.features.secrets.locations import SecretLocation
 from node.features.secrets.store import StoreOutage
+from thaiyyal._backoff import backoff_s
 
 log = logging.getLogger("thaiyyal.secrets")
 
@@ -27,7 +28,7 @@ _Key = tuple[str, ...]  # (store,) or (store, tenant, path)
 @dataclass(slots=True)
 class _Outage:
     text: str
-    pause_s: float = PAUSE_S
+    probes: int = 0
     probe_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
@@ -57,8 +58,8 @@ class StoreOutageTracker:
                     return await self._try(tenant, location, read)
                 async with outage.probe_lock:
                     if self._find(tenant, location) is outage and is_wanted():
-                        await asyncio.sleep(outage.pause_s)
-                        outage.pause_s = min(outage.pause_s * 2, pause_s_max)
+                        await asyncio.sleep(backoff_s(outage.probes, PAUSE_S, pause_s_max))
+                        outage.probes += 1
                         return await self._try(tenant, location, read)
             except StoreOutage:
                 continue

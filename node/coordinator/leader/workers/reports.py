@@ -25,6 +25,7 @@ from node.feature_levels import ANALYTICS_LEVEL, COST_LEVEL, EXTENDED_FIELDS_LEV
 from node.language.messages import AttemptOccupancy, SegmentResult, StepError, Wait
 from node.worker.messages import AttemptLoss, TaskOutcome
 from node.worker.task_errors import was_cancelled
+from thaiyyal._backoff import backoff_s
 
 if TYPE_CHECKING:
     from node.coordinator.leader.leader import Leader
@@ -354,5 +355,5 @@ class ReportHandler:
         self.requeues[key] = times
         # Do not prefer the local worker again if it could not start there.
         ready.program.record_duration(key[1], None)
-        delay = min(self._settings.requeue_delay_s * 2 ** (times - 1), self._settings.requeue_delay_s_max)
+        delay = backoff_s(times - 1, self._settings.requeue_delay_s, self._settings.requeue_delay_s_max)
         self._leader.later(delay, lambda: self._leader.redispatch(ready))

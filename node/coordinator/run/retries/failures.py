@@ -42,6 +42,7 @@ from node.language import codec
 from node.language.messages import RetryPolicy, SegmentPlan, SegmentResult, StepError, Wait
 from node.language.mocks.sample_steps import ENDS_TEST_RUN
 from node.language.v2.steps.control import error_value
+from thaiyyal._backoff import backoff_s
 
 HANDED_OVER: Final = "handed_over"
 """The code of a planned loss, when a node leaves. It counts against no limit. From feature level 14 on."""
@@ -336,8 +337,7 @@ def retry_delay_s(policy: RetryPolicy, failures: int, chance: float) -> float:
     if policy.backoff == "linear":
         ceiling = min(policy.max_interval_s, policy.initial_interval_s * failures)
     else:
-        exponent = min(failures - 1, 64)  # the cap applies long before this
-        ceiling = min(policy.max_interval_s, policy.initial_interval_s * policy.multiplier**exponent)
+        ceiling = backoff_s(failures - 1, policy.initial_interval_s, policy.max_interval_s, policy.multiplier)
     return ceiling * (1.0 - policy.jitter) + ceiling * policy.jitter * chance
 
 

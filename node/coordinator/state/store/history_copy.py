@@ -27,6 +27,7 @@ from node.coordinator.state.store.history import HistoryPage
 from node.coordinator.state.store.recording_rows import RecordingsPage
 from node.coordinator.state.store.stores import Stores
 from node.errors import ThaiyyalError, Unavailable
+from thaiyyal._backoff import backoff_s
 
 log = logging.getLogger(__name__)
 
@@ -160,7 +161,7 @@ class HistoryCopier:
                     )
                 self.problem = str(error)
                 await self._sleep(
-                    min(self._settings.history_copy_retry_s * 2 ** min(failures, 10), RETRY_S_MAX)
+                    backoff_s(min(failures, 10), self._settings.history_copy_retry_s, RETRY_S_MAX)
                 )
                 continue
             failures = 0

@@ -34,6 +34,7 @@ from node.features.analytics.query_executor import fetch_leader_position
 from node.features.analytics.query_router import AnalyticsQueryRouter
 from node.features.analytics.store import jobs
 from node.features.analytics.store.parts import CATALOG_FILE, WORK_FOLDER, TablePart
+from thaiyyal._backoff import backoff_s
 
 log = logging.getLogger(__name__)
 
@@ -141,7 +142,7 @@ class _LogReconciler:
     async def run(self) -> None:
         loop = asyncio.get_running_loop()
         compared: tuple[set[str], int] = set(), -1  # The log IDs and total file size at the last round.
-        due_at, pause_s = math.inf, _RETRY_S
+        due_at, failures = math.inf, 0
         while True:
             await until_beat(unless=self._wakeup)
             self._wakeup.clear()
@@ -160,8 +161,8 @@ class _LogReconciler:
                 log.debug(
                     "imported logs were not compared", extra={"event": "analytics.logs", "error": str(error)}
                 )
-            due_at = loop.time() + pause_s if reasons else math.inf
-            pause_s = min(2 * pause_s, _RETRY_S_MAX) if reasons else _RETRY_S
+            due_at = loop.time() + backoff_s(failures, _RETRY_S, _RETRY_S_MAX) if reasons else math.inf
+            failures = failures + 1 if reasons else 0
             for waiter in [waiter for waiter in waiters if not waiter.done()]:
                 waiter.set_result(reasons)
 

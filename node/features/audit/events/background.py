@@ -16,6 +16,7 @@ from node.errors import ThaiyyalError
 from node.feature_levels import AUDIT_LOG_LEVEL
 from node.features.audit.events.queries import ReportNodeSettings
 from node.features.audit.events.state import EXPIRED_TOKENS, ExpireApiToken
+from thaiyyal._backoff import Backoff
 
 log = logging.getLogger(__name__)
 
@@ -41,10 +42,9 @@ class AuditEventRecorder(BackgroundService):
 
     async def run(self) -> None:
         """Poll until cancelled."""
-        node, pause_s = self._node, FIRST_POLL_S
+        node, backoff = self._node, Backoff(FIRST_POLL_S, POLL_S)
         while True:
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, POLL_S)
+            await asyncio.sleep(backoff.advance())
             if node.level() < AUDIT_LOG_LEVEL:
                 continue
             try:

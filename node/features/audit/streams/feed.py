@@ -27,6 +27,7 @@ from node.features.audit.streams.formatter import AuditStreamFormatter
 from node.features.audit.streams.progress import StreamProgress
 from node.features.audit.streams.sink import AuditSink, SinkUnavailable, in_flight_bytes_max
 from node.features.audit.streams.source import AuditStreamSource
+from thaiyyal._backoff import backoff_s
 
 log = logging.getLogger(__name__)
 
@@ -92,7 +93,7 @@ class AuditStreamFeed:
 
     async def run(self) -> None:
         """Deliver records until cancelled, retrying with backoff."""
-        pause_s = self._timing.retry_s
+        failures = 0
         while True:
             try:
                 await self._serve()
@@ -105,9 +106,8 @@ class AuditStreamFeed:
                     "a stream has failed", extra={"event": "audit.stream_fault", "stream": self._name}
                 )
                 problem, retry_after_s = "a fault of ours; the leader's log has it", 0.0
-            pause_s = (
-                self._timing.retry_s if self.has_succeeded else min(2 * pause_s, self._timing.retry_s_max)
-            )
+            failures = 0 if self.has_succeeded else failures + 1
+            pause_s = backoff_s(failures, self._timing.retry_s, self._timing.retry_s_max)
             self.sent, self.has_succeeded, self.problem = self.confirmed, False, problem
             self.failing_since = self.failing_since or self._source.now()
             self._read_by_receiver.clear()

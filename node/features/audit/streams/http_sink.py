@@ -8,6 +8,7 @@ temporarily failing, so the stream waits.
 from __future__ import annotations
 
 import asyncio
+import math
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
@@ -29,6 +30,7 @@ from node.features.audit.streams.sink import (
 from node.language.steps.base import HttpFailed, HttpRequest, HttpResponse
 from node.language.steps.retry_after import retry_after_s
 from node.worker.http_steps.client import AiohttpClient
+from thaiyyal._backoff import backoff_s
 
 retry_after_s_max: Final = 3600.0
 """The longest `Retry-After` delay that is honored."""
@@ -173,7 +175,7 @@ class HttpSink:
             delay_s = min(retry_after_s(response.headers, lambda: datetime.now(UTC)), retry_after_s_max)
             if response.status != _TOO_MANY or delay_s > config.response_timeout_s or waits == _WAITS_MAX:
                 break
-            await asyncio.sleep(delay_s or 2**waits)
+            await asyncio.sleep(delay_s or backoff_s(waits, 1.0, math.inf))
         if response.status == _TOO_LARGE and len(messages) > 1:
             self._sizer.shrink(len(body))
         elif 200 <= response.status < 300:

@@ -17,6 +17,7 @@ from node.errors import ThaiyyalError
 from node.features.integrations.packages.folders import PackageFolders, PackageNotUnpacked
 from node.features.integrations.packages.machines import own_machine
 from node.language.packages.descriptions import PackageDescription
+from thaiyyal._backoff import backoff_s
 
 log = logging.getLogger(__name__)
 
@@ -31,7 +32,7 @@ class _Environment:
     wheels: list[Wheel] = field(default_factory=list)
     work: asyncio.Task[None] | None = None
     problem: str = UNPACKING
-    pause_s: float = 1.0
+    failures: int = 0
     retry_at: float = 0.0
 
 
@@ -127,8 +128,8 @@ class PackageEnvironments:
                     "this node lacks a package",
                     extra={"event": "packages.lacking", "package": pin, "reason": error.message},
                 )
-            each.problem, each.pause_s = error.message, min(2 * each.pause_s, _RETRY_S_MAX)
-            each.retry_at = self._loop.time() + each.pause_s
+            each.problem, each.failures = error.message, each.failures + 1
+            each.retry_at = self._loop.time() + backoff_s(each.failures, 1.0, _RETRY_S_MAX)
         finally:
             each.work = None
 

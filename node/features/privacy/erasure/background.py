@@ -30,6 +30,7 @@ from node.features.privacy.erasure.scrub_failures import ScrubFailure
 from node.features.privacy.erasure.survey import resolve_legal_holds
 from node.features.privacy.erasure.views import is_overdue, status_of
 from node.tenants import key_of
+from thaiyyal._backoff import backoff_s
 
 log = logging.getLogger(__name__)
 
@@ -52,7 +53,7 @@ class ErasureService(BackgroundService):
         self._running: set[str] = set()
         self._leader_jobs: tuple[ErasureDriver, RetentionSweeper] | None = None
         self._scrubbed = 0  # the number of the last scrub that this process completed
-        self._failed = 0, 0.0, 0.0  # the failed scrub's number, the backoff, and when it ends
+        self._failed = 0, 0, 0.0  # the failed scrub's number, its retries, and when the backoff ends
         self._expired_total = 0
         # cached by table of legal holds and its revision
         self._exemptions: tuple[LegalHolds | None, int, RetentionExemptions] = None, 0, NO_EXEMPTIONS
@@ -163,9 +164,10 @@ class ErasureService(BackgroundService):
         await self._node.call_leader(ConfirmScrubMutation(self._node.node_id, number))
 
     async def _back_off_and_report(self, failure: ScrubFailure) -> None:
-        failed, pause_s, _ = self._failed
-        pause_s = min(2 * pause_s, _SCRUB_RETRY_S_MAX) if failed == failure.number else _RETRY_S
-        self._failed = failure.number, pause_s, self._coordinator.clock.monotonic() + pause_s
+        failed, retries, _ = self._failed
+        retries = retries + 1 if failed == failure.number else 0
+        pause_s = backoff_s(retries, _RETRY_S, _SCRUB_RETRY_S_MAX)
+        self._failed = failure.number, retries, self._coordinator.clock.monotonic() + pause_s
         with suppress(ThaiyyalError):
             await self._node.call_leader(ReportScrubFailure(self._node.node_id, failure))
 

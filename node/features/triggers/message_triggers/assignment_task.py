@@ -25,6 +25,7 @@ from node.features.triggers.message_triggers.wire import (
     TriggerStatus,
 )
 from node.worker.hosts.interfaces import HostFailed, PackageTrigger, TriggerEventStream, TriggerReadOptions
+from thaiyyal._backoff import backoff_s
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -107,7 +108,7 @@ class AssignmentTask:
                 async with asyncio.timeout(None) as self._stop_timeout:
                     while not self._is_stopping:
                         await self._run_once()
-                        pause_s = min(_PAUSE_S * 2 ** min(self._failures, 10), _PAUSE_S_MAX)
+                        pause_s = backoff_s(self._failures, _PAUSE_S, _PAUSE_S_MAX)
                         await self._pause(pause_s * self._consumer_context.rng.uniform(0.5, 1.0))
             finally:
                 self._stop_timeout = None

@@ -33,6 +33,7 @@ from node.features.triggers.message_triggers.start_requests import MessageStartB
 from node.features.triggers.message_triggers.subscription import TriggerSubscription
 from node.features.triggers.message_triggers.wire import AssignmentKey
 from node.worker.hosts.interfaces import HostFailed, TriggerEventStream, TriggerItem, TriggerReadOptions
+from thaiyyal._backoff import Backoff
 from thaiyyal.contract.triggers import TriggerContext, position_bytes_max
 
 SWEEP_S: Final = 300.0
@@ -171,7 +172,7 @@ class PartitionReader(AssignmentTask):
 
         Raises `ReadSessionSuperseded`.
         """
-        pause_s, was_held_back = 0.0, False
+        backoff, was_held_back = Backoff(_BACKOFF_S, _BACKOFF_S_MAX), False
         while not self._is_stopping:
             if capacity := await self._committer.capacity(
                 self._planner.ledger.reading, tests_start=tests_start
@@ -180,7 +181,7 @@ class PartitionReader(AssignmentTask):
                 return 1 if was_held_back else capacity
             self._report_obstacle()
             was_held_back = self._state == "held_back"
-            pause_s = await self._back_off(pause_s)
+            await self._back_off(backoff)
         return 0
 
     async def _sweep(self, reading: TriggerEventStream) -> None:
@@ -208,15 +209,16 @@ class PartitionReader(AssignmentTask):
 
         Raises `ReadSessionSuperseded` or `HostFailed`.
         """
-        pause_s = 0.0
+        backoff = Backoff(_BACKOFF_S, _BACKOFF_S_MAX)
         while steps and not self._is_stopping:
             count = await self._committer.send(steps)
             if count:
                 await self._acknowledge(reading, steps[:count])
-                steps, pause_s = steps[count:], 0.0
+                steps = steps[count:]
+                backoff.reset()
             self._report_obstacle()
             if steps and (self._committer.obstacle is not None or not count):
-                pause_s = await self._back_off(pause_s)
+                await self._back_off(backoff)
         return not steps
 
     def _report_obstacle(self) -> None:
@@ -229,12 +231,10 @@ class PartitionReader(AssignmentTask):
         else:
             self._record_failure(obstacle)
 
-    async def _back_off(self, last_pause_s: float) -> float:
-        """Wait longer than the last time, and return the length of this pause."""
+    async def _back_off(self, backoff: Backoff) -> None:
+        """Wait longer than the last time."""
         await self._release()
-        pause_s = min(max(2 * last_pause_s, _BACKOFF_S), _BACKOFF_S_MAX)
-        await self._pause(pause_s)
-        return pause_s
+        await self._pause(backoff.advance())
 
     async def _acknowledge(self, reading: TriggerEventStream, steps: list[PlannedLedgerStep]) -> None:
         if messages := sum([each.step.messages for each in steps]):
