@@ -11,7 +11,8 @@ Start with `client.py`. This package imports nothing from the rest of the projec
     api/            the API calls of each feature, such as `client.audit`
     contract/       connections, triggers and the other interfaces for step packages
     host/           the process that runs the code of a package
-    _client/        the implementation of both clients
+    _client/        the implementation of `Client`
+    _blocking/      `SyncClient` and its sub-APIs, generated from the async classes
     _transport/     HTTP, credentials, retries and failover
     _aliases.py     the import paths and names of earlier releases
 """

@@ -276,6 +276,15 @@ def add_old_names(released: str, namespace: dict[str, object]) -> None:
             namespace[old] = namespace[new]
 
 
+def _add_blocking_classes(current: str, namespace: dict[str, object]) -> None:
+    """Add the blocking classes, which a released module defined next to its async ones."""
+    from importlib.util import find_spec  # Programs that use no old path do not need it.
+
+    path = "thaiyyal._blocking." + current.removeprefix("api.").replace(".", "_")
+    if current.startswith("api.") and find_spec(path):
+        namespace.update({k: v for k, v in vars(import_module(path)).items() if k.startswith("Sync")})
+
+
 class AliasImporter:
     """An import hook that resolves a released module path to the current module."""
 
@@ -292,6 +301,7 @@ class AliasImporter:
         """Register the current module under the released path, and add the released names to it."""
         released = placeholder.__name__.removeprefix("thaiyyal.")
         module = import_module(f"thaiyyal.{MOVED[released]}")
+        _add_blocking_classes(MOVED[released], vars(module))
         add_old_names(released, vars(module))
         # Another thread that imports the same path may already hold the placeholder.
         vars(placeholder).update({k: v for k, v in vars(module).items() if not k.startswith("__")})

@@ -20,8 +20,8 @@ A call raises `ApiError` if the node rejects it (`.code` is stable), and `Unreac
 
 Executions, workflows, time travel (`at`, `evaluate`, `origin`) and GraphQL (`graphql`, `subscribe`) are methods of the
 client. Other features are attributes, such as `client.cluster`, `client.schedules` and `client.analytics`, and are
-implemented in `api/`. Both clients are defined in `_client/`, response types in `models.py`, and the HTTP layer in
-`_transport/`.
+implemented in `api/`. `Client` is defined in `_client/`, `SyncClient` in `_blocking/`, response types in `models.py`,
+and the HTTP layer in `_transport/`.
 """
 
 # Programs can also import the names that are not in `__all__`, so no import here is unused.
@@ -32,9 +32,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from thaiyyal import _aliases
+from thaiyyal._blocking.client import SyncClient
 from thaiyyal._client import sub_apis
 from thaiyyal._client.async_client import Client
-from thaiyyal._client.sync_client import SyncClient, T
+from thaiyyal._client.blocking import T
 from thaiyyal._transport.connection import DEFAULT_ADDRESS, ClusterConnection, RetrySettings, StreamFailures
 from thaiyyal._transport.payloads import fetch_references, upload_if_large, upload_large_fields
 from thaiyyal.api.access.signing import signed_fields
@@ -76,16 +77,41 @@ from thaiyyal.models import (
 )
 
 if TYPE_CHECKING:
-    from thaiyyal.api.access.control import AccessCalls, SyncAccess
-    from thaiyyal.api.access.sso import LoginCalls, SyncLogins
-    from thaiyyal.api.analytics.queries import Analytics, SyncAnalytics
-    from thaiyyal.api.approvals.decisions import DecisionCalls, SyncDecisions
-    from thaiyyal.api.audit.compliance import ComplianceCalls, SyncCompliance
-    from thaiyyal.api.audit.log import AuditCalls, SyncAudit
-    from thaiyyal.api.cluster import ClusterCalls, SyncCluster
-    from thaiyyal.api.cost import Cost, SyncCost
-    from thaiyyal.api.dead_letters import DeadLetterCalls, SyncDeadLetters
-    from thaiyyal.api.debugging.breakpoints import BreakpointCalls, SyncBreakpoints
+    from thaiyyal._blocking.access_control import SyncAccess
+    from thaiyyal._blocking.access_sso import SyncLogins
+    from thaiyyal._blocking.analytics_queries import SyncAnalytics
+    from thaiyyal._blocking.approvals_decisions import SyncDecisions
+    from thaiyyal._blocking.audit_compliance import SyncCompliance
+    from thaiyyal._blocking.audit_log import SyncAudit
+    from thaiyyal._blocking.cluster import SyncCluster
+    from thaiyyal._blocking.cost import SyncCost
+    from thaiyyal._blocking.dead_letters import SyncDeadLetters
+    from thaiyyal._blocking.debugging_breakpoints import SyncBreakpoints
+    from thaiyyal._blocking.editor_drafts import SyncDrafts
+    from thaiyyal._blocking.editor_test_runs import SyncTestRuns
+    from thaiyyal._blocking.integrations_connections import SyncConnections
+    from thaiyyal._blocking.integrations_packages import SyncPackages
+    from thaiyyal._blocking.kv import SyncValues
+    from thaiyyal._blocking.optimizer import SyncOptimizer
+    from thaiyyal._blocking.privacy_classification import SyncClassification
+    from thaiyyal._blocking.privacy_erasure import SyncErasure
+    from thaiyyal._blocking.privacy_subject_requests import SyncSubjectRequests
+    from thaiyyal._blocking.regions import SyncRegions
+    from thaiyyal._blocking.templates_calls import SyncTemplates
+    from thaiyyal._blocking.templates_catalogues import SyncCatalogues
+    from thaiyyal._blocking.triggers_schedules import SyncCalendars, SyncSchedules
+    from thaiyyal._blocking.workflows_migrations import SyncMigrations
+    from thaiyyal._blocking.workflows_releases import SyncReleases
+    from thaiyyal.api.access.control import AccessCalls
+    from thaiyyal.api.access.sso import LoginCalls
+    from thaiyyal.api.analytics.queries import Analytics
+    from thaiyyal.api.approvals.decisions import DecisionCalls
+    from thaiyyal.api.audit.compliance import ComplianceCalls
+    from thaiyyal.api.audit.log import AuditCalls
+    from thaiyyal.api.cluster import ClusterCalls
+    from thaiyyal.api.cost import Cost
+    from thaiyyal.api.dead_letters import DeadLetterCalls
+    from thaiyyal.api.debugging.breakpoints import BreakpointCalls
     from thaiyyal.api.debugging.time_travel import (
         Evaluation,
         EvaluationScope,
@@ -94,21 +120,21 @@ if TYPE_CHECKING:
         TimeTravelCalls,
         ValueLineage,
     )
-    from thaiyyal.api.editor.drafts import DraftCalls, SyncDrafts
-    from thaiyyal.api.editor.test_runs import SyncTestRuns, TestRunCalls
-    from thaiyyal.api.integrations.connections import ConnectionCalls, SyncConnections
-    from thaiyyal.api.integrations.packages import PackageCalls, SyncPackages
-    from thaiyyal.api.kv import SyncValues, ValueCalls
-    from thaiyyal.api.optimizer import OptimizerCalls, SyncOptimizer
-    from thaiyyal.api.privacy.classification import ClassificationCalls, SyncClassification
-    from thaiyyal.api.privacy.erasure import ErasureCalls, SyncErasure
-    from thaiyyal.api.privacy.subject_requests import SubjectRequestCalls, SyncSubjectRequests
-    from thaiyyal.api.regions import RegionCalls, SyncRegions
-    from thaiyyal.api.templates.calls import SyncTemplates, TemplateCalls
-    from thaiyyal.api.templates.catalogues import CatalogueCalls, SyncCatalogues
-    from thaiyyal.api.triggers.schedules import CalendarCalls, ScheduleCalls, SyncCalendars, SyncSchedules
-    from thaiyyal.api.workflows.migrations import MigrationCalls, SyncMigrations
-    from thaiyyal.api.workflows.releases import ReleaseCalls, SyncReleases
+    from thaiyyal.api.editor.drafts import DraftCalls
+    from thaiyyal.api.editor.test_runs import TestRunCalls
+    from thaiyyal.api.integrations.connections import ConnectionCalls
+    from thaiyyal.api.integrations.packages import PackageCalls
+    from thaiyyal.api.kv import ValueCalls
+    from thaiyyal.api.optimizer import OptimizerCalls
+    from thaiyyal.api.privacy.classification import ClassificationCalls
+    from thaiyyal.api.privacy.erasure import ErasureCalls
+    from thaiyyal.api.privacy.subject_requests import SubjectRequestCalls
+    from thaiyyal.api.regions import RegionCalls
+    from thaiyyal.api.templates.calls import TemplateCalls
+    from thaiyyal.api.templates.catalogues import CatalogueCalls
+    from thaiyyal.api.triggers.schedules import CalendarCalls, ScheduleCalls
+    from thaiyyal.api.workflows.migrations import MigrationCalls
+    from thaiyyal.api.workflows.releases import ReleaseCalls
 
     LetterCalls = DeadLetterCalls
     SyncLetters = SyncDeadLetters

@@ -28,6 +28,8 @@ ATTRIBUTES = {
     "trials": "test_runs",
     "optimizing": "optimizer",
 }
+# These released methods already required a keyword, which they passed to the async method through `**`.
+REQUIRED_KEYWORDS = {"SyncAccess.grant": ["reason"], "SyncAnalytics.put_goal": ["share"]}
 
 Modules = dict[str, ast.Module]
 Function = ast.FunctionDef | ast.AsyncFunctionDef
@@ -83,6 +85,7 @@ def accepts_released_calls(function: Any, released: Function) -> bool:
     keywords = {each.arg: default for each, default in zip(args.kwonlyargs, args.kw_defaults, strict=True)}
     required = positional[: len(positional) - len(args.defaults)]
     required += [name for name, default in keywords.items() if default is None]
+    required += REQUIRED_KEYWORDS.get(function.__qualname__, [])
     named = [p for p in current.values() if p.kind not in (p.VAR_POSITIONAL, p.VAR_KEYWORD)]
     return (
         [p.name for p in named if p.kind != p.KEYWORD_ONLY][: len(positional)] == positional

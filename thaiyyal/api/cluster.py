@@ -12,7 +12,7 @@ another node.
 from __future__ import annotations
 
 import logging
-from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, Literal, TypeVar, cast
 from urllib.parse import quote
@@ -271,73 +271,6 @@ def _warn_if_keys_omitted(headers: Mapping[str, str]) -> None:
         logging.getLogger("thaiyyal.cluster").warning(
             "this backup lacks the keys of its marked data; keep them too, with backup(keys=file.write)"
         )
-
-
-class SyncCluster:
-    """The blocking version of `ClusterCalls`, available as `SyncClient.cluster`."""
-
-    def __init__(self, calls: ClusterCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        self._calls = calls
-        self._wait = wait
-
-    def view(self) -> Cluster:
-        """See `ClusterCalls.view`."""
-        return cast(Cluster, self._wait(self._calls.view()))
-
-    def members(self) -> tuple[Member, ...]:
-        """See `ClusterCalls.members`."""
-        return cast(tuple[Member, ...], self._wait(self._calls.members()))
-
-    def create_token(
-        self, *, role: TokenRole = "any", ttl_s: float = 3600.0, uses: int = 1, note: str = ""
-    ) -> JoinToken:
-        """See `ClusterCalls.create_token`."""
-        made = self._wait(self._calls.create_token(role=role, ttl_s=ttl_s, uses=uses, note=note))
-        return cast(JoinToken, made)
-
-    def tokens(self) -> tuple[JoinToken, ...]:
-        """See `ClusterCalls.tokens`."""
-        return cast(tuple[JoinToken, ...], self._wait(self._calls.tokens()))
-
-    def revoke_token(self, token_id: str) -> None:
-        """See `ClusterCalls.revoke_token`."""
-        self._wait(self._calls.revoke_token(token_id))
-
-    def pause(self, node: str, *, on: bool = True, reason: str = "", by: str = "") -> Member:
-        """See `ClusterCalls.pause`."""
-        return cast(Member, self._wait(self._calls.pause(node, on=on, reason=reason, by=by)))
-
-    def drain(self, node: str, *, on: bool = True, within_s: float | None = None) -> Member:
-        """See `ClusterCalls.drain`."""
-        return cast(Member, self._wait(self._calls.drain(node, on=on, within_s=within_s)))
-
-    def encryption(self) -> Mapping[str, Any]:
-        """See `ClusterCalls.encryption`."""
-        return cast(Mapping[str, Any], self._wait(self._calls.encryption()))
-
-    def rewrap_keys(self) -> Mapping[str, Any]:
-        """See `ClusterCalls.rewrap_keys`."""
-        return cast(Mapping[str, Any], self._wait(self._calls.rewrap_keys()))
-
-    def new_data_key(self, tenant: str | None = None) -> Mapping[str, Any]:
-        """See `ClusterCalls.new_data_key`."""
-        return cast(Mapping[str, Any], self._wait(self._calls.new_data_key(tenant)))
-
-    def new_link_key(self) -> Mapping[str, Any]:
-        """See `ClusterCalls.new_link_key`."""
-        return cast(Mapping[str, Any], self._wait(self._calls.new_link_key()))
-
-    def leave(self) -> str:
-        """See `ClusterCalls.leave`."""
-        return cast(str, self._wait(self._calls.leave()))
-
-    def transfer_leadership(self, to: str | None = None) -> str:
-        """See `ClusterCalls.transfer_leadership`."""
-        return cast(str, self._wait(self._calls.transfer_leadership(to)))
-
-    def remove(self, node: str, *, force: bool = False) -> None:
-        """See `ClusterCalls.remove`."""
-        self._wait(self._calls.remove(node, force=force))
 
 
 def _parse_member(item: Mapping[str, Any]) -> Member:

@@ -9,7 +9,7 @@ or a string. Floats are rejected. Days are in UTC.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Coroutine, Mapping
+from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
 from datetime import date
 from decimal import Decimal
@@ -178,56 +178,6 @@ class Cost:
         (`would_do`).
         """
         return await query_tables(self._connection, "GET", "/v1/cost/sizes/nodes", {})
-
-
-class SyncCost:
-    """The blocking version of `Cost`. `write` is called in the client's thread."""
-
-    def __init__(self, calls: Cost, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        self._calls = calls
-        self._wait = wait
-
-    def report(self, by: str = "workflow", **options: Any) -> JsonObject:
-        """See `Cost.report`."""
-        return cast(JsonObject, self._wait(self._calls.report(by, **options)))
-
-    def export(self, write: ChunkWriter, **options: Any) -> None:
-        """See `Cost.export`."""
-        self._wait(self._calls.export(write, **options))
-
-    def prices(self) -> JsonObject:
-        """See `Cost.prices`."""
-        return cast(JsonObject, self._wait(self._calls.prices()))
-
-    def set_prices(self, prices: Mapping[str, Any]) -> JsonObject:
-        """See `Cost.set_prices`."""
-        return cast(JsonObject, self._wait(self._calls.set_prices(prices)))
-
-    def budgets(self, tenant: str | None = None, *, all_tenants: bool = False) -> tuple[JsonObject, ...]:
-        """See `Cost.budgets`."""
-        return cast(tuple[JsonObject, ...], self._wait(self._calls.budgets(tenant, all_tenants=all_tenants)))
-
-    def budget(self, tenant: str, period: BudgetPeriod, *, workflow: str | None = None) -> JsonObject:
-        """See `Cost.budget`."""
-        return cast(JsonObject, self._wait(self._calls.budget(tenant, period, workflow=workflow)))
-
-    def put_budget(
-        self, tenant: str, period: BudgetPeriod, amount: Money | EllipsisType = ..., **terms: Any
-    ) -> JsonObject:
-        """See `Cost.put_budget`."""
-        return cast(JsonObject, self._wait(self._calls.put_budget(tenant, period, amount, **terms)))
-
-    def delete_budget(self, tenant: str, period: BudgetPeriod, *, workflow: str | None = None) -> None:
-        """See `Cost.delete_budget`."""
-        self._wait(self._calls.delete_budget(tenant, period, workflow=workflow))
-
-    def sizes(self, workflow: str | None = None) -> JsonObject:
-        """See `Cost.sizes`."""
-        return cast(JsonObject, self._wait(self._calls.sizes(workflow)))
-
-    def node_sizes(self) -> JsonObject:
-        """See `Cost.node_sizes`."""
-        return cast(JsonObject, self._wait(self._calls.node_sizes()))
 
 
 def as_json(answer: Any) -> Any:

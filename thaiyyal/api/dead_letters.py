@@ -15,9 +15,9 @@ An action on one dead letter is retried only if the error shows that nothing hap
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
+from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, TypeVar
 from urllib.parse import quote, urlencode
 
 from thaiyyal._transport.connection import ClusterConnection
@@ -158,6 +158,16 @@ class DeadLetterCalls:
             for line in lines:
                 yield _parse_dead_letter(json.loads(line))
 
+    async def _export_by_page(self, *, inputs: bool, **filters: Any) -> AsyncIterator[DeadLetter]:
+        """Implement the blocking `export`, which holds no response open while its caller handles an item."""
+        cursor: str | None = None
+        while True:
+            page, cursor = await self.list(limit=200, cursor=cursor, **filters)
+            for letter in page:
+                yield await self.get(letter.id, inputs=True) if inputs else letter
+            if cursor is None:
+                return
+
     async def _change(self, letter_id: str, action: str, body: Any) -> Execution:
         path = f"{_path(letter_id)}/{action}"
         return parse_execution(await self._connection.call("POST", path, body=body, repeatable=False))
@@ -177,59 +187,6 @@ class DeadLetterCalls:
         return _parse_bulk_result(
             await self._connection.call("POST", path, body=body, answer_s=_bulk_timeout_s)
         )
-
-
-class SyncDeadLetters:
-    """The blocking version of `DeadLetterCalls`, available as `SyncClient.dead_letters`."""
-
-    def __init__(self, calls: DeadLetterCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        self._calls = calls
-        self._wait = wait
-
-    def list(
-        self, *, limit: int = 50, cursor: str | None = None, **filters: Any
-    ) -> tuple[tuple[DeadLetter, ...], str | None]:
-        """See `DeadLetterCalls.list`."""
-        found = self._wait(self._calls.list(limit=limit, cursor=cursor, **filters))
-        return cast(tuple[tuple[DeadLetter, ...], str | None], found)
-
-    def groups(self, *, limit: int = 100, **filters: Any) -> tuple[DeadLetterGroup, ...]:
-        """See `DeadLetterCalls.groups`."""
-        return cast(tuple[DeadLetterGroup, ...], self._wait(self._calls.groups(limit=limit, **filters)))
-
-    def get(self, letter_id: str, *, inputs: bool = False) -> DeadLetter:
-        """See `DeadLetterCalls.get`."""
-        return cast(DeadLetter, self._wait(self._calls.get(letter_id, inputs=inputs)))
-
-    def redrive(self, letter_id: str, **options: Any) -> Execution:
-        """See `DeadLetterCalls.redrive`."""
-        return cast(Execution, self._wait(self._calls.redrive(letter_id, **options)))
-
-    def resolve(self, letter_id: str, value: Any) -> Execution:
-        """See `DeadLetterCalls.resolve`."""
-        return cast(Execution, self._wait(self._calls.resolve(letter_id, value)))
-
-    def purge(self, letter_id: str) -> Execution:
-        """See `DeadLetterCalls.purge`."""
-        return cast(Execution, self._wait(self._calls.purge(letter_id)))
-
-    def redrive_all(self, **options: Any) -> DeadLetterBulkResult:
-        """See `DeadLetterCalls.redrive_all`."""
-        return cast(DeadLetterBulkResult, self._wait(self._calls.redrive_all(**options)))
-
-    def purge_all(self, **options: Any) -> DeadLetterBulkResult:
-        """See `DeadLetterCalls.purge_all`."""
-        return cast(DeadLetterBulkResult, self._wait(self._calls.purge_all(**options)))
-
-    def export(self, *, inputs: bool = False, **filters: Any) -> Iterator[DeadLetter]:
-        """Yield all matching dead letters, newest first, and fetch pages as they are needed."""
-        cursor: str | None = None
-        while True:
-            page, cursor = self.list(limit=200, cursor=cursor, **filters)
-            for letter in page:
-                yield self.get(letter.id, inputs=True) if inputs else letter
-            if cursor is None:
-                return
 
 
 def _query(filters: Mapping[str, Any]) -> dict[str, str]:

@@ -9,9 +9,9 @@ The store is linearizable. Once a write has returned, every later read sees it, 
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, cast
+from typing import Any, Final
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
@@ -78,46 +78,6 @@ class ValueCalls:
         """Delete a value, or fail with `not_found`."""
         query = {} if if_revision is None else {"if_revision": str(if_revision)}
         await self._connection.call("DELETE", _path(key), query=query, key=secrets.token_hex(12))
-
-
-class SyncValues:
-    """The blocking version of `ValueCalls`, available as `SyncClient.kv`."""
-
-    def __init__(self, calls: ValueCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        self._calls = calls
-        self._wait = wait
-
-    def get(self, key: str, *, stale: bool = False) -> Value:
-        """See `ValueCalls.get`."""
-        return cast(Value, self._wait(self._calls.get(key, stale=stale)))
-
-    def list(
-        self, *, prefix: str = "", limit: int = 100, cursor: str | None = None, stale: bool = False
-    ) -> tuple[tuple[Value, ...], str | None]:
-        """See `ValueCalls.list`."""
-        found = self._wait(self._calls.list(prefix=prefix, limit=limit, cursor=cursor, stale=stale))
-        return cast(tuple[tuple[Value, ...], str | None], found)
-
-    def put(
-        self,
-        key: str,
-        value: Any,
-        *,
-        if_revision: int | None = None,
-        classes: str | Sequence[str] | None = None,
-        subject: str | Sequence[str] | None = None,
-    ) -> Value:
-        """See `ValueCalls.put`."""
-        return cast(
-            Value,
-            self._wait(
-                self._calls.put(key, value, if_revision=if_revision, classes=classes, subject=subject)
-            ),
-        )
-
-    def delete(self, key: str, *, if_revision: int | None = None) -> None:
-        """See `ValueCalls.delete`."""
-        self._wait(self._calls.delete(key, if_revision=if_revision))
 
 
 def _path(key: str) -> str:

@@ -9,7 +9,7 @@ Results are the JSON objects of the HTTP API. A suggestion's number identifies o
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Sequence
 from typing import Any, Final, TypedDict, Unpack, cast
 from urllib.parse import quote
 
@@ -110,46 +110,6 @@ class OptimizerCalls:
 
     async def _call(self, method: str, path: str, body: Any = None) -> JsonObject:
         return cast(JsonObject, await self._connection.call(method, path, body=body))
-
-
-class SyncOptimizer:
-    """The blocking version of `OptimizerCalls`."""
-
-    def __init__(self, calls: OptimizerCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        self._calls = calls
-        self._wait = wait
-
-    def suggestions(self, workflow_id: str) -> JsonObject:
-        """See `OptimizerCalls.suggestions`."""
-        return cast(JsonObject, self._wait(self._calls.suggestions(workflow_id)))
-
-    def look(self, workflow_id: str) -> JsonObject:
-        """See `OptimizerCalls.look`."""
-        return cast(JsonObject, self._wait(self._calls.look(workflow_id)))
-
-    def suggestion(self, workflow_id: str, number: int) -> JsonObject:
-        """See `OptimizerCalls.suggestion`."""
-        return cast(JsonObject, self._wait(self._calls.suggestion(workflow_id, number)))
-
-    def plan(self, workflow_id: str, numbers: Sequence[int], **options: Any) -> JsonObject:
-        """See `OptimizerCalls.plan`."""
-        return cast(JsonObject, self._wait(self._calls.plan(workflow_id, numbers, **options)))
-
-    def try_out(self, workflow_id: str, numbers: Sequence[int], **options: Any) -> JsonObject:
-        """See `OptimizerCalls.try_out`."""
-        return cast(JsonObject, self._wait(self._calls.try_out(workflow_id, numbers, **options)))
-
-    def decline(self, workflow_id: str, number: int, **options: Any) -> JsonObject:
-        """See `OptimizerCalls.decline`."""
-        return cast(JsonObject, self._wait(self._calls.decline(workflow_id, number, **options)))
-
-    def set_auto(self, workflow_id: str, on: bool) -> JsonObject:
-        """See `OptimizerCalls.set_auto`."""
-        return cast(JsonObject, self._wait(self._calls.set_auto(workflow_id, on)))
-
-    def what_if(self, workflow_id: str, **options: Any) -> JsonObject:
-        """See `OptimizerCalls.what_if`."""
-        return cast(JsonObject, self._wait(self._calls.what_if(workflow_id, **options)))
 
 
 def _path(workflow_id: str, *below: str | int) -> str:

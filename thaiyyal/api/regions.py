@@ -12,9 +12,9 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
+from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final, cast
+from typing import Any, Final
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
@@ -215,44 +215,6 @@ class RegionCalls:
             if error.status < 500 and error.status != 429:
                 raise
             return None
-
-
-class SyncRegions:
-    """The blocking version of `RegionCalls`, available as `SyncClient.regions`."""
-
-    def __init__(self, calls: RegionCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        self._calls = calls
-        self._wait = wait
-
-    def view(self) -> RegionsOverview:
-        """See `RegionCalls.view`."""
-        return cast(RegionsOverview, self._wait(self._calls.view()))
-
-    def drain(self, region: str) -> RegionDrain:
-        """See `RegionCalls.drain`."""
-        return cast(RegionDrain, self._wait(self._calls.drain(region)))
-
-    def undrain(self, region: str) -> RegionDrain:
-        """See `RegionCalls.undrain`."""
-        return cast(RegionDrain, self._wait(self._calls.undrain(region)))
-
-    def drill(self, region: str, *, for_s: float) -> Drill:
-        """See `RegionCalls.drill`."""
-        return cast(Drill, self._wait(self._calls.drill(region, for_s=for_s)))
-
-    def end_drill(self, region: str) -> Drill:
-        """See `RegionCalls.end_drill`."""
-        return cast(Drill, self._wait(self._calls.end_drill(region)))
-
-    def follow(self, drill: Drill) -> Iterator[Drill]:
-        """See `RegionCalls.follow`."""
-        changes = self._calls.follow(drill)
-
-        async def step() -> Drill | None:
-            return await anext(changes, None)
-
-        while (found := self._wait(step())) is not None:
-            yield found
 
 
 def _has_progressed(found: Drill, previous: Drill, *, is_from_leader: bool) -> bool:

@@ -150,7 +150,8 @@ async def test_programs_without_asyncio_have_the_same_calls(office: ScheduleServ
 
 
 def test_both_clients_have_the_same_methods() -> None:
-    from thaiyyal.api.triggers.schedules import CalendarCalls, ScheduleCalls, SyncCalendars, SyncSchedules
+    from thaiyyal.api.triggers.schedules import CalendarCalls, ScheduleCalls
+    from thaiyyal.client import SyncCalendars, SyncSchedules
 
     for calls, blocking in ((ScheduleCalls, SyncSchedules), (CalendarCalls, SyncCalendars)):
         names = {name for name in vars(calls) if not name.startswith("_")}

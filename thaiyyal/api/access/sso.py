@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Final
 
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.login_store import (
@@ -103,20 +103,3 @@ class LoginCalls:
         """Ask the cluster to reject the JWT of a login. If that fails, the JWT stays valid until it expires."""
         with suppress(ClientError):
             await self._connection.call_with_token(login.token, "DELETE", "/v1/sessions/current")
-
-
-class SyncLogins:
-    """The blocking version of `LoginCalls`, available as `SyncClient.logins`."""
-
-    def __init__(self, calls: LoginCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        self._calls = calls
-        self._wait = wait
-
-    def log_in(self, show: Callable[[LoginCode], None], *, fresh: bool = False) -> str:
-        """See `LoginCalls.log_in`."""
-        return str(self._wait(self._calls.log_in(show, fresh=fresh)))
-
-    def log_out(self) -> bool | None:
-        """See `LoginCalls.log_out`."""
-        found: bool | None = self._wait(self._calls.log_out())
-        return found

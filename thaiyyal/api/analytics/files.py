@@ -10,7 +10,7 @@ For example:
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncGenerator, Callable, Coroutine, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, fields
 from typing import Any, Final, TypeVar, cast
@@ -167,38 +167,6 @@ class AnalyticsFiles:
             async for chunk in chunks:
                 write(chunk)
         return headers[0]
-
-
-class SyncAnalyticsFiles:
-    """The blocking version of `AnalyticsFiles`. `write` is called in the client's thread."""
-
-    def __init__(self, calls: AnalyticsFiles, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        self._files = calls
-        self._wait = wait
-
-    def export(self, write: ChunkWriter, workflow: str | None = None, **options: Any) -> ExportSummary:
-        """See `AnalyticsFiles.export`."""
-        return cast(ExportSummary, self._wait(self._files.export(write, workflow, **options)))
-
-    def import_log(self, name: str, content: bytes, *, replace: bool = False) -> ImportedLog:
-        """See `AnalyticsFiles.import_log`."""
-        return cast(ImportedLog, self._wait(self._files.import_log(name, content, replace=replace)))
-
-    def logs(self) -> tuple[ImportedLog, ...]:
-        """See `AnalyticsFiles.logs`."""
-        return cast(tuple[ImportedLog, ...], self._wait(self._files.logs()))
-
-    def delete_log(self, name: str) -> None:
-        """See `AnalyticsFiles.delete_log`."""
-        self._wait(self._files.delete_log(name))
-
-    def files(self, *, node: str | None = None, all_tenants: bool = False) -> TableFiles:
-        """See `AnalyticsFiles.files`."""
-        return cast(TableFiles, self._wait(self._files.files(node=node, all_tenants=all_tenants)))
-
-    def read_file(self, write: ChunkWriter, files: TableFiles, file: TableFile) -> None:
-        """See `AnalyticsFiles.read_file`."""
-        self._wait(self._files.read_file(write, files, file))
 
 
 def _log_path(name: str) -> str:

@@ -13,13 +13,13 @@ default is the last 7 days. Export and import are in `files.py`.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, TypedDict, Unpack, cast
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
-from thaiyyal.api.analytics.files import AnalyticsFiles, SyncAnalyticsFiles
+from thaiyyal.api.analytics.files import AnalyticsFiles
 
 JsonObject = Mapping[str, Any]
 
@@ -241,94 +241,6 @@ class Analytics(AnalyticsFiles):
             if page["cursor"] is None:
                 return tuple(items)
             query["cursor"] = page["cursor"]
-
-
-class SyncAnalytics(SyncAnalyticsFiles):
-    """The blocking version of `Analytics`."""
-
-    def __init__(self, calls: Analytics, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        super().__init__(calls, wait)
-        self._calls = calls
-
-    def sql(self, sql: str, params: Mapping[str, Any] | None = None, *, all_tenants: bool = False) -> Rows:
-        """See `Analytics.sql`."""
-        return cast(Rows, self._wait(self._calls.sql(sql, params, all_tenants=all_tenants)))
-
-    def tables(self) -> tuple[JsonObject, ...]:
-        """See `Analytics.tables`."""
-        return cast(tuple[JsonObject, ...], self._wait(self._calls.tables()))
-
-    def workflows(self) -> JsonObject:
-        """See `Analytics.workflows`."""
-        return cast(JsonObject, self._wait(self._calls.workflows()))
-
-    def status(self) -> tuple[JsonObject, ...]:
-        """See `Analytics.status`."""
-        return cast(tuple[JsonObject, ...], self._wait(self._calls.status()))
-
-    def time(self, workflow: str, **options: Any) -> JsonObject:
-        """See `Analytics.time`."""
-        return cast(JsonObject, self._wait(self._calls.time(workflow, **options)))
-
-    def paths(self, workflow: str, **options: Any) -> JsonObject:
-        """See `Analytics.paths`."""
-        return cast(JsonObject, self._wait(self._calls.paths(workflow, **options)))
-
-    def compare(self, workflow: str, **options: Any) -> JsonObject:
-        """See `Analytics.compare`."""
-        return cast(JsonObject, self._wait(self._calls.compare(workflow, **options)))
-
-    def anomalies(self, workflow: str | None = None, **options: Any) -> JsonObject:
-        """See `Analytics.anomalies`."""
-        return cast(JsonObject, self._wait(self._calls.anomalies(workflow, **options)))
-
-    def goals(self, *, all_tenants: bool = False) -> JsonObject:
-        """See `Analytics.goals`."""
-        return cast(JsonObject, self._wait(self._calls.goals(all_tenants=all_tenants)))
-
-    def goal(self, name: str) -> JsonObject:
-        """See `Analytics.goal`."""
-        return cast(JsonObject, self._wait(self._calls.goal(name)))
-
-    def put_goal(self, name: str, **terms: Any) -> JsonObject:
-        """See `Analytics.put_goal`."""
-        return cast(JsonObject, self._wait(self._calls.put_goal(name, **terms)))
-
-    def delete_goal(self, name: str) -> None:
-        """See `Analytics.delete_goal`."""
-        self._wait(self._calls.delete_goal(name))
-
-    def queries(self) -> tuple[JsonObject, ...]:
-        """See `Analytics.queries`."""
-        return cast(tuple[JsonObject, ...], self._wait(self._calls.queries()))
-
-    def query(self, name: str) -> JsonObject:
-        """See `Analytics.query`."""
-        return cast(JsonObject, self._wait(self._calls.query(name)))
-
-    def put_query(self, name: str, sql: str, *, about: str = "") -> JsonObject:
-        """See `Analytics.put_query`."""
-        return cast(JsonObject, self._wait(self._calls.put_query(name, sql, about=about)))
-
-    def delete_query(self, name: str) -> None:
-        """See `Analytics.delete_query`."""
-        self._wait(self._calls.delete_query(name))
-
-    def dashboards(self) -> tuple[JsonObject, ...]:
-        """See `Analytics.dashboards`."""
-        return cast(tuple[JsonObject, ...], self._wait(self._calls.dashboards()))
-
-    def dashboard(self, name: str) -> JsonObject:
-        """See `Analytics.dashboard`."""
-        return cast(JsonObject, self._wait(self._calls.dashboard(name)))
-
-    def put_dashboard(self, name: str, panels: Sequence[JsonObject], *, title: str = "") -> JsonObject:
-        """See `Analytics.put_dashboard`."""
-        return cast(JsonObject, self._wait(self._calls.put_dashboard(name, panels, title=title)))
-
-    def delete_dashboard(self, name: str) -> None:
-        """See `Analytics.delete_dashboard`."""
-        self._wait(self._calls.delete_dashboard(name))
 
 
 async def query_tables(

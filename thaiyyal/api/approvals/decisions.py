@@ -20,9 +20,9 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Coroutine, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final, cast
+from typing import Any, Final
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
@@ -268,71 +268,6 @@ class DecisionCalls:
     async def _decide(self, request: str, action: str, body: Mapping[str, str]) -> ChangeRequest:
         path = f"{_path(request)}/{action}"
         return _parse_change_request(await self._connection.call("POST", path, body=body, repeatable=False))
-
-
-class SyncDecisions:
-    """The blocking version of `DecisionCalls`, available as `SyncClient.approvals`."""
-
-    def __init__(self, calls: DecisionCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        self._calls = calls
-        self._wait = wait
-
-    def list(self, *, all: bool = False) -> tuple[tuple[ChangeRequest, ...], tuple[Approval, ...]]:
-        """See `DecisionCalls.list`."""
-        return cast(
-            tuple[tuple[ChangeRequest, ...], tuple[Approval, ...]], self._wait(self._calls.list(all=all))
-        )
-
-    def get(self, request: str) -> ChangeRequest:
-        """See `DecisionCalls.get`."""
-        return cast(ChangeRequest, self._wait(self._calls.get(request)))
-
-    def agree(self, request: str, *, comment: str = "") -> ChangeRequest:
-        """See `DecisionCalls.agree`."""
-        return cast(ChangeRequest, self._wait(self._calls.agree(request, comment=comment)))
-
-    def refuse(self, request: str, *, comment: str = "") -> ChangeRequest:
-        """See `DecisionCalls.refuse`."""
-        return cast(ChangeRequest, self._wait(self._calls.refuse(request, comment=comment)))
-
-    def withdraw(self, request: str, *, comment: str = "") -> ChangeRequest:
-        """See `DecisionCalls.withdraw`."""
-        return cast(ChangeRequest, self._wait(self._calls.withdraw(request, comment=comment)))
-
-    def urgent(self, request: str, *, reason: str) -> ChangeRequest:
-        """See `DecisionCalls.urgent`."""
-        return cast(ChangeRequest, self._wait(self._calls.urgent(request, reason=reason)))
-
-    def wait(self, request: str, *, timeout_s: float | None = None) -> ChangeRequest:
-        """See `DecisionCalls.wait`."""
-        return cast(ChangeRequest, self._wait(self._calls.wait(request, timeout_s=timeout_s)))
-
-    def question(self, id: str) -> ApprovalDetails:
-        """See `DecisionCalls.question`."""
-        return cast(ApprovalDetails, self._wait(self._calls.question(id)))
-
-    def answer(
-        self,
-        question: ApprovalDetails | str,
-        choice: str,
-        fields: Mapping[str, Any] | None = None,
-        *,
-        key: str | None = None,
-    ) -> Execution:
-        """See `DecisionCalls.answer`."""
-        return cast(Execution, self._wait(self._calls.answer(question, choice, fields, key=key)))
-
-    def hand_on(self, question: ApprovalDetails | str, to: str, *, text: str = "") -> ApprovalDetails:
-        """See `DecisionCalls.hand_on`."""
-        return cast(ApprovalDetails, self._wait(self._calls.hand_on(question, to, text=text)))
-
-    def ask_back(self, question: ApprovalDetails | str, text: str) -> ApprovalDetails:
-        """See `DecisionCalls.ask_back`."""
-        return cast(ApprovalDetails, self._wait(self._calls.ask_back(question, text)))
-
-    def reply(self, question: ApprovalDetails | str, text: str) -> ApprovalDetails:
-        """See `DecisionCalls.reply`."""
-        return cast(ApprovalDetails, self._wait(self._calls.reply(question, text)))
 
 
 def poll_delays_s() -> Iterator[float]:

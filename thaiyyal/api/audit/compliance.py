@@ -8,7 +8,7 @@ For example:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from datetime import date
 from typing import Any, Final
 from urllib.parse import quote
@@ -105,35 +105,3 @@ class ComplianceCalls:
                 "take_away": revoke_ids[at : at + _REVIEW_BATCH_MAX],
             }
             await self._connection.call("POST", "/v1/access/review", body=body)
-
-
-class SyncCompliance:
-    """The blocking version of `ComplianceCalls`."""
-
-    def __init__(self, calls: ComplianceCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        self._calls = calls
-        self._wait = wait
-
-    def standards(self) -> Document:
-        """See `ComplianceCalls.standards`."""
-        found: Document = self._wait(self._calls.standards())
-        return found
-
-    def report(self, standard: str, first: date | str, last: date | str, **options: Any) -> Document:
-        """See `ComplianceCalls.report`."""
-        found: Document = self._wait(self._calls.report(standard, first, last, **options))
-        return found
-
-    def files(self, standard: str, first: date | str, last: date | str, **options: Any) -> Mapping[str, str]:
-        """See `ComplianceCalls.files`."""
-        found: Mapping[str, str] = self._wait(self._calls.files(standard, first, last, **options))
-        return found
-
-    def review(self) -> Document:
-        """See `ComplianceCalls.review`."""
-        found: Document = self._wait(self._calls.review())
-        return found
-
-    def answer_review(self, *, keep: Iterable[str] = (), take_away: Iterable[str] = ()) -> None:
-        """See `ComplianceCalls.answer_review`."""
-        self._wait(self._calls.answer_review(keep=keep, take_away=take_away))

@@ -8,15 +8,14 @@ A record is a mapping with `number`, `at` (Unix time in milliseconds), `tenant`,
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
-from typing import Any, Final
+from collections.abc import AsyncIterator, Mapping
+from typing import Any
 from urllib.parse import quote, urlencode
 
 from thaiyyal._transport.connection import ClusterConnection
-from thaiyyal.api.audit.streams import StreamCalls, SyncStreams
+from thaiyyal.api.audit.streams import StreamCalls
 
 Record = Mapping[str, Any]
-_END: Final = None
 
 
 class AuditCalls:
@@ -86,47 +85,3 @@ def _query_params(**fields: str | float | None) -> dict[str, str]:
         for name, value in fields.items()
         if value is not None
     }
-
-
-class SyncAudit:
-    """The blocking version of `AuditCalls`."""
-
-    def __init__(self, calls: AuditCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        self._calls = calls
-        self._wait = wait
-        self.streams = SyncStreams(calls.streams, wait)
-
-    def list(self, **filters: Any) -> tuple[tuple[Record, ...], str | None]:
-        """See `AuditCalls.list`."""
-        found: tuple[tuple[Record, ...], str | None] = self._wait(self._calls.list(**filters))
-        return found
-
-    def export(self, **filters: Any) -> Iterator[bytes]:
-        """See `AuditCalls.export`."""
-        return self._iterate_blocking(self._calls.export(**filters))
-
-    def export_history(self, execution_id: str) -> Iterator[bytes]:
-        """See `AuditCalls.export_history`."""
-        return self._iterate_blocking(self._calls.export_history(execution_id))
-
-    def status(self) -> Mapping[str, Any]:
-        """See `AuditCalls.status`."""
-        found: Mapping[str, Any] = self._wait(self._calls.status())
-        return found
-
-    def prove(self, number: int) -> Mapping[str, Any]:
-        """See `AuditCalls.prove`."""
-        found: Mapping[str, Any] = self._wait(self._calls.prove(number))
-        return found
-
-    def seal(self) -> Mapping[str, Any]:
-        """See `AuditCalls.seal`."""
-        found: Mapping[str, Any] = self._wait(self._calls.seal())
-        return found
-
-    def _iterate_blocking(self, chunks: AsyncIterator[bytes]) -> Iterator[bytes]:
-        async def next_chunk() -> bytes | None:
-            return await anext(chunks, _END)
-
-        while (chunk := self._wait(next_chunk())) is not None:
-            yield chunk

@@ -8,7 +8,7 @@ admin of all tenants passes `of` to select a tenant's stream instead of a cluste
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Literal, cast
 from urllib.parse import quote
 
@@ -88,38 +88,6 @@ class StreamCalls:
     async def delete(self, name: str, *, of: str | None = None) -> None:
         """Delete a stream, or fail with `not_found`."""
         await self._connection.call("DELETE", _path(name), query=_tenant_query(of))
-
-
-class SyncStreams:
-    """The blocking version of `StreamCalls`."""
-
-    def __init__(self, calls: StreamCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        self._calls = calls
-        self._wait = wait
-
-    def put(self, name: str, to: str, **more: Any) -> Stream:
-        """See `StreamCalls.put`."""
-        return cast(Stream, self._wait(self._calls.put(name, to, **more)))
-
-    def list(self, *, of: str | None = None) -> tuple[Stream, ...]:
-        """See `StreamCalls.list`."""
-        return cast(tuple[Stream, ...], self._wait(self._calls.list(of=of)))
-
-    def get(self, name: str, *, of: str | None = None) -> Stream:
-        """See `StreamCalls.get`."""
-        return cast(Stream, self._wait(self._calls.get(name, of=of)))
-
-    def pause(self, name: str, *, of: str | None = None) -> Stream:
-        """See `StreamCalls.pause`."""
-        return cast(Stream, self._wait(self._calls.pause(name, of=of)))
-
-    def resume(self, name: str, *, of: str | None = None) -> Stream:
-        """See `StreamCalls.resume`."""
-        return cast(Stream, self._wait(self._calls.resume(name, of=of)))
-
-    def delete(self, name: str, *, of: str | None = None) -> None:
-        """See `StreamCalls.delete`."""
-        self._wait(self._calls.delete(name, of=of))
 
 
 def _path(name: str) -> str:

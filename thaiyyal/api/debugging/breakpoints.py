@@ -10,9 +10,9 @@ Use `client.at` to inspect a paused step, and `client.skip` to skip it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, cast
+from typing import Any, Final
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
@@ -127,38 +127,6 @@ class BreakpointCalls:
             body["input"] = await upload_if_large(self._connection, input)
         route = f"/v1/executions/{quote(execution_id, safe='')}/continue"
         return parse_execution(await self._connection.call("POST", route, body=body, key=key))
-
-
-class SyncBreakpoints:
-    """The blocking version of `BreakpointCalls`, available as `SyncClient.breakpoints`."""
-
-    def __init__(self, calls: BreakpointCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        self._calls = calls
-        self._wait = wait
-
-    def add(self, workflow_id: str, step: str, **options: Any) -> Breakpoint:
-        """See `BreakpointCalls.add`."""
-        return cast(Breakpoint, self._wait(self._calls.add(workflow_id, step, **options)))
-
-    def list(self, *, workflow_id: str | None = None) -> tuple[Breakpoint, ...]:
-        """See `BreakpointCalls.list`."""
-        return cast(tuple[Breakpoint, ...], self._wait(self._calls.list(workflow_id=workflow_id)))
-
-    def get(self, breakpoint_id: str) -> Breakpoint:
-        """See `BreakpointCalls.get`."""
-        return cast(Breakpoint, self._wait(self._calls.get(breakpoint_id)))
-
-    def extend(self, breakpoint_id: str, *, for_s: float) -> Breakpoint:
-        """See `BreakpointCalls.extend`."""
-        return cast(Breakpoint, self._wait(self._calls.extend(breakpoint_id, for_s=for_s)))
-
-    def remove(self, breakpoint_id: str) -> Breakpoint:
-        """See `BreakpointCalls.remove`."""
-        return cast(Breakpoint, self._wait(self._calls.remove(breakpoint_id)))
-
-    def go_on(self, execution_id: str, **options: Any) -> Execution:
-        """See `BreakpointCalls.go_on`."""
-        return cast(Execution, self._wait(self._calls.go_on(execution_id, **options)))
 
 
 def _path(breakpoint_id: str) -> str:

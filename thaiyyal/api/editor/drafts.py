@@ -8,9 +8,9 @@ For example:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, cast
+from typing import Any
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
@@ -55,26 +55,6 @@ class DraftCalls:
     async def discard(self, draft_id: str) -> None:
         """Delete one of the caller's drafts, or fail with `not_found`."""
         await self._connection.call("DELETE", _path(draft_id))
-
-
-class SyncDrafts:
-    """The blocking version of `DraftCalls`, available as `SyncClient.drafts`."""
-
-    def __init__(self, calls: DraftCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        self._calls = calls
-        self._wait = wait
-
-    def list(self, *, workflow_id: str | None = None) -> tuple[Draft, ...]:
-        """See `DraftCalls.list`."""
-        return cast(tuple[Draft, ...], self._wait(self._calls.list(workflow_id=workflow_id)))
-
-    def get(self, draft_id: str) -> Draft:
-        """See `DraftCalls.get`."""
-        return cast(Draft, self._wait(self._calls.get(draft_id)))
-
-    def discard(self, draft_id: str) -> None:
-        """See `DraftCalls.discard`."""
-        self._wait(self._calls.discard(draft_id))
 
 
 def _path(draft_id: str) -> str:

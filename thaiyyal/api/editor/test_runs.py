@@ -13,9 +13,9 @@ index of the element, or a list of indexes for nested loops.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, fields
-from typing import Any, Final, TypedDict, Unpack, cast
+from typing import Any, Final, TypedDict, Unpack
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
@@ -227,42 +227,6 @@ class TestRunCalls:
         query = {"wait_s": f"{min(wait_s, 300.0):.3f}"} if wait_s > 0 else {}
         path = f"/v1/trials/{quote(trial_id, safe='')}/verdict"
         return parse_verdict(await self._connection.call("GET", path, query=query, answer_s=wait_s))
-
-
-class SyncTestRuns:
-    """The blocking version of `TestRunCalls`, available as `SyncClient.test_runs`."""
-
-    def __init__(self, calls: TestRunCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        self._calls = calls
-        self._wait = wait
-
-    def look(self, workflow: Payload, step: str, **source: Unpack[SampleDataSource]) -> StepScope:
-        """See `TestRunCalls.look`."""
-        return cast(StepScope, self._wait(self._calls.look(workflow, step, **source)))
-
-    def evaluate(self, workflow: Payload, step: str, text: str, **options: Any) -> ExpressionResult:
-        """See `TestRunCalls.evaluate`."""
-        return cast(ExpressionResult, self._wait(self._calls.evaluate(workflow, step, text, **options)))
-
-    def start(self, workflow: Payload, step: str | None = None, **options: Any) -> Execution:
-        """See `TestRunCalls.start`."""
-        return cast(Execution, self._wait(self._calls.start(workflow, step, **options)))
-
-    def get(self, trial_id: str, *, wait_s: float = 0.0) -> TestRun:
-        """See `TestRunCalls.get`."""
-        return cast(TestRun, self._wait(self._calls.get(trial_id, wait_s=wait_s)))
-
-    def run(self, workflow: Payload, step: str | None = None, **options: Any) -> TestRun:
-        """See `TestRunCalls.run`."""
-        return cast(TestRun, self._wait(self._calls.run(workflow, step, **options)))
-
-    def on_sample(self, workflow: Payload, sample: Mapping[str, Any], **options: Any) -> SampleVerdict:
-        """See `TestRunCalls.on_sample`."""
-        return cast(SampleVerdict, self._wait(self._calls.on_sample(workflow, sample, **options)))
-
-    def verdict(self, trial_id: str, *, wait_s: float = 0.0) -> SampleVerdict:
-        """See `TestRunCalls.verdict`."""
-        return cast(SampleVerdict, self._wait(self._calls.verdict(trial_id, wait_s=wait_s)))
 
 
 def _without_none(source: SampleDataSource) -> dict[str, Any]:

@@ -8,7 +8,7 @@ Steps and triggers refer to a connection by name.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from dataclasses import fields as fields_of
 from typing import Any, Final, TypeVar, cast
@@ -135,49 +135,6 @@ class ConnectionCalls:
     async def remove(self, name: str, *, force: bool = False) -> None:
         """Delete a connection. Without `force`, this fails with `conflict` while a workflow or schedule uses it."""
         await self._call("DELETE", _path(name), query={"force": "true"} if force else {})
-
-
-class SyncConnections:
-    """The blocking version of `ConnectionCalls`, available as `SyncClient.connections`."""
-
-    def __init__(self, calls: ConnectionCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        self._calls = calls
-        self._run_blocking = wait
-
-    def _wait(self, work: Coroutine[Any, Any, T]) -> T:
-        return cast(T, self._run_blocking(work))
-
-    def types(self) -> tuple[ConnectionType, ...]:
-        """See `ConnectionCalls.types`."""
-        return self._wait(self._calls.types())
-
-    def list(self, *, type: str | None = None) -> tuple[StoredConnection, ...]:
-        """See `ConnectionCalls.list`."""
-        return self._wait(self._calls.list(type=type))
-
-    def get(self, name: str) -> StoredConnection:
-        """See `ConnectionCalls.get`."""
-        return self._wait(self._calls.get(name))
-
-    def set(
-        self, name: str, fields: Mapping[str, Any], *, type: str | None = None, only_new: bool = False
-    ) -> StoredConnection:
-        """See `ConnectionCalls.set`."""
-        return self._wait(self._calls.set(name, fields, type=type, only_new=only_new))
-
-    def test(
-        self, name: str, fields: Mapping[str, Any] | None = None, *, type: str | None = None
-    ) -> ConnectionTest:
-        """See `ConnectionCalls.test`."""
-        return self._wait(self._calls.test(name, fields, type=type))
-
-    def allow(self, name: str, *places: str, remove: Sequence[str] = ()) -> StoredConnection:
-        """See `ConnectionCalls.allow`."""
-        return self._wait(self._calls.allow(name, *places, remove=remove))
-
-    def remove(self, name: str, *, force: bool = False) -> None:
-        """See `ConnectionCalls.remove`."""
-        self._wait(self._calls.remove(name, force=force))
 
 
 def _path(name: str) -> str:

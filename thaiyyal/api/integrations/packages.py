@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import time
-from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Any, Final, cast
@@ -115,36 +115,6 @@ class PackageCalls:
     async def machines(self) -> Mapping[str, Any]:
         """Return the Python versions and CPU architectures of the nodes, as `GET /v1/machines` does."""
         return cast(Mapping[str, Any], await self._connection.call("GET", "/v1/machines", answer_s=30.0))
-
-
-class SyncPackages:
-    """The blocking version of `PackageCalls`, available as `SyncClient.packages`."""
-
-    def __init__(self, calls: PackageCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        self._calls = calls
-        self._wait = wait
-
-    def add(
-        self, wheels: Wheels, *, name: str | None = None, partial: bool = False, wait_s: float = 300.0
-    ) -> Package:
-        """See `PackageCalls.add`."""
-        return cast(Package, self._wait(self._calls.add(wheels, name=name, partial=partial, wait_s=wait_s)))
-
-    def list(self) -> tuple[Package, ...]:
-        """See `PackageCalls.list`."""
-        return cast(tuple[Package, ...], self._wait(self._calls.list()))
-
-    def get(self, name: str) -> Package:
-        """See `PackageCalls.get`."""
-        return cast(Package, self._wait(self._calls.get(name)))
-
-    def remove(self, name: str, *, drop_versions: bool = False) -> None:
-        """See `PackageCalls.remove`."""
-        self._wait(self._calls.remove(name, drop_versions=drop_versions))
-
-    def machines(self) -> Mapping[str, Any]:
-        """See `PackageCalls.machines`."""
-        return cast(Mapping[str, Any], self._wait(self._calls.machines()))
 
 
 def _path(name: str) -> str:

@@ -8,7 +8,7 @@ For example:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from typing import Any, TypeVar, cast
 from urllib.parse import quote
@@ -171,52 +171,6 @@ class ClassificationCalls:
             body["cursor"] = page["cursor"]
             if on_page is not None:
                 on_page(total)
-
-
-class SyncClassification:
-    """The blocking version of `ClassificationCalls`, available as `SyncClient.classification`."""
-
-    def __init__(self, calls: ClassificationCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        self._calls = calls
-        self._wait = wait
-
-    def put(
-        self,
-        workflow: str,
-        *,
-        subjects: Sequence[str] = (),
-        inputs: DataClassesByName | None = None,
-        steps: DataClassesByName | None = None,
-    ) -> Classification:
-        """See `ClassificationCalls.put`."""
-        return cast(
-            Classification,
-            self._wait(self._calls.put(workflow, subjects=subjects, inputs=inputs, steps=steps)),
-        )
-
-    def get(self, workflow: str) -> Classification:
-        """See `ClassificationCalls.get`."""
-        return cast(Classification, self._wait(self._calls.get(workflow)))
-
-    def remove(self, workflow: str) -> None:
-        """See `ClassificationCalls.remove`."""
-        self._wait(self._calls.remove(workflow))
-
-    def way(self, workflow: str, *, version: VersionPin = None) -> DataFlow:
-        """See `ClassificationCalls.way`."""
-        return cast(DataFlow, self._wait(self._calls.way(workflow, version=version)))
-
-    def reseal(
-        self,
-        workflow: str,
-        *,
-        dry_run: bool = False,
-        on_page: Callable[[ReencryptionResult], None] | None = None,
-    ) -> ReencryptionResult:
-        """See `ClassificationCalls.reseal`."""
-        return cast(
-            ReencryptionResult, self._wait(self._calls.reseal(workflow, dry_run=dry_run, on_page=on_page))
-        )
 
 
 def _accumulate(total: Any, more: Any) -> Any:

@@ -10,9 +10,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, fields
-from functools import wraps
 from typing import Any, Final, ParamSpec, TypeVar, cast
 from urllib.parse import quote
 
@@ -249,30 +248,6 @@ class ErasureCalls:
         """Return the most recent scrub, and the nodes that it is waiting for."""
         response = await self._call("GET", "/v1/data:scrub")
         return _parse_dataclass(Scrub, response, waits_for=_parse_blockers(response))
-
-
-class SyncErasure:
-    """The blocking version of `ErasureCalls`, available as `SyncClient.erasure`."""
-
-    def __init__(self, calls: ErasureCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        def blocking(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, T]:
-            return wraps(method)(lambda *given, **named: wait(method(*given, **named)))
-
-        self.classes = blocking(calls.classes)
-        self.put_class = blocking(calls.put_class)
-        self.would_expire = blocking(calls.would_expire)
-        self.delete_class = blocking(calls.delete_class)
-        self.holds = blocking(calls.holds)
-        self.hold = blocking(calls.hold)
-        self.release = blocking(calls.release)
-        self.preview = blocking(calls.preview)
-        self.erase = blocking(calls.erase)
-        self.get = blocking(calls.get)
-        self.wait = blocking(calls.wait)
-        self.list = blocking(calls.list)
-        self.withdraw = blocking(calls.withdraw)
-        self.scrub = blocking(calls.scrub)
-        self.last_scrub = blocking(calls.last_scrub)
 
 
 def _path(kind: str, name: str) -> str:

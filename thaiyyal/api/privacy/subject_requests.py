@@ -14,7 +14,7 @@ import json
 import os
 import secrets
 import tempfile
-from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from pathlib import Path
 from typing import IO, Any, Final
 
@@ -168,37 +168,3 @@ def _read_summary(file: IO[bytes]) -> JsonObject:
     except (zipfile.BadZipFile, KeyError):
         raise Unreachable("the export broke off before its end; ask for it again") from None
     return summary
-
-
-class SyncSubjectRequests:
-    """The blocking version of `SubjectRequestCalls`."""
-
-    def __init__(
-        self, calls: SubjectRequestCalls, wait: Callable[[Coroutine[Any, Any, JsonObject]], JsonObject]
-    ) -> None:
-        self._calls = calls
-        self._wait = wait
-
-    def find(self, subject: str, **options: Any) -> JsonObject:
-        """See `SubjectRequestCalls.find`."""
-        return self._wait(self._calls.find(subject, **options))
-
-    def search(self, subject: str, **options: Any) -> JsonObject:
-        """See `SubjectRequestCalls.search`."""
-        return self._wait(self._calls.search(subject, **options))
-
-    def reads(self, subject: str) -> JsonObject:
-        """See `SubjectRequestCalls.reads`."""
-        return self._wait(self._calls.reads(subject))
-
-    def check(self, workflow_id: str | None = None, **options: Any) -> JsonObject:
-        """See `SubjectRequestCalls.check`."""
-        return self._wait(self._calls.check(workflow_id, **options))
-
-    def export(self, subject: str, path: str | os.PathLike[str], **options: Any) -> JsonObject:
-        """See `SubjectRequestCalls.export`."""
-        return self._wait(self._calls.export(subject, path, **options))
-
-    def export_login(self, login: str, path: str | os.PathLike[str], **options: Any) -> JsonObject:
-        """See `SubjectRequestCalls.export_login`."""
-        return self._wait(self._calls.export_login(login, path, **options))

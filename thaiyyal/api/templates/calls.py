@@ -9,7 +9,7 @@ A template is named `NAME` or `CATALOGUE/NAME`. Results are the JSON objects of 
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any, Final, Literal, TypedDict, Unpack, cast
 from urllib.parse import quote
 
@@ -166,66 +166,6 @@ class TemplateCalls:
 
     async def _call(self, method: str, path: str, **options: Any) -> JsonObject:
         return cast(JsonObject, await self._connection.call(method, path, **options))
-
-
-class SyncTemplates:
-    """The blocking version of `TemplateCalls`, available as `SyncClient.templates`."""
-
-    def __init__(self, calls: TemplateCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        self._calls = calls
-        self._wait = wait
-
-    def search(self, words: str = "", **filters: Unpack[TemplateFilters]) -> JsonObject:
-        """See `TemplateCalls.search`."""
-        return cast(JsonObject, self._wait(self._calls.search(words, **filters)))
-
-    def get(self, template: str) -> JsonObject:
-        """See `TemplateCalls.get`."""
-        return cast(JsonObject, self._wait(self._calls.get(template)))
-
-    def trial(
-        self,
-        template: str,
-        *,
-        sample: str | None = None,
-        answers: Mapping[str, Any] | None = None,
-        asks_others: bool = True,
-    ) -> JsonObject:
-        """See `TemplateCalls.trial`."""
-        return cast(
-            JsonObject,
-            self._wait(self._calls.trial(template, sample=sample, answers=answers, asks_others=asks_others)),
-        )
-
-    def use(
-        self, template: str, *, workflow_id: str | None = None, **how: Unpack[TemplateUseOptions]
-    ) -> JsonObject:
-        """See `TemplateCalls.use`."""
-        return cast(JsonObject, self._wait(self._calls.use(template, workflow_id=workflow_id, **how)))
-
-    def update(self, workflow_id: str, **how: Unpack[TemplateUpdateOptions]) -> JsonObject:
-        """See `TemplateCalls.update`."""
-        return cast(JsonObject, self._wait(self._calls.update(workflow_id, **how)))
-
-    def sample_from(self, execution_id: str) -> JsonObject:
-        """See `TemplateCalls.sample_from`."""
-        return cast(JsonObject, self._wait(self._calls.sample_from(execution_id)))
-
-    def find_secrets(self, texts: Sequence[str]) -> JsonObject:
-        """See `TemplateCalls.find_secrets`."""
-        return cast(JsonObject, self._wait(self._calls.find_secrets(texts)))
-
-    def origin(self, workflow_id: str) -> JsonObject:
-        """See `TemplateCalls.origin`."""
-        return cast(JsonObject, self._wait(self._calls.origin(workflow_id)))
-
-    def origins(self) -> Sequence[JsonObject]:
-        """See `TemplateCalls.origins`."""
-        return cast(Sequence[JsonObject], self._wait(self._calls.origins()))
-
-    def package_files(self, catalogue: str) -> Sequence[JsonObject]:
-        """See `TemplateCalls.package_files`."""
-        return cast(Sequence[JsonObject], self._wait(self._calls.package_files(catalogue)))
 
 
 def _path(template: str) -> str:

@@ -12,9 +12,9 @@ from __future__ import annotations
 import asyncio
 import io
 import zipfile
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
-from typing import Any, Final, cast
+from typing import Any, Final
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
@@ -136,55 +136,6 @@ class CatalogueCalls:
             )
             parts.append(stored["payload"])
         return {"folder": parts}
-
-
-class SyncCatalogues:
-    """The blocking version of `CatalogueCalls`, available as `SyncClient.catalogues`."""
-
-    def __init__(self, calls: CatalogueCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        self._calls = calls
-        self._wait = wait
-
-    def add(
-        self,
-        name: str,
-        source: str,
-        *,
-        key: str | bytes | None = None,
-        files: Files | None = None,
-        ref: str | None = None,
-        connection: str | None = None,
-        cluster: bool = False,
-        every_s: int | None = None,
-    ) -> Catalogue:
-        """See `CatalogueCalls.add`."""
-        call = self._calls.add(
-            name,
-            source,
-            key=key,
-            files=files,
-            ref=ref,
-            connection=connection,
-            cluster=cluster,
-            every_s=every_s,
-        )
-        return cast(Catalogue, self._wait(call))
-
-    def list(self) -> tuple[Catalogue, ...]:
-        """See `CatalogueCalls.list`."""
-        return cast(tuple[Catalogue, ...], self._wait(self._calls.list()))
-
-    def get(self, name: str) -> Catalogue:
-        """See `CatalogueCalls.get`."""
-        return cast(Catalogue, self._wait(self._calls.get(name)))
-
-    def refresh(self, name: str, *, files: Files | None = None) -> Catalogue:
-        """See `CatalogueCalls.refresh`."""
-        return cast(Catalogue, self._wait(self._calls.refresh(name, files=files)))
-
-    def remove(self, name: str) -> None:
-        """See `CatalogueCalls.remove`."""
-        self._wait(self._calls.remove(name))
 
 
 def _zip_files(files: Files) -> bytes:

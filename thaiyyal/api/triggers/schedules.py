@@ -14,10 +14,10 @@ from __future__ import annotations
 
 import json
 import secrets
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import date
-from typing import Any, cast
+from typing import Any
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
@@ -389,133 +389,6 @@ class CalendarCalls:
     async def delete(self, name: str) -> None:
         """Delete a calendar. This fails with `conflict` while a schedule uses it."""
         await self._connection.call("DELETE", _calendar_path(name))
-
-
-class SyncSchedules:
-    """The blocking version of `ScheduleCalls`, available as `SyncClient.schedules`."""
-
-    def __init__(self, calls: ScheduleCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        self._calls = calls
-        self._wait = wait
-
-    def put(
-        self,
-        name: str,
-        definition: Mapping[str, Any],
-        *,
-        if_revision: int | None = None,
-        positions: str | None = None,
-    ) -> Schedule:
-        """See `ScheduleCalls.put`."""
-        putting = self._calls.put(name, definition, if_revision=if_revision, positions=positions)
-        return cast(Schedule, self._wait(putting))
-
-    def get(self, name: str) -> Schedule:
-        """See `ScheduleCalls.get`."""
-        return cast(Schedule, self._wait(self._calls.get(name)))
-
-    def list(self, *, limit: int = 100, cursor: str | None = None) -> tuple[tuple[Schedule, ...], str | None]:
-        """See `ScheduleCalls.list`."""
-        found = self._wait(self._calls.list(limit=limit, cursor=cursor))
-        return cast(tuple[tuple[Schedule, ...], str | None], found)
-
-    def delete(self, name: str) -> None:
-        """See `ScheduleCalls.delete`."""
-        self._wait(self._calls.delete(name))
-
-    def next(self, name: str, **options: Any) -> tuple[ScheduledTime, ...]:
-        """See `ScheduleCalls.next`."""
-        return cast(tuple[ScheduledTime, ...], self._wait(self._calls.next(name, **options)))
-
-    def preview(self, when: Mapping[str, Any], **options: Any) -> tuple[ScheduledTime, ...]:
-        """See `ScheduleCalls.preview`."""
-        return cast(tuple[ScheduledTime, ...], self._wait(self._calls.preview(when, **options)))
-
-    def log(
-        self, name: str, *, limit: int = 100, cursor: str | None = None
-    ) -> tuple[tuple[ScheduleLogEntry, ...], str | None]:
-        """See `ScheduleCalls.log`."""
-        found = self._wait(self._calls.log(name, limit=limit, cursor=cursor))
-        return cast(tuple[tuple[ScheduleLogEntry, ...], str | None], found)
-
-    def pause(self, name: str, *, reason: str = "") -> Schedule:
-        """See `ScheduleCalls.pause`."""
-        return cast(Schedule, self._wait(self._calls.pause(name, reason=reason)))
-
-    def resume(self, name: str, *, reason: str = "") -> Schedule:
-        """See `ScheduleCalls.resume`."""
-        return cast(Schedule, self._wait(self._calls.resume(name, reason=reason)))
-
-    def begin(self, name: str, at: str | None = None, **options: Any) -> Schedule:
-        """See `ScheduleCalls.begin`."""
-        return cast(Schedule, self._wait(self._calls.begin(name, at, **options)))
-
-    def dry_run(
-        self, name: str, definition: Mapping[str, Any] | None = None, **options: Any
-    ) -> tuple[DryRunStart, ...]:
-        """See `ScheduleCalls.dry_run`."""
-        return cast(tuple[DryRunStart, ...], self._wait(self._calls.dry_run(name, definition, **options)))
-
-    def new_address(self, name: str) -> Schedule:
-        """See `ScheduleCalls.new_address`."""
-        return cast(Schedule, self._wait(self._calls.new_address(name)))
-
-    def run(
-        self, name: str, *, time: TimeInput | None = None, delivery: str | None = None, key: str | None = None
-    ) -> Execution:
-        """See `ScheduleCalls.run`."""
-        return cast(Execution, self._wait(self._calls.run(name, time=time, delivery=delivery, key=key)))
-
-    def backfill(self, name: str, start: TimeInput, end: TimeInput, **options: Any) -> Backfill:
-        """See `ScheduleCalls.backfill`."""
-        return cast(Backfill, self._wait(self._calls.backfill(name, start, end, **options)))
-
-    def backfills(self, name: str) -> tuple[Backfill, ...]:
-        """See `ScheduleCalls.backfills`."""
-        return cast(tuple[Backfill, ...], self._wait(self._calls.backfills(name)))
-
-    def pause_backfill(self, name: str, backfill_id: str) -> Backfill:
-        """See `ScheduleCalls.pause_backfill`."""
-        return cast(Backfill, self._wait(self._calls.pause_backfill(name, backfill_id)))
-
-    def resume_backfill(self, name: str, backfill_id: str) -> Backfill:
-        """See `ScheduleCalls.resume_backfill`."""
-        return cast(Backfill, self._wait(self._calls.resume_backfill(name, backfill_id)))
-
-    def cancel_backfill(self, name: str, backfill_id: str) -> Backfill:
-        """See `ScheduleCalls.cancel_backfill`."""
-        return cast(Backfill, self._wait(self._calls.cancel_backfill(name, backfill_id)))
-
-    def send_event(
-        self, type: str, data: Any = None, *, source: str, id: str | None = None, subject: str | None = None
-    ) -> tuple[Mapping[str, Any], ...]:
-        """See `ScheduleCalls.send_event`."""
-        sending = self._calls.send_event(type, data, source=source, id=id, subject=subject)
-        return cast(tuple[Mapping[str, Any], ...], self._wait(sending))
-
-
-class SyncCalendars:
-    """The blocking version of `CalendarCalls`, available as `SyncClient.calendars`."""
-
-    def __init__(self, calls: CalendarCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        self._calls = calls
-        self._wait = wait
-
-    def put(self, name: str, definition: Mapping[str, Any], *, if_revision: int | None = None) -> Calendar:
-        """See `CalendarCalls.put`."""
-        return cast(Calendar, self._wait(self._calls.put(name, definition, if_revision=if_revision)))
-
-    def get(self, name: str) -> Calendar:
-        """See `CalendarCalls.get`."""
-        return cast(Calendar, self._wait(self._calls.get(name)))
-
-    def list(self) -> tuple[Calendar, ...]:
-        """See `CalendarCalls.list`."""
-        return cast(tuple[Calendar, ...], self._wait(self._calls.list()))
-
-    def delete(self, name: str) -> None:
-        """See `CalendarCalls.delete`."""
-        self._wait(self._calls.delete(name))
 
 
 def _path(name: str, *more: str) -> str:

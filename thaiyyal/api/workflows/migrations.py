@@ -10,9 +10,9 @@ For example:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, fields
-from typing import Any, Final, cast
+from typing import Any, Final
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
@@ -121,59 +121,6 @@ class MigrationCalls:
         return tuple(
             map(_parse_migration, (await self._connection.call("GET", _path(workflow_id)))["migrations"])
         )
-
-
-class SyncMigrations:
-    """The blocking version of `MigrationCalls`, available as `SyncClient.migrations`."""
-
-    def __init__(self, calls: MigrationCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        self._calls = calls
-        self._wait = wait
-
-    def start(
-        self,
-        workflow_id: str,
-        *,
-        to: int | str,
-        from_version: int | None = None,
-        executions: Sequence[str] | None = None,
-        resend_unknown: bool = False,
-        wait_s: float = 600.0,
-        reason: str = "",
-        dry_run: bool = False,
-    ) -> Migration:
-        """See `MigrationCalls.start`."""
-        call = self._calls.start(
-            workflow_id,
-            to=to,
-            from_version=from_version,
-            executions=executions,
-            resend_unknown=resend_unknown,
-            wait_s=wait_s,
-            reason=reason,
-            dry_run=dry_run,
-        )
-        return cast(Migration, self._wait(call))
-
-    def get(self, workflow_id: str, migration_id: str) -> Migration:
-        """See `MigrationCalls.get`."""
-        return cast(Migration, self._wait(self._calls.get(workflow_id, migration_id)))
-
-    def wait(
-        self, workflow_id: str, migration_id: str, *, on_progress: Callable[[Migration], None] | None = None
-    ) -> Migration:
-        """See `MigrationCalls.wait`."""
-        return cast(
-            Migration, self._wait(self._calls.wait(workflow_id, migration_id, on_progress=on_progress))
-        )
-
-    def stop(self, workflow_id: str, migration_id: str) -> Migration:
-        """See `MigrationCalls.stop`."""
-        return cast(Migration, self._wait(self._calls.stop(workflow_id, migration_id)))
-
-    def list(self, workflow_id: str) -> tuple[Migration, ...]:
-        """See `MigrationCalls.list`."""
-        return cast(tuple[Migration, ...], self._wait(self._calls.list(workflow_id)))
 
 
 def _path(workflow_id: str, *more: str) -> str:

@@ -10,9 +10,9 @@ read it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, cast
+from typing import Any
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
@@ -268,50 +268,6 @@ class ReleaseCalls:
         params = {"reason": reason, "if_version": if_version, **more}
         body = {name: value for name, value in params.items() if value is not None}
         return _parse_labels(await self._connection.call(method, path, body=body))
-
-
-class SyncReleases:
-    """The blocking version of `ReleaseCalls`, available as `SyncClient.releases`."""
-
-    def __init__(self, calls: ReleaseCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
-        self._calls = calls
-        self._wait = wait
-
-    def labels(self, workflow_id: str) -> WorkflowLabels:
-        """See `ReleaseCalls.labels`."""
-        return cast(WorkflowLabels, self._wait(self._calls.labels(workflow_id)))
-
-    def release(self, name: str, **options: Any) -> WorkflowLabels:
-        """See `ReleaseCalls.release`."""
-        return cast(WorkflowLabels, self._wait(self._calls.release(name, **options)))
-
-    def hold(self, workflow_id: str, **options: Any) -> WorkflowLabels:
-        """See `ReleaseCalls.hold`."""
-        return cast(WorkflowLabels, self._wait(self._calls.hold(workflow_id, **options)))
-
-    def go_on(self, workflow_id: str, **options: Any) -> WorkflowLabels:
-        """See `ReleaseCalls.go_on`."""
-        return cast(WorkflowLabels, self._wait(self._calls.go_on(workflow_id, **options)))
-
-    def rollback(self, workflow_id: str, **options: Any) -> WorkflowLabels:
-        """See `ReleaseCalls.rollback`."""
-        return cast(WorkflowLabels, self._wait(self._calls.rollback(workflow_id, **options)))
-
-    def set_label(self, name: str, label: str, **options: Any) -> WorkflowLabels:
-        """See `ReleaseCalls.set_label`."""
-        return cast(WorkflowLabels, self._wait(self._calls.set_label(name, label, **options)))
-
-    def delete_label(self, workflow_id: str, label: str, **options: Any) -> WorkflowLabels:
-        """See `ReleaseCalls.delete_label`."""
-        return cast(WorkflowLabels, self._wait(self._calls.delete_label(workflow_id, label, **options)))
-
-    def use(self, workflow_id: str) -> VersionUsage:
-        """See `ReleaseCalls.use`."""
-        return cast(VersionUsage, self._wait(self._calls.use(workflow_id)))
-
-    def compatibility(self, workflow_id: str, **options: Any) -> Compatibility:
-        """See `ReleaseCalls.compatibility`."""
-        return cast(Compatibility, self._wait(self._calls.compatibility(workflow_id, **options)))
 
 
 def _path(*parts: str) -> str:
