@@ -232,7 +232,7 @@ def anywhere() -> None:
 
 def no_floor() -> None:
     """Let a replica serve region-local reads that are older than what the client has already seen."""
-    from node.cluster.local_reads.router import LocalReadRouter
+    from node.features.regions.local_reads.router import LocalReadRouter
 
     _patch(LocalReadRouter, "_floor_for", lambda self, resource_id, is_cut_off: 0)
 

@@ -29,10 +29,10 @@ from msgspec.inspect import StructType, Type, type_info
 from gossip import messages as gossip
 from gossip.meta import NodeMeta
 from node.cluster import admin, control, vault_rows
-from node.cluster.local_reads import wire as near
 from node.cluster.membership import facts
 from node.cluster.payloads import wire as payload_wire
 from node.cluster.pki import certificate_signer, trust_wire
+from node.cluster.rpc import leader_progress
 from node.cluster.rpc import wire as engine
 from node.cluster.rpc.queries import COMMAND, group_by_method
 from node.coordinator import change_feed, operations
@@ -106,6 +106,7 @@ from node.features.kv import state as kv
 from node.features.optimizer.estimates import analytics_queries as expecting
 from node.features.privacy.classification import candidates, payload_cleanup, recipes
 from node.features.regions.drills import protocol
+from node.features.regions.local_reads import wire as near
 from node.features.templates import storage as catalogues
 from node.features.templates.format import index, origin, packed
 from node.features.templates.format.parameters import fill_template
@@ -357,8 +358,8 @@ FAMILIES: Final[dict[str, Family]] = {
             near.LocalReadResponse,
             near.LocalEventsPage,
             near.LocalReplicaStatus,
-            near.LeaderProgressRequest,
-            near.LeaderProgress,
+            leader_progress.LeaderProgressRequest,
+            leader_progress.LeaderProgress,
             payload_wire.RelayCall,
         ),
     ),

@@ -10,11 +10,10 @@ from typing import TYPE_CHECKING, Final
 
 from node.api.responses.problems import ApiError, invalid_query
 from node.api.responses.replies import AnyReply, Reply, StreamReply
-from node.caller import current_caller
-from node.cluster.local_reads.request_context import RegionalRequest
-from node.cluster.local_reads.topology import RegionTopology
+from node.cluster.read_context import RegionalRequest
+from node.cluster.topology import Topology
 from node.coordinator.engine import ReplicaFreshness
-from node.errors import NotLeader, OutcomeUnknown, ThaiyyalError, Unavailable
+from node.errors import ThaiyyalError, Unavailable
 
 if TYPE_CHECKING:
     from node.api.router import Route
@@ -26,7 +25,6 @@ CONSISTENCY_HEADER: Final = "X-Thaiyyal-Consistency"
 Unlike the query parameter, it is not rejected by routes or releases that do not support it.
 """
 _STRONG: Final = ("strong", "linearizable")
-_LEADER_UNREACHABLE_CODES: Final = (Unavailable.code, NotLeader.code, OutcomeUnknown.code)
 
 
 def is_stale_read(query: dict[str, str]) -> bool:
@@ -79,10 +77,10 @@ def add_freshness_headers(reply: AnyReply, visit: RegionalRequest, outer: Region
         reply.headers += _freshness_headers(visit.freshness)
 
 
-def add_region_header(reply: AnyReply, region: str) -> None:
-    """Add the region header, which tells a client that this node can go silent while others continue."""
-    if isinstance(reply, Reply | StreamReply) and b"X-Thaiyyal-Region" not in reply.headers:
-        reply.headers += b"X-Thaiyyal-Region: %b\r\n" % region.encode()
+def add_topology_header(reply: AnyReply, topology: Topology) -> None:
+    """Add the header that tells a client that this node can go silent while others continue."""
+    if isinstance(reply, Reply | StreamReply) and topology.response_header not in reply.headers:
+        reply.headers += topology.response_header
 
 
 def check_not_cut_off(call: Call) -> None:
@@ -92,18 +90,6 @@ def check_not_cut_off(call: Call) -> None:
         raise Unavailable(reason)
 
 
-def with_failover_hint(error: ThaiyyalError, vicinity: RegionTopology | None) -> ThaiyyalError:
-    """Add the reason to an error if this node is cut off. Authenticated callers also get failover addresses."""
-    if vicinity is None or error.code not in _LEADER_UNREACHABLE_CODES or not (reason := vicinity.cut_off()):
-        return error
-    text = error.message if " is cut off: " in error.message else f"{reason} ({error.message})"
-    result = Unavailable(text) if error.definite else OutcomeUnknown(text)
-    caller, elsewhere = current_caller(), vicinity.failover_region()
-    if elsewhere is not None:
-        key_advice = "" if error.definite else ", under the same idempotency key"
-        advice = f"Send it to region {elsewhere.region}" if elsewhere.region else "Send it to another node"
-        if caller is not None and caller.subject != "anonymous":
-            advice += f" ({', '.join(elsewhere.addresses[:2])})"
-            vars(result)["elsewhere"] = elsewhere._asdict()
-        vars(result)["what_to_do"] = f"{advice}{key_advice}, or repeat it here when the region is back."
-    return result
+def with_failover_hint(error: ThaiyyalError, vicinity: Topology | None) -> ThaiyyalError:
+    """Add the reason and advice to an error if this node is cut off."""
+    return error if vicinity is None else vicinity.with_failover_hint(error)

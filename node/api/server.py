@@ -39,7 +39,7 @@ from node.api.counters import RequestCounters
 from node.api.dependencies import ApiDependencies
 from node.api.regions import (
     add_freshness_headers,
-    add_region_header,
+    add_topology_header,
     check_strong,
     read_context_of,
     with_failover_hint,
@@ -51,8 +51,8 @@ from node.api.router import STRONG_QUERY, Route, Router
 from node.authorization.evaluator import INLINE_WORKFLOW, PolicyResource
 from node.authorization.permissions import Permission, describe_missing_permission, permits
 from node.caller import Caller, acting_as, current_caller, set_caller
-from node.cluster.local_reads.request_context import RegionalRequest, current_regional_request
 from node.cluster.payloads.masking import recorded_reads
+from node.cluster.read_context import RegionalRequest, current_regional_request
 from node.cluster.rpc.queries import A, Mutation, Query
 from node.errors import (
     AgreementNeeded,
@@ -464,7 +464,7 @@ class ApiServer:
             if visit is not None:
                 add_freshness_headers(reply, visit, outer)
                 if vicinity is not None and inner is None:
-                    add_region_header(reply, vicinity.region)
+                    add_topology_header(reply, vicinity)
             if type(reply) is StreamReply and inner is None:
                 reply.set_limits(
                     partial(self.guard.is_still_authorized, credentials, route, parameters, request.headers),

@@ -17,9 +17,13 @@ from typing import Final
 from node import clocks
 from node.caller import Caller
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.local_reads import wire
 from node.cluster.membership.facts import UnaryRpc
 from node.cluster.rpc import wire as engine_wire
+from node.cluster.rpc.leader_progress import (
+    LEADER_PROGRESS,
+    LeaderProgress,
+    LeaderProgressRequest,
+)
 from node.errors import ThaiyyalError
 
 CUT_OFF_S_MAX: Final = 300.0
@@ -79,11 +83,9 @@ class AccessFreshness:
             if leader is None:
                 return False
             try:
-                request = engine_wire.encode(wire.LeaderProgressRequest(False, []))
-                response = await self._calls.call(
-                    leader, wire.LEADER_PROGRESS, request, timeout_s=_CALL_TIMEOUT_S
-                )
-                index = wire.decoded(response, wire.LeaderProgress).applied_index
+                request = engine_wire.encode(LeaderProgressRequest(False, []))
+                response = await self._calls.call(leader, LEADER_PROGRESS, request, timeout_s=_CALL_TIMEOUT_S)
+                index = engine_wire.decoded(response, LeaderProgress).applied_index
             except ThaiyyalError:
                 return False
             deadline = self._clock() + _CATCH_UP_S

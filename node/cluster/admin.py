@@ -8,7 +8,6 @@ from typing import Literal, Protocol
 import msgspec
 from msgspec import Struct
 
-from node.cluster.regions.resilience_report import ResilienceReport
 from node.feature_levels import BASE_LEVEL
 
 MemberStatus = Literal["up", "deaf", "down", "joining", "unknown"]
@@ -109,13 +108,6 @@ class ClusterAdmin(Protocol):
     async def view(self) -> ClusterView: ...
 
     async def members(self) -> list[MemberView]: ...
-
-    async def regions(self) -> ResilienceReport | None:
-        """Return the home region and the region failures that the cluster survives.
-
-        Returns None if there is no leader, or if the leader runs an older release.
-        """
-        ...
 
     async def create_token(
         self, *, role: Literal["voter", "worker", "any"], ttl_s: float, uses: int, note: str

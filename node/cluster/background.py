@@ -3,45 +3,40 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, ClassVar, Protocol, Self, TypeVar, runtime_checkable
 
 from node.cluster.control import ClusterControl
+from node.cluster.interfaces import ExecutionStarter
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.local_reads.replica import LocalReadServer
+from node.cluster.membership.autopilot import AutopilotSettings
+from node.cluster.membership.discovery import PeerDiscovery
+from node.cluster.membership.voter_policy import VoterPolicy
 from node.cluster.package_cache import PackageCache
 from node.cluster.payloads.service import PayloadService
-from node.cluster.regions.latency import LatencyTracker
-from node.cluster.regions.simulated_partition import SimulatedPartition
 from node.cluster.rpc.queries import LeaderCaller
+from node.cluster.rpc.start_counter import StartCounter
 from node.cluster.vault_manager import VaultManager
 from node.cluster.workload_identity_settings import NameSettings
 from node.coordinator.coordinator import Coordinator
-from node.coordinator.engine import ExecutionView, StartRequest
 from node.coordinator.state.audit.audit_records import ReportedCall
 from node.coordinator.state.commands import Command
 from node.coordinator.state.state import State
-from node.errors import ThaiyyalError, Unavailable
+from node.errors import Unavailable
 from node.identity.manager import IdentityManager
 from node.language.steps.base import StepType
-from node.peers import PeerRpc
+from node.peers import Mesh, PeerRpc
 from node.sites import Site
+from node.worker.agent import WorkerAgent
 from node.worker.broker.access_broker import AccessBroker
 from node.worker.hosts.manager import HostManager
 from node.worker.messages import LogLine
 from node.worker.settings import WorkerSettings
+from raft.driver import Raft
 
 T = TypeVar("T")
-
-
-class ExecutionStarter(Protocol):
-    """A callable that starts executions. See `Engine.start`."""
-
-    async def __call__(
-        self, requests: Sequence[StartRequest], *, wait_s: float = 0.0
-    ) -> list[ExecutionView | ThaiyyalError]: ...
 
 
 @runtime_checkable
@@ -68,14 +63,19 @@ class NodeContext:
     cluster_id: str
     identity_manager: IdentityManager
     api_url: Callable[[], str]  # this node's public URL; valid once it listens
+    api_uses_tls: bool
     names: NameSettings
     data_dir: Path
     call_leader: LeaderCaller
     start: ExecutionStarter
     calls: PeerRpc
     watch: LeaderWatch
-    distances: LatencyTracker  # to other nodes and regions
-    simulated_partition: SimulatedPartition  # for drills
+    mesh: Mesh
+    discovery: PeerDiscovery
+    autopilot: AutopilotSettings
+    start_counter: StartCounter | None
+    log: Callable[[], Raft | None]  # None until it is open, and on a worker
+    agent: Callable[[], WorkerAgent]  # valid once the services run
     control: Callable[[], ClusterControl]  # valid once the services run
     coordinator: Coordinator | None  # None on a node without a Raft log
     voters: Callable[[], frozenset[str]]
@@ -95,7 +95,8 @@ class NodeContext:
     report_audit_event: Callable[[ReportedCall], None]  # audits an action that produces no command
     python_steps: Mapping[str, StepType]  # from this node's own modules
     background: Mapping[str, BackgroundService]  # by feature name; complete before any service runs
-    local_replica: LocalReadServer | None = None  # serves reads within this node's region
+    replica_reads: dict[str, Callable[[bytes], Awaitable[bytes]]]
+    """The handlers for `LeaderClient.call_local_replica`, by method. Services add reads that any node may make."""
 
     def full_voters(self) -> frozenset[str]:
         """Return the voters that are not witnesses."""
@@ -114,6 +115,8 @@ class BackgroundService:
 
     skip_on_witness: ClassVar[bool] = False
     """Whether a witness skips `run`, because it is useful only on nodes that lead or run steps."""
+    voter_policy: VoterPolicy | None = None
+    """Replaces the default choice of voters and leader. At most one service sets it, in `of`."""
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
@@ -141,9 +144,16 @@ class BackgroundService:
     def unrecorded_sends(self) -> str:
         """Describe what the service has sent to external systems but not yet recorded, or return "".
 
-        A drill polls this while it pauses all writes (`RegionTables.blocks_writes`), before it changes the leader.
+        A drill polls this while it pauses all writes, before it changes the leader.
         """
         return ""
+
+    def why_offline(self) -> str:
+        """Explain why the service has deliberately taken this node out of the cluster, or return ""."""
+        return ""
+
+    def on_members_changed(self, state: State) -> None:
+        """Receive this node's replica when the log opens, and after each change to the members."""
 
     def figures(self) -> Mapping[str, Any]:
         """Return the values for this feature's metrics."""

@@ -14,7 +14,6 @@ import asyncio
 import logging
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from dataclasses import replace
 from typing import Any, Final, Literal, TypeVar
 
 import msgspec
@@ -34,14 +33,17 @@ from node.cluster.interfaces import (
 )
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.membership import facts
-from node.cluster.membership.autopilot import AutopilotMemory, is_eligible_voter, majority, removal_is_safe
+from node.cluster.membership.autopilot import (
+    AutopilotMemory,
+    ClusterObservation,
+    is_eligible_voter,
+    majority,
+    removal_is_safe,
+)
 from node.cluster.membership.controller import MembershipController
 from node.cluster.membership.observer import ClusterObserver
 from node.cluster.membership.quorum_clock import QuorumClock
-from node.cluster.regions import leader_placement
-from node.cluster.regions.planner import RegionLatencySource, RegionPlanner
-from node.cluster.regions.resilience_report import ResilienceReport, cost_of_stopping, region_display_name
-from node.cluster.regions.start_counter import StartCounter
+from node.cluster.membership.voter_policy import VoterPolicy
 from node.cluster.rpc.leader_client import LeaderClient
 from node.coordinator.clock import SystemClock
 from node.coordinator.state.cluster.members import ClusterMember, StoredJoinToken
@@ -54,7 +56,6 @@ from node.errors import (
     ThaiyyalError,
     Unavailable,
 )
-from node.sites import site_of
 from raft import errors as log_errors
 
 log = logging.getLogger(__name__)
@@ -123,8 +124,7 @@ class ClusterControl:
         settings: ControlSettings | None = None,
         clock: Callable[[], float] | None = None,
         rng: random.Random | None = None,
-        distances: RegionLatencySource | None = None,
-        arrivals: StartCounter | None = None,
+        policy: VoterPolicy | None = None,
     ) -> None:
         """Create the control. `coordinator`, `workers` and `rotation` are None on nodes without a log.
 
@@ -150,12 +150,7 @@ class ClusterControl:
         clocks = coordinator.clock if coordinator is not None else SystemClock()
         self._facts_registry = facts.NodeFactsRegistry(clocks.monotonic)
         self._voters_clocks = QuorumClock(node_id, clocks, self._facts_registry, self._voters)
-        self._region_planner = None
-        if coordinator is not None:
-            autopilot = self._settings.autopilot
-            self._region_planner = RegionPlanner(
-                coordinator, distances=distances, arrivals=arrivals, settings=autopilot, clock=self._clock
-            )
+        self._policy = policy or VoterPolicy(self._settings.autopilot)
         self._observer = ClusterObserver(
             node_id=node_id,
             cluster_id=cluster_id,
@@ -168,14 +163,14 @@ class ClusterControl:
             book=self._facts_registry,
             clocks=self._voters_clocks,
             settings=self._settings.autopilot,
-            region_planner=self._region_planner,
+            policy=self._policy,
         )
         self.membership = MembershipController(
             coordinator=coordinator,
             observer=self._observer,
             settings=self._settings,
             clock=self._clock,
-            region_planner=self._region_planner,
+            policy=self._policy,
         )
         self._leaving = asyncio.Event()
         if coordinator is not None:
@@ -249,15 +244,6 @@ class ClusterControl:
             if self._log is None:
                 raise
             return self._observer.members_without_leader()
-
-    async def regions(self) -> ResilienceReport | None:
-        """See ClusterAdmin."""
-        try:
-            return await self._call_leader(
-                "regions", _EmptyRequest(), ResilienceReport, patience_s=self._settings.view_patience_s
-            )
-        except (Unavailable, NotLeader, OutcomeUnknown):
-            return None
 
     def _leaderless_s(self) -> float:
         """Return how long this node has known no leader. It is 0 while a leader is known, even an unresponsive one."""
@@ -431,7 +417,6 @@ class ClusterControl:
         self._calls.serve(facts.METHOD, self._facts_registry.handle_report)
         self._register("view", _EmptyRequest, self._on_view)
         self._register("members", _EmptyRequest, self._on_members)
-        self._register("regions", _EmptyRequest, self._on_regions)
         self._register("find", _NodeRequest, self._on_find)
         self._register("create_token", _TokenRequest, self._on_create_token)
         self._register("tokens", _EmptyRequest, self._on_tokens)
@@ -482,6 +467,11 @@ class ClusterControl:
             where = f"ask {leader}" if leader else "no leader is known yet"
             raise NotLeader(f"{self._node_id} does not lead the cluster; {where}", leader_id=leader)
 
+    def observe_as_leader(self) -> tuple[ClusterObservation, AutopilotMemory]:
+        """Return the current inputs of the `VoterPolicy`. Raises `NotLeader`."""
+        self._check_leading()
+        return self._observer.cluster_now(), self.membership.observe_now()
+
     def _coordinator_and_log(self) -> tuple[MembershipStore, RaftControl]:
         assert self._coordinator is not None
         assert self._log is not None
@@ -490,12 +480,6 @@ class ClusterControl:
     async def _on_view(self, _: _EmptyRequest) -> ClusterView:
         return self._observer.view(
             self.membership.observe_now(), self.membership.last_decision.next, self._clock()
-        )
-
-    async def _on_regions(self, _: _EmptyRequest) -> ResilienceReport:
-        assert self._region_planner is not None
-        return self._region_planner.resilience_report(
-            self._observer.cluster_now(), self.membership.observe_now(), self.membership.plans
         )
 
     async def _on_members(self, _: _EmptyRequest) -> list[MemberView]:
@@ -594,7 +578,7 @@ class ClusterControl:
     async def _on_transfer(self, request: _TransferRequest) -> str:
         _, replicated = self._coordinator_and_log()
         memory = self.membership.observe_now()
-        successors = self._manual_transfer_targets(memory)
+        successors = self._policy.transfer_targets(self._observer.cluster_now(), memory)
         if request.to is None:
             if not successors:
                 raise Conflict(
@@ -604,7 +588,7 @@ class ClusterControl:
         target = self._find(request.to)
         if target.id == self._node_id:
             return target.id
-        self._refuse_site(target)
+        self._policy.check_may_lead(target)
         voters = replicated.status().voters
         if target.id not in voters:
             raise Conflict(
@@ -618,38 +602,6 @@ class ClusterControl:
             )
         return await replicated.transfer_leadership(target.id)
 
-    def _manual_transfer_targets(self, memory: AutopilotMemory) -> list[str]:
-        """Return the voters to which an operator may transfer leadership.
-
-        Drained regions are excluded. A drill blocks transfers until its last phase, which returns leadership to the
-        isolated region.
-        """
-        now = self._observer.cluster_now()
-        if (regions := self._observer.regions_now(now)) is None:
-            return self._observer.successors(memory)
-        drill = self._coordinator_and_log()[0].state.regions.drill
-        if drill is not None and drill.phase != "returning":
-            raise Conflict(
-                f"a drill of {region_display_name(drill.region)} runs, "
-                "and the leader is not moved meanwhile; wait, or end it "
-                f"(thaiyyal-node regions drill {drill.region} --end)"
-            )
-        return [
-            seat.id for seat in leader_placement.stable_successors(now, replace(regions, drill=None), memory)
-        ]
-
-    def _refuse_site(self, target: ClusterMember) -> None:
-        site = site_of(target.labels)
-        if site.is_witness:
-            raise Conflict(
-                f"{target.id} is a witness: it votes and keeps the log, but never leads. Name another voter, or none"
-            )
-        if site.region in self._coordinator_and_log()[0].state.regions.drained:
-            raise Conflict(
-                f"{target.id} stands in {site.region}, which is drained; end that first "
-                f"(thaiyyal-node regions undrain {site.region})"
-            )
-
     async def _on_remove(self, request: _NodeRequest) -> None:
         coordinator, replicated = self._coordinator_and_log()
         member = self._find(request.node)
@@ -658,7 +610,7 @@ class ClusterControl:
         if lives and not view.drained and not request.force:
             raise Conflict(
                 f"{member.id} lives and is not drained: run `thaiyyal-node drain {member.id} --wait` first, or "
-                "remove it with --force (its running tasks are then lost)" + self._cost_in_regions(member.id)
+                "remove it with --force (its running tasks are then lost)" + self._cost_of_removal(member.id)
             )
         status = replicated.status()
         if member.id in status.voters:
@@ -694,8 +646,10 @@ class ClusterControl:
                 f"{node_id} was not removed: what it had could not be recorded as lost in time; try again"
             ) from None
 
-    def _cost_in_regions(self, node_id: str) -> str:
-        cost = cost_of_stopping(self._observer.cluster_now(), self.membership.observe_now(), node_id)
+    def _cost_of_removal(self, node_id: str) -> str:
+        cost = self._policy.describe_removal(
+            self._observer.cluster_now(), self.membership.observe_now(), node_id
+        )
         return f"; {cost}" if cost else ""
 
     def _refuse_unsafe_removal(self, node_id: str) -> None:

@@ -8,9 +8,9 @@ from typing import Any, Protocol
 from node.cluster.membership.discovery import GossipState
 from node.cluster.membership.facts import UnaryRpc
 from node.coordinator.clock import Clock
+from node.coordinator.engine import ExecutionView, StartRequest
 from node.coordinator.state.cluster.members import ClusterMember, StoredJoinToken, TokenRole
-from node.coordinator.state.commands import Command
-from node.coordinator.state.state import State
+from node.errors import ThaiyyalError
 from node.language.messages import ResourceSize
 from node.peers.settings import TrafficClass
 from node.peers.status import PeerConnectionStatus
@@ -62,11 +62,6 @@ class MembershipStore(Protocol):
 
     @property
     def has_keys(self) -> bool: ...
-
-    @property
-    def state(self) -> State: ...
-
-    async def propose(self, command: Command) -> Any: ...
 
     def set_relief(self, relief_s: Callable[[], float | None]) -> None: ...
 
@@ -165,6 +160,14 @@ class PeerStatusSource(Protocol):
     def links(self) -> Sequence[PeerConnectionStatus]: ...
 
     def is_refused_by(self, node_id: str) -> bool: ...
+
+
+class ExecutionStarter(Protocol):
+    """A callable that starts executions. See `Engine.start`."""
+
+    async def __call__(
+        self, requests: Sequence[StartRequest], *, wait_s: float = 0.0
+    ) -> list[ExecutionView | ThaiyyalError]: ...
 
 
 OnLeft = Callable[[], None]

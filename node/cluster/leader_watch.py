@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
+from node.cluster.topology import Topology
 from node.errors import Unavailable
-
-if TYPE_CHECKING:
-    from node.cluster.local_reads.topology import RegionTopology
 
 OnChange = Callable[[str | None, int], None]
 
@@ -20,10 +17,8 @@ class LeaderWatch:
     def __init__(self) -> None:
         self.leader_id: str | None = None
         self.term = 0
-        self.vicinity: RegionTopology | None = None
-        """Routes region-local reads and tracks whether the leader is reachable. None unless another region
-        is known.
-        """
+        self.vicinity: Topology | None = None
+        """Routes reads and tracks whether the leader is reachable. None unless some nodes are far away."""
         self.is_standby: Callable[[], bool] = lambda: False
         """Whether no leader updates this node's replica (node/cluster/membership/standby.py). It then acts as if it had
         none.

@@ -25,7 +25,7 @@ from node.cluster.payloads.service import PayloadService
 from node.cluster.payloads.value_crypto import ValueCrypto
 from node.cluster.payloads.wire import LOOKUP
 from node.cluster.pki.trust_manager import TrustManager
-from node.cluster.regions.start_counter import StartCounter
+from node.cluster.rpc.start_counter import StartCounter
 from node.cluster.vault_manager import VaultManager
 from node.cluster.vault_rows import ROWS
 from node.coordinator.compiler import language_compiler
@@ -42,7 +42,6 @@ from node.language.steps.registry import LEVEL1
 from node.process.api_endpoint import ApiEndpoint
 from node.process.lifecycle import NodeLifecycle
 from node.process.network import VERSION, LocalNodeInfo, NodeNetwork
-from node.process.regional_reads import RegionalReadComponents
 from node.process.settings import NodeSettings
 from node.process.settings_digest import non_default_settings
 from node.process.spans import record_execution_span, record_wait_span
@@ -88,7 +87,8 @@ class NodeAssembly:
         self.voter = Voter(coordinator, links) if coordinator is not None else None
         voters = self.voter.voters if self.voter is not None else frozenset
         witnesses = self.voter.witnesses if self.voter is not None else frozenset
-        self.regional_reads = RegionalReadComponents(links, self.voter, lifecycle, self.cluster_level)
+        if self.voter is None:
+            watch.has_current_access_data = lambda: False
         self.payloads = PayloadService(
             node_id=links.node_id,
             directory=directory / "payloads",
@@ -107,9 +107,6 @@ class NodeAssembly:
             encrypts=settings.encrypt_payloads,
             is_witness=cluster.site.is_witness,
         )
-        if (replica := self.regional_reads.replica) is not None:
-            replica.serve(ROWS, self.vault.rows_here)
-            replica.serve(LOOKUP, self.payloads.serve_lookup)
         self.opening = opening = ValueCrypto(self.vault, self.cluster_level)
         self.engine = PayloadEngine(
             payloads=self.payloads,
@@ -129,19 +126,27 @@ class NodeAssembly:
         self.hosts = HostManager(settings.worker, self.access_broker, self.vault)
         self.background: dict[str, BackgroundService] = {}
         """The background services of features, by name."""
+        autopilot = AutopilotSettings(
+            voters=cluster.voters, replace_after_s=cluster.replace_after_s, home_after_s=cluster.home_after_s
+        )
         node_context = NodeContext(
             node_id=links.node_id,
             cluster_id=links.cluster_id,
             identity_manager=links.identity_manager,
             api_url=lambda: self.api_endpoint.public_url(links.address),
+            api_uses_tls=self.api_endpoint.tls is not None,
             names=settings.names,
             data_dir=directory,
             call_leader=self.engine.call_leader,
             start=self.engine.start if arrivals is None else arrivals.uncounted(self.engine.start),
             calls=calls,
             watch=watch,
-            distances=links.distances,
-            simulated_partition=links.silence,
+            mesh=links.mesh,
+            discovery=links.neighbours,
+            autopilot=autopilot,
+            start_counter=arrivals,
+            log=self.voter.log_if_open if self.voter is not None else lambda: None,
+            agent=lambda: self.runners.agent,
             control=lambda: self.control,
             coordinator=coordinator,
             voters=voters,
@@ -160,7 +165,7 @@ class NodeAssembly:
             report_audit_event=self.report_call,
             python_steps=user_types,
             background=self.background,
-            local_replica=self.regional_reads.replica,
+            replica_reads={ROWS: self.vault.rows_here, LOOKUP: self.payloads.serve_lookup},
         )
         for name, kind in background_services():
             self.background[name] = service = kind.of(node_context)
@@ -203,7 +208,6 @@ class NodeAssembly:
             tracer=self.tracer,
             on_lines=self._take_lines,
         )
-        self.regional_reads.attach_agent(self.runners.agent, speaks_tls=self.api_endpoint.tls is not None)
         self.trust = TrustManager(
             identity_manager=links.identity_manager,
             mesh=links.mesh,
@@ -236,16 +240,8 @@ class NodeAssembly:
             rotation=self.trust.rotation,
             token_text=lambda secret: JoinToken(fingerprint(signing.ca_cert()), secret).text,
             on_left=lifecycle.left.set,
-            settings=ControlSettings(
-                autopilot=AutopilotSettings(
-                    voters=cluster.voters,
-                    replace_after_s=cluster.replace_after_s,
-                    home_after_s=cluster.home_after_s,
-                ),
-                is_witness=cluster.site.is_witness,
-            ),
-            distances=links.distances,
-            arrivals=arrivals,
+            settings=ControlSettings(autopilot=autopilot, is_witness=cluster.site.is_witness),
+            policy=next(filter(None, (service.voter_policy for service in self.background.values())), None),
         )
         if coordinator is not None:
             coordinator.signer = lambda: signer_of(links.identity_manager.identity)

@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from gossip.dual_stack import bind_dual_stack, close_all, is_dual_stack_wildcard
 from node.errors import ThaiyyalError
-from node.features import schema
+from node.features import features, schema
 from node.identity.authority import CertificateAuthority, fingerprint, hosts_of, make_key_and_csr
 from node.identity.external_pki import ExternalPkiInvalid
 from node.identity.identity import NodeIdentity, bootstrap_cluster, load_ca_key, load_identity, store_identity
@@ -25,7 +25,7 @@ from node.identity.join_client import join_cluster
 from node.identity.join_messages import PROTOCOL, WITNESS_PROTOCOL, JoinRequest
 from node.identity.join_tokens import parse
 from node.process.settings import ClusterSettings, NodeSettings
-from node.site_file import load_site, resolve_site, save_site
+from node.site_file import SiteRefused, load_site, resolve_site, save_site
 from node.sites import NO_SITE
 from raft.recovery import load_or_create_node_id as name_of
 
@@ -82,6 +82,10 @@ def node_name(data_dir: Path) -> str:
 def with_stored_site(settings: NodeSettings) -> NodeSettings:
     """Return the settings with the stored region. Blocks, and raises `SiteRefused` or `SiteDamaged`."""
     site = resolve_site(settings.data_dir, settings.cluster.site)
+    if site.region and not any(feature.name == "regions" for feature in features()):
+        raise SiteRefused(
+            f"this node is in region {site.region}, but this build does not include the regions feature"
+        )
     if site == settings.cluster.site:
         return settings
     return replace(settings, cluster=replace(settings.cluster, site=site))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from importlib.metadata import version
 from typing import Final, NamedTuple
@@ -12,10 +11,7 @@ from msgspec.structs import replace
 from gossip import Address, NodeMeta
 from gossip.errors import MetaTooLarge
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.local_reads.topology import RegionTopology
-from node.cluster.membership.discovery import DiscoveredPeer, PeerDiscovery
-from node.cluster.regions.latency import LatencyTracker
-from node.cluster.regions.simulated_partition import SimulatedPartition
+from node.cluster.membership.discovery import PeerDiscovery
 from node.cluster.rpc.leader_client import LeaderClient
 from node.cluster.rpc.task_transport import MeshTaskLinks
 from node.identity.identity import NodeIdentity
@@ -23,7 +19,6 @@ from node.identity.manager import IdentityManager
 from node.peers import Mesh, MeshStreams, PeerRpc, TrafficClass
 from node.process.lifecycle import NodeLifecycle
 from node.process.settings import NodeSettings
-from node.sites import site_of
 from node.worker.task_protocol import TaskPort
 
 VERSION: Final = version("thaiyyal-node")
@@ -83,25 +78,6 @@ class NodeNetwork:
             streams=self.streams,
             addresses_file=settings.data_dir / "neighbours.json",
         )
-        self.silence = SimulatedPartition(self.mesh, self.neighbours)
-        self.distances = LatencyTracker(
-            node_id=identity.node_id,
-            region=site_of(self._meta.labels).region,
-            gossip=self.neighbours,
-            links=self.mesh.links,
-            calls=self.calls,
-            clock=asyncio.get_running_loop().time,
-        )
-        self.vicinity = RegionTopology(
-            node_id=identity.node_id,
-            region=self.distances.region,
-            watch=self.watch,
-            mesh=self.mesh,
-            distances=self.distances,
-        )
-        self.neighbours.add_listener(self.vicinity.on_peer_changed)
-        self.mesh.is_far = self.distances.is_far
-        self.neighbours.add_listener(self._neighbour_changed)
 
     def advertise_api(self, address: str) -> None:
         """Publish this node's API address through gossip, so that a partitioned region can refer clients to it."""
@@ -111,10 +87,6 @@ class NodeNetwork:
     def addresses(self) -> list[tuple[str, str]]:
         """Return the (ID, address) of the live peers, for a joining node."""
         return [(neighbour.id, neighbour.address) for neighbour in self.neighbours.live()]
-
-    def _neighbour_changed(self, neighbour: DiscoveredPeer) -> None:
-        if self.distances.is_far(neighbour.id):
-            self.mesh.use_cross_region_settings(neighbour.id)
 
     def _leader_changed(self, leader_id: str | None, term: int) -> None:
         """Connect to the leader for client requests. A worker also drops its connection to the previous one."""

@@ -138,15 +138,18 @@ class Peer:
             network.advertise_api(endpoint.external_address(self.cluster_address))
         if voter is not None:
             self._reason = "starting: reading the log"
-            journal = await voter.open_log(settings, network.address, control=node.control, trust=node.trust)
+            journal = await voter.open_log(
+                settings,
+                network.address,
+                control=node.control,
+                trust=node.trust,
+                services=node.background.values(),
+            )
             lifecycle.run("log", journal.wait_stopped())
             lifecycle.run("coordinator", voter.coordinator.serve())
-            lifecycle.run("access freshness", node.regional_reads.access_freshness.run())
-            lifecycle.run("distances", network.distances.report_periodically(voter.set_distances))
+            lifecycle.run("access freshness", voter.access_freshness.run())
         if settings.cluster.site.region:
             lifecycle.run("region", remember_first_region(settings, node.runners.agent.welcome))
-        if settings.cluster.site.region and voter is None:
-            lifecycle.run("nearby", node.regional_reads.run())
         lifecycle.run("control", node.control.run())
         lifecycle.run("trust", node.trust.run())
         lifecycle.run("payloads", node.payloads.run())

@@ -28,7 +28,7 @@ async def monitor_readiness(node: NodeAssembly, not_ready: Callable[[], str]) ->
         reason = not_ready()
         if leader != watch.leader_id:  # A new leader restarts the wait.
             since, leader = loop.time(), watch.leader_id
-        if not reason or node.links.silence.reason:  # Nothing needs fixing during a drill.
+        if not reason or _why_offline(node):  # A deliberate outage needs no fixing.
             since, last_topic = loop.time(), ""
         elif loop.time() - since >= ADVICE_S:
             advice = advise(_not_ready_state(node, reason))
@@ -51,8 +51,8 @@ async def monitor_readiness(node: NodeAssembly, not_ready: Callable[[], str]) ->
 def why_not_ready(node: NodeAssembly) -> str:
     """Return why a running node cannot start executions, or "" if it can."""
     network = node.links
-    if network.silence.reason:
-        return f"this node {network.silence.reason}"
+    if reason := _why_offline(node):
+        return reason
     if network.watch.vicinity is not None and (cut_off := network.watch.vicinity.cut_off()):
         return cut_off
     leader = network.watch.leader_id
@@ -63,6 +63,10 @@ def why_not_ready(node: NodeAssembly) -> str:
         leads = node.voter is not None and node.voter.coordinator.is_leading
         return "" if leads else "this node begins to lead"
     return "" if network.mesh.is_up(leader, TrafficClass.API) else f"no link to the leader {leader} yet"
+
+
+def _why_offline(node: NodeAssembly) -> str:
+    return next(filter(None, (service.why_offline() for service in node.background.values())), "")
 
 
 def _not_ready_state(node: NodeAssembly, reason: str) -> NotReadyState:

@@ -3,18 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Collection
 from dataclasses import replace
 from functools import partial
 from math import inf
 from typing import Final
 
 from node.beat import phase_s
+from node.cluster.access_freshness import AccessFreshness
+from node.cluster.background import BackgroundService
 from node.cluster.control import ClusterControl
 from node.cluster.membership.standby import StandbyDetector
 from node.cluster.pki.trust_manager import TrustManager
-from node.cluster.regions.start_counter import StartCounter
 from node.cluster.rpc.engine_server import EngineServer
+from node.cluster.rpc.leader_progress import (
+    LEADER_PROGRESS,
+    report_progress,
+)
 from node.cluster.rpc.replica_calls import ReplicaCalls
+from node.cluster.rpc.start_counter import StartCounter
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.leader.workers.remote_workers import RemoteWorkers
 from node.features import leader_request_types
@@ -42,23 +49,27 @@ class Voter:
         self.meter = LogMeter()
         self._mesh = network.mesh
         self._watch = network.watch
-        self._vicinity = network.vicinity
         self._log: Raft | None = None
         self._loop = asyncio.get_running_loop()
         self._led_until = -inf
         self._standby = StandbyDetector()
-        self._standby.unconfirmed_s = lambda: network.vicinity.unconfirmed_s()
+        self._standby.unconfirmed_s = lambda: network.watch.leaderless_s()
         self._standby.unheard_s = lambda: self._loop.time() - max(self.log.leader_heard_at, self._led_until)
         network.watch.is_standby = self._standby.is_standby
-        network.distances.log_status = self.status
-        coordinator.leader.placement.latencies = network.distances
+        self.access_freshness = AccessFreshness(
+            calls=network.calls,
+            watch=network.watch,
+            applied_index=lambda: coordinator.replica.applied_index,
+            is_leading=lambda: coordinator.is_leading,
+        )
+        network.watch.has_current_access_data = self.access_freshness.is_current
+        network.calls.serve(LEADER_PROGRESS, partial(report_progress, coordinator))
         ReplicaCalls(
             node_id=network.node_id,
             coordinator=coordinator,
             calls=network.calls,
             watch=network.watch,
             voters=self.voters,
-            nearest_first=network.distances.nearest_first,
         )
         self._server = EngineServer(
             network.calls,
@@ -85,7 +96,13 @@ class Voter:
         self._server.arrivals = arrivals
 
     async def open_log(
-        self, settings: NodeSettings, address: str, *, control: ClusterControl, trust: TrustManager
+        self,
+        settings: NodeSettings,
+        address: str,
+        *,
+        control: ClusterControl,
+        trust: TrustManager,
+        services: Collection[BackgroundService],
     ) -> Raft:
         """Open the log and apply its tail. A founding node writes its cluster `address` into the log."""
         directory, coordinator = settings.data_dir, self.coordinator
@@ -93,8 +110,8 @@ class Voter:
         def members_changed() -> None:
             trust.members_changed()
             self.workers.members_changed()
-            membership = coordinator.state.membership
-            self._vicinity.members_changed(membership.members.values(), membership.removed)
+            for service in services:
+                service.on_members_changed(coordinator.state)
             control.membership.poke()  # a new cluster has its feature level before anything runs on it
 
         self.has_founded = is_founding(directory)
@@ -120,11 +137,6 @@ class Voter:
         control.attach_log(log)
         return log
 
-    def set_distances(self, furthest_s: float, way_s: float) -> None:
-        """Apply the network latencies that `LatencyTracker.report_periodically` reports."""
-        self.log.set_round_trip(furthest_s)
-        self.coordinator.leader.proposer.way_s = way_s
-
     async def close(self) -> None:
         """Close the leader's services and the log. The stores stay open."""
         await self.workers.close()
@@ -136,6 +148,10 @@ class Voter:
     def log(self) -> Raft:
         """The Raft log. Use this only where it is known to be open, such as on the leader."""
         assert self._log is not None, "only a node with a log leads"
+        return self._log
+
+    def log_if_open(self) -> Raft | None:
+        """Return the Raft log, or None before it is open."""
         return self._log
 
     def status(self) -> RaftStatus | None:

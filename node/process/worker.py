@@ -100,7 +100,7 @@ class NodeWorker:
         )
         agent.on_misplaced = lambda reason: lifecycle.fail(SiteRefused(reason))
         lifecycle.callback(agent.close)
-        network.silence.agent = agent
+        network.watch.leaderless_s = lambda: clocks.elapsed() - agent.confirmed_at
         self.payloads = PayloadPool(payloads, agent.outcomes, vault=vault)
         lifecycle.callback(self.payloads.close)
         access_broker.register_provider(

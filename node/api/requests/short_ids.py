@@ -10,12 +10,12 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from node.api.shared.queries import ListExecutions
-from node.cluster.local_reads.request_context import (
+from node.cluster.read_context import (
     RegionalRequest,
     allows_local_reads,
     current_regional_request,
+    unconfirmed_not_found,
 )
-from node.cluster.local_reads.router import unconfirmed_not_found
 from node.cluster.rpc.queries import LeaderCaller
 from node.errors import NotFound, Unavailable
 

@@ -19,7 +19,7 @@ from node.language import codec
 from thaiyyal.api.workflows.names import split_name
 
 if TYPE_CHECKING:
-    from node.cluster.background import ExecutionStarter
+    from node.cluster.interfaces import ExecutionStarter
     from node.coordinator.coordinator import Coordinator
 
 PROBLEM_CHARS_MAX: Final = 500

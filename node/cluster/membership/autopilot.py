@@ -23,7 +23,7 @@ The rules, in order of priority:
   Otherwise it would never learn that the keys were erased. Clearing its log is unsafe, because a lagging voter may
   still count on its vote.
 
-If the eligible nodes span several regions, node/cluster/regions/region_autopilot.py replaces `decide`.
+A feature can replace `decide` through a `VoterPolicy`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """The leader's control loop, which manages the voters, the cluster feature level and leadership transfers.
 
-The pure functions in `autopilot.py` and node/cluster/regions/region_autopilot.py make the decisions. This module
-carries them out one at a time, and observes the cluster again before each. It holds no state that the next leader would
-need.
+A `VoterPolicy` makes the decisions. This module carries them out one at a time, and observes the cluster again before
+each. It holds no state that the next leader would need.
 """
 
 from __future__ import annotations
@@ -21,19 +20,16 @@ from node.cluster.membership.autopilot import (
     Action,
     AutopilotDecision,
     AutopilotMemory,
-    ClusterObservation,
     HandOver,
     Learn,
     Promote,
     Readdress,
     Remove,
-    decide,
     observe,
     record_failure,
 )
 from node.cluster.membership.observer import ClusterObserver
-from node.cluster.regions import leader_placement, region_autopilot
-from node.cluster.regions.planner import RegionPlanner
+from node.cluster.membership.voter_policy import VoterPolicy
 from node.errors import ThaiyyalError
 from raft import errors as log_errors
 
@@ -58,14 +54,9 @@ class MembershipController:
         observer: ClusterObserver,
         settings: ControlSettings,
         clock: Callable[[], float],
-        region_planner: RegionPlanner | None,
+        policy: VoterPolicy,
     ) -> None:
-        self._region_planner = region_planner
-        self._waits = region_autopilot.PlacementTimers()
-        self._spread: ClusterObservation | None = None  # the last observation, if it had regions
-        self._term = 0  # the term to which the region state belongs
-        self.plans: tuple[str, ...] = ()
-        """Descriptions of the changes that wait for the cluster to be stable."""
+        self._policy = policy
         self._coordinator = coordinator
         self._observer = observer
         self._settings = settings
@@ -158,12 +149,13 @@ class MembershipController:
                 await self._raise_level()
                 await self._reconcile()
                 await self._step_down_when_full()
-                if self._spread is not None:
-                    await self._update_regions(self._spread)
+                if self.leads():
+                    with contextlib.suppress(TimeoutError):  # retried at the next check
+                        async with asyncio.timeout(self._settings.action_timeout_s):
+                            await self._policy.after_check(self._memory)
             elif self._settings.is_witness:
                 await self._step_down_as_witness()
             else:
-                self._spread = None
                 self._memory = AutopilotMemory()
                 self._full_since = None
                 self.last_decision = _NOTHING_TO_DO
@@ -191,44 +183,14 @@ class MembershipController:
                 return
 
     def _check(self) -> None:
+        assert self._log is not None
         at = self._clock()
         now = self._observer.cluster_now()
-        settings = self._settings.autopilot
-        self._memory = observe(now, self._memory, at, settings)
-        if (regions := self._observer.regions_now(now)) is None:
-            decision = decide(now, self._memory, at, settings)
-            self._spread, self.plans = None, ()
-            if self._memory.voters == 1:
-                self._note_alone(at)
-        else:
-            self._begin_term()
-            result = region_autopilot.decide(now, regions, self._memory, self._waits, at, settings)
-            decision, self._waits, self.plans = result
-            self._spread = now
+        self._memory = observe(now, self._memory, at, self._settings.autopilot)
+        decision = self._policy.decide(now, self._memory, at, self._log.status().term)
         if decision.action is not None or decision.next != self.last_decision.next:
             log.debug("autopilot", extra={"event": "cluster.autopilot", "next": decision.next})
         self.last_decision = decision
-
-    def _note_alone(self, at: float) -> None:
-        """Record that this is the only voter, because the first node of another region may be about to join."""
-        self._begin_term()
-        self._waits = region_autopilot.PlacementTimers(alone_at=at)
-
-    def _begin_term(self) -> None:
-        """Reset the region state in a new term, so that delays count from this leader's election."""
-        assert self._log is not None
-        assert self._region_planner is not None
-        if (term := self._log.status().term) != self._term:
-            self._term, self._waits = term, region_autopilot.PlacementTimers()
-            self._region_planner.reset()
-
-    async def _update_regions(self, now: ClusterObservation) -> None:
-        assert self._region_planner is not None
-        with contextlib.suppress(TimeoutError):  # retried at the next check
-            async with asyncio.timeout(self._settings.action_timeout_s):
-                if self.leads():
-                    await self._region_planner.update_home(now, self._memory)
-                    await self._region_planner.measure(now)
 
     async def _step_down_as_witness(self) -> None:
         """Transfer leadership away from this witness, which was elected because only it had the latest entries.
@@ -238,8 +200,7 @@ class MembershipController:
         tried: Counter[str] = Counter()
         while self._log is not None and self._log.is_leader:
             now = self._observer.cluster_now()
-            regions = self._observer.regions_now(now) or leader_placement.RegionObservation()
-            successors = leader_placement.successors_of_witness(now, regions, self._log.status().last_index)
+            successors = self._policy.successors_of_witness(now, self._log.status().last_index)
             if successors:
                 successor = min(successors, key=tried.__getitem__)
                 tried[successor] += 1

@@ -30,15 +30,14 @@ from node.cluster.membership.autopilot import (
 )
 from node.cluster.membership.facts import NodeFactsRegistry
 from node.cluster.membership.quorum_clock import QuorumClock
-from node.cluster.regions import leader_placement, region_autopilot
-from node.cluster.regions.planner import RegionPlanner
+from node.cluster.membership.voter_policy import VoterPolicy
 from node.coordinator.state.cluster.members import ClusterMember
 from node.coordinator.state.feature_levels import level_support
 from node.errors import Unavailable
 from node.language.messages import ResourceSize
 from node.language.policies.resources import CPU, amounts_of
 from node.peers.settings import TrafficClass
-from node.sites import MAY_BE_CUT_OFF, NO_SITE, site_of
+from node.sites import NO_SITE, site_of
 from raft.machine import RaftStatus
 
 ELECTION_S: Final = 10.0
@@ -66,10 +65,10 @@ class ClusterObserver:
         book: NodeFactsRegistry,
         clocks: QuorumClock,
         settings: AutopilotSettings,
-        region_planner: RegionPlanner | None,
+        policy: VoterPolicy,
     ) -> None:
-        """Create the observer. `coordinator` and `region_planner` are None on nodes without a log."""
-        self._region_planner = region_planner
+        """Create the observer. `coordinator` is None on nodes without a log."""
+        self._policy = policy
         self._node_id = node_id
         self._cluster_id = cluster_id
         self._version = version
@@ -135,43 +134,12 @@ class ClusterObserver:
             is_witness=site.is_witness,
             is_full=facts is not None and facts.storage_full,
             value_awaited_s=(facts.value_awaited_s or 0.0) if facts is not None else 0.0,
-            is_excused=bool(site.region) and self._is_drilled(site.region),
-        )
-
-    def _is_drilled(self, region: str) -> bool:
-        assert self._coordinator is not None
-        drill = self._coordinator.state.regions.drill
-        return drill is not None and drill.region == region
-
-    def regions_now(self, now: ClusterObservation) -> leader_placement.RegionObservation | None:
-        """Return the region observation, or None if placement does not matter in this cluster."""
-        return (
-            self._region_planner.regions_now(now)
-            if self._region_planner is not None and leader_placement.has_regions(now)
-            else None
+            is_excused=member is not None and self._policy.is_excused(member),
         )
 
     def successors(self, memory: AutopilotMemory) -> list[str]:
         """Return the ids of the voters that could lead now, best first."""
-        _, status = self._read()
-        now = self.cluster_now()
-        if (regions := self.regions_now(now)) is not None:
-            return [
-                seat.id
-                for seat in leader_placement.possible_successors(now, regions, memory)
-                if not seat.is_full
-            ]
-        fit = [
-            seat
-            for seat in now.seats
-            if seat.vote == "voter"
-            and seat.id != self._node_id
-            and seat.member
-            and not seat.draining
-            and memory.health[seat.id].working
-            and not self._is_full(seat.id)
-        ]
-        return [seat.id for seat in sorted(fit, key=lambda seat: (-status.match.get(seat.id, 0), seat.id))]
+        return self._policy.successors(self.cluster_now(), memory)
 
     def _is_full(self, node_id: str) -> bool:
         facts = self._facts_registry.get(node_id)
@@ -187,9 +155,7 @@ class ClusterObserver:
             losses_survived=losses_survived(now, memory),
             next_step=next_step,
         )
-        if not leader_placement.has_regions(now):
-            return view
-        return replace(view, voters_wanted=region_autopilot.voters_wanted(now, memory, at, self._settings))
+        return replace(view, voters_wanted=self._policy.voters_wanted(now, memory, at))
 
     def view_without_leader(self, leaderless_s: float) -> ClusterView:
         """Return this node's summary of a cluster that has had no leader for `leaderless_s`."""
@@ -217,16 +183,11 @@ class ClusterObserver:
         )
 
     def _recovery_advice(self, missing: str) -> str:
-        """Explain how to regain a quorum. In a multi-region cluster, the other regions may still have one."""
-        coordinator, _ = self._read()
-        regions = {member.id: site_of(member.labels).region for member in coordinator.members()}
-        here = regions.get(self._node_id, "")
-        if here and self._is_drilled(here):
-            return f"A drill of {here} runs, and ends by itself"
-        caution = f"{MAY_BE_CUT_OFF} " if len(set(regions.values())) > 1 else ""
-        return (
-            f"{caution}Start those again that it does not see ({missing}); if they are lost for ever, see "
-            "`thaiyyal-node recover`; if they have other addresses now, start one with --join HOST:PORT of another"
+        """Explain how to regain a quorum."""
+        return self._policy.recovery_advice(
+            self._node_id,
+            f"Start those again that it does not see ({missing}); if they are lost for ever, see "
+            "`thaiyyal-node recover`; if they have other addresses now, start one with --join HOST:PORT of another",
         )
 
     def _view(
@@ -278,12 +239,8 @@ class ClusterObserver:
                 if member.id in memory.health and member.id in seats
                 else ""
             )
-            if (
-                member.draining
-                and member.id in status.voters
-                and (regions := self.regions_now(now)) is not None
-            ):
-                survival = region_autopilot.describe_drain_impact(now, regions, memory, at, self._settings)
+            if member.draining and member.id in status.voters:
+                survival = self._policy.describe_drain(now, memory, at)
                 outlook = f"{outlook}; {survival}" if survival else outlook
             running = self._workers.running_of(member.id) if self._workers is not None else 0
             view = self._member(

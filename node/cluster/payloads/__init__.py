@@ -4,5 +4,4 @@ Start with `service.py`, which stores and replicates them, and `engine.py`, whic
 payloads. `pool.py` does the same for tasks.
 
 `value_crypto.py`, `input_classifier.py` and `masking.py` encrypt, decrypt and mask values on the API node.
-`placement.py` and `relay.py` handle multiple regions.
 """

@@ -8,8 +8,8 @@ A payload is stored in three steps:
 - `stored` on the leader, which checks that the holders are a majority of the current voters.
 
 Commands can then reference the payload. The other replicas fetch what they lack, and a joining node must do so before
-it can vote (`is_complete`). A multi-region cluster may wait for more copies than a majority (`placement.py`), and
-fetches each chunk once per region (`relay.py`).
+it can vote (`is_complete`). A `PayloadRouter` (node/cluster/topology.py) can wait for more copies than a majority, and
+fetch chunks through a relay.
 
 Each payload belongs to one tenant. Every lookup names a tenant, and another tenant's payload is reported as
 nonexistent.
@@ -35,12 +35,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, Protocol, TypeVar
 
-import msgspec
-
 from node.cluster.payloads import wire
 from node.cluster.payloads.outbox import ResultOutbox, remove_files
-from node.cluster.payloads.placement import is_worth_waiting
-from node.cluster.payloads.relay import ChunkRelay
 from node.cluster.payloads.sources import BytesSource, PayloadSource
 from node.cluster.payloads.store import DISK_RESERVE_BYTES, ObjectDamaged, ObjectStore
 from node.cluster.rpc.leader_client import LeaderClient
@@ -70,7 +66,6 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-_RELAY_VOTERS_MAX: Final = 32
 _PENALTY_S: Final = 60.0
 """How long an unresponsive voter is tried last. Each attempt can wait several seconds for a connection."""
 
@@ -186,14 +181,6 @@ class PayloadService:
         self._counts = {
             "stored": 0, "stored_bytes": 0, "known": 0, "fetched_bytes": 0, "deleted": 0, "damaged": 0,
         }  # fmt: skip
-        self._relay = ChunkRelay(
-            calls=calls,
-            here=self._object_here,
-            fetch=self._fetch_object,
-            keep=self._store_relayed,
-            timeout_s=settings.call_timeout_s,
-        )
-        calls.serve(wire.RELAY, self._on_relay)
         if coordinator is not None:
             coordinator.on_payloads = self._table_changed
             coordinator.payloads_complete = self.is_complete
@@ -207,7 +194,7 @@ class PayloadService:
     async def close(self) -> None:
         """Cancel all transfers and stop the threads."""
         self._closed = True
-        tasks = [*self._storing.values(), *self._fetching.values(), *self._relay.pending_tasks()]
+        tasks = [*self._storing.values(), *self._fetching.values()]
         for task in tasks:
             task.cancel()
         if tasks:
@@ -365,10 +352,7 @@ class PayloadService:
 
     def _wants_more(self, holders: set[str], coming: list[str], voters: list[str]) -> bool:
         topology = self._leader_client.vicinity
-        if topology is None:
-            return False
-        regions = {voter: topology.region_of(voter) or "" for voter in voters}
-        return is_worth_waiting(holders, list(filter(topology.reaches, coming)), regions)
+        return topology is not None and topology.payloads.wants_more_copies(holders, coming, voters)
 
     def _window(self) -> asyncio.Semaphore:
         is_far = self._leader_client.vicinity is not None
@@ -425,7 +409,7 @@ class PayloadService:
         """
         location = await self.look(name, tenant)
         for digest in decode_manifest(location.manifest).chunks:
-            chunk = await self._object_here(digest)
+            chunk = await self.object_here(digest)
             yield chunk if chunk is not None else await self._fetch_chunk(name, digest, location.voters)
 
     async def use(self, names: Iterable[bytes], tenant: str) -> None:
@@ -468,7 +452,7 @@ class PayloadService:
 
     async def _fetch(self, name: bytes, tenant: str) -> None:
         """Fetch the manifest and all missing chunks of a tenant's payload to this disk."""
-        manifest_data = await self._object_here(name, touch=True)
+        manifest_data = await self.object_here(name, touch=True)
         voters: list[str] = []
         if manifest_data is None:
             location = await self.look(name, tenant)
@@ -498,7 +482,8 @@ class PayloadService:
         async with self._transfer_slot(len(missing)):
             await _run_all(fetch(digest) for digest in missing)
 
-    async def _object_here(self, digest: bytes, *, touch: bool = False) -> bytes | None:
+    async def object_here(self, digest: bytes, *, touch: bool = False) -> bytes | None:
+        """Return an object from this node's disk, or None if it is missing or damaged."""
         if not self.store.has(digest):
             return None
         try:
@@ -512,10 +497,11 @@ class PayloadService:
     async def _fetch_chunk(self, name: bytes, digest: bytes, voters: list[str]) -> bytes:
         topology = self._leader_client.vicinity
         if topology is None:
-            return await self._fetch_object(digest, voters)
-        return await self._relay.chunk(topology, wire.RelayCall(name, digest, voters))
+            return await self.fetch_object(digest, voters)
+        return await topology.payloads.fetch_chunk(name, digest, voters)
 
-    async def _store_relayed(self, name: bytes, chunk: bytes) -> None:
+    async def store_relayed(self, name: bytes, chunk: bytes) -> None:
+        """Store a chunk of the payload `name` that this node has fetched as a relay."""
         if self._node_id in self._voters() and not self._leader_client.is_standby():
             await self._store_chunk(name, chunk)
             return
@@ -523,14 +509,12 @@ class PayloadService:
             await self._evict_for(len(chunk))
         await self._in_thread(self.store.put, chunk)
 
-    async def _fetch_object(self, digest: bytes, voters: list[str]) -> bytes:
-        """Fetch an object from the nearest voter. Remote witnesses and recently unresponsive voters are tried last."""
+    async def fetch_object(self, digest: bytes, voters: list[str]) -> bytes:
+        """Fetch an object from the nearest voter. Recently unresponsive voters are tried last."""
         others = [voter for voter in voters if voter != self._node_id]
         self._rng.shuffle(others)
         if (topology := self._leader_client.vicinity) is not None:
-            others = topology.distances.nearest_first(others)
-            others.sort(key=lambda id: topology.is_witness(id) and topology.region_of(id) != topology.region)
-            others = list(filter(topology.reaches, others)) or ([] if topology.cut_off() else others)
+            others = topology.payloads.sources(others)
         now = self._loop.time()
         others.sort(key=lambda voter: self._penalized_until.get(voter, now) > now)
         failures: list[str] = []
@@ -555,7 +539,7 @@ class PayloadService:
             return
         in_use: set[bytes] = set()
         for name in self._in_use:
-            data = await self._object_here(name)
+            data = await self.object_here(name)
             in_use |= {name, *(decode_manifest(data).chunks if data is not None else ())}
         for entry in await self._in_thread(self.store.oldest):
             if self.store.bytes_stored + size <= self.settings.cache_bytes_max:
@@ -567,7 +551,7 @@ class PayloadService:
 
     async def _on_pin(self, caller: str, payload: bytes) -> bytes:
         assert self._coordinator is not None
-        call = _decoded(wire.decode_pin, payload)
+        call = wire.decoded(wire.decode_pin, payload)
         manifest = PayloadManifest(call.size, call.head, split_hashes(call.chunks), call.tenant)
         if manifest.problem:
             raise RequestInvalid(manifest.problem)
@@ -576,7 +560,7 @@ class PayloadService:
 
     async def _on_stored(self, caller: str, payload: bytes) -> bytes:
         assert self._coordinator is not None
-        call = _decoded(wire.decode_stored, payload)
+        call = wire.decoded(wire.decode_stored, payload)
         voters = self._voters()
         if not self._coordinator.is_leading:
             raise NotLeader("this node does not lead; nothing was accepted")
@@ -631,16 +615,10 @@ class PayloadService:
         await self._in_thread(self.store.put, chunk)
 
     async def _on_get(self, caller: str, payload: bytes) -> bytes:
-        data = await self._object_here(payload)
+        data = await self.object_here(payload)
         if data is None:
             raise NotFound(f"node {self._node_id} does not have this piece")
         return data
-
-    async def _on_relay(self, caller: str, payload: bytes) -> bytes:
-        call = _decoded(wire.decode_relay, payload)
-        if len(call.chunk) != HASH_BYTES or len(call.voters) > _RELAY_VOTERS_MAX:
-            raise RequestInvalid("this is no chunk of a payload, or these are not its voters")
-        return await self._relay.as_relay(call)
 
     # ---- in the background ------------------------------------------------------------------------------------
 
@@ -795,13 +773,6 @@ def _not_stored(name: bytes) -> NotFound:
 
 def _sha256(data: bytes) -> bytes:
     return hashlib.sha256(data).digest()
-
-
-def _decoded(decode: Callable[[bytes], T], payload: bytes) -> T:
-    try:
-        return decode(payload)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise Unavailable(f"a call about payloads could not be read: {error}") from None
 
 
 async def _run_all(works: Iterable[Awaitable[None]]) -> None:

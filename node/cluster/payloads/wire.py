@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Callable
+from typing import Final, TypeVar
 
 import msgspec
 from msgspec import Struct
 
 from node.caller import DEFAULT_TENANT
 from node.coordinator.state.resources.payloads import PayloadView
+from node.errors import Unavailable
+
+T = TypeVar("T")
 
 PIN: Final = "payloads.pin"  # served by the leader
 STORED: Final = "payloads.stored"  # served by the leader
@@ -66,3 +70,11 @@ decode_stored: Final = msgspec.msgpack.Decoder(StoredCall).decode
 decode_view: Final = msgspec.msgpack.Decoder(PayloadView).decode
 decode_relay: Final = msgspec.msgpack.Decoder(RelayCall).decode
 decode_location: Final = msgspec.msgpack.Decoder(PayloadLocation).decode
+
+
+def decoded(decode: Callable[[bytes], T], payload: bytes) -> T:
+    """Decode a message. Raises `Unavailable` if it is malformed."""
+    try:
+        return decode(payload)
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
+        raise Unavailable(f"a call about payloads could not be read: {error}") from None

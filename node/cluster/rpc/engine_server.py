@@ -17,7 +17,6 @@ import msgspec
 
 from node.caller import acting_as
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.regions.start_counter import StartCounter
 from node.cluster.rpc import wire
 from node.cluster.rpc.deduplication import Deduplicator
 from node.cluster.rpc.event_pages import event_pages
@@ -31,6 +30,7 @@ from node.cluster.rpc.queries import (
     lazy_decoder,
     request_decoder,
 )
+from node.cluster.rpc.start_counter import StartCounter
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionView, StartRequest
 from node.errors import (

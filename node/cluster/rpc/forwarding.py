@@ -58,7 +58,7 @@ Without a leader, a request waits up to `leader_wait_s`, counted anew in each te
 
 ## Multiple regions
 
-In a multi-region cluster, `watch.vicinity` is set (see node/cluster/local_reads/). Replicas in this region serve the
+In a multi-region cluster, `watch.vicinity` is set (see node/cluster/topology.py). Replicas in this region serve the
 reads that allow it, and a request that waits for a leader fails as soon as this node is cut off.
 """
 
@@ -78,9 +78,7 @@ import msgspec
 
 from node.caller import Caller
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.local_reads.request_context import allows_local_reads, current_regional_request
-from node.cluster.local_reads.router import LocalReadRouter
-from node.cluster.regions.start_counter import StartCounter
+from node.cluster.read_context import allows_local_reads, current_regional_request
 from node.cluster.rpc import wire
 from node.cluster.rpc.queries import (
     COMMAND,
@@ -93,6 +91,8 @@ from node.cluster.rpc.queries import (
     to_wire_form,
 )
 from node.cluster.rpc.read_batcher import BatchedRead, BatchedResult, is_in_batch, read_in_batch, run_batched
+from node.cluster.rpc.start_counter import StartCounter
+from node.cluster.topology import ReadRouter
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import (
     TERMINAL,
@@ -332,9 +332,9 @@ class ClusterEngine:
         payload = wire.encode(to_wire_form(query))
         return decode(await self._await_read(self._forward(query.method, lambda term, tries: payload, tries)))
 
-    async def _read_in_region(
+    async def _read_nearby(
         self,
-        reads: LocalReadRouter,
+        reads: ReadRouter,
         method: str,
         build_request: Callable[[float], object],
         resource_id: str,
@@ -379,9 +379,7 @@ class ClusterEngine:
         if (vicinity := self.watch.vicinity) is not None and request.is_near and allows_local_reads():
             wire_request, resource_id = to_wire_form(request), _resource_id_of(request)
             near: A = read(
-                await self._read_in_region(
-                    vicinity.reads, request.method, lambda _: wire_request, resource_id
-                )
+                await self._read_nearby(vicinity.reads, request.method, lambda _: wire_request, resource_id)
             )
             return near
         return await self._read(request, read)
@@ -513,7 +511,7 @@ class ClusterEngine:
         if (vicinity := self.watch.vicinity) is not None and allows_local_reads():
             build_request = partial(wire.GetCall, execution_id, steps)
             return wire.decode_view(
-                await self._read_in_region(vicinity.reads, wire.GET, build_request, execution_id, wait_s)
+                await self._read_nearby(vicinity.reads, wire.GET, build_request, execution_id, wait_s)
             )
         self._check_capacity()
         if not wait_s and is_in_batch():

@@ -13,9 +13,9 @@ from collections.abc import Callable
 from typing import Final
 
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.local_reads.request_context import current_regional_request
-from node.cluster.local_reads.topology import RegionTopology
 from node.cluster.membership.facts import UnaryRpc
+from node.cluster.read_context import current_regional_request
+from node.cluster.topology import Topology
 from node.errors import NotLeader, OutcomeUnknown, ThaiyyalError, Unavailable
 from thaiyyal._backoff import backoff_s
 
@@ -75,7 +75,7 @@ class LeaderClient:
             return None
 
     @property
-    def vicinity(self) -> RegionTopology | None:
+    def vicinity(self) -> Topology | None:
         """The region topology. See `LeaderWatch`."""
         return self._watch.vicinity
 

@@ -68,7 +68,7 @@ class Query(Struct, Generic[A], frozen=True, array_like=True):
     """Whether the query's only field is sent alone, without the enclosing array."""
     is_near: ClassVar[bool] = False
     """Whether any replica can execute the query, for routes with region-local reads
-    (node/cluster/local_reads/router.py).
+    (node/features/regions/local_reads/router.py).
     """
     read_as: ClassVar[Any] = None
     """The type to decode the response as, if it may have more fields than the declared type."""

@@ -38,14 +38,12 @@ class ReplicaCalls:
         calls: PeerRpc,
         watch: LeaderWatch,
         voters: Callable[[], frozenset[str]],
-        nearest_first: Callable[[list[str]], list[str]] = list,
     ) -> None:
         self._node_id = node_id
         self._coordinator = coordinator
         self._calls = calls
         self._watch = watch
         self._voters = voters
-        self._nearest_first = nearest_first
         calls.serve(PLAN, self._on_plan)
         calls.serve(ADMIT, self._on_admit)
         calls.serve(ADMIT_WITNESS, self._on_admit_witness)
@@ -135,4 +133,5 @@ class ReplicaCalls:
         return max(filter(None, pieces), key=lambda piece: piece.up_to, default=None)
 
     def _other_voters(self) -> list[str]:
-        return self._nearest_first(sorted(self._voters() - {self._node_id}))
+        others, topology = sorted(self._voters() - {self._node_id}), self._watch.vicinity
+        return others if topology is None else topology.nearest_first(others)

@@ -36,6 +36,7 @@ from node.errors import (
 )
 from node.identity.node_roles import NodeRole
 
+T = TypeVar("T")
 C = TypeVar("C")
 
 START: Final = "engine.start"
@@ -215,3 +216,13 @@ def _build_error(error: WireError) -> ThaiyyalError:
     if error.code == LoginTooOld.code:
         return LoginTooOld(error.message, max_age_s=error.max_age_s)
     return _PLAIN.get(error.code, OutcomeUnknown)(error.message)
+
+
+def decoded(payload: bytes, kind: type[T]) -> T:
+    """Decode a message. Raises `Unavailable` if it is malformed."""
+    any_kind: Any = kind
+    try:
+        found: T = msgspec.msgpack.decode(payload, type=any_kind)
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
+        raise Unavailable(f"another node has sent what is no {kind.__name__}: {error}") from None
+    return found

@@ -16,7 +16,8 @@ from functools import partial
 from itertools import islice
 from typing import Any, Final, Self
 
-from node.cluster.background import BackgroundService, ExecutionStarter, NodeContext
+from node.cluster.background import BackgroundService, NodeContext
+from node.cluster.interfaces import ExecutionStarter
 from node.cluster.rpc.queries import LeaderCaller
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import ExecutionView, StartRequest

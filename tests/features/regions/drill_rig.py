@@ -205,7 +205,6 @@ class DrillCluster(Cluster):
         return SimpleNamespace(
             node_id=id,
             site=SITES[id],
-            simulated_partition=self.hushes[id],
             watch=self,
             voters=lambda: VOTERS,
             control=lambda: control,
@@ -276,7 +275,10 @@ async def drill_cluster(directory: Path, seed: int = 1) -> AsyncIterator[DrillCl
         else:
             world.add_worker(id)
         world.begin_node(id)
-    conductors = [DrillController(world.around(id), node.coordinator) for id, node in world.nodes.items()]
+    conductors = [
+        DrillController(world.around(id), node.coordinator, world.hushes[id])
+        for id, node in world.nodes.items()
+    ]
     world.elect("eu1")
     await world.until(lambda: world.remote.status_of("eu1") == "up")
     await world.admit(*list(SITES)[1:])

@@ -9,21 +9,27 @@ import asyncio
 import contextlib
 from collections import Counter
 from collections.abc import AsyncIterator, Iterable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from gossip import NodeMeta
-from node.cluster.local_reads.lag_monitor import ReplicaLagMonitor, ReplicaLagSettings
-from node.cluster.local_reads.replica import LocalReadServer
-from node.cluster.local_reads.router import LocalReadRouter
-from node.cluster.local_reads.topology import CutOffSettings, RegionTopology
 from node.cluster.membership.discovery import DiscoveredPeer
 from node.cluster.payloads import wire
 from node.cluster.rpc.engine_server import EngineServer
 from node.cluster.rpc.forwarding import ClusterEngine
+from node.cluster.rpc.leader_progress import (
+    LEADER_PROGRESS,
+    report_progress,
+)
 from node.coordinator.state.feature_levels import LEVEL
 from node.errors import Unavailable
 from node.features import leader_request_types
+from node.features.regions.local_reads.lag_monitor import ReplicaLagMonitor, ReplicaLagSettings
+from node.features.regions.local_reads.replica import LocalReadServer
+from node.features.regions.local_reads.router import LocalReadRouter
+from node.features.regions.local_reads.topology import CutOffSettings, RegionTopology
+from node.features.regions.payloads.relay import ChunkRelay
 from node.peers.settings import TrafficClass
 from node.sites import Site
 from raft import Settings
@@ -70,6 +76,7 @@ class RegionNode:
         LocalReadRouter(
             topology=vicinity, calls=calls, watch=watch, applied_here=applied, level=lambda: LEVEL
         )
+        rig.closing.push_async_callback(ChunkRelay(vicinity, calls, node.payloads).close)
         self.engine = ClusterEngine(node_id=self.name, local=coordinator, calls=calls, watch=watch)
         if coordinator is None or node.raft is None:
             return
@@ -87,7 +94,9 @@ class RegionNode:
             topology=vicinity,
             lag_monitor=keeping_up,
             request_types=leader_request_types(),
-        ).serve(wire.LOOKUP, node.payloads.serve_lookup)
+            handlers={wire.LOOKUP: node.payloads.serve_lookup},
+        )
+        calls.serve(LEADER_PROGRESS, partial(report_progress, coordinator))
         rig.closing.push_async_callback(server.close)
         rig.closing.push_async_callback(keeping_up.close)
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from node.cluster.payloads import wire
-from node.cluster.payloads.placement import copies_outside, is_worth_waiting
+from node.features.regions.payloads.placement import copies_outside, is_worth_waiting
 from tests.features.regions.region_local_rig import RegionLocalRig, spread
 from tests.support.rigs.payload_rig import value
 from tests.waiting import until

@@ -16,11 +16,11 @@ from msgspec.structs import replace as changed
 
 from cli.doctor.cluster_checks import HealthFacts, examine
 from cli.regions import output as lines
-from node.cluster.regions.resilience_report import ResilienceReport
 from node.coordinator.state.auth.target_versions import version_of
 from node.coordinator.state.cluster.regions import Drill as DrillRow
 from node.coordinator.state.cluster.regions import RegionDrain
 from node.features import schema
+from node.features.regions.autopilot.resilience_report import ResilienceReport
 from node.features.regions.drain_status import RegionDrainView
 from node.features.regions.drills.views import DrillView
 from node.features.regions.overview.render import regions_object

@@ -14,12 +14,12 @@ from node.api.ids import new_execution_id
 from node.api.shared.queries import ListExecutions
 from node.caller import Caller, acting_as
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.local_reads import wire
-from node.cluster.local_reads.request_context import RegionalRequest, current_regional_request
-from node.cluster.local_reads.topology import CutOffSettings, RegionTopology
+from node.cluster.read_context import RegionalRequest, current_regional_request
 from node.coordinator.engine import ExecutionView, StartRequest
 from node.errors import NotFound, OutcomeUnknown, Unavailable
 from node.features.executions.control.queries import CancelExecution
+from node.features.regions.local_reads import wire
+from node.features.regions.local_reads.topology import CutOffSettings, RegionTopology
 from node.peers.settings import TrafficClass
 from tests.features.regions.region_local_rig import RegionLocalRig, RegionNode, neighbour, spread
 from tests.transcripts import transcribed

@@ -9,10 +9,10 @@ import msgspec
 import pytest
 
 from gossip import Address, Gossip, GossipSettings, Keyring, State
-from node.cluster.regions.simulated_partition import SimulatedPartition
 from node.errors import Unavailable
 from node.features.regions.drills.participant import DrillParticipant
 from node.features.regions.drills.protocol import DrillMessage, DrillResponse, IsolationLease
+from node.features.regions.drills.simulated_partition import SimulatedPartition
 from node.peers import TrafficClass
 from tests.transcripts import transcribed
 from tests.unit.peers.rig import ends, mesh

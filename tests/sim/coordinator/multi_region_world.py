@@ -18,12 +18,12 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from node.cluster.regions.latency import majority_round_trip_s
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import ExecutionView
 from node.coordinator.state.executions.region_latency import region_wait_in
 from node.errors import Conflict, ThaiyyalError
 from node.feature_levels import REGIONS_LEVEL
+from node.features.regions.latency import majority_round_trip_s
 from node.features.regions.state import DrainRegion
 from node.language.messages import StepPolicy
 from node.language.policies.policy import parse_placement

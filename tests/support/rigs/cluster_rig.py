@@ -26,6 +26,9 @@ from node.coordinator.state.cluster.members import ClusterMember
 from node.coordinator.state.feature_levels import LEVEL
 from node.errors import Unavailable
 from node.features import schema
+from node.features.regions.autopilot.planner import RegionPlanner
+from node.features.regions.autopilot.policy import RegionVoterPolicy
+from node.features.regions.autopilot.report_calls import serve_report
 from node.language.steps.base import Settings as LanguageSettings
 from node.language.steps.registry import LEVEL1
 from node.peers.settings import TrafficClass
@@ -201,7 +204,14 @@ class Node:
         view = View(rig.links, name)
         self.calls = MemoryCalls(rig.links, name)
         self.calls.serve_stream("admin.backup", self._backup)
+        clock = asyncio.get_running_loop().time
+        planner = RegionPlanner(
+            self.coordinator, distances=None, arrivals=None, settings=rig.autopilot, clock=clock
+        )
+        policy = RegionVoterPolicy(rig.autopilot, self.coordinator, planner)
+        serve_report(self.calls, policy, lambda: self.control)
         self.control = ClusterControl(
+            policy=policy,
             node_id=name,
             cluster_id="c1",
             version="1.0",

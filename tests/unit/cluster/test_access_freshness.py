@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from node.cluster.access_freshness import CUT_OFF_S_MAX, LAG_S_MAX, AccessFreshness
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.local_reads.wire import LeaderProgress
 from node.cluster.rpc import wire as engine_wire
+from node.cluster.rpc.leader_progress import LeaderProgress
 from node.errors import NotFound, Unavailable
 from node.features.access.policies.background import CallAuthorizationService
 from node.features.access.tokens.background import AccessServiceSettings, ApiAccess

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 
-from node.cluster.regions.home import HOUR_S, RegionWorkload, configured_home, first_home
-from node.cluster.regions.start_counter import StartCounter
+from node.cluster.rpc.start_counter import StartCounter
+from node.features.regions.autopilot.home import HOUR_S, RegionWorkload, configured_home, first_home
 from node.sites import Site
 from tests.transcripts import transcribed
 

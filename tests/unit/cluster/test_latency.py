@@ -10,8 +10,8 @@ import pytest
 
 from gossip import NodeMeta
 from node.cluster.membership.discovery import DiscoveredPeer
-from node.cluster.regions.latency import FRESH_S, UNMEASURED_S, LatencyTracker
 from node.errors import Unavailable
+from node.features.regions.latency import FRESH_S, UNMEASURED_S, LatencyTracker
 from node.sites import Site
 from tests.unit.coordinator.dispatch_rig import virtual
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 import pytest
 
 from node.cluster.membership.autopilot import Action, Learn, Promote
-from node.cluster.regions import leader_placement, resilience_report
+from node.features.regions.autopilot import leader_placement, resilience_report
 from tests.support.rigs.regions_world import TWO_TWO_ONE, World
 from tests.transcripts import Transcribed, transcribed
 

@@ -7,7 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from node.cluster.rpc.leader_client import LeaderClient
 from node.errors import Conflict
+from node.features.regions.autopilot.report_calls import fetch_report
 from node.sites import Site
 from tests.support.rigs.cluster_rig import AUTOPILOT, Rig
 from tests.transcripts import transcribed
@@ -36,9 +38,10 @@ async def test_voters_are_placed_the_leader_moves_home_and_the_witness_never_sta
         await until(lambda: rig.nodes["eu1"].leads or rig.nodes["eu2"].leads)
         await until(lambda: founder.coordinator.state.regions.home.region == "eu")
         asked = rig.nodes["us2"].control
+        leader_client = LeaderClient(rig.nodes["us2"].calls, rig.nodes["us2"].watch)
 
         async def surviving_outlook():
-            outlook = await asked.regions()
+            outlook = await fetch_report(leader_client, 0.3)
             return outlook and outlook.survives and outlook
 
         outlook = await until(surviving_outlook, every_s=0.01)

@@ -25,16 +25,16 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
         },
     },
     "replica_reads": {
-        "node.cluster.local_reads.lag_monitor": {
+        "node.cluster.rpc.leader_progress": {
             "running_reported_max": "Running attempts reported to a replica; with more, the leader serves their status",
             "etas_requested_max": "Most recently read executions whose ETA a replica tracks",
         },
-        "node.cluster.local_reads.router": {
+        "node.features.regions.local_reads.router": {
             "changes_tracked_max": "Recently changed objects that a node tracks, to avoid stale reads of them"
         },
     },
     "partitions": {
-        "node.cluster.local_reads.topology": {
+        "node.features.regions.local_reads.topology": {
             "locations_max": "Nodes whose region a node remembers",
             "failover_urls_max": "URLs of another region that a partitioned node lists in its errors",
         },
@@ -46,10 +46,10 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
         },
     },
     "region_traffic": {
-        "node.cluster.payloads.relay": {
+        "node.features.regions.payloads.relay": {
             "relayed_max": "Payload chunks that a node fetches for its region at once; others wait"
         },
-        "node.cluster.regions.latency": {
+        "node.features.regions.latency": {
             "distances.FETCH_TIMEOUT_S": "Timeout for another region to report its round-trip times",
             "round_trip_s_max": "Longest round-trip time that is accepted in such a report",
         },
@@ -77,7 +77,7 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
             "drill.ELECTION_LEASE_S": "Replaces `drill.LEASE_S` while a new leader is elected",
             "drill.tasks_told_max": "Tasks that an isolated node lists in its report; the rest are counted",
         },
-        "node.cluster.regions.simulated_partition": {
+        "node.features.regions.drills.simulated_partition": {
             "drill.drill_message_bytes_max": "Size of a control message to an isolated node, and of its response"
         },
     },
@@ -694,7 +694,7 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
         "node.cluster.membership.controller": {
             "ACTIONS_PER_CHECK_MAX": "Voter changes in one autopilot check"
         },
-        "node.cluster.regions.voter_placement": {
+        "node.features.regions.autopilot.voter_placement": {
             "STEPS_MAX": "Voter changes that the autopilot plans ahead in a multi-region cluster"
         },
     },

@@ -23,8 +23,6 @@ from gossip.settings import GossipSettings
 from node.api.auth.settings import AccessSettings
 from node.api.server import ApiSettings
 from node.cluster.control_settings import ControlSettings
-from node.cluster.local_reads.lag_monitor import ReplicaLagSettings
-from node.cluster.local_reads.topology import CutOffSettings
 from node.cluster.membership.autopilot import AutopilotSettings
 from node.cluster.payloads.service import PayloadSettings
 from node.cluster.rpc.engine_server import EngineServerSettings
@@ -36,6 +34,8 @@ from node.coordinator.settings import Settings as CoordinatorSettings
 from node.coordinator.state.limits import Limits
 from node.features.access.tokens.background import AccessServiceSettings
 from node.features.executions.step_logs.store import StepLogSettings
+from node.features.regions.local_reads.lag_monitor import ReplicaLagSettings
+from node.features.regions.local_reads.topology import CutOffSettings
 from node.language.steps.base import Settings as LanguageSettings
 from node.peers.settings import PeerSettings, TrafficLimits
 from node.process.settings import ClusterSettings, NodeSettings

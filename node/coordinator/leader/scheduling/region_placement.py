@@ -34,7 +34,7 @@ _PENDING_WAITS_MAX: Final = 100_000
 
 
 class RegionLatencies(Protocol):
-    """Round-trip times from this node, in seconds. Implemented by `node.cluster.regions.latency.LatencyTracker`."""
+    """Round-trip times from this node, in seconds. Implemented by `node.features.regions.latency.LatencyTracker`."""
 
     region: str
     is_spread: bool

@@ -17,7 +17,7 @@ from node.authorization.permissions import Permission
 from node.caller import Caller
 from node.cluster.access_freshness import is_irrevocable
 from node.cluster.background import BackgroundService, NodeContext
-from node.cluster.local_reads.request_context import allows_local_reads
+from node.cluster.read_context import allows_local_reads
 from node.cluster.rpc.queries import LeaderCaller
 from node.coordinator.leader.security.authorization_context import caller_cache_key
 from node.coordinator.leader.security.authorizer import Authorizer

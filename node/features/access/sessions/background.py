@@ -16,7 +16,7 @@ from node import clocks
 from node.api.auth.authentication import SESSION_PREFIX, Unauthenticated
 from node.api.auth.rate_limits import CallerRateLimiter
 from node.cluster.background import BackgroundService, NodeContext
-from node.cluster.local_reads.request_context import allows_local_reads
+from node.cluster.read_context import allows_local_reads
 from node.cluster.rpc.queries import LeaderCaller, Query
 from node.coordinator.state.commands import Command
 from node.coordinator.state.state import State

@@ -28,11 +28,10 @@ from node.authorization.permissions import ROLES
 from node.caller import Caller, acting_as, current_caller
 from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.local_reads.replica import LocalReadServer
-from node.cluster.local_reads.request_context import allows_local_reads
-from node.cluster.local_reads.wire import decoded
 from node.cluster.membership.facts import UnaryRpc
+from node.cluster.read_context import allows_local_reads
 from node.cluster.rpc.leader_client import LeaderClient
+from node.cluster.rpc.wire import decoded
 from node.coordinator.state.auth.access import QUOTA_SCHEDULING_FIELDS, Quota
 from node.coordinator.state.auth.api_tokens import ALL_TENANTS, ApiToken, new_secret
 from node.errors import (
@@ -97,7 +96,9 @@ class ApiAccess(BackgroundService):
     def of(cls, node: NodeContext) -> Self:
         """Create the service for a node."""
         registry = AccessRegistry(node.coordinator) if node.coordinator is not None else None
-        return cls(calls=node.calls, watch=node.watch, registry=registry, near=node.local_replica)
+        if registry is not None:
+            node.replica_reads["access.find"] = partial(_find_locally, registry)
+        return cls(calls=node.calls, watch=node.watch, registry=registry)
 
     def __init__(
         self,
@@ -105,7 +106,6 @@ class ApiAccess(BackgroundService):
         calls: UnaryRpc,
         watch: LeaderWatch,
         registry: AccessRegistry | None,
-        near: LocalReadServer | None = None,
         settings: AccessServiceSettings | None = None,
         clock: Callable[[], float] = clocks.elapsed,
         rng: random.Random | None = None,
@@ -122,8 +122,6 @@ class ApiAccess(BackgroundService):
         self._used: dict[str, None] = {}
         if registry is not None:
             self._serve(calls, registry)
-            if near is not None:
-                near.serve("access.find", partial(_find_locally, registry))
 
     # ---- token lookup --------------------------------------------------------------------------------------
 

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from node.api.shared.notifications import notification_request, start_notification
 from node.beat import until_beat
 from node.caller import Caller
-from node.cluster.background import ExecutionStarter
+from node.cluster.interfaces import ExecutionStarter
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.leader.chunked_scan import scan_in_chunks
 from node.coordinator.run.lifecycle.admission import may_leave_budget

@@ -27,8 +27,8 @@ from node.api.server import ApiServer, Call
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission, describe_missing_permission, permits
 from node.caller import Caller
-from node.cluster.local_reads.request_context import RegionalRequest, current_regional_request
 from node.cluster.payloads.queries import GetInputClassification
+from node.cluster.read_context import RegionalRequest, current_regional_request
 from node.coordinator.engine import ExecutionView, StartRequest
 from node.errors import Forbidden, NotFound, Problem, ThaiyyalError
 from node.telemetry.trace_ids import current_trace

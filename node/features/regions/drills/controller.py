@@ -30,6 +30,7 @@ from node.features.regions.drills.protocol import (
     DrillMessage,
     DrillMessageKind,
 )
+from node.features.regions.drills.simulated_partition import SimulatedPartition
 from node.peers import TrafficClass
 from node.sites import site_of
 
@@ -49,8 +50,9 @@ def drill_controller_of(node: Coordinator) -> DrillController | None:
 class DrillController:
     """Runs drills while this node is the leader. Every node that can lead has one."""
 
-    def __init__(self, node: NodeContext, coordinator: Coordinator) -> None:
+    def __init__(self, node: NodeContext, coordinator: Coordinator, partition: SimulatedPartition) -> None:
         self._node = node
+        self._partition = partition
         self._coordinator = coordinator
         self._wake = asyncio.Event()
         self._start_tasks: set[asyncio.Task[Drill]] = set()
@@ -102,13 +104,15 @@ class DrillController:
             self._wake.clear()
             drill = self._coordinator.state.regions.drill
             if drill is not None and self._coordinator.is_leading:
-                await self._lead(_DrillSession(self._node, self._coordinator, drill, self._led_since))
+                await self._lead(
+                    _DrillSession(self._node, self._coordinator, self._partition, drill, self._led_since)
+                )
 
     async def _lead(self, session: _DrillSession) -> None:
         try:
             while session.led_since == self._led_since and (drill := session.drill) is not None:
                 has_moved = False
-                if not self._node.simulated_partition.reason:  # An isolated leader is about to step down.
+                if not self._partition.reason:  # An isolated leader is about to step down.
                     with suppress(ThaiyyalError):  # The next pass or the next leader retries.
                         step = await session.next_step(drill)
                         self.waits_for = step.waits_for
@@ -130,14 +134,22 @@ def _healthy_members(node: NodeContext) -> set[str]:
 class _DrillSession:
     """The state of one drill during one leadership term."""
 
-    def __init__(self, node: NodeContext, leader: Coordinator, drill: Drill, led_since: float) -> None:
+    def __init__(
+        self,
+        node: NodeContext,
+        leader: Coordinator,
+        partition: SimulatedPartition,
+        drill: Drill,
+        led_since: float,
+    ) -> None:
         self._node = node
+        self._partition = partition
         self._leader = leader
         self._number = drill.number
         self._region = drill.region
         self._is_inside = node.site.region == drill.region
         self.led_since = led_since
-        self.messenger = DrillMessenger(node.simulated_partition.send)
+        self.messenger = DrillMessenger(self._partition.send)
         self._time = asyncio.get_running_loop().time
         self._confirmed_at = -math.inf  # When a majority last confirmed this leader.
         self._unheard_since: dict[str, float] = {}
@@ -192,7 +204,7 @@ class _DrillSession:
             faltering=safety_checks.failure_elsewhere(
                 drill,
                 leader.state,
-                {node.node_id, *node.simulated_partition.connected_peers(TrafficClass.RAFT)},
+                {node.node_id, *self._partition.connected_peers(TrafficClass.RAFT)},
             ),
             change=safety_checks.pending_cluster_change(leader.state),
             write_there=safety_checks.pending_write(leader, region_members)

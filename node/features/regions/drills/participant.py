@@ -9,8 +9,8 @@ from collections.abc import Callable
 import msgspec
 
 from node import clocks
-from node.cluster.regions.simulated_partition import SimulatedPartition
 from node.features.regions.drills.protocol import DrillMessage, DrillResponse, IsolationLease, tasks_told_max
+from node.features.regions.drills.simulated_partition import SimulatedPartition
 from node.peers import TrafficClass
 from node.worker.messages import TaskKey
 

@@ -12,11 +12,13 @@ from msgspec.structs import replace
 
 from node.cluster.admin import ClusterAdmin
 from node.cluster.background import NodeContext
-from node.cluster.regions.latency import LatencyTable, build_latency_table
-from node.cluster.regions.survival import RegionVote, fatal_regions
 from node.cluster.rpc.leader_client import LeaderClient
 from node.errors import NotLeader, OutcomeUnknown, Unavailable
 from node.feature_levels import REGIONS_LEVEL
+from node.features.regions.autopilot.report_calls import fetch_report
+from node.features.regions.autopilot.survival import RegionVote, fatal_regions
+from node.features.regions.drills.simulated_partition import SimulatedPartition
+from node.features.regions.latency import LatencyTable, LatencyTracker, build_latency_table
 from node.features.regions.overview.summary import (
     RegionNode,
     RegionObservations,
@@ -39,10 +41,12 @@ _decode_observations: Final = msgspec.msgpack.Decoder(RegionObservations).decode
 class RegionCollector:
     """Collects region data on demand, on a node of any role."""
 
-    def __init__(self, node: NodeContext) -> None:
+    def __init__(self, node: NodeContext, distances: LatencyTracker, partition: SimulatedPartition) -> None:
         self.node_id = node.node_id
         self.region = node.site.region
         self._node = node
+        self._distances = distances
+        self._partition = partition
         self._leader_client = LeaderClient(node.calls, node.watch)
         if node.coordinator is not None:
             node.calls.serve(METHOD, self._handle_request)
@@ -55,7 +59,7 @@ class RegionCollector:
             known = RegionObservations(leader_id, self._own_round_trips())
             return build_overview(await self._nodes(admin), known, None, here=self.region), known
         nodes, observed, outlook = await asyncio.gather(
-            self._nodes(admin), self._from_leader(), admin.regions()
+            self._nodes(admin), self._from_leader(), fetch_report(self._leader_client, LEADER_TIMEOUT_S)
         )
         observed = observed or self._local_observations()
         return build_overview(nodes, observed, outlook, here=self.region), observed
@@ -66,7 +70,7 @@ class RegionCollector:
         except (Unavailable, NotLeader, OutcomeUnknown):
             peers = [
                 RegionNode(each.id, site_of(each.meta.labels), each.state in ("alive", "suspect"), None)
-                for each in self._node.distances.others()
+                for each in self._distances.others()
             ]
             return [RegionNode(self.node_id, self._node.site, True, None), *peers]
         return [
@@ -83,7 +87,7 @@ class RegionCollector:
             return None
 
     async def _handle_request(self, sender: str, payload: bytes) -> bytes:
-        leader, distances = self._node.coordinator, self._node.distances
+        leader, distances = self._node.coordinator, self._distances
         assert leader is not None, "only a node with a log is asked"
         await leader.read_barrier()
         table = await distances.table()
@@ -103,11 +107,11 @@ class RegionCollector:
         observed = RegionObservations() if replica is None else _stored_observations(replica)
         # The detail of a running drill dates from the last log entry, so it is stale.
         drills = [replace(each, detail="") if each is observed.drill else each for each in observed.drills]
-        is_silent = bool(self._node.simulated_partition.reason)
+        is_silent = bool(self._partition.reason)
         return replace(observed, round_trips_s=self._own_round_trips(), drills=drills, is_silent=is_silent)
 
     def _own_round_trips(self) -> LatencyTable:
-        distances = self._node.distances
+        distances = self._distances
         others = {site_of(each.meta.labels).region for each in distances.others()} - {self.region}
         row = {other: took_s for other in others if (took_s := distances.to_region(other)) is not None}
         return build_latency_table({**{other: {} for other in row}, self.region: row})
@@ -117,7 +121,7 @@ class RegionCollector:
 
         Each node reports its own round trips, so a scrape contacts no other node.
         """
-        distances, leader = self._node.distances, self._node.coordinator
+        distances, leader = self._distances, self._node.coordinator
         if not self.region and not distances.is_spread:
             return {}
         own = self._own_round_trips()[self.region]

@@ -11,7 +11,7 @@ import logging
 from typing import Final
 
 from node.beat import BEAT_S, until_beat
-from node.cluster.background import ExecutionStarter
+from node.cluster.interfaces import ExecutionStarter
 from node.cluster.rpc.queries import LeaderCaller
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import StartRequest

@@ -12,7 +12,7 @@ from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass, field
 from typing import Final, Protocol, TypeVar
 
-from node.cluster.background import ExecutionStarter
+from node.cluster.interfaces import ExecutionStarter
 from node.cluster.rpc.queries import LeaderCaller
 from node.errors import Conflict, ThaiyyalError
 from node.features.triggers.definition import ScheduleDefinition, definition_of

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from node.coordinator.engine import ReplicaFreshness
+from node.errors import NotFound, Unavailable
 
 
 @dataclass(slots=True)
@@ -34,3 +35,8 @@ def allows_local_reads() -> bool:
     """Return whether a replica in this region may serve the running task's reads."""
     request = current_regional_request.get()
     return request is not None and request.is_near
+
+
+def unconfirmed_not_found(missing: NotFound, why: Unavailable) -> Unavailable:
+    """Return the error that replaces a replica's `NotFound` when no leader can confirm it."""
+    return Unavailable(f"{missing.message} in this region, but it may be in another: {why.message}")

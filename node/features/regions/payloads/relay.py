@@ -10,54 +10,59 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
-from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from node.cluster.local_reads.topology import RegionTopology
 from node.cluster.payloads import wire
-from node.cluster.payloads.placement import relays_for
-from node.errors import ThaiyyalError, Unavailable
-
-if TYPE_CHECKING:
-    from node.cluster.payloads.service import PayloadRpc
+from node.cluster.payloads.service import PayloadRpc, PayloadService
+from node.cluster.topology import PayloadRouter
+from node.errors import RequestInvalid, ThaiyyalError, Unavailable
+from node.features.regions.local_reads.topology import RegionTopology
+from node.features.regions.payloads.placement import is_worth_waiting, relays_for
+from node.values.references import HASH_BYTES
 
 relayed_max: Final = 64
 """The maximum number of chunks that a relay fetches concurrently. Further requests wait."""
+_RELAY_VOTERS_MAX: Final = 32
 _RELAYS_TRIED: Final = 2
 _PENALTY_S: Final = 10.0
 """How long a relay is skipped after it failed to deliver a chunk."""
 
 
-class ChunkRelay:
+class ChunkRelay(PayloadRouter):
     """Fetches chunks through the region's relay, and acts as a relay for other nodes."""
 
-    def __init__(
-        self,
-        *,
-        calls: PayloadRpc,
-        here: Callable[[bytes], Awaitable[bytes | None]],
-        fetch: Callable[[bytes, list[str]], Awaitable[bytes]],
-        keep: Callable[[bytes, bytes], Awaitable[None]],
-        timeout_s: float,
-    ) -> None:
-        """Take the callbacks `here(chunk_hash)`, `fetch(chunk_hash, voters)` and `keep(payload_hash, chunk)`."""
+    def __init__(self, topology: RegionTopology, calls: PayloadRpc, payloads: PayloadService) -> None:
+        self._topology = topology
         self._calls = calls
-        self._read_local = here
-        self._fetch = fetch
-        self._store = keep
-        self._timeout_s = timeout_s
+        self._payloads = payloads
+        self._timeout_s = payloads.settings.call_timeout_s
         self._loop = asyncio.get_running_loop()
         self._slots = asyncio.Semaphore(relayed_max)
         self._fetching: dict[bytes, asyncio.Task[bytes]] = {}
         self._penalized_until: dict[str, float] = {}
+        calls.serve(wire.RELAY, self._on_relay)
+        topology.payloads = self
 
-    def pending_tasks(self) -> list[asyncio.Task[bytes]]:
-        """Return the running fetches, so that the owner can cancel them at shutdown."""
-        return list(self._fetching.values())
+    async def close(self) -> None:
+        """Cancel the running fetches."""
+        if cancelled := [task for task in self._fetching.values() if task.cancel()]:
+            await asyncio.wait(cancelled)
 
-    async def chunk(self, topology: RegionTopology, call: wire.RelayCall) -> bytes:
+    def wants_more_copies(self, holders: set[str], pending: list[str], voters: list[str]) -> bool:
+        regions = {voter: self._topology.region_of(voter) or "" for voter in voters}
+        return is_worth_waiting(holders, list(filter(self._topology.reaches, pending)), regions)
+
+    def sources(self, voters: list[str]) -> list[str]:
+        """Return the reachable voters, nearest first. Witnesses in other regions come last."""
+        topology = self._topology
+        voters = topology.nearest_first(voters)
+        voters.sort(key=lambda id: topology.is_witness(id) and topology.region_of(id) != topology.region)
+        return list(filter(topology.reaches, voters)) or ([] if topology.cut_off() else voters)
+
+    async def fetch_chunk(self, name: bytes, digest: bytes, voters: list[str]) -> bytes:
         """Fetch a chunk through the relay, or directly if that fails. Raises `Unavailable`."""
+        topology, call = self._topology, wire.RelayCall(name, digest, voters)
         now = self._loop.time()
         self._penalized_until = {node: until for node, until in self._penalized_until.items() if until > now}
         nodes = [
@@ -75,6 +80,12 @@ class ChunkRelay:
             self._penalized_until[relay] = self._loop.time() + _PENALTY_S
         return await self.as_relay(call)
 
+    async def _on_relay(self, caller: str, payload: bytes) -> bytes:
+        call = wire.decoded(wire.decode_relay, payload)
+        if len(call.chunk) != HASH_BYTES or len(call.voters) > _RELAY_VOTERS_MAX:
+            raise RequestInvalid("this is no chunk of a payload, or these are not its voters")
+        return await self.as_relay(call)
+
     async def as_relay(self, call: wire.RelayCall) -> bytes:
         """Return a chunk from this disk, fetching and storing it first if necessary. Raises `Unavailable`."""
         fetching = self._fetching.get(call.chunk)
@@ -88,12 +99,12 @@ class ChunkRelay:
         return fetching.result()
 
     async def _load(self, call: wire.RelayCall) -> bytes:
-        chunk = await self._read_local(call.chunk)
+        chunk = await self._payloads.object_here(call.chunk)
         if chunk is None:
             async with self._slots:
-                chunk = await self._fetch(call.chunk, call.voters)
+                chunk = await self._payloads.fetch_object(call.chunk, call.voters)
                 with contextlib.suppress(ThaiyyalError, OSError):  # the waiters still get the chunk
-                    await self._store(call.hash, chunk)
+                    await self._payloads.store_relayed(call.hash, chunk)
         return chunk
 
     def _on_loaded(self, digest: bytes, task: asyncio.Task[bytes]) -> None:

@@ -46,15 +46,15 @@ from node.cluster.membership.autopilot import (
     stable_in,
     useless_learners,
 )
-from node.cluster.regions import leader_placement, voter_placement
-from node.cluster.regions.leader_placement import RegionObservation
-from node.cluster.regions.resilience_report import (
+from node.features.regions.autopilot import leader_placement, voter_placement
+from node.features.regions.autopilot.leader_placement import RegionObservation
+from node.features.regions.autopilot.resilience_report import (
     cost_of_stopping,
     describe_remedy,
     fatal_now,
     region_display_name,
 )
-from node.cluster.regions.voter_placement import VoterCondition, VoterGroup
+from node.features.regions.autopilot.voter_placement import VoterCondition, VoterGroup
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

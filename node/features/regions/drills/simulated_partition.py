@@ -1,4 +1,4 @@
-"""Makes a node act as if its region were partitioned from the others, for drills (node/features/regions/drills).
+"""Makes a node act as if its region were partitioned from the others, for drills.
 
 Nothing is closed or handed over, so other nodes detect the partition by timeouts, as in a real outage. Connections
 within the region continue. One route of the cluster port stays reachable, so that the drill can be ended.

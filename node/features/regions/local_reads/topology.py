@@ -17,15 +17,16 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, TypeVar
 
+from node.caller import current_caller
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.local_reads.wire import NodeLocation
-from node.errors import OutcomeUnknown, Unavailable
+from node.cluster.topology import Topology
+from node.errors import NotLeader, OutcomeUnknown, ThaiyyalError, Unavailable
+from node.features.regions.local_reads.wire import NodeLocation
 from node.language.policies.regions import checked_region
 from node.peers.settings import TrafficClass
 from node.sites import site_of
 
 if TYPE_CHECKING:
-    from node.cluster.local_reads.router import LocalReadRouter
     from node.cluster.membership.discovery import DiscoveredPeer
     from node.coordinator.state.cluster.members import ClusterMember
 
@@ -36,6 +37,7 @@ locations_max: Final = 4096
 failover_urls_max: Final = 8
 """The maximum number of URLs in another region that a cut-off node suggests."""
 
+_LEADER_UNREACHABLE_CODES: Final = (Unavailable.code, NotLeader.code, OutcomeUnknown.code)
 _ADDRESS: Final = re.compile(r"([A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\]):[0-9]{1,5}", re.ASCII)
 
 
@@ -67,17 +69,15 @@ class PeerReachability(Protocol):
 
 
 class MemberLatencySource(Protocol):
-    """The required subset of `node.cluster.regions.latency.LatencyTracker`."""
+    """The required subset of `node.features.regions.latency.LatencyTracker`."""
 
     def nearest_first(self, node_ids: Iterable[str]) -> list[str]: ...
 
     def to_member(self, node_id: str) -> float | None: ...
 
 
-class RegionTopology:
+class RegionTopology(Topology):
     """One node's view of the regions. It is set as `watch.vicinity` while the node knows of another region."""
-
-    reads: LocalReadRouter
 
     def __init__(
         self,
@@ -91,6 +91,7 @@ class RegionTopology:
     ) -> None:
         self.node_id = node_id
         self.region = region
+        self.response_header = b"X-Thaiyyal-Region: %b\r\n" % region.encode()
         self.distances = distances
         self.settings = settings or CutOffSettings()
         self.scheme = "https"
@@ -189,8 +190,10 @@ class RegionTopology:
             and (self.reaches(id) if location.may_vote else True)
         ]
 
+    def nearest_first(self, node_ids: list[str]) -> list[str]:
+        return self.distances.nearest_first(node_ids)
+
     def replicas_here(self) -> list[str]:
-        """Return the local nodes that may have a replica."""
         return [id for id in self.local_nodes() if self._locations[id].may_vote]
 
     def reaches(self, node_id: str) -> bool:
@@ -215,7 +218,6 @@ class RegionTopology:
         return leader is not None and (leader == self.node_id or self._mesh.is_up(leader, TrafficClass.API))
 
     def cut_off(self) -> str:
-        """Explain why this node cannot accept writes, or return "" if it is not cut off."""
         unconfirmed_s = self.unconfirmed_s()
         if unconfirmed_s < self.settings.silent_s:
             return ""
@@ -261,6 +263,24 @@ class RegionTopology:
         there.sort(key=lambda place: not place.may_vote)
         return FailoverRegion(region, [f"{self.scheme}://{p.api_address}" for p in there[:failover_urls_max]])
 
+    def with_failover_hint(self, error: ThaiyyalError) -> ThaiyyalError:
+        """Add the reason to an error if this node is cut off. Authenticated callers also get failover addresses."""
+        if error.code not in _LEADER_UNREACHABLE_CODES or not (reason := self.cut_off()):
+            return error
+        text = error.message if " is cut off: " in error.message else f"{reason} ({error.message})"
+        result = Unavailable(text) if error.definite else OutcomeUnknown(text)
+        caller, elsewhere = current_caller(), self.failover_region()
+        if elsewhere is not None:
+            key_advice = "" if error.definite else ", under the same idempotency key"
+            advice = (
+                f"Send it to region {elsewhere.region}" if elsewhere.region else "Send it to another node"
+            )
+            if caller is not None and caller.subject != "anonymous":
+                advice += f" ({', '.join(elsewhere.addresses[:2])})"
+                vars(result)["elsewhere"] = elsewhere._asdict()
+            vars(result)["what_to_do"] = f"{advice}{key_advice}, or repeat it here when the region is back."
+        return result
+
     async def wait_leader(self, timeout_s: float) -> None:
         """Wait until the leader is reachable, so that a request that was never sent is not left in doubt.
 
@@ -280,7 +300,6 @@ class RegionTopology:
         raise Unavailable(reason)
 
     async def unless_cut_off(self, work: Awaitable[T]) -> T:
-        """Await a call to the leader. Raises `OutcomeUnknown` if this node is cut off in the meantime."""
         broken = asyncio.timeout(None)
         try:
             async with broken:

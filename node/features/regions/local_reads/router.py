@@ -20,13 +20,14 @@ from math import inf
 from typing import Final
 
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.local_reads import wire
-from node.cluster.local_reads.request_context import current_regional_request
-from node.cluster.local_reads.topology import RegionTopology
+from node.cluster.read_context import current_regional_request, unconfirmed_not_found
 from node.cluster.rpc import wire as engine_wire
+from node.cluster.topology import ReadRouter
 from node.coordinator.engine import ExecutionEvent, ReplicaFreshness
 from node.errors import Forbidden, NotFound, RequestInvalid, ThaiyyalError, Unavailable
 from node.feature_levels import REGIONS_LEVEL
+from node.features.regions.local_reads import wire
+from node.features.regions.local_reads.topology import RegionTopology
 
 changes_tracked_max: Final = 10_000
 """The maximum number of resources for which a node remembers the log index of its last change."""
@@ -39,7 +40,7 @@ _PENALTY_S: Final = 2.0
 """How long a replica that did not respond is tried last."""
 
 
-class LocalReadRouter:
+class LocalReadRouter(ReadRouter):
     """Chooses where the reads of one node are served. Nodes of every role have one."""
 
     def __init__(
@@ -79,7 +80,7 @@ class LocalReadRouter:
             engine_wire.encode(engine_wire.IndexedCall(method, payload)),
         )
         encoded = await self._calls.call(peer, engine_wire.INDEXED, request, timeout_s=timeout_s)
-        response = wire.decoded(encoded, engine_wire.IndexedResponse)
+        response = engine_wire.decoded(encoded, engine_wire.IndexedResponse)
         self._floor = max(self._floor, response.applied_index)
         self._settled = max(self._settled, invalidations)
         if response.error is not None:
@@ -91,7 +92,6 @@ class LocalReadRouter:
         self._invalidations += 1
 
     def changed(self, resource_id: str) -> None:
-        """Record that a change to this execution or workflow has just been acknowledged."""
         if not resource_id:
             return
         self._changed.pop(resource_id, None)
@@ -110,7 +110,6 @@ class LocalReadRouter:
         thing: str = "",
         wait_s: float = 0.0,
     ) -> bytes:
-        """Read from a local replica, or else call `from_leader`. Raises their errors or `Unavailable`."""
         while True:
             is_cut_off = bool(self._topology.cut_off())
             refused: ThaiyyalError | None = None
@@ -134,7 +133,6 @@ class LocalReadRouter:
     async def read_replica(
         self, method: str, payload: Callable[[], bytes], *, thing: str = "", wait_s: float = 0.0
     ) -> bytes | None:
-        """Return a local replica's response, or None if no replica is usable. Raises the replica's error."""
         is_cut_off = bool(self._topology.cut_off())
         for replica in await self._replicas(is_cut_off):
             call = wire.LocalReadRequest(method, payload(), self._floor_for(thing, is_cut_off), is_cut_off)
@@ -142,7 +140,7 @@ class LocalReadRouter:
                 encoded = await self._calls.call(
                     replica, wire.READ, engine_wire.encode(call), timeout_s=wait_s + _READ_TIMEOUT_S
                 )
-                found = wire.decoded(encoded, wire.LocalReadResponse)
+                found = engine_wire.decoded(encoded, wire.LocalReadResponse)
             except ThaiyyalError:
                 found = wire.LocalReadResponse()
             if found.error is not None:
@@ -156,7 +154,6 @@ class LocalReadRouter:
         return None
 
     async def events(self, execution_id: str, after: int) -> AsyncGenerator[ExecutionEvent | None, None]:
-        """Yield the events that local replicas have, then None if that is all. Otherwise the leader has the rest."""
         is_cut_off = bool(self._topology.cut_off())
         for replica in await self._replicas(is_cut_off):
             request = engine_wire.encode(engine_wire.EventsCall(execution_id, after))
@@ -166,7 +163,7 @@ class LocalReadRouter:
             with contextlib.suppress(ThaiyyalError):
                 async with contextlib.aclosing(chunks):  # type: ignore[type-var]
                     async for chunk in chunks:
-                        page = wire.decoded(chunk, wire.LocalEventsPage)
+                        page = engine_wire.decoded(chunk, wire.LocalEventsPage)
                         self._floor = max(self._floor, page.applied_index)
                         if not page.events:
                             yield None
@@ -236,7 +233,7 @@ class LocalReadRouter:
     async def _applied_at(self, replica: str) -> int | None:
         try:
             encoded = await self._calls.call(replica, wire.STATUS, b"", timeout_s=_STATUS_TIMEOUT_S)
-            status = wire.decoded(encoded, wire.LocalReplicaStatus)
+            status = engine_wire.decoded(encoded, wire.LocalReplicaStatus)
         except ThaiyyalError:
             return None
         if self._watch.vicinity is None:
@@ -244,8 +241,3 @@ class LocalReadRouter:
         if not status.has_current_access_data:
             self._outdated.add(replica)
         return status.applied_index
-
-
-def unconfirmed_not_found(missing: NotFound, why: Unavailable) -> Unavailable:
-    """Return the error that replaces a replica's `NotFound` when no leader can confirm it."""
-    return Unavailable(f"{missing.message} in this region, but it may be in another: {why.message}")

@@ -4,6 +4,5 @@ router.py           chooses a replica in this region, or falls back to the leade
 replica.py          serves reads from a replica
 lag_monitor.py      decides whether a replica is current enough to serve them
 topology.py         tracks the region of each node, and whether this node is cut off
-request_context.py  records whether an API request allows local reads, and their freshness
 wire.py             the messages
 """

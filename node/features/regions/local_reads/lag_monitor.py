@@ -17,22 +17,23 @@ from typing import Final, TypeVar
 from node.caller import current_caller, set_caller
 from node.cluster.access_freshness import is_irrevocable
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.local_reads import wire
-from node.cluster.local_reads.request_context import current_regional_request
-from node.cluster.local_reads.topology import RegionTopology
+from node.cluster.read_context import current_regional_request
 from node.cluster.rpc import wire as engine_wire
+from node.cluster.rpc.leader_progress import (
+    LEADER_PROGRESS,
+    LeaderProgress,
+    LeaderProgressRequest,
+    etas_requested_max,
+)
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.leader.reads.eta import EtaRange
 from node.coordinator.state.state import AttemptKey
-from node.errors import NotLeader, ThaiyyalError, Unavailable
+from node.errors import ThaiyyalError, Unavailable
+from node.features.regions.local_reads.topology import RegionTopology
 from raft.machine import RaftStatus
 
 T = TypeVar("T")
 
-running_reported_max: Final = 20_000
-"""The maximum running attempts that the leader reports. Above it, reads that depend on them go to the leader."""
-etas_requested_max: Final = 100
-"""The maximum executions whose ETAs are requested per poll. The most recently read ones are chosen."""
 _POLL_S: Final = 0.004  # entries without commands trigger no notification
 
 
@@ -83,7 +84,6 @@ class ReplicaLagMonitor:
         self._hurry = asyncio.Event()
         self._poll_task: asyncio.Task[None] | None = None
         self._is_closed = False
-        calls.serve(wire.LEADER_PROGRESS, self._on_pace)
         watch.add_listener(lambda *_: self._check_anew())
         topology.on_spread = self._check_anew
 
@@ -209,18 +209,16 @@ class ReplicaLagMonitor:
         if leader is None or not self._topology.reaches_leader() or not self.is_complete():
             return
         self._expected = {id: at for id, at in self._expected.items() if now - at < settings.linger_s}
-        call = wire.LeaderProgressRequest(
-            now - self._running_wanted_at < settings.linger_s, list(self._expected)
-        )
+        call = LeaderProgressRequest(now - self._running_wanted_at < settings.linger_s, list(self._expected))
         try:
             if leader == self._topology.node_id:
-                pace = wire.LeaderProgress(self._coordinator.replica.applied_index)
+                pace = LeaderProgress(self._coordinator.replica.applied_index)
             else:
                 timeout_s = settings.patience_s + self._topology.latency_allowance_s(leader)
                 response = await self._calls.call(
-                    leader, wire.LEADER_PROGRESS, engine_wire.encode(call), timeout_s=timeout_s
+                    leader, LEADER_PROGRESS, engine_wire.encode(call), timeout_s=timeout_s
                 )
-                pace = wire.decoded(response, wire.LeaderProgress)
+                pace = engine_wire.decoded(response, LeaderProgress)
                 if call.wants_running:
                     self.running = None if pace.running is None else frozenset(pace.running)
                     self._running_reported_at = self._loop.time()
@@ -246,22 +244,3 @@ class ReplicaLagMonitor:
                 return False
             await asyncio.sleep(_POLL_S)
         return True
-
-    # ---- at the leader ----------------------------------------------------------------------------------------
-
-    async def _on_pace(self, caller: str, payload: bytes) -> bytes:
-        call, coordinator = wire.decoded(payload, wire.LeaderProgressRequest), self._coordinator
-        if not coordinator.is_leading:
-            raise NotLeader("this node does not lead")
-        scheduler, live = coordinator.leader.scheduler, coordinator.state.executions
-        include_running = call.wants_running and scheduler.running <= running_reported_max
-        ends = {
-            id: coordinator.expected_end(live[id]) for id in call.expected[:etas_requested_max] if id in live
-        }
-        return engine_wire.encode(
-            wire.LeaderProgress(
-                coordinator.replica.applied_index,
-                scheduler.running_keys() if include_running else None,
-                {id: end for id, end in ends.items() if end is not None},
-            )
-        )

@@ -8,15 +8,15 @@ from collections.abc import Callable, Mapping
 from math import inf
 from typing import Final, Protocol
 
-from node.cluster.interfaces import MembershipStore
 from node.cluster.membership.autopilot import AutopilotMemory, AutopilotSettings, ClusterObservation
-from node.cluster.regions import home, leader_placement, resilience_report
-from node.cluster.regions.leader_placement import RegionObservation
-from node.cluster.regions.start_counter import StartCounter
-from node.cluster.regions.voter_placement import SPREAD_VOTERS
+from node.cluster.rpc.start_counter import StartCounter
+from node.coordinator.coordinator import Coordinator
 from node.coordinator.run.commands.regions import SetHome
 from node.errors import ThaiyyalError
 from node.feature_levels import REGIONS_LEVEL
+from node.features.regions.autopilot import home, leader_placement, resilience_report
+from node.features.regions.autopilot.leader_placement import RegionObservation
+from node.features.regions.autopilot.voter_placement import SPREAD_VOTERS
 from node.sites import site_of
 
 log = logging.getLogger(__name__)
@@ -26,7 +26,7 @@ CHECKS_PER_FETCH: Final = 5
 
 
 class RegionLatencySource(Protocol):
-    """The required subset of `node.cluster.regions.latency.LatencyTracker`."""
+    """The required subset of `node.features.regions.latency.LatencyTracker`."""
 
     def to_region(self, region: str) -> float | None: ...
 
@@ -38,7 +38,7 @@ class RegionPlanner:
 
     def __init__(
         self,
-        coordinator: MembershipStore,
+        coordinator: Coordinator,
         *,
         distances: RegionLatencySource | None,
         arrivals: StartCounter | None,

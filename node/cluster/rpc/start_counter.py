@@ -1,16 +1,13 @@
-"""Counts, on the leader, the execution starts that users send to each node. `home.py` uses the counts."""
+"""Counts, on the leader, the execution starts that users send to each node. A `VoterPolicy` can use them."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
+from node.cluster.interfaces import ExecutionStarter
 from node.coordinator.engine import ExecutionView, StartRequest
 from node.errors import ThaiyyalError
-
-if TYPE_CHECKING:
-    from node.cluster.background import ExecutionStarter
 
 
 class StartCounter:

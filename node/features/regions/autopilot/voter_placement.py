@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from functools import lru_cache
 from typing import Final, Literal, NamedTuple
 
-from node.cluster.regions.survival import RegionVote, fatal_regions
+from node.features.regions.autopilot.survival import RegionVote, fatal_regions
 
 STEPS_MAX: Final = 4
 """The search depth, enough to replace a voter using a temporary one. Longer paths are taken in improving stages."""

@@ -14,8 +14,8 @@ from node.cluster.membership.autopilot import (
     is_eligible_voter,
     majority,
 )
-from node.cluster.regions.survival import RegionVote, fatal_regions
-from node.cluster.regions.voter_placement import NEW_REGION, SuggestedNode
+from node.features.regions.autopilot.survival import RegionVote, fatal_regions
+from node.features.regions.autopilot.voter_placement import NEW_REGION, SuggestedNode
 
 
 class ResilienceReport(Struct, frozen=True, kw_only=True):

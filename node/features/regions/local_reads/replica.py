@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
-from node.cluster.local_reads import wire
-from node.cluster.local_reads.lag_monitor import ReplicaLagMonitor
-from node.cluster.local_reads.topology import RegionTopology
 from node.cluster.rpc import wire as engine_wire
 from node.cluster.rpc.event_pages import event_pages
 from node.cluster.rpc.queries import Query, RequestType, group_by_method, request_decoder
@@ -23,6 +20,9 @@ from node.coordinator.leader.reads.eta import FETCH_AGE_MIN_S
 from node.coordinator.leader.reads.execution_reads import running_per_leader
 from node.coordinator.state.state import AttemptKey
 from node.errors import RequestInvalid, ThaiyyalError, Unavailable
+from node.features.regions.local_reads import wire
+from node.features.regions.local_reads.lag_monitor import ReplicaLagMonitor
+from node.features.regions.local_reads.topology import RegionTopology
 from node.identity.node_roles import role_forbidden_error
 
 Handler = Callable[[bytes], Awaitable[bytes]]
@@ -39,8 +39,10 @@ class LocalReadServer:
         topology: RegionTopology,
         lag_monitor: ReplicaLagMonitor,
         request_types: Iterable[RequestType],
+        handlers: Mapping[str, Handler],
         wall: Callable[[], float] = time.time,
     ) -> None:
+        """Create the server. `handlers` is a live view of `NodeContext.replica_reads`."""
         self._coordinator = coordinator
         self._calls = calls
         self._topology = topology
@@ -48,14 +50,10 @@ class LocalReadServer:
         self._wall = wall
         self._local_query_types = [kind for kind in request_types if getattr(kind, "is_near", False)]
         self._readers: dict[str, Callable[[bytes], Query[Any]]] = {}
-        self._handlers: dict[str, Handler] = {}
+        self._handlers = handlers
         calls.serve(wire.READ, self._on_read)
         calls.serve(wire.STATUS, self._on_status)
         calls.serve_stream(wire.EVENTS, self._on_events)
-
-    def serve(self, method: str, handler: Handler) -> None:
-        """Register the local handler for a leader read that is open to all nodes and is not a `Query`."""
-        self._handlers[method] = handler
 
     async def _on_status(self, caller: str, payload: bytes) -> bytes:
         index = self._coordinator.replica.applied_index if self._lag_monitor.is_complete() else None
@@ -66,7 +64,7 @@ class LocalReadServer:
         )
 
     async def _on_read(self, caller: str, payload: bytes) -> bytes:
-        call = wire.decoded(payload, wire.LocalReadRequest)
+        call = engine_wire.decoded(payload, wire.LocalReadRequest)
         if not await self._lag_monitor.may_serve(call.floor, is_cut_off=call.is_cut_off):
             return engine_wire.encode(wire.LocalReadResponse())
         answer = error = None
@@ -85,7 +83,7 @@ class LocalReadServer:
         if call.method in self._handlers:
             return partial(self._handlers[call.method], call.payload)
         if call.method == engine_wire.GET:
-            get = wire.decoded(call.payload, engine_wire.GetCall)
+            get = engine_wire.decoded(call.payload, engine_wire.GetCall)
             if get.wait_s > 0:
                 await self._wait(get, is_cut_off=call.is_cut_off)
             return partial(self._get, get)
@@ -150,8 +148,8 @@ class LocalReadServer:
 
     async def _on_events(self, caller: str, payload: bytes) -> AsyncIterator[bytes]:
         """Stream an execution's events. The final empty list is omitted if the rest must be read elsewhere."""
-        call, coordinator = wire.decoded(payload, wire.LocalReadRequest), self._coordinator
-        request = wire.decoded(call.payload, engine_wire.EventsCall)
+        call, coordinator = engine_wire.decoded(payload, wire.LocalReadRequest), self._coordinator
+        request = engine_wire.decoded(call.payload, engine_wire.EventsCall)
         if not await self._lag_monitor.may_serve(call.floor, is_cut_off=call.is_cut_off):
             return
         id, after = request.execution_id, request.after

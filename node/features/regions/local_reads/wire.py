@@ -1,24 +1,17 @@
-"""The messages for region-local reads and for a replica's polls of the leader. Add new fields last, with defaults."""
+"""The messages for region-local reads. Add new fields last, with defaults."""
 
 from __future__ import annotations
 
-from typing import Any, Final, TypeVar
+from typing import Final
 
-import msgspec
 from msgspec import Struct
 
 from node.cluster.rpc.wire import WireError
 from node.coordinator.engine import ExecutionEvent
-from node.coordinator.leader.reads.eta import EtaRange
-from node.coordinator.state.state import AttemptKey
-from node.errors import Unavailable
-
-T = TypeVar("T")
 
 READ: Final = "engine.near_read"  # LocalReadRequest -> LocalReadResponse
 EVENTS: Final = "engine.near_events"  # LocalReadRequest with an EventsCall -> stream of LocalEventsPage
 STATUS: Final = "engine.near_standing"  # empty -> LocalReplicaStatus
-LEADER_PROGRESS: Final = "engine.pace"  # to the leader: LeaderProgressRequest -> LeaderProgress
 
 
 class LocalReadRequest(Struct, frozen=True, array_like=True):
@@ -61,30 +54,3 @@ class LocalReplicaStatus(Struct, frozen=True, array_like=True):
     applied_index: int | None
     places: dict[str, NodeLocation]
     has_current_access_data: bool = True  # False: it serves only the user that runs the node
-
-
-class LeaderProgressRequest(Struct, frozen=True, array_like=True):
-    """A replica's poll of the leader. `expected` lists the executions whose ETAs it wants."""
-
-    wants_running: bool = False
-    expected: list[str] = []
-
-
-class LeaderProgress(Struct, frozen=True, array_like=True):
-    """The leader's applied index, and state that is not in the log. `running` is None if not requested or
-    too large.
-    """
-
-    applied_index: int
-    running: list[AttemptKey] | None = None
-    ends: dict[str, EtaRange] = {}
-
-
-def decoded(payload: bytes, kind: type[T]) -> T:
-    """Decode a message. Raises `Unavailable` if it is malformed."""
-    any_kind: Any = kind
-    try:
-        found: T = msgspec.msgpack.decode(payload, type=any_kind)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise Unavailable(f"another node has sent what is no {kind.__name__}: {error}") from None
-    return found

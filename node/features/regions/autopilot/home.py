@@ -11,7 +11,7 @@ from collections import Counter, deque
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
-from node.cluster.regions.resilience_report import join_names
+from node.features.regions.autopilot.resilience_report import join_names
 from node.sites import Site
 
 HOUR_S: Final = 3600.0

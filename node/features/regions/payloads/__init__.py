@@ -1,0 +1,1 @@
+"""Large values in a multi-region cluster: `placement.py` spreads the copies, and `relay.py` fetches them."""
