@@ -51,6 +51,25 @@ def test_a_shell_runs_only_the_command_that_the_operator_configured() -> None:
     assert files_containing(python(), *shells) == {"cli/queues/fleets.py"}
 
 
+def test_the_node_starts_processes_through_one_launcher() -> None:
+    calls = ("Popen(", "subprocess.run(", "subprocess.call(", "subprocess.check_", "from subprocess import")
+    forks = ("os.fork(", "os.posix_spawn(", "os.posix_spawnp(", "os.spawn")
+    pools = ("ProcessPoolExecutor", "import multiprocessing", "from multiprocessing")
+    found = files_containing(python(), *calls, *forks, *pools, "create_subprocess_", "subprocess_exec(")
+    assert {name for name in found if not name.startswith("cli/")} == {
+        "node/helper_process.py",
+        # These block on other programs: git, and the commands that the operator configured.
+        "node/build.py",
+        "node/features/secrets/command_store.py",
+        "node/identity/master_keys.py",
+        # These scripts run with only the standard library.
+        "node/features/audit/log/enclosed/verify.py",
+        "node/worker/resource_limits/limit_supervisor.py",
+        # This is a blocking, parallel `map`.
+        "node/features/audit/log/verification/process_pool.py",
+    }, "use node/helper_process.py"
+
+
 def test_the_only_cipher_is_aes_gcm_of_the_cryptography_package() -> None:
     imports = {
         line.strip()

@@ -1,7 +1,6 @@
 """The forked process that runs jobs on a bundle, under the same limits as the leader's job processes.
 
-A memory limit, a CPU limit or a kill stops whatever an untrusted file or expression makes it do. A request is a length
-and msgpack. A response is a length, a success flag and JSON.
+A memory limit, a CPU limit or a kill stops whatever an untrusted file or expression makes it do.
 """
 
 from __future__ import annotations
@@ -30,11 +29,20 @@ from node.features.debugging.recordings.ledger_builder import ledger_of
 from node.features.debugging.recordings.process import limits
 from node.features.debugging.recordings.source import RecordingSource
 from node.features.debugging.recordings.timeline import Timeline
-from node.framing import HEAD_BYTES, encode_frame
+from node.framing import (
+    FrameSplitter,
+    encode_frame,
+    read_frame,
+)
 
 _FRAMES_MAX: Final = 4000  # tracing an expression needs several times the frames of evaluating it
 _PIECE_BYTES: Final = 256 * 1024
 _decode: Final = msgspec.msgpack.Decoder(BundleRequest).decode
+
+
+class _Response(msgspec.Struct, array_like=True):
+    is_success: bool
+    document: bytes
 
 
 class BundleProcess:
@@ -56,12 +64,14 @@ class BundleProcess:
         """Return the result of `handle_request`. Raises `TooLarge` or `Unavailable`. Call `kill` after any
         exception.
         """
-        try:
-            await asyncio.get_running_loop().sock_sendall(self._socket, encode_frame(request))
-            head = await self._receive(HEAD_BYTES + 1)
-            return bool(head[-1]), await self._receive(int.from_bytes(head[:-1], "big"))
-        except (EOFError, ConnectionError):
-            raise _error_for_signal(self.kill()) from None
+        loop, splitter = asyncio.get_running_loop(), FrameSplitter(sys.maxsize)
+        with contextlib.suppress(ConnectionError):
+            await loop.sock_sendall(self._socket, encode_frame(request))
+            while piece := await loop.sock_recv(self._socket, _PIECE_BYTES):
+                if bodies := splitter.feed(piece):
+                    response = msgspec.msgpack.decode(bodies[0], type=_Response)
+                    return response.is_success, response.document
+        raise _error_for_signal(self.kill())
 
     def kill(self) -> int:
         """Kill the process, and return the signal that ended it, or 0."""
@@ -72,17 +82,6 @@ class BundleProcess:
                 os.kill(pid, signal.SIGKILL)
                 return max(0, -os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
         return 0
-
-    async def _receive(self, size: int) -> bytes:
-        data = bytearray()
-        while len(data) < size:
-            piece = await asyncio.get_running_loop().sock_recv(
-                self._socket, min(size - len(data), _PIECE_BYTES)
-            )
-            if not piece:
-                raise EOFError
-            data += piece
-        return bytes(data)
 
 
 def _error_for_signal(by: int) -> ThaiyyalError:
@@ -117,12 +116,12 @@ def _serve(own: socket.socket, reader: BundleRecordingReader) -> NoReturn:
     try:
         _confine(own.fileno())
         requests = own.makefile("rb")
-        while head := requests.read(HEAD_BYTES):
-            request = _decode(requests.read(int.from_bytes(head, "big")))
+        while body := read_frame(requests):
+            request = _decode(body)
             signal.setitimer(signal.ITIMER_PROF, limits.job_s_max)
             is_success, document = handle_request(reader, request)
             signal.setitimer(signal.ITIMER_PROF, 0)
-            own.sendall(len(document).to_bytes(HEAD_BYTES, "big") + bytes([is_success]) + document)
+            own.sendall(encode_frame(_Response(is_success, document)))
     finally:
         os._exit(0)
 

@@ -6,20 +6,16 @@ A node without GraphQL traffic has no such process, and a crash of the process d
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
-import os
-import socket
-import sys
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from typing import Any, Final, Self
 
 import msgspec
 
 from node.cluster.background import BackgroundService, NodeContext
 from node.coordinator.coordinator import Coordinator
-from node.errors import Overloaded, Unavailable
+from node.errors import Unavailable
 from node.features.graphql.resolver import limits
 from node.features.graphql.resolver.messages import (
     CancelGraphqlJob,
@@ -34,8 +30,13 @@ from node.features.graphql.resolver.messages import (
     SubscriptionSpec,
     ToProcess,
 )
-from node.framing import HEAD_BYTES, encode_frame
-from node.worker.settings import helper_process_environment
+from node.framing import (
+    encode_frame,
+)
+from node.helper_process import (
+    HelperProcess,
+)
+from node.job_limit import JobLimit
 
 log = logging.getLogger(__name__)
 
@@ -69,24 +70,8 @@ class GraphqlResolverService(BackgroundService):
         self._coordinator = coordinator
         self._process: _ResolverProcess | None = None
         self._processes: dict[asyncio.Task[None], _ResolverProcess] = {}
-        self._callers: Counter[str] = Counter()
+        self.limit = JobLimit(jobs_max, jobs_of_caller_max, "queries", "are under way")
         self._number = 0
-
-    @contextlib.contextmanager
-    def admit(self, caller: str) -> Iterator[None]:
-        """Count one request towards the concurrency limits. Raises `Overloaded`."""
-        wait = "are under way at this node; ask again in a moment"
-        if self._callers[caller] >= jobs_of_caller_max:
-            raise Overloaded(f"{jobs_of_caller_max} queries of yours {wait}", limit="jobs_of_caller_max")
-        if self._callers.total() >= jobs_max:
-            raise Overloaded(f"{jobs_max} queries {wait}", limit="jobs_max")
-        self._callers[caller] += 1
-        try:
-            yield
-        finally:
-            self._callers[caller] -= 1
-            if not self._callers[caller]:
-                del self._callers[caller]
 
     async def run_job(
         self, job: GraphqlJob, handle_operations: OperationHandler, openapi: Callable[[], bytes]
@@ -149,7 +134,7 @@ class _ResolverProcess:
         self.has_ended = False
         self._failure_reason = _LOST
         self._is_up = asyncio.Event()  # also set when it has ended
-        self._writer: asyncio.StreamWriter | None = None
+        self._process: HelperProcess | None = None
         self._jobs: dict[int, asyncio.Future[FromProcess | None] | None] = {}
 
     @property
@@ -157,10 +142,10 @@ class _ResolverProcess:
         return bool(self._jobs)
 
     def end(self) -> None:
-        """Close the connection, which makes `run` kill the process without logging a warning."""
+        """Kill the process, which makes `run` return without logging a warning."""
         self.has_ended = True
-        if self._writer is not None:
-            self._writer.transport.abort()
+        if self._process is not None:
+            self._process.kill()
 
     async def run_job(
         self, job: GraphqlJob, handle_operations: OperationHandler
@@ -185,11 +170,11 @@ class _ResolverProcess:
 
         The write buffer is bounded, because a message is buffered no longer than its job lasts, and jobs are limited.
         """
-        if self._writer is None or self.has_ended or self._writer.is_closing():
+        if self._process is None or self.has_ended:
             raise Unavailable(self._failure_reason)
         response = self._jobs[message.job] = self._loop.create_future()
         self._write(message)
-        watchdog = self._loop.call_later(UNRESPONSIVE_S_MAX, self._writer.transport.abort)
+        watchdog = self._loop.call_later(UNRESPONSIVE_S_MAX, self._process.kill)
         try:
             found: FromProcess | None = await response
         finally:
@@ -199,33 +184,25 @@ class _ResolverProcess:
         return found
 
     def _write(self, message: ToProcess) -> None:
-        if self._writer is not None and not self._writer.is_closing():  # uvloop would raise RuntimeError
-            self._writer.write(encode_frame(message))
+        if self._process is not None:
+            self._process.write(encode_frame(message))
 
     async def run(self, openapi: Callable[[], bytes]) -> None:
         """Start the process, and read its messages until it exits or `end` is called."""
-        node_socket, child_socket = socket.socketpair()
-        process = None
         try:
-            with child_socket:
-                process = await asyncio.create_subprocess_exec(
-                    *(sys.executable, "-P", "-m", "node.features.graphql.resolver.process"),
-                    *(str(os.getpid()), str(child_socket.fileno())),
-                    stdin=asyncio.subprocess.DEVNULL,
-                    pass_fds=[child_socket.fileno()],
-                    # each arena reserves 64 MiB
-                    env=helper_process_environment() | {"MALLOC_ARENA_MAX": "1"},
-                    start_new_session=True,
-                )
-            reader, self._writer = await asyncio.open_unix_connection(sock=node_socket, limit=1 << 20)
+            process = self._process = await HelperProcess.start(
+                "node.features.graphql.resolver.process",
+                variables={"MALLOC_ARENA_MAX": "1"},  # each arena reserves 64 MiB
+                stdout=None,
+            )
             if self.has_ended:
                 return
             async with asyncio.timeout(START_S_MAX):
                 self._write(LoadOpenApi(await asyncio.to_thread(openapi)))
-                await _read_message(reader)
+                await process.ready()
             self._is_up.set()
             while True:
-                self._deliver(await _read_message(reader))
+                self._deliver(_decode(await process.receive(_MESSAGE_BYTES_MAX)))
         except (OSError, EOFError, msgspec.MsgspecError) as error:
             if not self.has_ended:
                 about = {"event": "graphql.process_lost", "error": type(error).__name__}
@@ -234,31 +211,18 @@ class _ResolverProcess:
                 self._failure_reason = "the process that answers GraphQL does not start; see the node's log"
                 await asyncio.sleep(_PAUSE_S)
         finally:
-            self._close(node_socket)
-            if process is not None:
-                with contextlib.suppress(ProcessLookupError):
-                    process.kill()
-                await process.wait()
+            self._close()
+            if self._process is not None:
+                await self._process.stop()
 
     def _deliver(self, message: FromProcess) -> None:
         response = None if isinstance(message, ResolverReady) else self._jobs.get(message.job)
         if response is not None and not response.done():
             response.set_result(message)
 
-    def _close(self, node_socket: socket.socket) -> None:
+    def _close(self) -> None:
         self.end()
-        if self._writer is None:
-            node_socket.close()
         self._is_up.set()
         for response in self._jobs.values():
             if response is not None and not response.done():
                 response.set_result(None)
-
-
-async def _read_message(reader: asyncio.StreamReader) -> FromProcess:
-    """Read one message. Raises `EOFError` at the end of the stream, or if the message is too large."""
-    size = int.from_bytes(await reader.readexactly(HEAD_BYTES), "big")
-    if size > _MESSAGE_BYTES_MAX:
-        raise EOFError
-    message: FromProcess = _decode(await reader.readexactly(size))
-    return message

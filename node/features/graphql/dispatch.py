@@ -100,7 +100,7 @@ async def dispatch_request(
             variables=variables,
             mode=mode,
         )
-        with call.node.service(GraphqlResolverService).admit(call.caller.subject):
+        with call.node.service(GraphqlResolverService).limit.admit(call.caller.subject):
             found = await (way or GraphqlApiBridge(call)).resolve(job)
         if isinstance(found, JobDone):
             return found.results[0]

@@ -74,7 +74,7 @@ async def put_document(call: Call) -> AnyReply:
     """Add a trusted GraphQL document; its id is the SHA-256 hash of its exact text."""
     fields = await call.read(DocumentBody)
     _check_level(call)
-    with call.node.service(GraphqlResolverService).admit(call.caller.subject):
+    with call.node.service(GraphqlResolverService).limit.admit(call.caller.subject):
         checked = await GraphqlApiBridge(call).resolve(GraphqlJob(text=fields.text, mode="check"))
     assert isinstance(checked, JobDone), "nothing is followed"
     if errors := checked.results[0].errors:

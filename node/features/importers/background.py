@@ -10,11 +10,16 @@ from typing import Final, Self
 
 import msgspec
 
-from node import helper_process
 from node.cluster.background import BackgroundService, NodeContext
-from node.errors import Overloaded, TooLarge, Unavailable
+from node.errors import TooLarge, Unavailable
 from node.features.importers.messages import ImportJob, ImportResponse
-from node.framing import encode_frame
+from node.framing import (
+    encode_frame,
+)
+from node.helper_process import (
+    temporary_helper,
+)
+from node.job_limit import JobLimit
 
 processes_max: Final = 2
 imports_max: Final = 8
@@ -34,31 +39,20 @@ class ImportService(BackgroundService):
 
     def __init__(self) -> None:
         self._process_slots = asyncio.Semaphore(processes_max)
-        self._callers: list[str] = []
+        self._limit = JobLimit(imports_max, imports_of_caller_max, "imports", "are under way", "imports")
 
     async def import_file(self, job: ImportJob, *, who: str) -> ImportResponse:
         """Import a file in a subprocess. Raises `Overloaded`, `TooLarge` or `Unavailable`."""
-        wait = "are under way at this node; ask again in a moment"
-        if self._callers.count(who) >= imports_of_caller_max:
-            raise Overloaded(
-                f"{imports_of_caller_max} imports of yours {wait}", limit="imports_of_caller_max"
-            )
-        if len(self._callers) >= imports_max:
-            raise Overloaded(f"{imports_max} imports {wait}", limit="imports_max")
-        self._callers.append(who)
-        try:
+        with self._limit.admit(who):
             async with self._process_slots:
                 return await _run_in_subprocess(job)
-        finally:
-            self._callers.remove(who)
 
 
 async def _run_in_subprocess(job: ImportJob) -> ImportResponse:
-    process = await helper_process.start_helper(f"{__package__}.computing")
     try:
-        async with asyncio.timeout(import_s_max):
-            await helper_process.send_frame(process, encode_frame(job))
-            response = await helper_process.receive_frame(process, answer_bytes_max, what="the import")
+        async with temporary_helper(f"{__package__}.computing") as process, asyncio.timeout(import_s_max):
+            await process.send(encode_frame(job))
+            response = await process.receive(answer_bytes_max, what="the import")
     except TimeoutError:
         text = (
             f"the file was not imported within {import_s_max:g} s (import_s_max): use `thaiyyal-node import`"
@@ -66,6 +60,4 @@ async def _run_in_subprocess(job: ImportJob) -> ImportResponse:
         raise TooLarge(text) from None
     except (EOFError, ConnectionError):
         raise Unavailable("the process that imported the file has ended; see the node's log") from None
-    finally:
-        await helper_process.kill_helper(process)
     return msgspec.msgpack.decode(response, type=ImportResponse)

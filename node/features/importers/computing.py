@@ -10,8 +10,12 @@ import msgspec
 
 from node.features.importers.converters.pipeline import import_source
 from node.features.importers.converters.report import NotImportable
-from node.features.importers.messages import ImporterReady, ImportJob, ImportResponse
-from node.framing import read_from_node, write_to_node
+from node.features.importers.messages import ImportJob, ImportResponse
+from node.framing import (
+    read_from_node,
+    report_ready,
+    write_to_node,
+)
 from thaiyyal.host.limits import confine
 
 memory_bytes_max: Final = 2 * 1024**3
@@ -33,10 +37,10 @@ def _run_job(job: ImportJob) -> ImportResponse:
 
 
 def main() -> None:
-    """Import one file. The command-line argument is the node's process id."""
+    """Import one file. The first argument is the node's process id."""
     confine(parent_pid=int(sys.argv[1]), address_space_bytes_max=memory_bytes_max, open_files_max=64)
     os.nice(5)  # the node and its steps have priority
-    write_to_node(ImporterReady())
+    report_ready()
     write_to_node(_run_job(msgspec.msgpack.decode(read_from_node(), type=ImportJob)))
 
 

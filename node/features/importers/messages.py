@@ -5,10 +5,6 @@ from __future__ import annotations
 from msgspec import Struct
 
 
-class ImporterReady(Struct, frozen=True):
-    """The first message of the process."""
-
-
 class ImportJob(Struct, frozen=True):
     content: bytes
     name: str

@@ -18,7 +18,6 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from node import helper_process
 from node.caller import Caller
 from node.cluster.background import NodeContext
 from node.coordinator.state.audit.audit_records import DONE, ReportedCall
@@ -45,7 +44,12 @@ from node.features.templates.queries import (
 )
 from node.features.templates.state import Catalogue, CatalogueSource, Kind, StoredEdition
 from node.features.templates.storage import PackageFile, read_stored_file, store_file
-from node.framing import encode_frame
+from node.framing import (
+    encode_frame,
+)
+from node.helper_process import (
+    temporary_helper,
+)
 
 log = logging.getLogger(__name__)
 
@@ -241,17 +245,15 @@ class CatalogueSyncer:
 async def _fetch_in_subprocess(
     job: CatalogueFetchJob, egress: CatalogueEgress
 ) -> CatalogueFetched | CatalogueUnchanged | CatalogueFetchFailed:
-    process, frame = (
-        await helper_process.start_helper("node.features.templates.fetch_process"),
-        encode_frame(job),
-    )
+    frame = encode_frame(job)
     try:
-        async with asyncio.timeout(fetch_s_max):
+        async with (
+            temporary_helper("node.features.templates.fetch_process") as process,
+            asyncio.timeout(fetch_s_max),
+        ):
             while True:
-                await helper_process.send_frame(process, frame)
-                message: FromProcess = _decode(
-                    await helper_process.receive_frame(process, message_bytes_max, what="its summary")
-                )
+                await process.send(frame)
+                message: FromProcess = _decode(await process.receive(message_bytes_max, what="its summary"))
                 if not isinstance(message, FetchConnectRequest):
                     return message
                 frame = encode_frame(await egress.admit(message))
@@ -263,8 +265,6 @@ async def _fetch_in_subprocess(
         return CatalogueFetchFailed(
             "the process that read it has ended: it may be too big, or damaged; see the node's log"
         )
-    finally:
-        await helper_process.kill_helper(process)
 
 
 def _write_manifest(path: Path, chunks: list[str], packages: list[PackageFile]) -> None:

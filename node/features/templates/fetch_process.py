@@ -1,4 +1,4 @@
-"""A one-shot subprocess that fetches and verifies a catalogue. It reads a job on stdin and replies on stdout.
+"""A one-shot subprocess that fetches and verifies a catalogue.
 
 All untrusted content is processed here, under memory and time limits. The index is trusted only after its signature is
 verified, and a file only after its hash is.
@@ -49,11 +49,14 @@ from node.features.templates.messages import (
     CatalogueUnchanged,
     FetchConnectDecision,
     FetchConnectRequest,
-    FetchProcessReady,
 )
 from node.features.templates.signature import verify_index_signature
 from node.features.templates.state import Kind
-from node.framing import read_from_node, write_to_node
+from node.framing import (
+    read_from_node,
+    report_ready,
+    write_to_node,
+)
 from thaiyyal.host.limits import confine
 
 memory_bytes_max: Final = 2 * 1024**3
@@ -229,11 +232,11 @@ def run_fetch_job(
 
 
 def main() -> None:
-    """Run one job. The command-line argument is the PID of the node."""
+    """Run one job. The first argument is the PID of the node."""
     confine(parent_pid=int(sys.argv[1]), address_space_bytes_max=memory_bytes_max, open_files_max=256)
     os.nice(5)  # workflow steps and the node itself have priority
     logging.disable()
-    write_to_node(FetchProcessReady())
+    report_ready()
     write_to_node(
         run_fetch_job(msgspec.msgpack.decode(read_from_node(), type=CatalogueFetchJob), _authorize_connect)
     )

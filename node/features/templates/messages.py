@@ -47,10 +47,6 @@ class CatalogueFetchJob(Struct, frozen=True, kw_only=True):
         return f"{self.files}.{name}"
 
 
-class FetchProcessReady(Struct, frozen=True):
-    """The first message that the subprocess sends."""
-
-
 class FetchConnectRequest(Struct, frozen=True, tag=True):
     """Asks the node for permission before the first request to a host and port."""
 

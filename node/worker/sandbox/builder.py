@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import os
 import pwd
 import re
 import shutil
-import subprocess
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Final
 
 from node.descriptors import open_memory
+from node.helper_process import (
+    run_to_exit,
+)
 from node.worker.sandbox import view
 from node.worker.sandbox.folders import WritableFolders, fixed_part
 from node.worker.sandbox.launch import STAGE
@@ -103,22 +104,14 @@ class SandboxBuilder:
         with self._launch(
             FilesystemView(view.python_paths(self.environment), self._settings.hidden), {}
         ) as launch:
-            process = subprocess.Popen(  # noqa: S603, ASYNC220 - our own command; as runners are started
+            status, output = await run_to_exit(
                 [*launch.command, sys.executable, "-I", "-S", "-c", ""],
-                pass_fds=launch.descriptors,
-                stdin=subprocess.DEVNULL,
-                stdout=subprocess.DEVNULL,
-                stderr=subprocess.PIPE,
-                env=self.environment,
-                start_new_session=True,
+                self._settings.start_timeout_s,
+                environment=self.environment,
+                descriptors=launch.descriptors,
+                detach="session",
             )
-        try:
-            async with asyncio.timeout(self._settings.start_timeout_s):
-                _, output = await asyncio.to_thread(process.communicate)
-        finally:
-            process.kill()
-        words = output.decode(errors="replace").strip()[-300:] or f"exit status {process.returncode}"
-        return words if process.returncode else ""
+        return (output[-300:] or f"exit status {status}") if status else ""
 
     @contextlib.contextmanager
     def _launch(

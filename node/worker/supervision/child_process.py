@@ -12,6 +12,10 @@ from collections.abc import Mapping, Sequence
 from typing import IO, Final, NamedTuple
 
 from node.descriptors import open_process
+from node.helper_process import (
+    reap,
+    spawn,
+)
 
 READ_BYTES: Final = 256 * 1024
 OUTPUT_LINE_BYTES_MAX: Final = 8192  # for output that C code writes to the standard streams
@@ -57,14 +61,13 @@ class ChildProcess:
         self._outbox, their_outbox = socket.socketpair()
         with their_inbox, their_outbox:
             descriptors = (their_inbox.fileno(), their_outbox.fileno())
-            self._process = subprocess.Popen(  # noqa: S603 - our own interpreter and module
+            self._process = spawn(
                 [*launch.command, *map(str, descriptors), *arguments],
-                pass_fds=descriptors + launch.descriptors,
-                stdin=subprocess.DEVNULL,
+                environment,
+                descriptors + launch.descriptors,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,
-                env=dict(environment),
-                start_new_session=True,
+                detach="session",
             )
         self.pid = self._process.pid
         self._pidfd = open_process(self.pid)
@@ -214,10 +217,7 @@ class ChildProcess:
     def _reap(self) -> None:
         """Deliver the child's remaining messages, release its resources, and report its exit."""
         self._reap_timer = None
-        with contextlib.suppress(ProcessLookupError, PermissionError):
-            # Kill the processes that its steps started, before `wait` frees the ID for reuse.
-            os.killpg(self.pid, signal.SIGKILL)
-        status = self._process.wait()
+        status = reap(self._process)  # This also kills the processes that its steps started.
         if self._is_sandboxed and 128 < status <= 128 + signal.SIGRTMAX:
             status = 128 - status  # bubblewrap reports signal N as 128 + N.
         while self._read_once():

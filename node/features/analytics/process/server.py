@@ -1,6 +1,6 @@
 """The entry point of an analytics process.
 
-    python -m node.features.analytics.process.server KIND NODE_PID SOCKET FOLDER
+    python -m node.features.analytics.process.server KIND FOLDER NODE_PID SOCKET
 
 KIND is the value of `INGESTER` or `READER` in messages.py. The process reports that it is ready, and then runs one job
 at a time until the node closes the socket. The node kills it if it exceeds its time or memory limit. Unfinished work
@@ -16,13 +16,13 @@ if __name__ == "__main__":
 
 import errno
 import os
-import socket
 import sqlite3
 import sys
 import traceback
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
-from typing import IO, Final
+from typing import Final
 
 import duckdb
 import msgspec
@@ -42,7 +42,12 @@ from node.features.analytics.process.messages import (
 from node.features.analytics.process.tables import AnalyticsViews
 from node.features.analytics.store.catalog import PartCatalog
 from node.features.analytics.store.parts import TablePart, is_file_intact
-from node.framing import HEAD_BYTES, encode_frame
+from node.framing import (
+    node_stream,
+    read_frame,
+    report_ready,
+    write_to_node,
+)
 from thaiyyal.host.limits import confine, keep_memory_private
 
 _NICE: Final = 10
@@ -171,53 +176,41 @@ def _limit_error(error: Exception) -> TooLarge:
     )
 
 
-def _receive(messages: IO[bytes]) -> bytes:
-    return messages.read(int.from_bytes(messages.read(HEAD_BYTES), "big"))
-
-
-def _serve_ingester(node_socket: socket.socket, messages: IO[bytes]) -> None:
+def _serve_ingester() -> None:
     from node.features.analytics.store.ingester import AnalyticsIngester
 
     ingester = AnalyticsIngester()
     gc.freeze()
     gc.set_threshold(200_000, 20, 50)
     os.nice(_NICE)
-    node_socket.sendall(encode_frame(JobResponse()))
-    while message := _receive(messages):
+    report_ready()
+    while message := read_frame(node_stream()):
         request = msgspec.msgpack.decode(message, type=IngesterRequest)
-        node_socket.sendall(
-            encode_frame(
-                run_to_response(lambda: ingester.run_job(request.job, request.bounds, Path(request.work)))  # noqa: B023
-            )
+        write_to_node(
+            run_to_response(partial(ingester.run_job, request.job, request.bounds, Path(request.work)))
         )
     ingester.close()
 
 
-def _serve_reader(node_socket: socket.socket, messages: IO[bytes]) -> None:
+def _serve_reader() -> None:
     reader = AnalyticsReader()
     reader.prepare()
     os.nice(_NICE // 2)  # A caller is waiting for each query.
-    node_socket.sendall(encode_frame(JobResponse()))
-    while message := _receive(messages):
+    report_ready()
+    while message := read_frame(node_stream()):
         request = msgspec.msgpack.decode(message, type=ReaderRequest)
-        node_socket.sendall(encode_frame(run_to_response(lambda: reader.run_job(request))))  # noqa: B023
+        write_to_node(run_to_response(partial(reader.run_job, request)))
         reader.prepare()
 
 
 def main() -> None:
     """Restrict this process, and serve jobs until the node disconnects."""
-    kind, parent, descriptor, folder = sys.argv[1:]
+    kind, folder, parent, _ = sys.argv[1:]
     confine(parent_pid=int(parent), address_space_bytes_max=_ADDRESS_SPACE_BYTES_MAX, open_files_max=1024)
     keep_memory_private()
-    os.setpgid(0, 0)  # Ctrl-C must reach only the node. A new session would undo the low priority.
     os.umask(0o077)
     os.chdir(folder)
-    node_socket = socket.socket(fileno=int(descriptor))
-    node_socket.setblocking(True)
-    try:
-        (_serve_ingester if kind == INGESTER else _serve_reader)(node_socket, node_socket.makefile("rb"))
-    except ConnectionError:
-        os._exit(0)  # The node has exited.
+    (_serve_ingester if kind == INGESTER else _serve_reader)()
 
 
 if __name__ == "__main__":

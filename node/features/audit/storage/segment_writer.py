@@ -9,12 +9,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import os
-import subprocess
 import sys
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
 from typing import BinaryIO, Final
+
+import msgspec
 
 from node.coordinator.state.audit.audit_segments import AuditSegment
 from node.errors import Unavailable
@@ -22,7 +22,12 @@ from node.features.audit.storage import segmenter
 from node.features.audit.storage.files import SegmentFiles
 from node.features.audit.storage.index import BLOCK_RECORDS, SegmentDamaged
 from node.features.audit.storage.segmenter import Segmenter, SegmenterRequest, SegmenterResponse
-from node.worker.settings import helper_process_environment
+from node.framing import (
+    encode_frame,
+)
+from node.helper_process import (
+    HelperProcess,
+)
 
 log = logging.getLogger(__name__)
 
@@ -32,7 +37,7 @@ START_S_MAX: Final = 30.0
 RESPONSE_S_MAX: Final = 120.0
 """The timeout for one block, which normally takes 40 ms."""
 
-_Handler = Callable[[SegmenterRequest], SegmenterResponse]
+_Handler = Callable[[SegmenterRequest], Awaitable[SegmenterResponse]]
 
 
 @contextlib.asynccontextmanager
@@ -56,17 +61,19 @@ async def write_segment(
 
 
 async def _write(handler: _Handler, request: SegmenterRequest, file: BinaryIO) -> AuditSegment | None:
-    response = await _run_with_timeout(partial(handler, request), RESPONSE_S_MAX)
+    async with _time_limit(RESPONSE_S_MAX):
+        response = await handler(request)
     if response.damage:
         raise SegmentDamaged(response.damage)
     await asyncio.to_thread(file.write, response.data)
     return response.segment
 
 
-async def _run_with_timeout(work: Callable[[], SegmenterResponse], seconds: float) -> SegmenterResponse:
+@contextlib.asynccontextmanager
+async def _time_limit(seconds: float) -> AsyncIterator[None]:
     try:
         async with asyncio.timeout(seconds):
-            return await asyncio.to_thread(work)
+            yield
     except TimeoutError:
         raise Unavailable(f"what packs the records has not answered for {seconds:g} s") from None
 
@@ -79,13 +86,14 @@ async def _segmenter(count: int) -> AsyncIterator[_Handler]:
     deleted.
     """
     async with contextlib.AsyncExitStack() as ending:
-        handler: _Handler = Segmenter().handle
+        handler: _Handler = partial(asyncio.to_thread, Segmenter().handle)
         try:
             if count > IN_THREAD_RECORDS_MAX:
-                process = _Process()
-                ending.push_async_callback(process.end)
-                await _run_with_timeout(process.call, START_S_MAX)
-                handler = process.call
+                process = await HelperProcess.start(segmenter.__name__, detach="group")
+                ending.push_async_callback(process.stop)
+                async with _time_limit(START_S_MAX), _reporting_exit(process):
+                    await process.ready()
+                handler = partial(_call, process)
         except (OSError, Unavailable) as error:
             log.warning(
                 "no process starts to pack the audit log; the node does it, and is slower meanwhile",
@@ -94,45 +102,16 @@ async def _segmenter(count: int) -> AsyncIterator[_Handler]:
         yield handler
 
 
-class _Process:
-    """A child process that runs segmenter.py."""
+async def _call(process: HelperProcess, request: SegmenterRequest) -> SegmenterResponse:
+    async with _reporting_exit(process):
+        await process.send(encode_frame(request))
+        return msgspec.msgpack.decode(await process.receive(sys.maxsize), type=SegmenterResponse)
 
-    def __init__(self) -> None:
-        """Start the process. Raises OSError."""
-        ours, theirs = os.pipe()
-        self._responses = open(ours, "rb")  # noqa: SIM115 - until `end`
-        try:
-            self._process = subprocess.Popen(  # noqa: S603 - our own module; uvloop would fork all our memory
-                [sys.executable, "-P", "-m", segmenter.__name__, str(theirs)],
-                stdin=subprocess.PIPE,
-                stdout=subprocess.DEVNULL,
-                pass_fds=[theirs],
-                env=helper_process_environment(),
-                # Shields it from Ctrl-C. In a separate session, Linux would not make it yield to this process.
-                process_group=0,
-            )
-        except OSError:
-            self._responses.close()
-            raise
-        finally:
-            os.close(theirs)
 
-    def call(self, request: SegmenterRequest | None = None) -> SegmenterResponse:
-        """Send the request, if any, and block until the next response. Raises Unavailable."""
-        assert self._process.stdin is not None
-        try:
-            if request is not None:
-                segmenter.send(self._process.stdin, request)
-            return segmenter.receive(self._responses, SegmenterResponse)
-        except BrokenPipeError:
-            status = self._process.wait()
-            raise Unavailable(f"the process that packs the records has ended with status {status}") from None
-
-    async def end(self) -> None:
-        """Kill and reap the process, even during a request."""
-        self._process.kill()
-        await asyncio.shield(asyncio.to_thread(self._reap))
-
-    def _reap(self) -> None:
-        with contextlib.suppress(BrokenPipeError), self._responses, self._process:
-            pass
+@contextlib.asynccontextmanager
+async def _reporting_exit(process: HelperProcess) -> AsyncIterator[None]:
+    try:
+        yield
+    except (EOFError, ConnectionError):
+        status = await process.wait()
+        raise Unavailable(f"the process that packs the records has ended with status {status}") from None

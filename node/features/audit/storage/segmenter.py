@@ -1,20 +1,17 @@
 """Computes a segment's hash chain, Merkle tree, index and compressed blocks. `Segmenter` does no I/O.
 
-segment_writer.py also runs this module as a program. It sends an empty response when it is ready, and then handles each
-request on its standard input. Responses go to the file descriptor in its argument, because a `sitecustomize` may print
-to standard output.
+segment_writer.py also runs this module as a helper process.
 """
 
 from __future__ import annotations
 
 import contextlib
 import os
-import sys
 import zlib
 from collections.abc import Sequence
 from functools import partial
 from hashlib import sha256
-from typing import IO, Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec import Struct
@@ -25,16 +22,18 @@ from node.coordinator.state.audit.audit_segments import AuditSegment
 from node.features.audit.storage import index
 from node.features.audit.storage.index import BLOCK_RECORDS, GZIP, SegmentBlock, SegmentDamaged
 from node.features.audit.storage.merkle import leaves_of, root_of
+from node.framing import (
+    read_from_node,
+    report_ready,
+    write_to_node,
+)
 from thaiyyal.host.limits import keep_memory_private
-
-T = TypeVar("T")
 
 _COMPRESSION_LEVEL: Final = 3  # 10% larger than zlib level 6, in half the time.
 _NICE: Final = 5
 """The process's niceness. On a busy core it gets a third of the node's CPU time, ten times what it needs to
 keep up.
 """
-_HEAD_BYTES: Final = 4
 
 
 class SegmenterRequest(Struct, array_like=True):
@@ -137,33 +136,15 @@ def _read(texts: Sequence[bytes], first: int) -> list[_IndexedFields]:
     return records
 
 
-def send(pipe: IO[bytes], message: SegmenterRequest | SegmenterResponse) -> None:
-    """Write a length-prefixed message. This blocks. Raises OSError."""
-    data = msgspec.msgpack.encode(message)
-    pipe.write(len(data).to_bytes(_HEAD_BYTES, "big"))
-    pipe.write(data)
-    pipe.flush()
-
-
-def receive(pipe: IO[bytes], kind: type[T]) -> T:
-    """Block until a message arrives. Raises BrokenPipeError if the other side has exited."""
-    head = pipe.read(_HEAD_BYTES)
-    data = pipe.read(size := int.from_bytes(head, "big"))
-    if len(head) < _HEAD_BYTES or len(data) < size:
-        raise BrokenPipeError
-    return msgspec.msgpack.decode(data, type=kind)
-
-
 def main() -> None:
-    """Handle requests until the pipes close, so that the process exits with its node."""
+    """Handle requests until the socket closes, so that the process exits with its node."""
     for setup in (keep_memory_private, partial(os.nice, _NICE)):
         with contextlib.suppress(OSError):
             setup()
     segmenter = Segmenter()
-    with contextlib.suppress(BrokenPipeError), open(int(sys.argv[1]), "wb") as responses:
-        send(responses, SegmenterResponse())
-        while True:
-            send(responses, segmenter.handle(receive(sys.stdin.buffer, SegmenterRequest)))
+    report_ready()
+    while True:
+        write_to_node(segmenter.handle(msgspec.msgpack.decode(read_from_node(), type=SegmenterRequest)))
 
 
 if __name__ == "__main__":

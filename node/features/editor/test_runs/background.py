@@ -6,18 +6,16 @@ They are started on demand and stopped when idle, so a node that nobody edits on
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 from collections.abc import Awaitable, Callable
 from typing import Final, Self
 
 import msgspec
 
-from node import helper_process
 from node.api.responses.problems import ApiError
 from node.api.server import Call
 from node.cluster.background import NodeContext
-from node.errors import Overloaded, Problem, TooLarge, Unavailable
+from node.errors import Problem, TooLarge, Unavailable
 from node.features.editor.test_runs.installed_steps import PythonStepInfo, packages_for
 from node.features.editor.test_runs.messages import (
     EditorJob,
@@ -31,7 +29,15 @@ from node.features.editor.test_runs.messages import (
 )
 from node.features.editor.test_runs.queries import SourceExecutionValues
 from node.features.editor.test_runs.sample_runs.cluster_run import SampleRunBuilder
-from node.framing import encode_frame
+from node.framing import (
+    encode_frame,
+)
+from node.helper_process import (
+    HelperPool,
+    HelperProcess,
+    SupervisedHelper,
+)
+from node.job_limit import JobLimit
 
 log = logging.getLogger(__name__)
 
@@ -54,10 +60,6 @@ _decode: Final = msgspec.msgpack.Decoder(FromProcess).decode
 ValueFetcher = Callable[[ValuesRequest], Awaitable[SourceExecutionValues]]
 
 
-class _ProcessLost(Exception):
-    """A subprocess exited before it responded."""
-
-
 class EditorProcessPool(SampleRunBuilder):
     """Owns the subprocesses and queues jobs for them."""
 
@@ -68,8 +70,8 @@ class EditorProcessPool(SampleRunBuilder):
 
     def __init__(self) -> None:
         self._slots = asyncio.Semaphore(processes_max)
-        self._idle: list[asyncio.subprocess.Process] = []
-        self._jobs: dict[str, int] = {}
+        self._helpers = HelperPool(lambda: SupervisedHelper("node.features.editor.test_runs.job_process"))
+        self._limit = JobLimit(jobs_max, jobs_of_caller_max, "expressions", "wait to be computed")
         self._tasks: set[asyncio.Task[EditorJobResult]] = set()
         self._was_used = False
 
@@ -103,13 +105,7 @@ class EditorProcessPool(SampleRunBuilder):
 
         Raises `Overloaded`, `Unavailable`, `TooLarge`, or any error of `fetch`.
         """
-        wait = "wait to be computed at this node; ask again in a moment"
-        if self._jobs.get(who, 0) >= jobs_of_caller_max:
-            raise Overloaded(f"{jobs_of_caller_max} expressions of yours {wait}", limit="jobs_of_caller_max")
-        if sum(self._jobs.values()) >= jobs_max:
-            raise Overloaded(f"{jobs_max} expressions {wait}", limit="jobs_max")
-        self._jobs[who] = self._jobs.get(who, 0) + 1
-        try:
+        with self._limit.admit(who):
             await self._slots.acquire()
             # While a user types, most requests are abandoned. The job still runs to its end, so that its process can be
             # reused.
@@ -117,10 +113,6 @@ class EditorProcessPool(SampleRunBuilder):
             self._tasks.add(task)
             task.add_done_callback(self._release_slot)
             return await asyncio.shield(task)
-        finally:
-            self._jobs[who] -= 1
-            if not self._jobs[who]:
-                del self._jobs[who]
 
     def _release_slot(self, task: asyncio.Task[EditorJobResult]) -> None:
         self._tasks.discard(task)
@@ -130,72 +122,50 @@ class EditorProcessPool(SampleRunBuilder):
 
     async def _run_in_slot(self, job: EditorJob | SampleJob, fetch: ValueFetcher) -> EditorJobResult:
         self._was_used = True
-        self._idle = [process for process in self._idle if process.returncode is None]
-        if self._idle:
-            with contextlib.suppress(_ProcessLost):  # it may have died while idle, and jobs are safe to retry
-                return await self._compute(self._idle.pop(), job, fetch)
         try:
-            return await self._compute(await _start_process(), job, fetch)
-        except _ProcessLost:
+            async with self._helpers.lease() as helper:
+                return await helper.run_repeatable(lambda process: _exchange(process, job, fetch), _log_loss)
+        except EOFError:
             text = (
                 "the process that computed this has ended; ask again, and see the node's log if it stays so"
             )
             raise Unavailable(text) from None
-
-    async def _compute(
-        self, process: asyncio.subprocess.Process, job: EditorJob | SampleJob, fetch: ValueFetcher
-    ) -> EditorJobResult:
-        try:
-            result = await _exchange(process, job, fetch)
-        except BaseException:
-            await helper_process.kill_helper(process)
-            raise
-        self._idle.append(process)
-        return result
 
     async def run(self) -> None:
         """Periodically stop the subprocesses if the pool has been unused."""
         while True:
             self._was_used = False
             await asyncio.sleep(IDLE_S)
-            while self._idle and not self._was_used:
-                await helper_process.kill_helper(self._idle.pop())
+            if not self._was_used:
+                await self._helpers.stop_idle(asyncio.get_running_loop().time())
 
     async def close(self) -> None:
         """Cancel all jobs and stop all subprocesses."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        while self._idle:
-            await helper_process.kill_helper(self._idle.pop())
+        await self._helpers.close()
 
 
 async def _no_values(request: ValuesRequest) -> SourceExecutionValues:
     raise AssertionError("a sample takes no values of executions")
 
 
-async def _start_process() -> asyncio.subprocess.Process:
-    return await helper_process.start_helper("node.features.editor.test_runs.job_process")
+def _log_loss() -> None:
+    log.warning("the process that computes for editors has ended", extra={"event": "trials.process_lost"})
 
 
 async def _exchange(
-    process: asyncio.subprocess.Process, job: EditorJob | SampleJob, fetch: ValueFetcher
+    process: HelperProcess, job: EditorJob | SampleJob, fetch: ValueFetcher
 ) -> EditorJobResult:
     data, fetched = encode_frame(job), 0
     while True:
         try:
             async with asyncio.timeout(answer_s_max):
-                await helper_process.send_frame(process, data)
-                message = _decode(
-                    await helper_process.receive_frame(process, message_bytes_max, what="the trial")
-                )
+                await process.send(data)
+                message = _decode(await process.receive(message_bytes_max, what="the trial"))
         except TimeoutError:
             raise TooLarge(f"this could not be computed within {answer_s_max:g} s (answer_s_max)") from None
-        except (EOFError, ConnectionError):
-            log.warning(
-                "the process that computes for editors has ended", extra={"event": "trials.process_lost"}
-            )
-            raise _ProcessLost from None
         if not isinstance(message, ValuesRequest):
             result: EditorJobResult = message
             return result

@@ -1,4 +1,4 @@
-"""The subprocess that evaluates editor workflows. It reads jobs on stdin and writes results to stdout.
+"""The subprocess that evaluates editor workflows.
 
 Expressions run only here, under memory and CPU time limits. The node kills the process if those limits do not stop it.
 It has no secrets, keys or user code, and retains no values between jobs.
@@ -26,7 +26,6 @@ from node.features.editor.test_runs.messages import (
     EditorJob,
     EditorJobRejected,
     EditorJobResult,
-    EditorProcessReady,
     EncodedTestRun,
     PreviewResponse,
     SampleJob,
@@ -49,7 +48,11 @@ from node.features.editor.test_runs.planning.recorded_runs import (
 from node.features.editor.test_runs.planning.sample_definition import build_sample_run
 from node.features.editor.test_runs.planning.samples import read_sample
 from node.features.editor.test_runs.queries import SourceExecutionValues
-from node.framing import read_from_node, write_to_node
+from node.framing import (
+    read_from_node,
+    report_ready,
+    write_to_node,
+)
 from node.language import codec
 from node.language.definition import LoadError
 from node.language.mocks.provided_results import TEST_RUN_KEY
@@ -221,12 +224,12 @@ def _request_values(request: ValuesRequest) -> SourceExecutionValues:
 
 
 def main() -> None:
-    """Process jobs until stopped. The command-line argument is the PID of the node."""
+    """Process jobs until stopped. The first argument is the PID of the node."""
     confine(parent_pid=int(sys.argv[1]), address_space_bytes_max=memory_bytes_max, open_files_max=64)
     os.nice(5)  # workflow steps and the node itself have priority
     logging.disable()  # silences `log` steps
     signal.signal(signal.SIGPROF, _interrupt)
-    write_to_node(EditorProcessReady())
+    report_ready()
     while True:
         write_to_node(
             _run_job(msgspec.msgpack.decode(read_from_node(), type=EditorJob | SampleJob), _request_values)

@@ -59,10 +59,6 @@ class SampleJob(Struct, frozen=True, kw_only=True, tag=True):
     with_code: dict[str, Schema]
 
 
-class EditorProcessReady(Struct, frozen=True, tag=True):
-    """The process has started."""
-
-
 class ValuesRequest(Struct, frozen=True, tag=True):
     """Asks the node for recorded values, which it returns as `SourceExecutionValues`."""
 
@@ -99,4 +95,4 @@ class EditorJobRejected(Struct, frozen=True, tag=True):
 
 
 EditorJobResult = PreviewResponse | EncodedTestRun | EditorJobRejected
-FromProcess = EditorProcessReady | ValuesRequest | EditorJobResult
+FromProcess = ValuesRequest | EditorJobResult

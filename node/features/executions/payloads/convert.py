@@ -7,14 +7,16 @@ exiting returns that memory to the system. The exit status is 0, or 2 with a one
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import os
 import resource
 import sys
 from pathlib import Path
 from typing import Final, Literal
 
 from node.errors import RequestInvalid, ThaiyyalError
+from node.helper_process import (
+    module_command,
+    run_to_exit,
+)
 
 ConversionMode = Literal["to-value", "to-older-value", "to-json"]
 """The direction of a conversion. `to-older-value` writes an encoding that release 0.1.0 can also read."""
@@ -50,33 +52,14 @@ async def convert(mode: ConversionMode, source: Path, target: Path) -> None:
     """Convert the file `source` and write the result to `target`. Raises `RequestInvalid` or `ThaiyyalError`."""
     if await asyncio.to_thread(_convert_small, mode, source, target):
         return
-    process = await asyncio.create_subprocess_exec(
-        sys.executable,
-        "-P",
-        "-m",
-        __name__,
-        mode,
-        str(source),
-        str(target),
-        stdin=asyncio.subprocess.DEVNULL,
-        stdout=asyncio.subprocess.DEVNULL,
-        stderr=asyncio.subprocess.PIPE,
-        env={**os.environ, "PYTHONPATH": os.pathsep.join(path or os.getcwd() for path in sys.path)},
-    )
     try:
-        async with asyncio.timeout(TIME_S_MAX):
-            _, error_output = await process.communicate()
+        status, error_output = await run_to_exit(module_command(__name__, mode, source, target), TIME_S_MAX)
     except TimeoutError:
         raise ThaiyyalError(f"a document could not be converted within {TIME_S_MAX:g} s") from None
-    finally:
-        if process.returncode is None:
-            with contextlib.suppress(ProcessLookupError):
-                process.kill()
-            await process.wait()
-    if process.returncode == 2:
-        raise RequestInvalid(error_output.decode(errors="replace").strip(), code="not_json", status=400)
-    if process.returncode:
-        raise ThaiyyalError(f"a document could not be converted: exit status {process.returncode}")
+    if status == 2:
+        raise RequestInvalid(error_output, code="not_json", status=400)
+    if status:
+        raise ThaiyyalError(f"a document could not be converted: exit status {status}")
 
 
 def _convert_small(mode: ConversionMode, source: Path, target: Path) -> bool:

@@ -47,7 +47,10 @@ from node.features.graphql.resolver.messages import (
 )
 from node.features.graphql.resolver.plan import DocumentCache
 from node.features.graphql.resolver.schema import schema_of
-from node.framing import HEAD_BYTES, encode_frame
+from node.framing import (
+    encode_frame,
+    read_frame,
+)
 from thaiyyal.host.limits import confine, keep_memory_private
 
 threads_max: Final = 96
@@ -170,12 +173,8 @@ def _raise_in(thread: int, kind: type[BaseException] | None) -> None:
 
 def receive(messages: IO[bytes]) -> ToProcess | None:
     """Block until the next message arrives. Return None if the node has closed the socket."""
-    try:
-        head = messages.read(HEAD_BYTES)
-        data = messages.read(size := int.from_bytes(head, "big"))
-    except ConnectionError:
-        return None
-    return None if len(head) < HEAD_BYTES or len(data) < size else _decode(data)
+    data = read_frame(messages)
+    return None if data is None else _decode(data)
 
 
 def main() -> None:

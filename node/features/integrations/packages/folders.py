@@ -10,7 +10,6 @@ import asyncio
 import contextlib
 import errno
 import hashlib
-import os
 import secrets
 import shutil
 import sys
@@ -23,6 +22,10 @@ from node.cluster.payloads.service import PayloadService
 from node.coordinator.state.audit.audit_records import CLUSTER
 from node.coordinator.state.resources.packages import Wheel
 from node.errors import StorageFull, ThaiyyalError, Unavailable
+from node.helper_process import (
+    module_command,
+    run_to_exit,
+)
 
 unpack_s_max: Final = 600.0
 """The time limit for unpacking and compiling one package on one node."""
@@ -134,28 +137,16 @@ class PackageFolders:
             )
 
     async def _unpack(self, folder: Path, wheels: Sequence[Path]) -> None:
-        process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-P", "-m", f"{__package__}.unpack"),
-            *map(str, (folder, self._payloads.settings.disk_reserve_bytes, *wheels)),
-            stdin=asyncio.subprocess.DEVNULL,
-            stdout=asyncio.subprocess.DEVNULL,
-            stderr=asyncio.subprocess.PIPE,
-            env={**os.environ, "PYTHONPATH": os.pathsep.join(path or os.getcwd() for path in sys.path)},
-        )
+        reserve_bytes = self._payloads.settings.disk_reserve_bytes
+        command = module_command(f"{__package__}.unpack", folder, reserve_bytes, *wheels)
         try:
-            async with asyncio.timeout(unpack_s_max):
-                _, stderr = await process.communicate()
+            status, stderr = await run_to_exit(command, unpack_s_max)
         except TimeoutError:
             raise PackageNotUnpacked(
                 f"it was not unpacked within {unpack_s_max:g} s (limit: unpack_s_max)"
             ) from None
-        finally:
-            if process.returncode is None:
-                with contextlib.suppress(ProcessLookupError):
-                    process.kill()
-                await process.wait()
-        if process.returncode == errno.ENOSPC:
+        if status == errno.ENOSPC:
             raise self._disk_full_error()
-        if process.returncode:
-            last = stderr.decode(errors="replace").strip().rpartition("\n")[2]
-            raise PackageNotUnpacked(last[:500] or f"unpacking it ended with status {process.returncode}")
+        if status:
+            last = stderr.rpartition("\n")[2]
+            raise PackageNotUnpacked(last[:500] or f"unpacking it ended with status {status}")

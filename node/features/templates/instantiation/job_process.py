@@ -1,4 +1,4 @@
-"""The subprocess that fills in and merges templates. It reads jobs on stdin and writes results to stdout.
+"""The subprocess that fills in and merges templates.
 
 Untrusted schemas, patterns and samples run here under a memory limit, and the node kills the process if it takes too
 long. It has no secrets, keys or user code.
@@ -32,9 +32,12 @@ from node.features.templates.instantiation.messages import (
     TemplateJob,
     TemplateJobRejected,
     TemplateJobResult,
-    TemplateProcessReady,
 )
-from node.framing import read_from_node, write_to_node
+from node.framing import (
+    read_from_node,
+    report_ready,
+    write_to_node,
+)
 from node.language.errors import WorkflowError
 from node.language.versions.difference import ABSENT, DefinitionChange
 from node.language.versions.layout import as_json
@@ -166,11 +169,11 @@ def _json(value: Any) -> bytes:
 
 
 def main() -> None:
-    """Process jobs until stopped. The command-line argument is the PID of the node."""
+    """Process jobs until stopped. The first argument is the PID of the node."""
     confine(parent_pid=int(sys.argv[1]), address_space_bytes_max=memory_bytes_max, open_files_max=64)
     os.nice(5)  # workflow steps and the node itself have priority
     logging.disable()  # silences `log` steps
-    write_to_node(TemplateProcessReady())
+    report_ready()
     while True:
         write_to_node(run_template_job(msgspec.msgpack.decode(read_from_node(), type=TemplateJob)))
 

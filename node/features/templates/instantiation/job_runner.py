@@ -7,10 +7,16 @@ from typing import Final
 
 import msgspec
 
-from node import helper_process
-from node.errors import Overloaded, TooLarge, Unavailable
+from node.errors import TooLarge, Unavailable
 from node.features.templates.instantiation.messages import TemplateJob, TemplateJobResult, message_bytes_max
-from node.framing import encode_frame
+from node.framing import (
+    encode_frame,
+)
+from node.helper_process import (
+    HelperProcess,
+    SupervisedHelper,
+)
+from node.job_limit import JobLimit
 
 jobs_max: Final = 16
 """The limit on running and queued jobs. Further ones are rejected."""
@@ -24,35 +30,16 @@ class TemplateJobRunner:
 
     def __init__(self) -> None:
         self._lock = asyncio.Lock()
-        self._idle: asyncio.subprocess.Process | None = None
-        self._callers: list[str] = []
+        self._helper = SupervisedHelper("node.features.templates.instantiation.job_process")
+        self._limit = JobLimit(jobs_max, jobs_of_caller_max, "templates", "wait to be filled in")
         self._idle_ticks = 0
 
     async def run_job(self, job: TemplateJob, *, who: str) -> TemplateJobResult:
         """Queue a job and return its result. Raises `Overloaded`, `Unavailable` or `TooLarge`."""
-        wait = "wait to be filled in at this node; ask again in a moment"
-        if self._callers.count(who) >= jobs_of_caller_max:
-            raise Overloaded(f"{jobs_of_caller_max} templates of yours {wait}", limit="jobs_of_caller_max")
-        if len(self._callers) >= jobs_max:
-            raise Overloaded(f"{jobs_max} templates {wait}", limit="jobs_max")
-        self._callers.append(who)
-        try:
-            async with self._lock:
-                return await self._compute(job)
-        finally:
-            self._callers.remove(who)
-
-    async def _compute(self, job: TemplateJob) -> TemplateJobResult:
-        process, self._idle, self._idle_ticks = self._idle, None, 0
-        if process is None or process.returncode is not None:
-            process = await helper_process.start_helper("node.features.templates.instantiation.job_process")
-        try:
-            result = await _exchange(process, job)
-        except BaseException:
-            await helper_process.kill_helper(process)
-            raise
-        self._idle = process
-        return result
+        with self._limit.admit(who):
+            async with self._lock, self._helper.job() as process:
+                self._idle_ticks = 0
+                return await _exchange(process, job)
 
     async def stop_if_idle(self) -> None:
         """Stop the subprocess if it has been unused for several calls. Call this periodically."""
@@ -62,16 +49,15 @@ class TemplateJobRunner:
 
     async def close(self) -> None:
         """Stop the idle subprocess. A busy one is stopped when its request is cancelled."""
-        process, self._idle = self._idle, None
-        if process is not None:
-            await helper_process.kill_helper(process)
+        if not self._lock.locked():
+            await self._helper.stop()
 
 
-async def _exchange(process: asyncio.subprocess.Process, job: TemplateJob) -> TemplateJobResult:
+async def _exchange(process: HelperProcess, job: TemplateJob) -> TemplateJobResult:
     try:
         async with asyncio.timeout(job_s_max):
-            await helper_process.send_frame(process, encode_frame(job))
-            received = await helper_process.receive_frame(process, message_bytes_max, what="the workflow")
+            await process.send(encode_frame(job))
+            received = await process.receive(message_bytes_max, what="the workflow")
     except TimeoutError:
         text = f"the schemas and samples of the template take more than {job_s_max:g} s (limit: job_s_max)"
         raise TooLarge(text) from None

@@ -36,10 +36,6 @@ class TemplateJob(Struct, frozen=True, kw_only=True):
     results: bytes = b"{}"
 
 
-class TemplateProcessReady(Struct, frozen=True):
-    """The first message that the subprocess sends."""
-
-
 class MissingRequirement(Struct, frozen=True):
     """A requirement that the cluster does not meet. `type` is set only for a connection."""
 

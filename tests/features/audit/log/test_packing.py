@@ -10,6 +10,7 @@ import contextlib
 import gzip
 import os
 import signal
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -23,6 +24,7 @@ from node.features.audit.storage import segment_writer, segmenter
 from node.features.audit.storage.files import SegmentFiles
 from node.features.audit.storage.index import BLOCK_RECORDS, SegmentDamaged
 from node.features.audit.storage.merkle import leaves_of, root_of
+from node.helper_process import HelperProcess
 from tests.features.audit.log.voters_rig import HOUR_S, voters
 from tests.transcripts import transcribed
 
@@ -137,8 +139,12 @@ async def test_a_node_that_stops_in_the_middle_of_a_block_leaves_nothing(tmp_pat
 
 
 def test_the_process_exits_when_its_node_does() -> None:
-    command = [sys.executable, "-m", segmenter.__name__, "1"]
-    done = subprocess.run(command, input=b"\0\0\1\0half", capture_output=True, timeout=30, check=False)
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        ours.sendall(b"\0\1\0\0half")
+        ours.shutdown(socket.SHUT_WR)
+        command = [sys.executable, "-m", segmenter.__name__, "0"]
+        done = subprocess.run(command, stdin=theirs, capture_output=True, timeout=30, check=False)
     assert (done.returncode, done.stderr) == (0, b"")
 
 
@@ -171,7 +177,7 @@ async def test_a_follower_whose_process_has_died_packs_again_from_its_own_rows(
         await rig.write(COUNT)
         await rig.work(HOUR_S, but=["disk"])
         with monkeypatch.context() as patched:
-            patched.setattr(segmenter, "send", lambda *_: os.kill(packers()[0], signal.SIGKILL))
+            patched.setattr(HelperProcess, "write", lambda process, _: os.kill(process.pid, signal.SIGKILL))
             await rig.all["b"]._run_job("disk", rig.all["b"].jobs["disk"])
         assert "status -9" in rig.all["b"].jobs["disk"].problem
         await rig.work()

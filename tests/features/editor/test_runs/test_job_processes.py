@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
+import signal
 from collections.abc import AsyncIterator
 from typing import Any
 
@@ -13,6 +15,9 @@ from node.errors import Overloaded, Unavailable
 from node.features.editor.test_runs import background
 from node.features.editor.test_runs.background import EditorProcessPool, jobs_max, jobs_of_caller_max
 from node.features.editor.test_runs.messages import EditorJob, PreviewResponse, RunOutline, ValuesRequest
+from node.helper_process import (
+    HelperProcess,
+)
 from tests.features.editor.test_runs.builders import build_workflow
 from tests.transcripts import transcribed
 
@@ -24,7 +29,7 @@ class Editors:
 
     def __init__(self) -> None:
         self.computers = EditorProcessPool()
-        self.started: list[asyncio.subprocess.Process] = []
+        self.started: list[HelperProcess] = []
 
     async def value(self, text: str, *runs: RunOutline, who: str = "ann") -> Any:
         job = EditorJob(
@@ -35,26 +40,26 @@ class Editors:
         return json.loads(answered.json)["value"]
 
     async def _kill(self, want: ValuesRequest) -> Any:
-        self.started[-1].kill()
+        os.kill(self.started[-1].pid, signal.SIGKILL)
         return want
 
 
 @pytest.fixture
 async def editors(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Editors]:
-    found, start = Editors(), background._start_process
+    found, start = Editors(), HelperProcess.start
 
-    async def started() -> asyncio.subprocess.Process:
-        found.started.append(await start())
+    async def started(module: str) -> HelperProcess:
+        found.started.append(await start(module))
         return found.started[-1]
 
-    monkeypatch.setattr(background, "_start_process", started)
+    monkeypatch.setattr(HelperProcess, "start", started)
     yield found
     await found.computers.close()
 
 
 async def test_the_next_expression_is_computed_when_the_process_has_been_killed(editors: Editors) -> None:
     assert await editors.value("input + 1") == 2
-    editors.started[0].kill()
+    os.kill(editors.started[0].pid, signal.SIGKILL)
     assert await editors.value("input + 2") == 3
     with pytest.raises(Unavailable, check=transcribed()):
         await editors.value("input", RunOutline("0" * 26, {"a": "expression"}, True))

@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-from asyncio.subprocess import Process
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final
 
 import msgspec
 
-from node import helper_process
 from node.errors import ThaiyyalError, TooLarge, Unavailable
 from node.failure import serialize_error
 from node.features.debugging.recordings.jobs import RecordingJob
 from node.features.debugging.recordings.process import limits
 from node.features.debugging.recordings.process import messages as m
 from node.features.debugging.recordings.process.data_provider import JobDataProvider
-from node.framing import encode_frame
+from node.framing import (
+    encode_frame,
+)
+from node.helper_process import (
+    HelperProcess,
+)
 
 _MESSAGE_BYTES_MAX: Final = limits.answer_bytes_max + 1024 * 1024
 _COALESCE_BYTES: Final = 16 * 1024
@@ -48,7 +51,7 @@ class JobSession:
         self._provider = provider
         self._on_inexact = on_inexact
 
-    async def run(self, process: Process) -> m.JobFinished:
+    async def run(self, process: HelperProcess) -> m.JobFinished:
         """Run the job. Raises `EOFError`, `ConnectionError` or `TooLarge`, after which the process is unusable."""
         now = asyncio.get_running_loop().time
         kind = type(self.job)
@@ -57,13 +60,11 @@ class JobSession:
         self.computing_id = ""
         try:
             async with asyncio.timeout_at(began + limits.job_s_max) as timeout:
-                await helper_process.send_frame(
-                    process, encode_frame(m.JobRequest(kind.__module__, kind.__name__, job, self._until))
+                await process.send(
+                    encode_frame(m.JobRequest(kind.__module__, kind.__name__, job, self._until))
                 )
                 while True:
-                    message = _decode(
-                        await helper_process.receive_frame(process, _MESSAGE_BYTES_MAX, what="the answer")
-                    )
+                    message = _decode(await process.receive(_MESSAGE_BYTES_MAX, what="the answer"))
                     if isinstance(message, m.JobFinished):
                         return message
                     if isinstance(message, m.TimelineComputed):
@@ -82,7 +83,7 @@ class JobSession:
                         self.computing_id = message.id
                         timeout.reschedule(since + limits.timelines_s_max - (self.own_since - began))
                     for frames in _coalesce(map(encode_frame, (response, *pieces))):
-                        await helper_process.send_frame(process, frames)
+                        await process.send(frames)
         except TimeoutError:
             raise TooLarge(self._timeout_message()) from None
 
@@ -103,7 +104,7 @@ class JobSession:
         return f"this could not be computed within {limits.job_s_max:g} s (job_s_max); {advice}"
 
 
-def _coalesce(frames: Iterable[bytes]) -> Iterator[bytes]:
+def _coalesce(frames: Iterable[bytearray]) -> Iterator[bytes]:
     """Join small frames, because each write may wake the process."""
     waiting = b""
     for frame in frames:

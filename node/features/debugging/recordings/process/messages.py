@@ -116,10 +116,6 @@ class JobPayloadChunk(Struct, frozen=True, array_like=True):
     data: bytes
 
 
-class JobProcessReady(Struct, frozen=True, tag=True):
-    """The process has started."""
-
-
 class TimelineComputed(Struct, frozen=True, tag=True):
     """Reports that the timeline of the most recently sent source is complete."""
 

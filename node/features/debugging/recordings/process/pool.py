@@ -8,13 +8,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from asyncio.subprocess import Process
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import msgspec
 
-from node import helper_process
 from node.errors import NotRecorded, Overloaded, Unavailable
 from node.failure import deserialize_error
 from node.feature_levels import RECORDING_LEVEL
@@ -23,6 +21,9 @@ from node.features.debugging.recordings.process import limits
 from node.features.debugging.recordings.process.data_provider import JobDataProvider, JobResources
 from node.features.debugging.recordings.process.job_session import JobSession
 from node.features.debugging.recordings.process.messages import JobFinished
+from node.helper_process import (
+    SupervisedHelper,
+)
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -42,10 +43,9 @@ _INEXACT_MAX: Final = 1000  # divergent executions remembered as already logged
 class _Slot:
     """A pool slot, which holds one process at a time."""
 
-    process: Process | None = None
+    helper: SupervisedHelper = field(default_factory=lambda: SupervisedHelper(f"{__package__}.serving"))
     cached_ids: list[str] = field(default_factory=list)
     busy: JobSession | None = None
-    used_at: float = 0.0
 
     def has(self, id: str) -> bool:
         return id in self.cached_ids or (self.busy is not None and self.busy.job.id == id)
@@ -159,7 +159,7 @@ class RecordingJobPool:
                 is_coming = any(slot.is_computing(id) for slot in preferred)
                 has_affinity = is_coming or (preferred and now() < began + _AFFINITY_WAIT_S)
                 if fitting := [slot for slot in free if slot in preferred or not has_affinity]:
-                    slot = max(fitting, key=lambda slot: (slot in preferred, slot.process is not None))
+                    slot = max(fitting, key=lambda slot: (slot in preferred, slot.helper.pid is not None))
                     slot.busy = session
                     return slot
                 ends = (
@@ -179,14 +179,14 @@ class RecordingJobPool:
         now = asyncio.get_running_loop().time
         began = now()
         try:
-            ended = await self._run_session(slot, session)
+            ended = await _run_session(slot, session)
         except BaseException:
             await _stop_process(slot)
             raise
         finally:
             self._totals["jobs_total"] += 1
             self._totals["seconds_total"] += now() - began
-            slot.busy, slot.used_at = None, now()
+            slot.busy = None
             self._freed.set()
             self._freed = asyncio.Event()
         slot.cached_ids = ended.kept
@@ -194,23 +194,6 @@ class RecordingJobPool:
             about = {"event": "moments.fault", "execution_id": session.job.id, "trace": ended.fault}
             log.error("a moment could not be computed by a fault of ours", extra=about)
         return ended
-
-    async def _run_session(self, slot: _Slot, session: JobSession) -> JobFinished:
-        while True:
-            is_new = slot.process is None
-            slot.process = slot.process or await helper_process.start_helper(f"{__package__}.serving")
-            try:
-                return await session.run(slot.process)
-            except (EOFError, ConnectionError):
-                log.warning(
-                    "a process that computes moments has ended", extra={"event": "moments.process_lost"}
-                )
-                await _stop_process(slot)
-                # An older process may have died while idle. Jobs have no side effects, so that case is retried.
-                if is_new:
-                    raise Unavailable(
-                        "the process that computed this has ended; ask again, and see the leader's log if it stays so"
-                    ) from None
 
     def _forget(self, work: asyncio.Task[JobFinished]) -> None:
         self._tasks.discard(work)
@@ -231,12 +214,12 @@ class RecordingJobPool:
 
     def figures(self) -> dict[str, Any]:
         """Return the counters for the metrics."""
-        return {**self._totals, "processes": sum(slot.process is not None for slot in self._slots)}
+        return {**self._totals, "processes": sum(slot.helper.pid is not None for slot in self._slots)}
 
     async def end_idle(self, before: float) -> None:
         """Stop the processes that were last used before the event loop time `before`."""
         for slot in self._slots:
-            if slot.busy is None and slot.used_at < before:
+            if slot.busy is None and slot.helper.used_at < before:
                 await _stop_process(slot)
 
     async def close(self) -> None:
@@ -262,10 +245,24 @@ async def _wait_for_job(work: asyncio.Task[JobFinished], session: JobSession, de
     return work.result()
 
 
+async def _run_session(slot: _Slot, session: JobSession) -> JobFinished:
+    def on_lost() -> None:
+        slot.cached_ids = []
+        log.warning("a process that computes moments has ended", extra={"event": "moments.process_lost"})
+
+    if slot.cached_ids and slot.helper.pid is None:  # The process died while it was idle.
+        on_lost()
+    try:
+        return await slot.helper.run_repeatable(session.run, on_lost)
+    except EOFError:
+        raise Unavailable(
+            "the process that computed this has ended; ask again, and see the leader's log if it stays so"
+        ) from None
+
+
 async def _stop_process(slot: _Slot) -> None:
-    process, slot.process, slot.cached_ids = slot.process, None, []
-    if process is not None:
-        await helper_process.kill_helper(process)
+    slot.cached_ids = []
+    await slot.helper.stop()
 
 
 def _busy_error() -> Overloaded:

@@ -1,4 +1,4 @@
-"""The entry point of a job process. It reads the leader's jobs from stdin and runs them one at a time.
+"""The entry point of a job process. It reads the leader's jobs and runs them one at a time.
 
 Expressions are evaluated here, under a memory limit, and the node kills the process on timeout. The process has no
 secrets or user code, and holds keys only during a job.
@@ -26,10 +26,14 @@ from node.failure import serialize_error
 from node.features import schema
 from node.features.debugging.recordings.jobs import RecordingJob
 from node.features.debugging.recordings.process import limits
-from node.features.debugging.recordings.process.messages import JobFinished, JobProcessReady, JobRequest
+from node.features.debugging.recordings.process.messages import JobFinished, JobRequest
 from node.features.debugging.recordings.process.reader import ClusterRecordingReader, PlanCache
 from node.features.debugging.recordings.process.timeline_cache import TimelineCache
-from node.framing import read_from_node, write_to_node
+from node.framing import (
+    read_from_node,
+    report_ready,
+    write_to_node,
+)
 from thaiyyal.host.limits import confine, keep_memory_private
 
 _ASK_FOR_LESS: Final = "ask for a part of the value"
@@ -67,7 +71,7 @@ def _run_job(request: JobRequest, timelines: TimelineCache, plans: PlanCache) ->
 
 
 def main() -> None:
-    """Serve jobs until the process is stopped. The command-line argument is the node's PID."""
+    """Serve jobs until the process is stopped. The first argument is the node's PID."""
     confine(parent_pid=int(sys.argv[1]), address_space_bytes_max=limits.memory_bytes_max, open_files_max=64)
     keep_memory_private()
     os.nice(5)  # steps and the node itself have priority
@@ -75,7 +79,7 @@ def main() -> None:
     sys.setrecursionlimit(_FRAMES_MAX)
     gc.set_threshold(50_000, _NEVER, _NEVER)
     timelines, plans = TimelineCache(), PlanCache()
-    write_to_node(JobProcessReady())
+    report_ready()
     for number in count(1):
         write_to_node(_run_job(msgspec.msgpack.decode(read_from_node(), type=JobRequest), timelines, plans))
         # Reference cycles may still hold the job's keys and decrypted values. All its objects are in the young

@@ -7,15 +7,13 @@ import codecs
 import contextlib
 import os
 import signal
-import socket
-import subprocess
-import sys
 from collections.abc import Callable, Sequence
 from typing import Final, Self, TypeVar
 
 import msgspec
 
 from node.descriptors import open_memory
+from node.errors import TooLarge
 from node.features.debugging.replay.change import ReplayChange
 from node.features.debugging.replay.runners import limits
 from node.features.debugging.replay.runners.messages import (
@@ -32,8 +30,12 @@ from node.features.debugging.replay.runners.messages import (
     ReplayRunnerStatus,
 )
 from node.features.debugging.replay.verdicts import ReplayDifference, ReplayVerdict
-from node.framing import HEAD_BYTES, encode_frame
-from node.worker.settings import helper_process_environment
+from node.framing import (
+    encode_frame,
+)
+from node.helper_process import (
+    HelperProcess,
+)
 
 T = TypeVar("T")
 
@@ -58,35 +60,30 @@ class ReplayRunner:
 
     isolation: Isolation
 
-    def __init__(self, descriptors: Sequence[int], on_output: Callable[[str], object] | None) -> None:
+    def __init__(self, on_output: Callable[[str], object] | None) -> None:
         self._loop = asyncio.get_running_loop()
         self._on_output = on_output
         self._decode = codecs.getincrementaldecoder("utf-8")("replace").decode
         self._output_tail = ""
         self._change: ReplayChange | None = None
         self.is_alive = True
+
+    async def _launch(self, descriptors: Sequence[int]) -> None:
         with contextlib.ExitStack() as ours, contextlib.ExitStack() as theirs:
             self._status_descriptor = open_memory("thaiyyal-replay")
             ours.callback(os.close, self._status_descriptor)
-            self._socket, child_socket = socket.socketpair()
-            ours.enter_context(self._socket)
-            theirs.enter_context(child_socket)
             self._output, output = os.pipe()
             ours.callback(os.close, self._output)
             theirs.callback(os.close, output)
-            arguments = map(str, (os.getpid(), child_socket.fileno(), self._status_descriptor))
-            self._process = subprocess.Popen(  # noqa: S603 - our own module
-                # -P prevents a `workflow.py` in the user's directory from shadowing ours.
-                [sys.executable, "-P", "-u", "-m", f"{__package__}.serving", *arguments],
-                stdin=subprocess.DEVNULL,
+            self._process = await HelperProcess.start(
+                f"{__package__}.serving",
+                self._status_descriptor,
+                descriptors=(self._status_descriptor, *descriptors),
                 stdout=output,
                 stderr=output,
-                pass_fds=(child_socket.fileno(), self._status_descriptor, *descriptors),
-                env=helper_process_environment(),
-                start_new_session=True,  # only the parent receives Ctrl-C
+                unbuffered=True,
             )
             self._owned = ours.pop_all()
-        self._socket.setblocking(False)
         os.set_blocking(self._output, False)
         self._loop.add_reader(self._output, self._read_output)
 
@@ -102,8 +99,9 @@ class ReplayRunner:
 
         The process inherits `descriptors` under the same numbers. `on_output` receives everything that it prints.
         """
+        runner = cls(on_output)
         try:
-            runner = cls(descriptors, on_output)
+            await runner._launch(descriptors)
         except OSError as error:
             raise RunnerFailed(f"no process can be started to replay in: {error}") from None
         try:
@@ -174,9 +172,9 @@ class ReplayRunner:
         try:
             if self.is_alive:
                 with contextlib.suppress(OSError):  # includes TimeoutError
-                    self._socket.shutdown(socket.SHUT_WR)
+                    self._process.close_input()
                     async with asyncio.timeout(_EXIT_GRACE_S):
-                        await self._loop.sock_recv(self._socket, 1)
+                        await self._process.wait()
         finally:
             self.kill()
 
@@ -185,13 +183,9 @@ class ReplayRunner:
         if not self.is_alive:
             return
         self.is_alive = False
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(self._process.pid, signal.SIGKILL)
-        self._process.wait()
+        self._process.stop_blocking()
         self._read_output()
         self._loop.remove_reader(self._output)
-        self._loop.remove_reader(self._socket)
-        self._loop.remove_writer(self._socket)
         self._last_status = _decode_status(os.pread(self._status_descriptor, STATUS_BYTES, 0))
         self._owned.close()
 
@@ -200,13 +194,13 @@ class ReplayRunner:
             raise _ProcessLost(self._describe_exit())
         try:
             async with asyncio.timeout(timeout_s):
-                await self._loop.sock_sendall(self._socket, encode_frame(request))
-                size = int.from_bytes(await self._receive(HEAD_BYTES), "big")
-                if size > limits.answer_bytes_max:
-                    raise _ProcessLost(f"has more than {limits.answer_bytes_max >> 20} MiB to tell")
-                response = msgspec.msgpack.decode(await self._receive(size), type=kind)
+                await self._process.send(encode_frame(request))
+                received = await self._process.receive(limits.answer_bytes_max, what="the response")
+                response = msgspec.msgpack.decode(received, type=kind)
         except BaseException as error:
             self.kill()
+            if isinstance(error, TooLarge):
+                raise _ProcessLost(f"has more than {limits.answer_bytes_max >> 20} MiB to tell") from None
             if isinstance(error, TimeoutError):
                 raise _ProcessLost(f"has not ended after {timeout_s:g} s") from None
             if isinstance(error, EOFError | OSError | msgspec.DecodeError):
@@ -214,15 +208,6 @@ class ReplayRunner:
             raise
         self._read_output()  # deliver its output before its response
         return response
-
-    async def _receive(self, size: int) -> bytearray:
-        data = bytearray()
-        while len(data) < size:
-            piece = await self._loop.sock_recv(self._socket, min(size - len(data), _PIECE_BYTES))
-            if not piece:
-                raise EOFError
-            data += piece
-        return data
 
     def _read_output(self) -> None:
         try:
@@ -237,7 +222,8 @@ class ReplayRunner:
                 self._on_output(text)
 
     def _describe_exit(self) -> str:
-        status = self._process.returncode
+        status = self._process.status
+        assert status is not None, "the process was reaped"
         if status >= 0:
             return f"exits with status {status}"
         if -status == signal.SIGKILL:

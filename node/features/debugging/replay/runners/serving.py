@@ -1,4 +1,4 @@
-"""The entry point of a replay process: `python -m … PARENT_PID SOCKET_FD STATUS_FD`.
+"""The entry point of a replay process: `python -m … STATUS_FD PARENT_PID SOCKET_FD`.
 
 Standard output is left to user code. No user code is imported before network access is removed.
 """
@@ -16,7 +16,7 @@ import sys
 import traceback
 from collections.abc import Mapping
 from importlib import import_module
-from typing import BinaryIO, Final, NoReturn
+from typing import Final, NoReturn
 
 import msgspec
 from msgspec.structs import replace
@@ -42,7 +42,11 @@ from node.features.debugging.replay.runners.messages import (
     ReplayRunnerSetup,
 )
 from node.features.debugging.replay.verdicts import ReplayDifference, ReplayVerdict, VerdictOutcome
-from node.framing import HEAD_BYTES, encode_frame
+from node.framing import (
+    node_stream,
+    read_frame,
+    write_to_node,
+)
 from node.language.loading.loader import read_workflow_id
 from node.language.policies.node_labels import placeholder_step_types
 from node.language.steps.base import StepType
@@ -177,21 +181,15 @@ def main() -> NoReturn:
     """Serve requests until the parent closes the socket or exits."""
     # must come first: a new user namespace clears the parent-death signal
     has_namespace = isolation.leave_network()
-    parent, descriptor, status_descriptor = map(int, sys.argv[1:])
+    status_descriptor, parent, _ = map(int, sys.argv[1:])
     confine(
         parent_pid=parent,
         address_space_bytes_max=limits.memory_bytes_max,
         open_files_max=limits.open_files_max,
         reserves_addresses=True,
     )
-    requests, responses = os.fdopen(descriptor, "rb"), os.fdopen(os.dup(descriptor), "wb")
-
-    def respond(message: msgspec.Struct) -> None:
-        responses.write(encode_frame(message))
-        responses.flush()
-
     setup, calls = (
-        msgspec.msgpack.decode(_read_frame(requests), type=ReplayRunnerSetup),
+        msgspec.msgpack.decode(_read_request(), type=ReplayRunnerSetup),
         CallTracker(status_descriptor),
     )
     for module in setup.own:
@@ -204,21 +202,18 @@ def main() -> NoReturn:
         replayer = ReplayRequestHandler(load_step_types(setup.modules), calls)
     except StepTypesInvalid as error:
         advice = f"; it {calls.denied_outside} as it is imported: do that in the step that needs it"
-        respond(replace(ready, problem=f"{error}{advice if calls.denied_outside else ''}"))
+        write_to_node(replace(ready, problem=f"{error}{advice if calls.denied_outside else ''}"))
         os._exit(0)
     gc.freeze()
     gc.set_threshold(_YOUNG_OBJECTS)
-    respond(ready)
+    write_to_node(ready)
     decode = msgspec.msgpack.Decoder(DefinitionCheckRequest | ReplayJob | FunctionCallRequest).decode
     while True:
-        respond(replayer.handle(decode(_read_frame(requests))))
+        write_to_node(replayer.handle(decode(_read_request())))
 
 
-def _read_frame(requests: BinaryIO) -> bytes:
-    head = requests.read(HEAD_BYTES)
-    if len(head) < HEAD_BYTES:
-        os._exit(0)  # do not wait for threads that user code left running
-    return requests.read(int.from_bytes(head, "big"))
+def _read_request() -> bytes:
+    return read_frame(node_stream()) or os._exit(0)  # do not wait for threads that user code left running
 
 
 if __name__ == "__main__":
