@@ -9,7 +9,7 @@ import sys
 from importlib import import_module
 from importlib.machinery import ModuleSpec
 from types import ModuleType
-from typing import Final
+from typing import Final, ParamSpec, TypeVar
 
 MOVED: Final = {
     "access": "api.access.control",
@@ -72,7 +72,6 @@ RENAMED: Final = {
     "analytics": {"Answer": "JsonObject", "ask_tables": "query_tables"},
     "analytics_files": {"Write": "ChunkWriter", "Exported": "ExportSummary"},
     "answers": {
-        "known": "parse_dataclass",
         "execution_of": "parse_execution",
         "expected_time_of": "parse_expected_time",
         "event_of": "parse_event",
@@ -84,7 +83,6 @@ RENAMED: Final = {
     "client": {
         "event_of": "parse_event",
         "execution_of": "parse_execution",
-        "known": "parse_dataclass",
         "workflow_of": "parse_workflow",
         "Connection": "ClusterConnection",
         "Losses": "StreamFailures",
@@ -268,9 +266,18 @@ RENAMED: Final = {
 }
 """The current name of each released name that has changed, by released module."""
 
+_T = TypeVar("_T")
+_P = ParamSpec("_P")
+TYPE_VARIABLES: Final[dict[str, dict[str, object]]] = {
+    **{module: {"T": _T} for module in ("analytics_files", "cluster", "connections", "letters", "marks")},
+    "erasure": {"T": _T, "P": _P},
+}
+"""The type variables that a released module exported, and that the current module does not need."""
+
 
 def add_old_names(released: str, namespace: dict[str, object]) -> None:
     """Add the old names of a released module to its namespace, except for names that it imports lazily."""
+    namespace.update(TYPE_VARIABLES.get(released, {}))
     for old, new in RENAMED.get(released, {}).items():
         if new in namespace:
             namespace[old] = namespace[new]

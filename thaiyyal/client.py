@@ -70,7 +70,7 @@ from thaiyyal.models import (
     Usage,
     WaitTimeout,
     Workflow,
-    parse_dataclass,
+    known,
     parse_event,
     parse_execution,
     parse_workflow,

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, Literal, TypeVar
 
+from thaiyyal._transport.decoding import decode, decode_all, json_key
 from thaiyyal.errors import ClientError
 
 Status = Literal[
@@ -190,7 +191,7 @@ class Workflow:
     hash: str
     created_at: str
     steps_total: int
-    payload: Any = None
+    payload: Any = field(default=None, metadata=json_key("workflow"))
     signers: tuple[str, ...] = ()
     # The fields below describe the status of the version, not its identity, so comparisons ignore them.
     labels: tuple[str, ...] = field(default=(), compare=False)
@@ -225,79 +226,37 @@ class WaitTimeout(ClientError):
         self.execution = execution
 
 
-def parse_dataclass(kind: type[T], item: Mapping[str, Any]) -> T:
-    """Build a dataclass from a JSON object, ignoring fields that a newer server adds."""
+def known(kind: type[T], item: Mapping[str, Any]) -> T:
+    """Build a dataclass from the matching keys, without conversion. Only programs for earlier releases use this."""
     names = kind.__dataclass_fields__  # type: ignore[attr-defined]
     return kind(**{name: value for name, value in item.items() if name in names})
 
 
 def parse_writes(item: Mapping[str, Any]) -> tuple[Write, ...]:
     """Return the `writes` of a `why` response or a dead letter. Lists and nodes of release 0.22.0 have none."""
-    return tuple(
-        parse_dataclass(Write, {**write, "path": tuple(write["path"])}) for write in item.get("writes", ())
-    )
+    return decode_all(Write, item.get("writes", ()))
 
 
 def parse_execution(item: Mapping[str, Any]) -> Execution:
     """Build an `Execution` from its JSON object."""
-    steps = item.get("steps")
-    changed = {
-        **item,
-        "error": _parse_error(item.get("error")),
-        "steps": None if steps is None else tuple(_parse_step(step) for step in steps),
-        "usage": _parse_usage(item.get("usage")),
-        "expected_end": parse_expected_time(item.get("expected_end")),
-        "raw": item,
-    }
-    return parse_dataclass(Execution, changed)
+    return decode(Execution, item)
 
 
 def parse_expected_time(item: Mapping[str, Any] | None) -> ExpectedTime | None:
     """Build an `ExpectedTime` from its JSON object, if there is one."""
-    return None if item is None else parse_dataclass(ExpectedTime, item)
+    return None if item is None else decode(ExpectedTime, item)
 
 
 def parse_event(item: Mapping[str, Any]) -> Event:
     """Build an `Event` from its JSON object."""
-    return parse_dataclass(Event, {**item, "path": tuple(item.get("path", ()))})
+    return decode(Event, item)
 
 
 def parse_workflow(item: Mapping[str, Any]) -> Workflow:
     """Build a `Workflow` from its JSON object."""
-    found = item.get("compatibility")
-    changed = {
-        **item,
-        "payload": item.get("workflow"),
-        "signers": tuple(item.get("signers", ())),
-        "labels": tuple(item.get("labels", ())),
-        "warnings": tuple(item.get("warnings", ())),
-        "compatibility": found and parse_compatibility(found),
-    }
-    return parse_dataclass(Workflow, changed)
+    return decode(Workflow, item)
 
 
 def parse_compatibility(item: Mapping[str, Any]) -> Compatibility:
     """Build a `Compatibility` from its JSON object."""
-    callers = tuple(parse_dataclass(BrokenCaller, each) for each in item["callers"])
-    return Compatibility(tuple(item["required"]), tuple(item["gone"]), callers, item["hidden_callers"])
-
-
-def _parse_error(item: Mapping[str, Any] | None) -> ExecutionError | None:
-    return (
-        None
-        if item is None
-        else parse_dataclass(ExecutionError, {**item, "path": tuple(item.get("path", ()))})
-    )
-
-
-def _parse_step(item: Mapping[str, Any]) -> Step:
-    path, error, usage = (
-        tuple(item.get("path", ())),
-        _parse_error(item.get("error")),
-        _parse_usage(item.get("usage")),
-    )
-    return parse_dataclass(Step, {**item, "path": path, "error": error, "usage": usage})
-
-
-def _parse_usage(item: Mapping[str, Any] | None) -> Usage | None:
-    return None if item is None else parse_dataclass(Usage, item)
+    return decode(Compatibility, item)

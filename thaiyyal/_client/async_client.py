@@ -16,6 +16,8 @@ import aiohttp
 
 from thaiyyal._client.sub_apis import SubApiAlias, sub_api
 from thaiyyal._transport.connection import DEFAULT_ADDRESS, ClusterConnection, RetrySettings, StreamFailures
+from thaiyyal._transport.decoding import decode
+from thaiyyal._transport.paging import page_query
 from thaiyyal._transport.payloads import fetch_references, upload_if_large, upload_large_fields
 from thaiyyal.api.access.signing import signed_fields
 from thaiyyal.api.approvals.change_requests import ChangeRequestWaiter, WhenHeld
@@ -40,11 +42,9 @@ from thaiyyal.models import (
     Event,
     Execution,
     ExecutionFailed,
-    ExecutionSummary,
     Page,
     WaitTimeout,
     Workflow,
-    parse_dataclass,
     parse_event,
     parse_execution,
     parse_workflow,
@@ -326,11 +326,7 @@ class Client:
                 query[name] = value
         if tag is not None:
             query["tag"] = f"{tag[0]}:{tag[1]}"
-        response = await self._connection.call("GET", "/v1/executions", query=query)
-        return Page(
-            tuple(parse_dataclass(ExecutionSummary, item) for item in response["executions"]),
-            response["cursor"],
-        )
+        return decode(Page, await self._connection.call("GET", "/v1/executions", query=query))
 
     async def cancel(self, execution_id: str, *, reason: str = "") -> Execution:
         """Cancel an execution. This returns once the request is durable, so the status may still be `cancelling`."""
@@ -712,7 +708,7 @@ class Client:
         self, *, limit: int = 100, cursor: str | None = None
     ) -> tuple[tuple[Workflow, ...], str | None]:
         """Return a page with the live version of each workflow, and the cursor for the next page."""
-        query = {"limit": str(limit)} | ({} if cursor is None else {"cursor": cursor})
+        query = page_query(limit, cursor)
         response = await self._connection.call("GET", "/v1/workflows", query=query)
         return tuple(parse_workflow(item) for item in response["workflows"]), response["cursor"]
 

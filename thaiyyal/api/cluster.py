@@ -14,15 +14,15 @@ from __future__ import annotations
 import logging
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, Literal, TypeVar, cast
+from typing import Any, Final, Literal, cast
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.decoding import decode, decode_all
 from thaiyyal.api.backup import KEYS_HEADER, BackupSplitter
 from thaiyyal.errors import ApiError
-from thaiyyal.models import ExpectedTime, parse_dataclass, parse_expected_time
+from thaiyyal.models import ExpectedTime
 
-T = TypeVar("T")
 TokenRole = Literal["voter", "worker", "any"]
 
 # Rewrapping can re-encrypt thousands of keys and secrets, one at a time.
@@ -130,26 +130,26 @@ class ClusterCalls:
     async def view(self) -> Cluster:
         """Return the cluster's status, including its leader, fault tolerance and load."""
         response = await self._connection.call("GET", "/v1/cluster")
-        return parse_dataclass(Cluster, {**response, "raw": response})
+        return decode(Cluster, response)
 
     async def members(self) -> tuple[Member, ...]:
         """List all nodes, starting with the leader."""
         response = await self._connection.call("GET", "/v1/cluster/members")
-        return tuple(_parse_member(item) for item in response["members"])
+        return decode_all(Member, response["members"])
 
     async def create_token(
         self, *, role: TokenRole = "any", ttl_s: float = 3600.0, uses: int = 1, note: str = ""
     ) -> JoinToken:
         """Create a token that lets `uses` nodes join within `ttl_s` seconds."""
         body = {"role": role, "ttl_s": ttl_s, "uses": uses, "note": note}
-        return parse_dataclass(
+        return decode(
             JoinToken, await self._connection.call("POST", "/v1/cluster/tokens", body=body, repeatable=False)
         )
 
     async def tokens(self) -> tuple[JoinToken, ...]:
         """List the join tokens that can still be used, without their text."""
         response = await self._connection.call("GET", "/v1/cluster/tokens")
-        return tuple(parse_dataclass(JoinToken, item) for item in response["tokens"])
+        return decode_all(JoinToken, response["tokens"])
 
     async def revoke_token(self, token_id: str) -> None:
         """Revoke a join token. This fails with `not_found` if the token is unknown or used up."""
@@ -165,13 +165,13 @@ class ClusterCalls:
         """
         path = f"/v1/cluster/members/{quote(node, safe='')}/drain"
         body = {"on": on} if within_s is None else {"on": on, "within_s": within_s}
-        return _parse_member(await self._connection.call("POST", path, body=body))
+        return decode(Member, await self._connection.call("POST", path, body=body))
 
     async def pause(self, node: str, *, on: bool = True, reason: str = "", by: str = "") -> Member:
         """Pause a node, which stays a member but gets no new tasks, or resume it with `on=False`."""
         path = f"/v1/cluster/members/{quote(node, safe='')}/pause"
-        return _parse_member(
-            await self._connection.call("POST", path, body={"on": on, "reason": reason, "by": by})
+        return decode(
+            Member, await self._connection.call("POST", path, body={"on": on, "reason": reason, "by": by})
         )
 
     async def encryption(self) -> Mapping[str, Any]:
@@ -271,13 +271,3 @@ def _warn_if_keys_omitted(headers: Mapping[str, str]) -> None:
         logging.getLogger("thaiyyal.cluster").warning(
             "this backup lacks the keys of its marked data; keep them too, with backup(keys=file.write)"
         )
-
-
-def _parse_member(item: Mapping[str, Any]) -> Member:
-    queues = item.get("queues")
-    changed = {
-        "queues": None if queues is None else tuple(queues),
-        "expected_empty": parse_expected_time(item.get("expected_empty")),
-        "raw": item,
-    }
-    return parse_dataclass(Member, {**item, **changed})

@@ -18,6 +18,7 @@ from typing import Any, Final, Literal, TypedDict, Unpack, cast
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.paging import all_items
 from thaiyyal.api.analytics.files import ChunkWriter
 from thaiyyal.api.analytics.queries import JsonObject, query_tables
 
@@ -118,13 +119,7 @@ class Cost:
         Listing the budgets of other tenants requires a role for all tenants.
         """
         query = _query(tenant=tenant, all_tenants="1" if all_tenants else None, limit=_PAGE_SIZE)
-        found: list[JsonObject] = []
-        while True:
-            page = await self._connection.call("GET", _BUDGETS_PATH, query=query)
-            found += map(_parse_budget, page["items"])
-            if page["cursor"] is None:
-                return tuple(found)
-            query["cursor"] = page["cursor"]
+        return tuple(map(_parse_budget, await all_items(self._connection, _BUDGETS_PATH, query)))
 
     async def budget(self, tenant: str, period: BudgetPeriod, *, workflow: str | None = None) -> JsonObject:
         """Return the budget of a tenant or of one `workflow`, or fail with `not_found`."""

@@ -17,14 +17,15 @@ from __future__ import annotations
 import json
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import quote, urlencode
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.decoding import computed, decode, decode_all
+from thaiyyal._transport.paging import get_pages, page_query
 from thaiyyal._transport.payloads import upload_if_large
-from thaiyyal.models import Execution, Write, parse_execution, parse_writes
+from thaiyyal.models import Execution, Write, parse_execution
 
-T = TypeVar("T")
 _UNSET: Final = object()
 # The node responds to a bulk action only when it has finished.
 _bulk_timeout_s: Final = 600.0
@@ -59,7 +60,12 @@ class DeadLetter:
     inputs: Mapping[str, Any] | None = None
     item: Any = None
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
-    in_doubt: bool = False  # a write of the step, of its loop or of its child may have taken effect
+    # A write of the step, of its loop or of its child may have taken effect. Release 0.22.0 reports this only
+    # through the error code.
+    in_doubt: bool = field(
+        default=False,
+        metadata=computed(lambda item: item.get("in_doubt", item["error"].get("code") == "outcome_unknown")),
+    )
     writes: tuple[Write, ...] = ()  # only from `get`: in-doubt writes, and those that a redrive would send
 
 
@@ -87,7 +93,7 @@ class DeadLetterBulkResult:
     done: int
     up_to: str
     dry_run: bool
-    sample: tuple[DeadLetter, ...]
+    sample: tuple[DeadLetter, ...] = field(metadata=computed(lambda item: item.get("sample", ())))
 
 
 class DeadLetterCalls:
@@ -100,22 +106,20 @@ class DeadLetterCalls:
         self, *, limit: int = 50, cursor: str | None = None, **filters: Any
     ) -> tuple[tuple[DeadLetter, ...], str | None]:
         """Return a page of dead letters, newest first, and the cursor for the next page."""
-        query = _query(filters) | {"limit": str(limit)} | ({} if cursor is None else {"cursor": cursor})
+        query = _query(filters) | page_query(limit, cursor)
         response = await self._connection.call("GET", "/v1/dead-letters", query=query)
-        return tuple(_parse_dead_letter(item) for item in response["dead_letters"]), response["cursor"]
+        return decode_all(DeadLetter, response["dead_letters"]), response["cursor"]
 
     async def groups(self, *, limit: int = 100, **filters: Any) -> tuple[DeadLetterGroup, ...]:
         """Group dead letters by similar failures, largest group first."""
         query = _query(filters) | {"limit": str(limit)}
         response = await self._connection.call("GET", "/v1/dead-letters:groups", query=query)
-        return tuple(
-            DeadLetterGroup(**item | {"queues": tuple(item["queues"])}) for item in response["groups"]
-        )
+        return decode_all(DeadLetterGroup, response["groups"])
 
     async def get(self, letter_id: str, *, inputs: bool = False) -> DeadLetter:
         """Return a dead letter, optionally with its step's `inputs`. Once handled, it fails with `not_found`."""
         query = {"inputs": "1"} if inputs else {}
-        return _parse_dead_letter(await self._connection.call("GET", _path(letter_id), query=query))
+        return decode(DeadLetter, await self._connection.call("GET", _path(letter_id), query=query))
 
     async def redrive(self, letter_id: str, *, input: Any = _UNSET) -> Execution:
         """Retry the step of a dead letter with a fresh attempt count. `input` replaces the step's input.
@@ -156,17 +160,13 @@ class DeadLetterCalls:
         async for part in self._connection.parts(path):
             *lines, rest = (rest + part).split(b"\n")
             for line in lines:
-                yield _parse_dead_letter(json.loads(line))
+                yield decode(DeadLetter, json.loads(line))
 
     async def _export_by_page(self, *, inputs: bool, **filters: Any) -> AsyncIterator[DeadLetter]:
         """Implement the blocking `export`, which holds no response open while its caller handles an item."""
-        cursor: str | None = None
-        while True:
-            page, cursor = await self.list(limit=200, cursor=cursor, **filters)
-            for letter in page:
+        async for page in get_pages(self._connection, "/v1/dead-letters", _query(filters) | {"limit": "200"}):
+            for letter in decode_all(DeadLetter, page["dead_letters"]):
                 yield await self.get(letter.id, inputs=True) if inputs else letter
-            if cursor is None:
-                return
 
     async def _change(self, letter_id: str, action: str, body: Any) -> Execution:
         path = f"{_path(letter_id)}/{action}"
@@ -182,10 +182,11 @@ class DeadLetterCalls:
                 "POST", path, body=body | {"dry_run": True}, answer_s=_bulk_timeout_s
             )
             if dry_run:
-                return _parse_bulk_result(preview)
+                return decode(DeadLetterBulkResult, preview)
             body["up_to"] = preview["up_to"]
-        return _parse_bulk_result(
-            await self._connection.call("POST", path, body=body, answer_s=_bulk_timeout_s)
+        return decode(
+            DeadLetterBulkResult,
+            await self._connection.call("POST", path, body=body, answer_s=_bulk_timeout_s),
         )
 
 
@@ -195,17 +196,3 @@ def _query(filters: Mapping[str, Any]) -> dict[str, str]:
 
 def _path(letter_id: str) -> str:
     return f"/v1/dead-letters/{quote(letter_id, safe='')}"
-
-
-def _parse_dead_letter(item: Mapping[str, Any]) -> DeadLetter:
-    known = {name: item[name] for name in DeadLetter.__dataclass_fields__ if name in item}
-    known["path"], known["errors"] = tuple(item["path"]), tuple(item["errors"])
-    known["writes"] = parse_writes(item)
-    # Release 0.22.0 reports an in-doubt write only through the error code.
-    known.setdefault("in_doubt", item["error"].get("code") == "outcome_unknown")
-    return DeadLetter(**known | {"raw": item})
-
-
-def _parse_bulk_result(item: Mapping[str, Any]) -> DeadLetterBulkResult:
-    sample = tuple(_parse_dead_letter(letter) for letter in item.get("sample", ()))
-    return DeadLetterBulkResult(item["matched"], item["done"], item["up_to"], item["dry_run"], sample)

@@ -9,12 +9,14 @@ The store is linearizable. Once a write has returned, every later read sees it, 
 from __future__ import annotations
 
 import secrets
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, field
 from typing import Any, Final
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.decoding import decode, decode_all, json_key
+from thaiyyal._transport.paging import page_query
 
 _STALE: Final = {"consistency": "stale"}
 
@@ -27,7 +29,7 @@ class Value:
     value: Any
     revision: int
     changed_at: str
-    classes: tuple[str, ...] = ()
+    classes: tuple[str, ...] = field(default=(), metadata=json_key("class"))
     """The data classes of the value. `value` is masked for callers who may not read them."""
 
 
@@ -42,15 +44,15 @@ class ValueCalls:
 
     async def get(self, key: str, *, stale: bool = False) -> Value:
         """Return a value, or fail with `not_found`. `stale` reads the node's replica, even without a leader."""
-        return _parse_value(await self._connection.call("GET", _path(key), query=_STALE if stale else None))
+        return decode(Value, await self._connection.call("GET", _path(key), query=_STALE if stale else None))
 
     async def list(
         self, *, prefix: str = "", limit: int = 100, cursor: str | None = None, stale: bool = False
     ) -> tuple[tuple[Value, ...], str | None]:
         """Return a page of values, sorted by key, and the cursor for the next page."""
-        query = {"prefix": prefix, "limit": str(limit)} | ({} if cursor is None else {"cursor": cursor})
+        query = {"prefix": prefix} | page_query(limit, cursor)
         response = await self._connection.call("GET", "/v1/kv", query=query | _STALE if stale else query)
-        return tuple(map(_parse_value, response["items"])), response["cursor"]
+        return decode_all(Value, response["items"]), response["cursor"]
 
     async def put(
         self,
@@ -70,8 +72,8 @@ class ValueCalls:
         """
         more = {"if_revision": if_revision, "class": classes, "subject": subject}
         body = {"value": value} | {name: each for name, each in more.items() if each is not None}
-        return _parse_value(
-            await self._connection.call("PUT", _path(key), body=body, key=secrets.token_hex(12))
+        return decode(
+            Value, await self._connection.call("PUT", _path(key), body=body, key=secrets.token_hex(12))
         )
 
     async def delete(self, key: str, *, if_revision: int | None = None) -> None:
@@ -82,13 +84,3 @@ class ValueCalls:
 
 def _path(key: str) -> str:
     return f"/v1/kv/{quote(key, safe='')}"
-
-
-def _parse_value(response: Mapping[str, Any]) -> Value:
-    return Value(
-        response["key"],
-        response["value"],
-        response["revision"],
-        response["changed_at"],
-        tuple(response.get("class", ())),
-    )

@@ -18,8 +18,8 @@ from typing import Any, Final
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.decoding import computed, decode
 from thaiyyal.errors import ApiError, ClientError, Unreachable
-from thaiyyal.models import parse_dataclass
 
 _POLL_S: Final = 0.5
 _leader_silence_s_max: Final = 180.0
@@ -102,7 +102,9 @@ class Region:
     leads: bool
     home: bool
     tasks_per_s: float | None
-    round_trips_ms: Mapping[str, float]
+    round_trips_ms: Mapping[str, float] = field(
+        metadata=computed(lambda item: {trip["to"]: trip["ms"] for trip in item["round_trips"]})
+    )
     drain: RegionDrain | None = None
 
 
@@ -144,25 +146,22 @@ class RegionCalls:
 
     async def view(self) -> RegionsOverview:
         """Return the nodes, voters and round-trip times of each region, with fault tolerance, drains and drills."""
-        response = await self._connection.call("GET", "/v1/regions")
-        changed = {
-            "regions": tuple(map(_parse_region, response["regions"])),
-            **{name: tuple(response[name]) for name in ("fatal", "missing", "warnings", "plans")},
-            "drills": tuple(map(_parse_drill, response["drills"])),
-            "raw": response,
-        }
-        return parse_dataclass(RegionsOverview, response | changed)
+        return decode(RegionsOverview, await self._connection.call("GET", "/v1/regions"))
 
     async def drain(self, region: str) -> RegionDrain:
         """Move the leader and new tasks out of a region, and let its running tasks finish.
 
         This fails with `conflict` for the last remaining region.
         """
-        return _parse_drain(await self._connection.call("POST", _path(region, "drain"), body={"on": True}))
+        return decode(
+            RegionDrain, await self._connection.call("POST", _path(region, "drain"), body={"on": True})
+        )
 
     async def undrain(self, region: str) -> RegionDrain:
         """Let a drained region receive tasks and host the leader again."""
-        return _parse_drain(await self._connection.call("POST", _path(region, "drain"), body={"on": False}))
+        return decode(
+            RegionDrain, await self._connection.call("POST", _path(region, "drain"), body={"on": False})
+        )
 
     async def drill(self, region: str, *, for_s: float) -> Drill:
         """Start a drill that silences a region's nodes for `for_s` seconds, once their write steps have ended.
@@ -170,13 +169,13 @@ class RegionCalls:
         This returns while the drill is being prepared. It fails with `conflict` if the cluster would not survive the
         drill now, or if another drill is running.
         """
-        return _parse_drill(
-            await self._connection.call("POST", _path(region, "drill"), body={"for_s": for_s})
+        return decode(
+            Drill, await self._connection.call("POST", _path(region, "drill"), body={"for_s": for_s})
         )
 
     async def end_drill(self, region: str) -> Drill:
         """End a region's drill early, or fail with `not_found` if none is running."""
-        return _parse_drill(await self._connection.call("DELETE", _path(region, "drill"), repeatable=False))
+        return decode(Drill, await self._connection.call("DELETE", _path(region, "drill"), repeatable=False))
 
     async def follow(self, drill: Drill) -> AsyncIterator[Drill]:
         """Yield the drill whenever its `phase` or `detail` changes, until it has ended.
@@ -229,19 +228,3 @@ def _path(region: str, action: str) -> str:
     if not region:
         raise ValueError("a region is named as `--region` of its nodes has it; the name is empty")
     return f"/v1/regions/{quote(region, safe='')}/{action}"
-
-
-def _parse_drain(item: Mapping[str, Any]) -> RegionDrain:
-    return parse_dataclass(RegionDrain, {**item, "raw": item})
-
-
-def _parse_drill(item: Mapping[str, Any]) -> Drill:
-    return parse_dataclass(Drill, {**item, "not_as_before": tuple(item["not_as_before"]), "raw": item})
-
-
-def _parse_region(item: Mapping[str, Any]) -> Region:
-    changed = {
-        "round_trips_ms": {trip["to"]: trip["ms"] for trip in item["round_trips"]},
-        "drain": None if item["drain"] is None else _parse_drain(item["drain"]),
-    }
-    return parse_dataclass(Region, {**item, **changed})

@@ -13,7 +13,8 @@ from typing import Any, NamedTuple
 from cli.cluster.member_output import limits_lines
 from tests.support.nodes.node_process import NodeProcess, run_cli
 from tests.waiting import eventually
-from thaiyyal.api.cluster import _parse_member
+from thaiyyal._transport.decoding import decode_all
+from thaiyyal.api.cluster import Member
 
 MIB = 1024 * 1024
 WAIT_S = 600.0  # An emulated machine is slow.
@@ -90,7 +91,7 @@ def four_steps_run_two_at_a_time_and_only_a_step_over_its_limit_is_killed(
 
 def members_command_shows_limits(node: NodeProcess, limits: str) -> None:
     shown = run_cli("members", node=node, timeout_s=WAIT_S)
-    (member,) = map(_parse_member, node.request("GET", "/v1/cluster/members")["members"])
+    (member,) = decode_all(Member, node.request("GET", "/v1/cluster/members")["members"])
     assert (member.limits, bool(member.why_watched)) == (limits, limits == "watched"), member
     (line,) = limits_lines([member])
     assert line in shown.stderr, shown

@@ -356,7 +356,7 @@ async def test_workflows(client: Client) -> None:
 
 def test_the_blocking_client_has_the_same_methods() -> None:
     def methods(kind: type) -> set[str]:
-        return {name for name in vars(kind) if not name.startswith("_")}
+        return {name for name in dir(kind) if not name.startswith("_")}
 
     assert methods(SyncClient) == methods(Client)
 

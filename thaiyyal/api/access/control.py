@@ -9,8 +9,9 @@ from typing import Any, Final, Literal, cast
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.decoding import decode, decode_all
+from thaiyyal._transport.paging import all_items
 from thaiyyal.api.access.signing import SigningKey, public_key_text
-from thaiyyal.models import parse_dataclass
 
 Role = Literal["guest", "viewer", "operator", "author", "admin"]
 _DOCUMENTS_PATH: Final = "/v1/access/documents"
@@ -79,7 +80,7 @@ class AccessCalls:
             body["tenant"] = tenant
         if documents_only:  # earlier releases refuse the field
             body["documents_only"] = True
-        return parse_dataclass(
+        return decode(
             ApiToken, await self._connection.call("POST", "/v1/access/tokens", body=body, repeatable=False)
         )
 
@@ -88,14 +89,14 @@ class AccessCalls:
 
         Only the user that runs the node may call this.
         """
-        return parse_dataclass(
+        return decode(
             ApiToken, await self._connection.call("POST", "/v1/access/tokens:recover", repeatable=False)
         )
 
     async def tokens(self) -> tuple[ApiToken, ...]:
         """List the tokens of the caller's tenant, or all tokens if the caller's role covers all tenants."""
         response = await self._connection.call("GET", "/v1/access/tokens")
-        return tuple(parse_dataclass(ApiToken, item) for item in response["tokens"])
+        return decode_all(ApiToken, response["tokens"])
 
     async def revoke_token(self, token_id: str) -> None:
         """Revoke a token, so that it is no longer accepted."""
@@ -113,26 +114,16 @@ class AccessCalls:
         With `dry_run`, only validate it. An invalid document fails with `document_invalid`, which lists the `problems`.
         """
         body = {"text": text, "name": name, "dry_run": dry_run}
-        return parse_dataclass(
-            TrustedDocument, await self._connection.call("POST", _DOCUMENTS_PATH, body=body)
-        )
+        return decode(TrustedDocument, await self._connection.call("POST", _DOCUMENTS_PATH, body=body))
 
     async def documents(self) -> tuple[TrustedDocument, ...]:
         """List the trusted documents of the caller's tenant, without their texts."""
-        found: list[TrustedDocument] = []
-        query = {"limit": "500"}
-        while True:
-            response = await self._connection.call("GET", _DOCUMENTS_PATH, query=query)
-            found += [parse_dataclass(TrustedDocument, item) for item in response["items"]]
-            if not response["cursor"]:
-                return tuple(found)
-            query["cursor"] = response["cursor"]
+        items = await all_items(self._connection, _DOCUMENTS_PATH, {"limit": "500"})
+        return decode_all(TrustedDocument, items)
 
     async def get_document(self, document_id: str) -> TrustedDocument:
         """Return a trusted document with its text, or fail with `not_found`."""
-        return parse_dataclass(
-            TrustedDocument, await self._connection.call("GET", _document_path(document_id))
-        )
+        return decode(TrustedDocument, await self._connection.call("GET", _document_path(document_id)))
 
     async def delete_document(self, document_id: str) -> None:
         """Delete a trusted document. It can no longer be run by id, or with a `documents_only` token."""
@@ -282,12 +273,12 @@ class AccessCalls:
         `key` is the content of a `.pub` file. Anything else raises `ValueError` and is not sent.
         """
         path, body = f"/v1/access/keys/{quote(name, safe='')}", {"key": public_key_text(key)}
-        return parse_dataclass(SigningKey, await self._connection.call("POST", path, body=body))
+        return decode(SigningKey, await self._connection.call("POST", path, body=body))
 
     async def keys(self) -> tuple[SigningKey, ...]:
         """List the workflow signing keys of the caller's tenant."""
         response = await self._connection.call("GET", "/v1/access/keys")
-        return tuple(parse_dataclass(SigningKey, item) for item in response["keys"])
+        return decode_all(SigningKey, response["keys"])
 
     async def remove_key(self, name: str, *, fingerprint: str | None = None) -> None:
         """Remove all keys of `name`, or the one with `fingerprint`. Versions that they signed remain."""

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.decoding import decode
 from thaiyyal._transport.login_store import (
     StoredLogin,
     delete_login,
@@ -19,7 +20,6 @@ from thaiyyal._transport.login_store import (
     save_login,
 )
 from thaiyyal.errors import ApiError, ClientError
-from thaiyyal.models import parse_dataclass
 
 _SLOW_DOWN_S: Final = 5.0  # RFC 8628, 3.5
 
@@ -55,9 +55,7 @@ class LoginCalls:
             pass  # fail before showing a code if the login could not be saved
         call = self._connection.call
         query = {"fresh": "1"} if fresh else None
-        code = parse_dataclass(
-            LoginCode, await call("POST", "/v1/login/device", query=query, repeatable=False)
-        )
+        code = decode(LoginCode, await call("POST", "/v1/login/device", query=query, repeatable=False))
         show(code)
         deadline, pause_s = time.monotonic() + code.expires_in_s, code.interval_s
         while time.monotonic() < deadline:

@@ -12,14 +12,14 @@ from __future__ import annotations
 import json
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass, fields
-from typing import Any, Final, TypeVar, cast
+from dataclasses import dataclass
+from typing import Any, Final, cast
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.decoding import decode, decode_all
 from thaiyyal.files import File
 
-T = TypeVar("T")
 ChunkWriter = Callable[[bytes], object]
 
 EXPORT_HEADER: Final = "X-Thaiyyal-Export"
@@ -119,7 +119,7 @@ class AnalyticsFiles:
         given = {"workflow": workflow, "table": table, "last": last, "since": since, "until": until}
         given |= {"format": format, "tags": ",".join(tags) or None, "starts": "1" if starts else None}
         headers = await self._download("/v1/analytics/export", given, write)
-        return _parse_dataclass(ExportSummary, {"withheld": (), **json.loads(headers[EXPORT_HEADER])})
+        return decode(ExportSummary, json.loads(headers[EXPORT_HEADER]))
 
     async def import_log(self, name: str, content: bytes, *, replace: bool = False) -> ImportedLog:
         """Import an XES log, which may be gzipped, as the workflow `log/NAME`.
@@ -133,12 +133,12 @@ class AnalyticsFiles:
             body=File(content),
             answer_s=_IMPORT_TIMEOUT_S,
         )
-        return _parse_dataclass(ImportedLog, response)
+        return decode(ImportedLog, response)
 
     async def logs(self) -> tuple[ImportedLog, ...]:
         """List the imported logs, sorted by name."""
         response = await self._connection.call("GET", "/v1/analytics/logs")
-        return tuple(_parse_dataclass(ImportedLog, each) for each in response["logs"])
+        return decode_all(ImportedLog, response["logs"])
 
     async def delete_log(self, name: str) -> None:
         """Delete an imported log and its rows, or fail with `not_found`."""
@@ -148,10 +148,7 @@ class AnalyticsFiles:
         """List the Parquet files of the tables. Each voter has its own files, and `node` selects the voter."""
         query = _without_none({"node": node, "all_tenants": "1" if all_tenants else None})
         response = await self._connection.call("GET", "/v1/analytics/files", query=query, answer_s=30.0)
-        return _parse_dataclass(
-            TableFiles,
-            {**response, "files": tuple(_parse_dataclass(TableFile, f) for f in response["files"])},
-        )
+        return decode(TableFiles, response)
 
     async def read_file(self, write: ChunkWriter, files: TableFiles, file: TableFile) -> None:
         """Pass a table file to `write` in chunks. This fails with `not_found` once the file has been merged."""
@@ -175,8 +172,3 @@ def _log_path(name: str) -> str:
 
 def _without_none(given: Mapping[str, str | None]) -> dict[str, str]:
     return {name: value for name, value in given.items() if value is not None}
-
-
-def _parse_dataclass(kind: type[T], response: Mapping[str, Any]) -> T:
-    """Build a dataclass from a JSON object, ignoring fields that a newer server adds."""
-    return kind(**{field.name: response[field.name] for field in fields(kind)})  # type: ignore[arg-type]

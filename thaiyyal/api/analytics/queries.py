@@ -19,6 +19,8 @@ from typing import Any, Final, TypedDict, Unpack, cast
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.decoding import decode
+from thaiyyal._transport.paging import all_items, pages
 from thaiyyal.api.analytics.files import AnalyticsFiles
 
 JsonObject = Mapping[str, Any]
@@ -85,10 +87,7 @@ class Analytics(AnalyticsFiles):
         `params` holds the values of the `$name` placeholders. The call can fail with `query_invalid` or `too_large`.
         """
         body = {"sql": sql, "params": dict(params or {}), "all_tenants": all_tenants}
-        response = await self._query_tables("POST", "sql", body=body)
-        columns = tuple(Column(each["name"], each["type"]) for each in response["columns"])
-        about = response["complete_until"], response["gaps"], response["node"], response.get("withheld", ())
-        return Rows(columns, response["rows"], *about)
+        return decode(Rows, await self._query_tables("POST", "sql", body=body))
 
     async def tables(self) -> tuple[JsonObject, ...]:
         """List the analytics tables, each with `name`, `about` and `columns`."""
@@ -138,10 +137,10 @@ class Analytics(AnalyticsFiles):
     async def goals(self, *, all_tenants: bool = False) -> JsonObject:
         """Return all SLOs as `items`, each with its status (`standing`) and its last `breach`."""
         query = {"limit": _PAGE_SIZE, "all_tenants": "1" if all_tenants else None}
-        first = page = await self._query_tables("GET", "goals", None, **query)
+        responses = pages(lambda cursor: self._query_tables("GET", "goals", None, cursor=cursor, **query))
+        first = await anext(responses)
         items, gaps = list(first["items"]), list(first["gaps"])
-        while page["cursor"] is not None:
-            page = await self._query_tables("GET", "goals", None, cursor=page["cursor"], **query)
+        async for page in responses:
             items += page["items"]
             gaps += [gap for gap in page["gaps"] if gap not in gaps]
         return {
@@ -233,14 +232,7 @@ class Analytics(AnalyticsFiles):
         return cast(JsonObject, response)
 
     async def _list_all(self, kind: str) -> tuple[JsonObject, ...]:
-        items: list[JsonObject] = []
-        query = {"limit": _PAGE_SIZE}
-        while True:
-            page = await self._connection.call("GET", f"/v1/analytics/{kind}", query=query)
-            items += page["items"]
-            if page["cursor"] is None:
-                return tuple(items)
-            query["cursor"] = page["cursor"]
+        return tuple(await all_items(self._connection, f"/v1/analytics/{kind}", {"limit": _PAGE_SIZE}))
 
 
 async def query_tables(

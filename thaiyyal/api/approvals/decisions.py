@@ -26,6 +26,7 @@ from typing import Any, Final
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.decoding import decode, decode_all
 from thaiyyal._transport.payloads import upload_if_large
 from thaiyyal.api.approvals.details import (
     ApprovalDetails,
@@ -34,7 +35,7 @@ from thaiyyal.api.approvals.details import (
     parse_approval_step_id,
 )
 from thaiyyal.api.executions.starts import new_idempotency_key
-from thaiyyal.models import Execution, parse_dataclass, parse_execution
+from thaiyyal.models import Execution, parse_execution
 
 FINAL_STATUSES: Final = frozenset({"done", "refused", "withdrawn", "expired", "void"})
 """The final statuses of a change request. `void` means that it was approved but could no longer run."""
@@ -164,13 +165,13 @@ class DecisionCalls:
         includes requests that have ended.
         """
         response = await self._connection.call("GET", "/v1/decisions", query={"all": "1"} if all else None)
-        return tuple(map(_parse_change_request, response["decisions"])), tuple(
-            map(_parse_approval, response.get("approvals", ()))
+        return decode_all(ChangeRequest, response["decisions"]), decode_all(
+            Approval, response.get("approvals", ())
         )
 
     async def get(self, request: str) -> ChangeRequest:
         """Return a change request. Its `raw` has the proposed call (`request`) and the current state (`before`)."""
-        return _parse_change_request(await self._connection.call("GET", _path(request)))
+        return decode(ChangeRequest, await self._connection.call("GET", _path(request)))
 
     async def agree(self, request: str, *, comment: str = "") -> ChangeRequest:
         """Approve a change request. The last required approval executes the call, and `outcome` has the result."""
@@ -267,7 +268,7 @@ class DecisionCalls:
 
     async def _decide(self, request: str, action: str, body: Mapping[str, str]) -> ChangeRequest:
         path = f"{_path(request)}/{action}"
-        return _parse_change_request(await self._connection.call("POST", path, body=body, repeatable=False))
+        return decode(ChangeRequest, await self._connection.call("POST", path, body=body, repeatable=False))
 
 
 def poll_delays_s() -> Iterator[float]:
@@ -297,12 +298,3 @@ def _path(request: str) -> str:
 
 def _execution_path(*parts: str) -> str:
     return "/v1/executions/" + "/".join(quote(part, safe="") for part in parts)
-
-
-def _parse_change_request(item: Mapping[str, Any]) -> ChangeRequest:
-    return parse_dataclass(ChangeRequest, {**item, "waits_for": tuple(item["waits_for"]), "raw": item})
-
-
-def _parse_approval(item: Mapping[str, Any]) -> Approval:
-    lists = {"agreed": tuple(item["agreed"]), "path": tuple(item.get("path", ()))}
-    return parse_dataclass(Approval, {**item, **lists, "raw": item})

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from thaiyyal.models import parse_dataclass
+from thaiyyal._transport.decoding import computed, decode, json_key
 
 DEFAULT_CHOICES: Final = ("approved", "rejected")
 """The choices of an approval that does not define its own."""
@@ -26,7 +26,7 @@ class ApprovalDetails:
     - `talk`: `{"kind", "by", "to", "text", "at"}` for other activity, such as delegations and replies.
     """
 
-    execution_id: str
+    execution_id: str = field(metadata=json_key("execution"))
     workflow_id: str
     step: str
     path: tuple[int, ...]
@@ -34,8 +34,12 @@ class ApprovalDetails:
     status: str
     title: str | None
     text: str | None
-    show: Mapping[str, Any]
-    form: Mapping[str, Mapping[str, Any]]
+    show: Mapping[str, Any] = field(
+        metadata=computed(lambda item: {each["name"]: each["value"] for each in item["show"]})
+    )
+    form: Mapping[str, Mapping[str, Any]] = field(
+        metadata=computed(lambda item: {each["name"]: each for each in item["form"]})
+    )
     choices: tuple[str, ...] | None
     since: str | None
     until: str | None
@@ -81,13 +85,4 @@ def parse_approval_step_id(id: str) -> tuple[str, str, tuple[int, ...]]:
 
 def parse_approval_details(item: Mapping[str, Any]) -> ApprovalDetails:
     """Build an `ApprovalDetails` from its JSON object."""
-    changed = {
-        **item,
-        **{name: tuple(item[name]) for name in ("path", "approvers", "decisions", "talk")},
-        "execution_id": item["execution"],
-        "show": {each["name"]: each["value"] for each in item["show"]},
-        "form": {each["name"]: each for each in item["form"]},
-        "choices": None if item["choices"] is None else tuple(item["choices"]),
-        "raw": item,
-    }
-    return parse_dataclass(ApprovalDetails, changed)
+    return decode(ApprovalDetails, item)

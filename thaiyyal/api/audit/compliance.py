@@ -14,6 +14,7 @@ from typing import Any, Final
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.paging import get_pages
 
 Document = Mapping[str, Any]
 OnProgress = Callable[[float], None]
@@ -87,11 +88,9 @@ class ComplianceCalls:
 
     async def review(self) -> Document:
         """Return all access `entries` of the tenant, each with its last use and last review."""
-        found: dict[str, Any] = await self._connection.call("GET", "/v1/access/review")
-        while (cursor := found.pop("cursor")) is not None:
-            page = await self._connection.call("GET", "/v1/access/review", query={"cursor": cursor})
-            found |= {"entries": found["entries"] + page["entries"], "cursor": page["cursor"]}
-        return found
+        found = [page async for page in get_pages(self._connection, "/v1/access/review", {})]
+        del found[0]["cursor"]
+        return {**found[0], "entries": [entry for page in found for entry in page["entries"]]}
 
     async def answer_review(self, *, keep: Iterable[str] = (), take_away: Iterable[str] = ()) -> None:
         """Confirm (`keep`) or revoke (`take_away`) access review entries by id.

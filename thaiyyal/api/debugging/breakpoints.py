@@ -16,6 +16,7 @@ from typing import Any, Final
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.decoding import decode, decode_all
 from thaiyyal._transport.payloads import upload_if_large
 from thaiyyal.api.executions.starts import new_idempotency_key
 from thaiyyal.models import Execution, parse_execution
@@ -75,29 +76,29 @@ class BreakpointCalls:
         """
         given = {"when": when, "for_s": for_s, "most": most}
         body = {"workflow_id": workflow_id, "step": step} | {k: v for k, v in given.items() if v is not None}
-        return _parse_breakpoint(await self._connection.call("POST", "/v1/breakpoints", body=body))
+        return decode(Breakpoint, await self._connection.call("POST", "/v1/breakpoints", body=body))
 
     async def list(self, *, workflow_id: str | None = None) -> tuple[Breakpoint, ...]:
         """List the active breakpoints with their paused steps, oldest first."""
         query = {} if workflow_id is None else {"workflow_id": workflow_id}
         response = await self._connection.call("GET", "/v1/breakpoints", query=query)
-        return tuple(map(_parse_breakpoint, response["breakpoints"]))
+        return decode_all(Breakpoint, response["breakpoints"])
 
     async def get(self, breakpoint_id: str) -> Breakpoint:
         """Return a breakpoint, or fail with `not_found` if it has ended."""
-        return _parse_breakpoint(await self._connection.call("GET", _path(breakpoint_id)))
+        return decode(Breakpoint, await self._connection.call("GET", _path(breakpoint_id)))
 
     async def extend(self, breakpoint_id: str, *, for_s: float) -> Breakpoint:
         """Keep a breakpoint active for at least `for_s` more seconds, up to one day after it was added."""
         path = f"{_path(breakpoint_id)}/extend"
-        return _parse_breakpoint(await self._connection.call("POST", path, body={"for_s": for_s}))
+        return decode(Breakpoint, await self._connection.call("POST", path, body={"for_s": for_s}))
 
     async def remove(self, breakpoint_id: str) -> Breakpoint:
         """Remove a breakpoint, or fail with `not_found` if it has ended.
 
         Its paused steps resume, and the result lists them in `held`.
         """
-        return _parse_breakpoint(await self._connection.call("DELETE", _path(breakpoint_id)))
+        return decode(Breakpoint, await self._connection.call("DELETE", _path(breakpoint_id)))
 
     async def go_on(
         self,
@@ -131,12 +132,3 @@ class BreakpointCalls:
 
 def _path(breakpoint_id: str) -> str:
     return f"/v1/breakpoints/{quote(breakpoint_id, safe='')}"
-
-
-def _parse_breakpoint(item: Mapping[str, Any]) -> Breakpoint:
-    held = tuple(
-        PausedStep(each["execution_id"], each["step"], tuple(each["path"]), each["since"])
-        for each in item["held"]
-    )
-    known = {name: item[name] for name in Breakpoint.__dataclass_fields__ if name in item}
-    return Breakpoint(**known | {"held": held, "raw": item})

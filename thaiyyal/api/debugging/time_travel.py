@@ -17,7 +17,8 @@ from typing import Any, Literal, TypedDict
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
-from thaiyyal.models import Event, Execution, parse_dataclass, parse_event, parse_execution
+from thaiyyal._transport.decoding import computed, decode
+from thaiyyal.models import Event, Execution
 
 Seq = int | Literal["last"]
 
@@ -53,8 +54,8 @@ class ValueChange:
     path: tuple[int, ...]
     before: Any
     after: Any
-    is_new: bool
-    is_gone: bool
+    is_new: bool = field(metadata=computed(lambda item: "before" not in item))
+    is_gone: bool = field(metadata=computed(lambda item: "after" not in item))
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,11 +64,14 @@ class StepValues:
 
     step: str
     path: tuple[int, ...]
-    got: Mapping[str, Any]
+    got: Mapping[str, Any] = field(
+        metadata=computed(lambda item: {each["name"]: each.get("value") for each in item["got"]})
+    )
     gave: Any
-    has_result: bool
+    has_result: bool = field(metadata=computed(lambda item: "gave" in item))
     error: Mapping[str, Any] | None
-    edited: bool = False  # its input was edited for a redrive
+    # its input was edited for a redrive
+    edited: bool = field(default=False, metadata=computed(lambda item: bool(item.get("edited"))))
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +83,7 @@ class ExecutionSnapshot:
     holds the unread signals, and `raw` is the object as the API sent it.
     """
 
-    execution: Execution
+    execution: Execution = field(metadata=computed(lambda item: item))
     at: int
     event: Event
     events: int
@@ -88,8 +92,8 @@ class ExecutionSnapshot:
     path: tuple[int, ...]
     item: Any
     inputs: Any
-    variables: Mapping[str, Any]
-    signals: Mapping[str, Sequence[Any]]
+    variables: Mapping[str, Any] = field(metadata=computed(lambda item: item.get("variables") or {}))
+    signals: Mapping[str, Sequence[Any]] = field(metadata=computed(lambda item: item.get("signals") or {}))
     rounds: tuple[LoopIteration, ...]
     changed: tuple[ValueChange, ...]
     step_values: StepValues | None
@@ -101,7 +105,7 @@ class Evaluation:
     """The value of an expression at the event `at`, which is None if a search found nothing."""
 
     at: int | None
-    path: tuple[int, ...]
+    path: tuple[int, ...] = field(metadata=computed(lambda item: item.get("path") or ()))
     value: Any
     event: Event | None  # set by a search
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
@@ -121,14 +125,14 @@ class ValueLineage:
 
     name: str
     value: Any
-    has_value: bool
+    has_value: bool = field(metadata=computed(lambda item: "value" in item))
     kind: str
     text: str
     execution: str
     step: str | None
-    path: tuple[int, ...]
+    path: tuple[int, ...] = field(metadata=computed(lambda item: item.get("path", ())))
     event: int
-    sources: tuple[ValueLineage, ...]
+    sources: tuple[ValueLineage, ...] = field(metadata=computed(lambda item: item.get("from", ())))
     read_as: str = ""  # the parent entry's name for it, if not `name`
     via: tuple[str, ...] = ()  # steps that only passed it on, nearest first
     came: int | None = None  # the event of the signal or edit that supplied it
@@ -184,67 +188,17 @@ class TimeTravelCalls:
 
 def parse_snapshot(item: Mapping[str, Any]) -> ExecutionSnapshot:
     """Build an `ExecutionSnapshot` from its JSON object."""
-    values = item.get("step_values")
-    return ExecutionSnapshot(
-        execution=parse_execution(item),
-        at=item["at"],
-        event=parse_event(item["event"]),
-        events=item["events"],
-        last_event=item["last_event"],
-        exact_until=item.get("exact_until"),
-        path=tuple(item["path"]),
-        item=item.get("item"),
-        inputs=item.get("inputs"),
-        variables=item.get("variables") or {},
-        signals=item.get("signals") or {},
-        rounds=tuple(
-            LoopIteration(each["step"], tuple(each["path"]), each["status"]) for each in item["rounds"]
-        ),
-        changed=tuple(_parse_change(each) for each in item["changed"]),
-        step_values=None if values is None else _parse_step_values(values),
-        raw=item,
-    )
+    return decode(ExecutionSnapshot, item)
 
 
 def parse_evaluation(item: Mapping[str, Any]) -> Evaluation:
     """Build an `Evaluation` from its JSON object."""
-    event = parse_event(item["event"]) if item.get("event") else None
-    return Evaluation(item["at"], tuple(item.get("path") or ()), item.get("value"), event, item)
+    return decode(Evaluation, item)
 
 
 def parse_lineage(item: Mapping[str, Any]) -> ValueLineage:
     """Build a `ValueLineage` tree from its JSON object."""
-    changed = {
-        "value": None,
-        "step": None,
-        **item,
-        "has_value": "value" in item,
-        "path": tuple(item.get("path", ())),
-        "via": tuple(item.get("via", ())),
-        "sources": tuple(parse_lineage(source) for source in item.get("from", ())),
-        "raw": item,
-    }
-    return parse_dataclass(ValueLineage, changed)
-
-
-def _parse_change(item: Mapping[str, Any]) -> ValueChange:
-    before, after = item.get("before"), item.get("after")
-    return ValueChange(
-        item["name"], tuple(item["path"]), before, after, "before" not in item, "after" not in item
-    )
-
-
-def _parse_step_values(item: Mapping[str, Any]) -> StepValues:
-    got = {each["name"]: each.get("value") for each in item["got"]}
-    return StepValues(
-        item["step"],
-        tuple(item["path"]),
-        got,
-        item.get("gave"),
-        "gave" in item,
-        item.get("error"),
-        bool(item.get("edited")),
-    )
+    return decode(ValueLineage, item)
 
 
 def _route(execution_id: str, suffix: str) -> str:

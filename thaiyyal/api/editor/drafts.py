@@ -14,6 +14,7 @@ from typing import Any
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.decoding import decode, decode_all
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,13 +45,11 @@ class DraftCalls:
     async def list(self, *, workflow_id: str | None = None) -> tuple[Draft, ...]:
         """List the caller's drafts, newest first. With `workflow_id`, list everyone's drafts of that workflow."""
         query = {} if workflow_id is None else {"workflow": workflow_id}
-        return tuple(
-            map(_parse_draft, (await self._connection.call("GET", "/v1/drafts", query=query))["drafts"])
-        )
+        return decode_all(Draft, (await self._connection.call("GET", "/v1/drafts", query=query))["drafts"])
 
     async def get(self, draft_id: str) -> Draft:
         """Return a draft with its workflow definition, or fail with `not_found`."""
-        return _parse_draft(await self._connection.call("GET", _path(draft_id)))
+        return decode(Draft, await self._connection.call("GET", _path(draft_id)))
 
     async def discard(self, draft_id: str) -> None:
         """Delete one of the caller's drafts, or fail with `not_found`."""
@@ -59,17 +58,3 @@ class DraftCalls:
 
 def _path(draft_id: str) -> str:
     return f"/v1/drafts/{quote(draft_id, safe='')}"
-
-
-def _parse_draft(response: Mapping[str, Any]) -> Draft:
-    return Draft(
-        response["id"],
-        response["by"],
-        response["workflow_id"],
-        response["version"],
-        response["name"],
-        response["steps_total"],
-        response["changed_at"],
-        response["until"],
-        response.get("workflow"),
-    )

@@ -14,11 +14,12 @@ index of the element, or a list of indexes for nested loops.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field
 from typing import Any, Final, TypedDict, Unpack
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.decoding import decode, json_key
 from thaiyyal._transport.payloads import upload_large_fields
 from thaiyyal._transport.pending import FIRST_WAIT_S
 from thaiyyal.api.executions.starts import Payload, new_idempotency_key, parse_payload
@@ -44,7 +45,7 @@ class StepScope:
     """
 
     names: Mapping[str, Any]
-    sources: tuple[str, ...]
+    sources: tuple[str, ...] = field(metadata=json_key("from"))
     missing: tuple[str, ...]
     cut: bool
 
@@ -108,7 +109,7 @@ class SampleVerdict:
 
 def parse_verdict(answer: Mapping[str, Any]) -> SampleVerdict:
     """Build a `SampleVerdict` from its JSON object."""
-    return SampleVerdict(**{each.name: answer[each.name] for each in fields(SampleVerdict)[:-1]}, raw=answer)
+    return decode(SampleVerdict, answer)
 
 
 class TestRunCalls:
@@ -123,9 +124,7 @@ class TestRunCalls:
         """Return the values that a step can read. Nothing runs on a worker, and nothing is stored."""
         body = {"workflow": parse_payload(workflow), "step": step, **_without_none(source)}
         response = await self._connection.call("POST", "/v1/trials:look", body=body)
-        return StepScope(
-            response["names"], tuple(response["from"]), tuple(response["missing"]), response["cut"]
-        )
+        return decode(StepScope, response)
 
     async def evaluate(
         self,
@@ -190,8 +189,7 @@ class TestRunCalls:
         query = {"wait_s": f"{min(wait_s, 300.0):.3f}"} if wait_s > 0 else {}
         path = f"/v1/trials/{quote(trial_id, safe='')}"
         response = await self._connection.call("GET", path, query=query, answer_s=wait_s)
-        found = {name: response[name] for name in ("id", "step", "status", "results", "error", "took")}
-        return TestRun(**found, given=tuple(response["given"]), raw=response)
+        return decode(TestRun, response)
 
     async def run(self, workflow: Payload, step: str | None = None, **options: Any) -> TestRun:
         """Start a test run, and return it once it has ended with any status."""

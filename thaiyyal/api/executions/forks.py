@@ -8,9 +8,10 @@ from typing import Any, TypedDict
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.decoding import decode
 from thaiyyal._transport.payloads import upload_large_fields
 from thaiyyal.api.executions.starts import Payload, new_idempotency_key, parse_payload
-from thaiyyal.models import Execution, parse_dataclass, parse_execution
+from thaiyyal.models import Execution, parse_execution
 
 
 class ForkFrom(TypedDict, total=False):
@@ -106,15 +107,4 @@ async def fork(
     body = {name: value for name, value in given.items() if value is not None}
     route = f"/v1/executions/{quote(execution_id, safe='')}/fork"
     response = await connection.call("POST", route, body=body, key=key)
-    return _parse_preview(response) if dry_run else parse_execution(response)
-
-
-def _parse_preview(item: Mapping[str, Any]) -> ForkPreview:
-    kept, runs, writes = (tuple(map(_parse_step, item[name])) for name in ("kept", "runs", "writes_again"))
-    return ForkPreview(item["at"], kept, runs, writes, item["counts"], tuple(item["lines"]), item)
-
-
-def _parse_step(item: Mapping[str, Any]) -> ForkPreviewStep:
-    return parse_dataclass(
-        ForkPreviewStep, {**item, "path": tuple(item["path"]), "stale": tuple(item.get("stale", ()))}
-    )
+    return decode(ForkPreview, response) if dry_run else parse_execution(response)

@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
+from thaiyyal._transport.decoding import decode, decode_all
+
 
 @dataclass(frozen=True, slots=True)
 class StepLine:
@@ -24,8 +26,7 @@ class StepLine:
 
 def parse_step_line(item: Mapping[str, Any]) -> StepLine:
     """Build a `StepLine` from its JSON object, ignoring fields that a newer server adds."""
-    known = {name: value for name, value in item.items() if name in StepLine.__dataclass_fields__}
-    return StepLine(**{**known, "path": tuple(item.get("path", ()))})
+    return decode(StepLine, item)
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +46,5 @@ class StepLines(tuple[StepLine, ...]):
 def parse_step_lines(response: Mapping[str, Any]) -> StepLines:
     """Convert a response of the API. Earlier releases do not report missing lines."""
     lines = StepLines(map(parse_step_line, response["lines"]))
-    lines.missing = tuple(
-        MissingLogs(item["reason"], item["message"]) for item in response.get("missing", ())
-    )
+    lines.missing = decode_all(MissingLogs, response.get("missing", ()))
     return lines

@@ -10,13 +10,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from dataclasses import fields as fields_of
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.decoding import decode, decode_all
+from thaiyyal._transport.paging import all_items
 
-T = TypeVar("T")
 _TEST_TIMEOUT_S: Final = 60.0
 
 
@@ -79,29 +79,22 @@ class ConnectionCalls:
     """The methods of `client.connections`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
-        self._call = connection.call
+        self._connection = connection
 
     async def types(self) -> tuple[ConnectionType, ...]:
         """List the connection types: `http`, and those that installed packages provide."""
-        return tuple(
-            _parse_dataclass(ConnectionType, each)
-            for each in (await self._call("GET", "/v1/connection-types"))["items"]
+        return decode_all(
+            ConnectionType, (await self._connection.call("GET", "/v1/connection-types"))["items"]
         )
 
     async def list(self, *, type: str | None = None) -> tuple[StoredConnection, ...]:
         """List the tenant's connections, sorted by name."""
-        found: tuple[StoredConnection, ...] = ()
         query = {"limit": "500"} | ({"type": type} if type else {})
-        while True:
-            page = await self._call("GET", "/v1/connections", query=query)
-            found += tuple(_parse_dataclass(StoredConnection, each) for each in page["items"])
-            if page["cursor"] is None:
-                return found
-            query["cursor"] = page["cursor"]
+        return decode_all(StoredConnection, await all_items(self._connection, "/v1/connections", query))
 
     async def get(self, name: str) -> StoredConnection:
         """Return a connection, or fail with `not_found`."""
-        return _parse_dataclass(StoredConnection, await self._call("GET", _path(name)))
+        return decode(StoredConnection, await self._connection.call("GET", _path(name)))
 
     async def set(
         self, name: str, fields: Mapping[str, Any], *, type: str | None = None, only_new: bool = False
@@ -111,8 +104,9 @@ class ConnectionCalls:
         A new connection needs a `type`. Omitted fields are unchanged, and None removes a field.
         """
         body = {"type": type, "fields": dict(fields), "only_new": only_new}
-        return _parse_dataclass(
-            StoredConnection, await self._call("PUT", _path(name), body=body, repeatable=not only_new)
+        return decode(
+            StoredConnection,
+            await self._connection.call("PUT", _path(name), body=body, repeatable=not only_new),
         )
 
     async def test(
@@ -120,26 +114,22 @@ class ConnectionCalls:
     ) -> ConnectionTest:
         """Test a connection from every worker. Pass `fields` to test changes without saving them."""
         body = {"type": type, "fields": dict(fields or {})}
-        found = await self._call("POST", f"{_path(name)}/test", body=body, answer_s=_TEST_TIMEOUT_S)
-        return ConnectionTest(
-            found["ok"], tuple(_parse_dataclass(NodeTestResult, each) for each in found["nodes"])
+        found = await self._connection.call(
+            "POST", f"{_path(name)}/test", body=body, answer_s=_TEST_TIMEOUT_S
         )
+        return decode(ConnectionTest, found)
 
     async def allow(self, name: str, *places: str, remove: Sequence[str] = ()) -> StoredConnection:
         """Allow a connection to reach private `HOST:PORT` addresses or folders, and disallow those in `remove`."""
         body = {"add": [*places], "remove": [*remove]}
-        return _parse_dataclass(
-            StoredConnection, await self._call("POST", f"{_path(name)}/allowed", body=body)
+        return decode(
+            StoredConnection, await self._connection.call("POST", f"{_path(name)}/allowed", body=body)
         )
 
     async def remove(self, name: str, *, force: bool = False) -> None:
         """Delete a connection. Without `force`, this fails with `conflict` while a workflow or schedule uses it."""
-        await self._call("DELETE", _path(name), query={"force": "true"} if force else {})
+        await self._connection.call("DELETE", _path(name), query={"force": "true"} if force else {})
 
 
 def _path(name: str) -> str:
     return f"/v1/connections/{quote(name, safe='')}"
-
-
-def _parse_dataclass(kind: type[T], found: Mapping[str, Any]) -> T:
-    return kind(**{each.name: found[each.name] for each in fields_of(cast(Any, kind))})

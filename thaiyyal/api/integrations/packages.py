@@ -12,12 +12,13 @@ import asyncio
 import hashlib
 import time
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, fields
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, cast
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.decoding import decode, decode_all
 from thaiyyal.files import File
 
 _RESPONSE_TIMEOUT_S: Final = 900.0  # a node unpacks and tests a package before it responds
@@ -86,8 +87,9 @@ class PackageCalls:
             machines = [*wheels[wheel]] if isinstance(wheels, Mapping) else []  # type: ignore[index]
             uploaded.append({**stored, "sha256": hashlib.sha256(content).hexdigest(), "machines": machines})
         body = {"wheels": uploaded, "name": name, "partial": partial}
-        package = _parse_package(
-            await self._connection.call("POST", "/v1/packages", body=body, answer_s=_RESPONSE_TIMEOUT_S)
+        package = decode(
+            Package,
+            await self._connection.call("POST", "/v1/packages", body=body, answer_s=_RESPONSE_TIMEOUT_S),
         )
         deadline, pause_s = time.monotonic() + wait_s, 0.02
         while any(each.state == "unpacking" for each in package.nodes) and time.monotonic() < deadline:
@@ -97,11 +99,11 @@ class PackageCalls:
 
     async def list(self) -> tuple[Package, ...]:
         """List the packages by name, newest version first."""
-        return tuple(map(_parse_package, (await self._connection.call("GET", "/v1/packages"))["packages"]))
+        return decode_all(Package, (await self._connection.call("GET", "/v1/packages"))["packages"])
 
     async def get(self, name: str) -> Package:
         """Return a package by its pin, or the newest version of a name. An unknown one fails with `not_found`."""
-        return _parse_package(await self._connection.call("GET", _path(name)))
+        return decode(Package, await self._connection.call("GET", _path(name)))
 
     async def remove(self, name: str, *, drop_versions: bool = False) -> None:
         """Remove a package by its pin, or by name if it has only one version.
@@ -119,11 +121,3 @@ class PackageCalls:
 
 def _path(name: str) -> str:
     return f"/v1/packages/{quote(name, safe='=')}"
-
-
-def _parse_package(response: Mapping[str, Any]) -> Package:
-    known = {each.name: response[each.name] for each in fields(Package) if each.name in response}
-    known["nodes"] = tuple(
-        PackageOnNode(each["node"], each["state"], each["reason"]) for each in response["nodes"]
-    )
-    return Package(**known)

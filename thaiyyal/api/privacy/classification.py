@@ -10,13 +10,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
-from typing import Any, TypeVar, cast
+from typing import Any
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.decoding import decode
+from thaiyyal._transport.paging import pages
 from thaiyyal.api.workflows.names import VersionPin
 
-T = TypeVar("T")
 DataClassesByName = Mapping[str, str | Sequence[str]]
 _SAMPLE_IDS_MAX = 20
 
@@ -126,13 +127,11 @@ class ClassificationCalls:
         """Replace a workflow's stored classification. It applies to executions that start afterwards."""
         listed = [subjects] if isinstance(subjects, str) else list(subjects)
         body = {"subjects": listed, "inputs": dict(inputs or {}), "steps": dict(steps or {})}
-        return _parse_dataclass(
-            Classification, await self._connection.call("PUT", _path(workflow), body=body)
-        )
+        return decode(Classification, await self._connection.call("PUT", _path(workflow), body=body))
 
     async def get(self, workflow: str) -> Classification:
         """Return a workflow's stored classification, or fail with `not_found`."""
-        return _parse_dataclass(Classification, await self._connection.call("GET", _path(workflow)))
+        return decode(Classification, await self._connection.call("GET", _path(workflow)))
 
     async def remove(self, workflow: str) -> None:
         """Remove a workflow's stored classification, or fail with `not_found`. Encrypted data stays encrypted."""
@@ -141,8 +140,9 @@ class ClassificationCalls:
     async def way(self, workflow: str, *, version: VersionPin = None) -> DataFlow:
         """Return the data flow of a registered workflow, using both its inline and its stored classification."""
         query = {} if version is None else {"version": str(version)}
-        return _parse_data_flow(
-            await self._connection.call("GET", f"/v1/workflows/{quote(workflow, safe='')}/data", query=query)
+        return decode(
+            DataFlow,
+            await self._connection.call("GET", f"/v1/workflows/{quote(workflow, safe='')}/data", query=query),
         )
 
     async def reseal(
@@ -157,20 +157,22 @@ class ClassificationCalls:
         `on_page` receives the counts so far. Call `client.erasure.scrub()` afterwards to remove the old values and log
         lines from the disks.
         """
-        total, body = ReencryptionResult(), {"dry_run": dry_run, "cursor": None}
-        while True:
-            page = await self._connection.call("POST", f"{_path(workflow)}/reseal", body=body, answer_s=120.0)
+
+        async def fetch(cursor: str | None) -> Any:
+            body = {"dry_run": dry_run, "cursor": cursor}
+            return await self._connection.call("POST", f"{_path(workflow)}/reseal", body=body, answer_s=120.0)
+
+        total = ReencryptionResult()
+        async for page in pages(fetch):
             total = ReencryptionResult(
                 **{
                     each.name: _accumulate(getattr(total, each.name), page[each.name])
                     for each in fields(total)
                 }
             )
-            if page["cursor"] is None:
-                return total
-            body["cursor"] = page["cursor"]
-            if on_page is not None:
+            if on_page is not None and page["cursor"] is not None:
                 on_page(total)
+        return total
 
 
 def _accumulate(total: Any, more: Any) -> Any:
@@ -181,19 +183,3 @@ def _accumulate(total: Any, more: Any) -> Any:
 
 def _path(workflow: str) -> str:
     return f"/v1/data/marks/{quote(workflow, safe='')}"
-
-
-def _parse_dataclass(kind: type[T], response: Mapping[str, Any]) -> T:
-    """Build a dataclass from a JSON object, ignoring fields that a newer node adds."""
-    return kind(**{each.name: response[each.name] for each in fields(cast(Any, kind))})
-
-
-def _parse_data_flow(response: Mapping[str, Any]) -> DataFlow:
-    inner = {
-        "steps": [_parse_dataclass(DataFlowStep, each) for each in response["steps"]],
-        "exits": [_parse_dataclass(DataFlowExit, each) for each in response["exits"]],
-        "sub_workflows": {
-            step: each and _parse_data_flow(each) for step, each in response["sub_workflows"].items()
-        },
-    }
-    return _parse_dataclass(DataFlow, {**response, **inner})

@@ -11,19 +11,19 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, fields
-from typing import Any, Final, ParamSpec, TypeVar, cast
+from dataclasses import dataclass
+from typing import Any, Final
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
-
-P = ParamSpec("P")
-T = TypeVar("T")
+from thaiyyal._transport.decoding import decode, decode_all, lenient
+from thaiyyal._transport.paging import page_query
 
 _SCAN_TIMEOUT_S: Final = 120.0
 """The extra response time for requests that may scan millions of rows."""
 
 
+@lenient
 @dataclass(frozen=True, slots=True)
 class DataClass:
     """A data class and its retention rule.
@@ -40,6 +40,7 @@ class DataClass:
     may_read: bool
 
 
+@lenient
 @dataclass(frozen=True, slots=True)
 class LegalHold:
     """A legal hold. `kind` is `subject`, `workflow` or `execution`. A subject's name is never stored."""
@@ -53,6 +54,7 @@ class LegalHold:
     at: str
 
 
+@lenient
 @dataclass(frozen=True, slots=True)
 class ErasureCounts:
     """The number of executions, loop items and key-value entries that an erasure covers.
@@ -69,6 +71,7 @@ class ErasureCounts:
     more_hosts: bool
 
 
+@lenient
 @dataclass(frozen=True, slots=True)
 class ErasurePreview:
     """The effects that an erasure would have.
@@ -85,6 +88,7 @@ class ErasurePreview:
     fingerprint: str
 
 
+@lenient
 @dataclass(frozen=True, slots=True)
 class ErasureBlocker:
     """A condition that an erasure or scrub is waiting for.
@@ -99,6 +103,7 @@ class ErasureBlocker:
     until: str | None
 
 
+@lenient
 @dataclass(frozen=True, slots=True)
 class Erasure:
     """The erasure of one data subject's data.
@@ -124,6 +129,7 @@ class Erasure:
     receipt: Mapping[str, Any] | None
 
 
+@lenient
 @dataclass(frozen=True, slots=True)
 class Scrub:
     """The last scrub of the voters' disks."""
@@ -142,17 +148,14 @@ class ErasureCalls:
 
     async def classes(self) -> tuple[DataClass, ...]:
         """List the data classes, including the built-in ones, sorted by name."""
-        return tuple(
-            _parse_dataclass(DataClass, each)
-            for each in (await self._call("GET", "/v1/data/classes"))["items"]
-        )
+        return decode_all(DataClass, (await self._call("GET", "/v1/data/classes"))["items"])
 
     async def put_class(
         self, name: str, *, keep_s: float | None = None, needs_reason: bool = False, about: str = ""
     ) -> DataClass:
         """Create a data class, or replace all of its settings. Data older than `keep_s` is deleted permanently."""
         body = {"keep_s": keep_s, "needs_reason": needs_reason, "about": about}
-        return _parse_dataclass(DataClass, await self._call("PUT", _path("classes", name), body=body))
+        return decode(DataClass, await self._call("PUT", _path("classes", name), body=body))
 
     async def would_expire(self, name: str, *, keep_s: float | None) -> tuple[int, int]:
         """Count the executions and key-value entries whose data of this class would expire now under `keep_s`."""
@@ -170,8 +173,8 @@ class ErasureCalls:
         self, *, limit: int = 100, cursor: str | None = None
     ) -> tuple[tuple[LegalHold, ...], str | None]:
         """Return a page of legal holds, sorted by name, and the cursor for the next page."""
-        page = await self._call("GET", "/v1/data/holds", query=_page_query(limit, cursor))
-        return tuple(_parse_dataclass(LegalHold, each) for each in page["items"]), page["cursor"]
+        page = await self._call("GET", "/v1/data/holds", query=page_query(limit, cursor or None))
+        return decode_all(LegalHold, page["items"]), page["cursor"]
 
     async def hold(
         self,
@@ -187,7 +190,7 @@ class ErasureCalls:
         `name` and `why` are stored, so they must not contain the subject.
         """
         body = {"why": why, "subject": subject, "workflow": workflow, "execution": execution}
-        return _parse_dataclass(LegalHold, await self._call("PUT", _path("holds", name), body=body))
+        return decode(LegalHold, await self._call("PUT", _path("holds", name), body=body))
 
     async def release(self, name: str) -> None:
         """Release a legal hold. Data that only this hold was retaining is deleted permanently."""
@@ -197,9 +200,7 @@ class ErasureCalls:
         """Report what `erase` would do, without changing anything."""
         body = {"subject": subject, "dry_run": True}
         response = await self._call("POST", "/v1/data/erasures", body=body, answer_s=_SCAN_TIMEOUT_S)
-        return _parse_dataclass(
-            ErasurePreview, response, found=_parse_dataclass(ErasureCounts, response["found"])
-        )
+        return decode(ErasurePreview, response)
 
     async def erase(self, subject: str, *, why: str, now: bool = False, shared: bool = False) -> Erasure:
         """Start erasing a data subject's data. The erasure continues in the background.
@@ -208,13 +209,13 @@ class ErasureCalls:
         `data_shared` if it would also erase other people's data.
         """
         body = {"subject": subject, "why": why, "now": now, "shared": shared}
-        return _parse_erasure(
-            await self._call("POST", "/v1/data/erasures", body=body, answer_s=_SCAN_TIMEOUT_S)
+        return decode(
+            Erasure, await self._call("POST", "/v1/data/erasures", body=body, answer_s=_SCAN_TIMEOUT_S)
         )
 
     async def get(self, erasure_id: str) -> Erasure:
         """Return an erasure, including its receipt once it is done."""
-        return _parse_erasure(await self._call("GET", _path("erasures", erasure_id)))
+        return decode(Erasure, await self._call("GET", _path("erasures", erasure_id)))
 
     async def wait(self, erasure_id: str, *, timeout_s: float | None = None) -> Erasure:
         """Wait until an erasure is done or withdrawn. On timeout, raise a `TimeoutError` that lists the blockers."""
@@ -231,46 +232,24 @@ class ErasureCalls:
         self, *, only_open: bool = False, limit: int = 100, cursor: str | None = None
     ) -> tuple[tuple[Erasure, ...], str | None]:
         """Return a page of erasures, newest first, and the cursor for the next page."""
-        query = _page_query(limit, cursor) | ({"open": "1"} if only_open else {})
+        query = page_query(limit, cursor or None) | ({"open": "1"} if only_open else {})
         page = await self._call("GET", "/v1/data/erasures", query=query)
-        return tuple(map(_parse_erasure, page["items"])), page["cursor"]
+        return decode_all(Erasure, page["items"]), page["cursor"]
 
     async def withdraw(self, erasure_id: str) -> Erasure:
         """Withdraw an erasure. This fails with `conflict` once it has erased or terminated anything."""
-        return _parse_erasure(await self._call("POST", f"{_path('erasures', erasure_id)}/withdraw"))
+        return decode(Erasure, await self._call("POST", f"{_path('erasures', erasure_id)}/withdraw"))
 
     async def scrub(self) -> Scrub:
         """Start removing erased and replaced data from every voter's disk, in the background."""
         response = await self._call("POST", "/v1/data:scrub")
-        return _parse_dataclass(Scrub, response, waits_for=_parse_blockers(response))
+        return decode(Scrub, response)
 
     async def last_scrub(self) -> Scrub:
         """Return the most recent scrub, and the nodes that it is waiting for."""
         response = await self._call("GET", "/v1/data:scrub")
-        return _parse_dataclass(Scrub, response, waits_for=_parse_blockers(response))
+        return decode(Scrub, response)
 
 
 def _path(kind: str, name: str) -> str:
     return f"/v1/data/{kind}/{quote(name, safe='')}"
-
-
-def _page_query(limit: int, cursor: str | None) -> dict[str, str]:
-    return {"limit": str(limit)} | ({"cursor": cursor} if cursor else {})
-
-
-def _parse_dataclass(kind: type[T], response: Mapping[str, Any], **nested: Any) -> T:
-    """Build a dataclass from a JSON object, ignoring fields that a newer node adds."""
-    return kind(**{field.name: response.get(field.name) for field in fields(cast(Any, kind))} | nested)
-
-
-def _parse_blockers(response: Mapping[str, Any]) -> tuple[ErasureBlocker, ...]:
-    return tuple(_parse_dataclass(ErasureBlocker, each) for each in response["waits_for"])
-
-
-def _parse_erasure(response: Mapping[str, Any]) -> Erasure:
-    return _parse_dataclass(
-        Erasure,
-        response,
-        erased=_parse_dataclass(ErasureCounts, response["erased"]),
-        waits_for=_parse_blockers(response),
-    )

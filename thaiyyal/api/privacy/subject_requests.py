@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import IO, Any, Final
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.paging import pages
 from thaiyyal.errors import ApiError, Unreachable, WaitsForAgreement
 
 JsonObject = Mapping[str, Any]
@@ -107,13 +108,8 @@ class SubjectRequestCalls:
         )
         return response
 
-    async def _pages(self, name: str, subject: str) -> AsyncIterator[JsonObject]:
-        cursor = None
-        while True:
-            page = await self._post(name, subject=subject, cursor=cursor)
-            yield page
-            if (cursor := page["cursor"]) is None:
-                return
+    def _pages(self, name: str, subject: str) -> AsyncIterator[JsonObject]:
+        return pages(lambda cursor: self._post(name, subject=subject, cursor=cursor))
 
     async def _export(self, body: JsonObject, path: Path, progress: ProgressCallback | None) -> JsonObject:
         key = secrets.token_hex(12)

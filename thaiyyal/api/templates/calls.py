@@ -14,6 +14,7 @@ from typing import Any, Final, Literal, TypedDict, Unpack, cast
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.paging import all_items
 from thaiyyal._transport.pending import FIRST_WAIT_S
 from thaiyyal.models import TERMINAL
 
@@ -126,14 +127,7 @@ class TemplateCalls:
 
     async def origins(self) -> Sequence[JsonObject]:
         """Return the `origin` of every workflow that was created from a template."""
-        found: list[JsonObject] = []
-        query = {"limit": "500"}
-        while True:
-            page = await self._call("GET", "/v1/workflows:from-templates", query=query)
-            found += page["items"]
-            if page["cursor"] is None:
-                return found
-            query["cursor"] = page["cursor"]
+        return await all_items(self._connection, "/v1/workflows:from-templates", {"limit": "500"})
 
     async def sample_from(self, execution_id: str) -> JsonObject:
         """Build a `sample` from the data that a finished execution received. Classified data is always `withheld`."""

@@ -13,11 +13,12 @@ import asyncio
 import io
 import zipfile
 from collections.abc import Mapping
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field
 from typing import Any, Final
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.decoding import decode, decode_all
 from thaiyyal.api.access.signing import public_key_text
 from thaiyyal.files import File
 
@@ -95,21 +96,20 @@ class CatalogueCalls:
         body = {name: value for name, value in body.items() if value is not None} | await self._upload_files(
             files
         )
-        return _parse_catalogue(
+        return decode(
+            Catalogue,
             await self._connection.call(
                 "POST", "/v1/catalogues", body=body, answer_s=_RESPONSE_TIMEOUT_S, repeatable=False
-            )
+            ),
         )
 
     async def list(self) -> tuple[Catalogue, ...]:
         """List the built-in catalogue, followed by those of the cluster and the tenant."""
-        return tuple(
-            map(_parse_catalogue, (await self._connection.call("GET", "/v1/catalogues"))["catalogues"])
-        )
+        return decode_all(Catalogue, (await self._connection.call("GET", "/v1/catalogues"))["catalogues"])
 
     async def get(self, name: str) -> Catalogue:
         """Return a catalogue, or fail with `not_found`."""
-        return _parse_catalogue(await self._connection.call("GET", _path(name)))
+        return decode(Catalogue, await self._connection.call("GET", _path(name)))
 
     async def refresh(self, name: str, *, files: Files | None = None) -> Catalogue:
         """Reload a catalogue. For a folder catalogue, pass its `files`.
@@ -117,8 +117,8 @@ class CatalogueCalls:
         If this fails with `catalogue_refused`, the catalogue is unchanged.
         """
         path, body = f"{_path(name)}/refresh", await self._upload_files(files)
-        return _parse_catalogue(
-            await self._connection.call("POST", path, body=body, answer_s=_RESPONSE_TIMEOUT_S)
+        return decode(
+            Catalogue, await self._connection.call("POST", path, body=body, answer_s=_RESPONSE_TIMEOUT_S)
         )
 
     async def remove(self, name: str) -> None:
@@ -152,9 +152,3 @@ def _zip_files(files: Files) -> bytes:
 
 def _path(name: str) -> str:
     return f"/v1/catalogues/{quote(name, safe='')}"
-
-
-def _parse_catalogue(found: Mapping[str, Any]) -> Catalogue:
-    known = {each.name: found[each.name] for each in fields(Catalogue) if each.name in found}
-    lists = {name: tuple(found.get(name, ())) for name in ("invalid", "packages")}
-    return Catalogue(**known | lists, raw=found)

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
-from thaiyyal.models import parse_dataclass
+from thaiyyal._transport.decoding import computed, decode
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +43,9 @@ class MessageTriggerStatus:
     refused: int
     repeated: int
     last_error: Mapping[str, str] | None
-    last_refused: tuple[Mapping[str, str], ...]
+    last_refused: tuple[Mapping[str, str], ...] = field(
+        metadata=computed(lambda item: item.get("last_refused", ()))
+    )
     partitions: tuple[Partition, ...]
     warnings: tuple[str, ...] = ()
 
@@ -65,6 +67,4 @@ class DryRunStart:
 
 def parse_trigger_status(answer: Mapping[str, Any]) -> MessageTriggerStatus:
     """Build a `MessageTriggerStatus` from its JSON object."""
-    partitions = tuple(parse_dataclass(Partition, each) for each in answer["partitions"])
-    lists = {name: tuple(answer.get(name, ())) for name in ("last_refused", "warnings")}
-    return parse_dataclass(MessageTriggerStatus, {**answer, **lists, "partitions": partitions})
+    return decode(MessageTriggerStatus, answer)

@@ -21,9 +21,11 @@ from typing import Any
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
-from thaiyyal.api.triggers.message_triggers import DryRunStart, MessageTriggerStatus, parse_trigger_status
+from thaiyyal._transport.decoding import decode, decode_all, json_key
+from thaiyyal._transport.paging import all_items, page_query
+from thaiyyal.api.triggers.message_triggers import DryRunStart, MessageTriggerStatus
 from thaiyyal.files import File
-from thaiyyal.models import Execution, parse_dataclass, parse_execution
+from thaiyyal.models import Execution, parse_execution
 
 TimeInput = str | date
 """A time as a string, `date` or `datetime` (which is a subclass of `date`)."""
@@ -112,8 +114,8 @@ class Backfill:
     """
 
     id: str | None
-    start: str
-    end: str
+    start: str = field(metadata=json_key("from"))
+    end: str = field(metadata=json_key("to"))
     max: int
     again: bool
     status: str
@@ -162,18 +164,18 @@ class ScheduleCalls:
         positions.
         """
         query = _revision_query(if_revision) | ({} if positions is None else {"positions": positions})
-        return _parse_schedule(await self._connection.call("PUT", _path(name), query=query, body=definition))
+        return decode(Schedule, await self._connection.call("PUT", _path(name), query=query, body=definition))
 
     async def get(self, name: str) -> Schedule:
         """Return a schedule with its next five scheduled times, or fail with `not_found`."""
-        return _parse_schedule(await self._connection.call("GET", _path(name)))
+        return decode(Schedule, await self._connection.call("GET", _path(name)))
 
     async def list(
         self, *, limit: int = 100, cursor: str | None = None
     ) -> tuple[tuple[Schedule, ...], str | None]:
         """Return a page of schedules sorted by name, each with its next scheduled time, and the next page's cursor."""
-        response = await self._connection.call("GET", "/v1/schedules", query=_page_query(limit, cursor))
-        return tuple(map(_parse_schedule, response["items"])), response["cursor"]
+        response = await self._connection.call("GET", "/v1/schedules", query=page_query(limit, cursor))
+        return decode_all(Schedule, response["items"]), response["cursor"]
 
     async def delete(self, name: str) -> None:
         """Delete a schedule. Its running executions continue, and its queued runs are cancelled."""
@@ -197,7 +199,7 @@ class ScheduleCalls:
         if limit is not None:
             query["limit"] = str(limit)
         response = await self._connection.call("GET", _path(name, "next"), query=query)
-        return _parse_scheduled_times(response)
+        return decode_all(ScheduledTime, response["items"])
 
     async def preview(
         self,
@@ -213,27 +215,26 @@ class ScheduleCalls:
         body |= {
             name: text for name, text in (("calendar", calendar), ("spread", spread)) if text is not None
         }
-        return _parse_scheduled_times(await self._connection.call("POST", "/v1/schedules:preview", body=body))
+        response = await self._connection.call("POST", "/v1/schedules:preview", body=body)
+        return decode_all(ScheduledTime, response["items"])
 
     async def log(
         self, name: str, *, limit: int = 100, cursor: str | None = None
     ) -> tuple[tuple[ScheduleLogEntry, ...], str | None]:
         """Return a page of outcomes of scheduled times, newest first, and the cursor for the next page."""
-        response = await self._connection.call("GET", _path(name, "log"), query=_page_query(limit, cursor))
-        return tuple(parse_dataclass(ScheduleLogEntry, item) for item in response["items"]), response[
-            "cursor"
-        ]
+        response = await self._connection.call("GET", _path(name, "log"), query=page_query(limit, cursor))
+        return decode_all(ScheduleLogEntry, response["items"]), response["cursor"]
 
     async def pause(self, name: str, *, reason: str = "") -> Schedule:
         """Pause a schedule. Scheduled times are skipped; webhook deliveries and events are stored in a backlog."""
-        return _parse_schedule(
-            await self._connection.call("POST", _path(name, "pause"), body={"reason": reason})
+        return decode(
+            Schedule, await self._connection.call("POST", _path(name, "pause"), body={"reason": reason})
         )
 
     async def resume(self, name: str, *, reason: str = "") -> Schedule:
         """Resume a schedule from its next scheduled time, and run its backlog in order."""
-        return _parse_schedule(
-            await self._connection.call("POST", _path(name, "resume"), body={"reason": reason})
+        return decode(
+            Schedule, await self._connection.call("POST", _path(name, "resume"), body={"reason": reason})
         )
 
     async def begin(
@@ -244,8 +245,8 @@ class ScheduleCalls:
         Reading continues `at` a starting point such as `earliest`, or after `position`.
         """
         body = {"at": at, "position": position, "partition": partition, "key": secrets.token_hex(12)}
-        return _parse_schedule(
-            await self._connection.call("POST", _path(name, "begin"), body=body, key=body["key"])
+        return decode(
+            Schedule, await self._connection.call("POST", _path(name, "begin"), body=body, key=body["key"])
         )
 
     async def dry_run(
@@ -262,11 +263,11 @@ class ScheduleCalls:
         """
         body = {"definition": definition, "at": at, "count": count}
         response = await self._connection.call("POST", _path(name, "dry-run"), body=body)
-        return tuple(parse_dataclass(DryRunStart, item) for item in response["items"])
+        return decode_all(DryRunStart, response["items"])
 
     async def new_address(self, name: str) -> Schedule:
         """Give a schedule a new webhook URL. The previous URL stops working."""
-        return _parse_schedule(await self._connection.call("POST", _path(name, "address")))
+        return decode(Schedule, await self._connection.call("POST", _path(name, "address")))
 
     async def run(
         self, name: str, *, time: TimeInput | None = None, delivery: str | None = None, key: str | None = None
@@ -310,14 +311,15 @@ class ScheduleCalls:
             "dry_run": dry_run,
             "key": key or secrets.token_hex(12),
         }
-        return _parse_backfill(
-            await self._connection.call("POST", _path(name, "backfills"), body=body, key=body["key"])
+        return decode(
+            Backfill,
+            await self._connection.call("POST", _path(name, "backfills"), body=body, key=body["key"]),
         )
 
     async def backfills(self, name: str) -> tuple[Backfill, ...]:
         """List the backfills of a schedule, newest first."""
         response = await self._connection.call("GET", _path(name, "backfills"))
-        return tuple(map(_parse_backfill, response["items"]))
+        return decode_all(Backfill, response["items"])
 
     async def pause_backfill(self, name: str, backfill_id: str) -> Backfill:
         """Pause a backfill, so that it starts no more runs."""
@@ -333,7 +335,7 @@ class ScheduleCalls:
 
     async def _change_backfill(self, name: str, backfill_id: str, action: str) -> Backfill:
         path = _path(name, "backfills", backfill_id, action)
-        return _parse_backfill(await self._connection.call("POST", path))
+        return decode(Backfill, await self._connection.call("POST", path))
 
     async def send_event(
         self, type: str, data: Any = None, *, source: str, id: str | None = None, subject: str | None = None
@@ -369,22 +371,15 @@ class CalendarCalls:
             {"open": ["MON", …], "closed": [{"on": "2027-01-01", "why": "New Year"}, …], "until": "2029-12-31"}
         """
         path, query = _calendar_path(name), _revision_query(if_revision)
-        return _parse_calendar(await self._connection.call("PUT", path, query=query, body=definition))
+        return decode(Calendar, await self._connection.call("PUT", path, query=query, body=definition))
 
     async def get(self, name: str) -> Calendar:
         """Return a calendar, or fail with `not_found`."""
-        return _parse_calendar(await self._connection.call("GET", _calendar_path(name)))
+        return decode(Calendar, await self._connection.call("GET", _calendar_path(name)))
 
     async def list(self) -> tuple[Calendar, ...]:
         """List all calendars, sorted by name."""
-        found: list[Calendar] = []
-        cursor: str | None = None
-        while True:
-            response = await self._connection.call("GET", "/v1/calendars", query=_page_query(500, cursor))
-            found += map(_parse_calendar, response["items"])
-            cursor = response["cursor"]
-            if cursor is None:
-                return tuple(found)
+        return decode_all(Calendar, await all_items(self._connection, "/v1/calendars", {"limit": "500"}))
 
     async def delete(self, name: str) -> None:
         """Delete a calendar. This fails with `conflict` while a schedule uses it."""
@@ -399,44 +394,9 @@ def _calendar_path(name: str) -> str:
     return f"/v1/calendars/{quote(name, safe='')}"
 
 
-def _page_query(limit: int, cursor: str | None) -> dict[str, str]:
-    return {"limit": str(limit)} | ({} if cursor is None else {"cursor": cursor})
-
-
 def _revision_query(if_revision: int | None) -> dict[str, str]:
     return {} if if_revision is None else {"if_revision": str(if_revision)}
 
 
 def _format_time(value: TimeInput) -> str:
     return value if isinstance(value, str) else value.isoformat()
-
-
-def _parse_scheduled_times(response: Mapping[str, Any]) -> tuple[ScheduledTime, ...]:
-    return tuple(parse_dataclass(ScheduledTime, item) for item in response["items"])
-
-
-def _parse_schedule(response: Mapping[str, Any]) -> Schedule:
-    last, without = response["last_run"], response["last_without_run"]
-    changed = {
-        "next": tuple(parse_dataclass(ScheduledTime, item) for item in response["next"]),
-        "last_run": None if last is None else parse_dataclass(ScheduleLogEntry, last),
-        "last_without_run": None if without is None else parse_dataclass(ScheduleLogEntry, without),
-        "running": tuple(response["running"]),
-        "trigger": parse_trigger_status(response["trigger"]) if "trigger" in response else None,
-        "raw": response,
-    }
-    return parse_dataclass(Schedule, {**response, **changed})
-
-
-def _parse_backfill(response: Mapping[str, Any]) -> Backfill:
-    changed = {
-        "start": response["from"],
-        "end": response["to"],
-        "times": tuple(response.get("times", ())),
-        "raw": response,
-    }
-    return parse_dataclass(Backfill, {**response, **changed})
-
-
-def _parse_calendar(response: Mapping[str, Any]) -> Calendar:
-    return parse_dataclass(Calendar, {**response, "schedules": tuple(response["schedules"]), "raw": response})

@@ -10,12 +10,13 @@ For example:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, fields
-from typing import Any, Final
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Final
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.decoding import computed, decode, decode_all
 
 _POLL_FIRST_S, _POLL_MAX_S = 0.05, 0.5
 _DRY_RUN_TIMEOUT_S: Final = 60.0
@@ -41,7 +42,7 @@ class Migration:
     those that wait for a running step.
     """
 
-    id: str
+    id: str = field(metadata=computed(lambda item: item["id"] or ""))
     workflow_id: str
     from_version: int | None
     to_version: int
@@ -94,11 +95,11 @@ class MigrationCalls:
         path, answer_s = (
             (_path(workflow_id) + ":dry-run", _DRY_RUN_TIMEOUT_S) if dry_run else (_path(workflow_id), 0.0)
         )
-        return _parse_migration(await self._connection.call("POST", path, body=body, answer_s=answer_s))
+        return decode(Migration, await self._connection.call("POST", path, body=body, answer_s=answer_s))
 
     async def get(self, workflow_id: str, migration_id: str) -> Migration:
         """Return the progress of a migration."""
-        return _parse_migration(await self._connection.call("GET", _path(workflow_id, migration_id)))
+        return decode(Migration, await self._connection.call("GET", _path(workflow_id, migration_id)))
 
     async def wait(
         self, workflow_id: str, migration_id: str, *, on_progress: Callable[[Migration], None] | None = None
@@ -114,25 +115,14 @@ class MigrationCalls:
 
     async def stop(self, workflow_id: str, migration_id: str) -> Migration:
         """Stop a migration. Executions that have already moved stay on the target version."""
-        return _parse_migration(await self._connection.call("POST", _path(workflow_id, migration_id, "stop")))
+        return decode(
+            Migration, await self._connection.call("POST", _path(workflow_id, migration_id, "stop"))
+        )
 
     async def list(self, workflow_id: str) -> tuple[Migration, ...]:
         """List the migrations of a workflow, newest first."""
-        return tuple(
-            map(_parse_migration, (await self._connection.call("GET", _path(workflow_id)))["migrations"])
-        )
+        return decode_all(Migration, (await self._connection.call("GET", _path(workflow_id)))["migrations"])
 
 
 def _path(workflow_id: str, *more: str) -> str:
     return "/v1/workflows/" + "/".join(quote(part, safe="") for part in (workflow_id, "migrations", *more))
-
-
-def _parse_migration(response: Mapping[str, Any]) -> Migration:
-    given = {field.name: response[field.name] for field in fields(Migration)}
-    given["id"] = given["id"] or ""
-    for name in ("refusals", "effects"):
-        given[name] = tuple(
-            MigrationGroup(*[group[field.name] for field in fields(MigrationGroup)])
-            for group in response[name]
-        )
-    return Migration(**given)

@@ -16,9 +16,10 @@ from typing import Any
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.decoding import computed, decode
 from thaiyyal.api.executions.starts import Payload, parse_payload
 from thaiyyal.api.workflows.names import LIVE, VersionPin, split_name
-from thaiyyal.models import Compatibility, parse_compatibility, parse_dataclass
+from thaiyyal.models import Compatibility, parse_compatibility
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,7 +108,9 @@ class WorkflowLabels:
 
     id: str
     newest_version: int
-    labels: Mapping[str, Label]
+    labels: Mapping[str, Label] = field(
+        metadata=computed(lambda item: {each["name"]: each for each in item["labels"]})
+    )
     release: Release | None
     moves: tuple[LabelMove, ...]
     compatibility: Compatibility | None
@@ -145,7 +148,9 @@ class NodeLabels:
 class VersionUsage:
     """The versions and node labels that are in use. `executions` counts live executions by version."""
 
-    executions: Mapping[int, int]
+    executions: Mapping[int, int] = field(
+        metadata=computed(lambda item: {each["version"]: each["executions"] for each in item["versions"]})
+    )
     node_labels: tuple[NodeLabels, ...]
 
 
@@ -157,7 +162,7 @@ class ReleaseCalls:
 
     async def labels(self, workflow_id: str) -> WorkflowLabels:
         """Return a workflow's labels, with their history and the current or last release."""
-        return _parse_labels(await self._connection.call("GET", _path(workflow_id, "labels")))
+        return decode(WorkflowLabels, await self._connection.call("GET", _path(workflow_id, "labels")))
 
     async def release(
         self,
@@ -235,17 +240,15 @@ class ReleaseCalls:
         """Delete a label. Without `force`, this fails with `callers_break` while a caller uses it."""
         params = {"reason": reason, "force": int(force), "if_version": if_version}
         query = {name: str(value) for name, value in params.items() if value}
-        return _parse_labels(
-            await self._connection.call("DELETE", _path(workflow_id, "labels", label), query=query)
+        return decode(
+            WorkflowLabels,
+            await self._connection.call("DELETE", _path(workflow_id, "labels", label), query=query),
         )
 
     async def use(self, workflow_id: str) -> VersionUsage:
         """Return the versions and the node labels that live executions still need."""
         response = await self._connection.call("GET", _path(workflow_id, "use"))
-        executions = {each["version"]: each["executions"] for each in response["versions"]}
-        return VersionUsage(
-            executions, tuple(parse_dataclass(NodeLabels, each) for each in response["node_labels"])
-        )
+        return decode(VersionUsage, response)
 
     async def compatibility(
         self,
@@ -267,25 +270,8 @@ class ReleaseCalls:
     ) -> WorkflowLabels:
         params = {"reason": reason, "if_version": if_version, **more}
         body = {name: value for name, value in params.items() if value is not None}
-        return _parse_labels(await self._connection.call(method, path, body=body))
+        return decode(WorkflowLabels, await self._connection.call(method, path, body=body))
 
 
 def _path(*parts: str) -> str:
     return "/v1/workflows/" + "/".join([quote(part, safe="") for part in parts])
-
-
-def _parse_labels(response: Mapping[str, Any]) -> WorkflowLabels:
-    release, found = response["release"], response.get("compatibility")
-    return WorkflowLabels(
-        response["id"],
-        response["newest_version"],
-        {each["name"]: parse_dataclass(Label, each) for each in response["labels"]},
-        release
-        and parse_dataclass(
-            Release,
-            release | {side: parse_dataclass(CanaryStatistics, release[side]) for side in ("old", "new")},
-        ),
-        tuple(parse_dataclass(LabelMove, each) for each in response["moves"]),
-        found and parse_compatibility(found),
-        response,
-    )
