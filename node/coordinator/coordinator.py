@@ -11,12 +11,9 @@ import builtins
 import logging
 import random
 from collections.abc import Awaitable, Callable
-from dataclasses import replace
 from itertools import islice
 from pathlib import Path
 from typing import Any, Final, Protocol, TypeVar
-
-import msgspec
 
 from node.beat import until_beat
 from node.caller import Caller, current_caller, resolve_actor
@@ -37,19 +34,15 @@ from node.coordinator.leader.proposer import ProposalLog, to_client_error
 from node.coordinator.leader.reads import execution_reads as reading
 from node.coordinator.leader.reads import history_transfer as history_serving
 from node.coordinator.leader.reads.views import status_of
-from node.coordinator.leader.reads.why import explain, explain_ended
-from node.coordinator.leader.reads.write_report import report_writes, with_writes
 from node.coordinator.leader.scheduling.scheduler import key_of
 from node.coordinator.leader.security import disk_scrub, retention_exemptions
 from node.coordinator.leader.security.authorizer import Authorizer
 from node.coordinator.leader.versions import registry
-from node.coordinator.operations import ExecutionExplanation, InPlaceOperation
+from node.coordinator.operations import InPlaceOperation
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
-from node.coordinator.run.retries.revival import why_writes_would_repeat
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import CommandRefused, Effects
-from node.coordinator.state.executions.program import Program
 from node.coordinator.state.feature_levels import level_not_reached_error
 from node.coordinator.state.resources.payloads import DROPPED_PER_COMMAND_MAX, PayloadTable, PayloadView
 from node.coordinator.state.schema import Schema
@@ -601,21 +594,6 @@ class Coordinator:
             ended, _ = await self._ended(execution_id)
             raise Conflict(f"execution {execution_id} is {ended.status} already") from None
         return self._view(x)
-
-    async def why(self, execution_id: str) -> ExecutionExplanation:
-        """Explain the execution's current status. Raises NotFound."""
-        x = self._live(execution_id)
-        if x is None:
-            ended, plan = await self._ended(execution_id)
-            why, program = explain_ended(ended), Program(plan)
-            if why.to_change and (problem := why_writes_would_repeat(self.state, ended, program)):
-                why = msgspec.structs.replace(why, to_change=problem)
-            return with_writes(why, await report_writes(self, ended, program))
-        view = replace(
-            self._leader.view(), approvers=self.signals.approvers, awaited_by=self.signals.awaited_by
-        )
-        why = explain(self.replica.state, x, view, status_of(x, self._is_running))
-        return with_writes(why, await report_writes(self, x, self.state.definitions[x.plan].program))
 
     async def operate(
         self, execution_id: str, operation: InPlaceOperation, *, key: str = ""

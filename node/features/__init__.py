@@ -36,7 +36,7 @@ T = TypeVar("T")
 
 _CONTRIBUTING_MODULES: Final = ("api", "background", "extension", "metrics", "queries", "state")
 
-EXTENSION_ORDER: Final[tuple[str, ...]] = ()
+EXTENSION_ORDER: Final[tuple[str, ...]] = ("debugging.breakpoints", "cost.budgets", "regions")
 """The features that have an `extension.py`, in the order in which the core calls them at each extension point.
 
 The order is part of the log's meaning, because it decides which extension acts first. Add new features at the end.

@@ -32,7 +32,6 @@ from node.coordinator.leader.admission.controller import AdmissionController
 from node.coordinator.leader.admission.waiting_clients import WaitingClients
 from node.coordinator.leader.proposer import CommitReceipt, ProposalLog, Proposer
 from node.coordinator.leader.reads.eta import EtaEstimator
-from node.coordinator.leader.reads.why import LeaderView
 from node.coordinator.leader.scheduling.breaker_controller import BreakerController
 from node.coordinator.leader.scheduling.dispatcher import Dispatcher
 from node.coordinator.leader.scheduling.hedging import HedgeController
@@ -334,21 +333,6 @@ class Leader:
     def attempts_in_transit(self) -> set[AttemptKey]:
         """Return the attempts that an unapplied command refers to, or that wait to be requeued."""
         return self.proposer.pending_outcomes().union(self.reports.requeues, self._aside)
-
-    def view(self) -> LeaderView:
-        """Return the leader's in-memory information that `why` needs in addition to the state."""
-        takeover = self._takeover
-        return LeaderView(
-            now=self._cluster_clock.now(),
-            worker_of=self.scheduler.who_runs,
-            queue_position=self.scheduler.queue_position,
-            awaits_grant=self.scheduler.knows,
-            awaits_takeover=lambda key: takeover is not None and key in takeover,
-            awaited=takeover.awaited if takeover is not None else frozenset(),
-            in_transit=self.attempts_in_transit(),
-            waits_for=self.dispatcher.waits_for,
-            longer_than=self.eta.longer_than,
-        )
 
     def orphaned_attempts(self, x: Execution, in_transit: set[AttemptKey]) -> list[ReadyAttempt]:
         """Return the execution's attempts that should be queued or at a worker but are not. Only a bug

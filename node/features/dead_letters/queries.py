@@ -18,7 +18,6 @@ from node.caller import masked_reads
 from node.cluster.rpc.queries import LeaderCaller, Mutation, Query
 from node.coordinator.engine import ExecutionView
 from node.coordinator.leader.operations.replacement_values import check_replacement_value
-from node.coordinator.leader.reads.write_report import report_writes
 from node.coordinator.run import commands as c
 from node.coordinator.run.commands.interventions import CHANGED, Wrapped, as_intervention
 from node.coordinator.run.retries.loop_progress import is_loop
@@ -42,6 +41,7 @@ from node.features.dead_letters.views import (
     dead_letter_view,
     matches,
 )
+from node.features.executions.explanations.write_report import report_writes
 from node.tenants import may_see
 from node.values.fields import BigValue
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.leader.reads.why import queue_views
 from node.coordinator.leader.scheduling.pool_demand import PoolDemand
 from node.coordinator.operations import (
     BreakerView,
@@ -17,6 +16,7 @@ from node.coordinator.operations import (
 )
 from node.coordinator.run import commands as c
 from node.errors import Conflict, NotFound, Unavailable
+from node.features.queues.views import queue_views
 from node.tenants import may_see
 
 if TYPE_CHECKING:

@@ -19,6 +19,7 @@ from node.features.cost.budgets.monitor import CHECK_EVERY_S, BudgetMonitor
 from node.features.cost.budgets.queries import DeleteBudgetMutation, GetBudget, PutBudgetMutation
 from node.features.cost.budgets.state import RecordBudgetNotification, ReleaseBlockedExecutions
 from node.features.cost.prices.state import SetPrices
+from node.features.executions.explanations.why import explain_execution
 from node.language.messages import Usage
 from tests.features.triggers.rig import TOLD, WORK, scheduled
 from tests.transcripts import transcribed
@@ -107,7 +108,7 @@ async def test_a_budget_warns_blocks_and_is_raised_across_elections_and_alerts_o
             ("used_up", "1.200000000"),
         ]
         assert [x.status for x in c.ended if x.workflow_id == "told"] == ["completed"] * 2
-        why = await c.cluster.coordinator.why(waiting[0])
+        why = await explain_execution(c.cluster.coordinator, waiting[0])
         assert why.text == transcribed("default:day", "2023-11-15 00:00:00")
         assert why.to_change == transcribed("--day AMOUNT")
         assert c.watching["v3"].metric_values()["budget_held"] == 3

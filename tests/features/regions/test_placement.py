@@ -19,6 +19,7 @@ from node.coordinator.leader.reads.views import nobody_runs, view_of
 from node.coordinator.state.executions import region_latency
 from node.coordinator.state.executions.region_latency import region_wait_in
 from node.coordinator.state.limits import Limits
+from node.features.executions.explanations.why import explain_execution
 from node.features.queues.queries import GetQueueDemand, ListQueues, SetQueuePaused
 from node.features.regions import state as rows
 from node.features.triggers.message_triggers.leader_state import ConsumerRequirements, eligible_nodes
@@ -91,7 +92,7 @@ async def started(cluster: Cluster, plan: str) -> str:
 
 
 async def why(cluster: Cluster, id: str) -> Any:
-    [reason] = (await cluster.coordinator.why(id)).reasons
+    [reason] = (await explain_execution(cluster.coordinator, id)).reasons
     assert REGION not in repr(reason)
     return reason
 

@@ -14,6 +14,7 @@ from node.coordinator.operations import RetryOperation
 from node.coordinator.state.effects import FeatureRecord
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotFound, Overloaded, RequestInvalid
+from node.features.executions.explanations.why import explain_execution
 from node.features.triggers import background
 from node.features.triggers.planner import next_step
 from node.features.triggers.queries import ListSchedules
@@ -112,7 +113,7 @@ async def test_an_hourly_and_a_daily_schedule_run_in_order_over_a_clock_change_a
         assert first.status == "completed"
         assert report.status == ""
         x = c.cluster.coordinator.state.executions[report.execution_id]
-        why = await c.cluster.coordinator.why(x.id)
+        why = await explain_execution(c.cluster.coordinator, x.id)
         assert "import" in why.text
         assert why.status == "queued"
         failing.clear()
@@ -319,7 +320,7 @@ async def test_schedules_with_the_same_key_share_a_concurrency_limit(tmp_path):
         await c.sleep_until("2023-11-14T23:01Z")
         first, second = c.cluster.coordinator.state.executions.values()
         assert {first.starter.key, second.starter.key} == {"warehouse"}
-        assert first.id in (await c.cluster.coordinator.why(second.id)).text
+        assert first.id in (await explain_execution(c.cluster.coordinator, second.id)).text
 
 
 @virtual

@@ -16,6 +16,7 @@ from node.coordinator.state.limits import Limits
 from node.errors import Conflict, RequestInvalid
 from node.features.dead_letters.queries import change_one
 from node.features.executions.control.queries import operate
+from node.features.executions.explanations.why import explain_execution
 from node.language import codec
 from node.language.steps.base import StepFailed, StepType
 from node.language.values import from_json
@@ -189,7 +190,9 @@ async def test_computed_approvers_are_known_once_the_step_starts_waiting() -> No
         await until(lambda: waits(it, id) == ["approval:boss"])
         with refused("not_an_approver", transcribed("local:eve", "approval:boss", "ann, group:finance")):
             await send(it, id, "approval:boss", {**YES, "by": "ann"}, EVE)
-        (reason,) = [each for each in (await it.engine.why(id)).reasons if each.code == "signal"]
+        (reason,) = [
+            each for each in (await explain_execution(it.engine, id)).reasons if each.code == "signal"
+        ]
         assert reason.detail == {"signal": "approval:boss", "approvers": ["ann", "group:finance"]}
         assert reason.text == transcribed("ann, group:finance")
         assert (

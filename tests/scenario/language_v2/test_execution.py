@@ -14,6 +14,7 @@ from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.invariants import check_invariants
 from node.features.dead_letters.queries import ListDeadLetters
 from node.features.dead_letters.views import DeadLetterFilter
+from node.features.executions.explanations.why import explain_execution
 from node.language import codec
 from node.language.steps.base import HttpFailed, HttpRequest, HttpResponse
 from tests.support.rigs.forwarding_rig import engine_of
@@ -231,7 +232,7 @@ async def test_a_waiting_loop_reports_its_iteration():
         await node_.engine.signal(view.id, "answer", codec.encode(1.0))
 
         async def reasons_in_second_round():
-            reasons = (await node_.engine.why(view.id)).reasons
+            reasons = (await explain_execution(node_.engine, view.id)).reasons
             return ("answer", (1,)) in [(reason.step, reason.path) for reason in reasons] and reasons
 
         reasons = await until(reasons_in_second_round, every_s=0)

@@ -33,6 +33,7 @@ from node.features.dead_letters.queries import ChangeDeadLetter, GetDeadLetter, 
 from node.features.dead_letters.views import DeadLetterFilter
 from node.features.debugging.breakpoints.state import AddBreakpoint
 from node.features.executions.control.queries import operate
+from node.features.executions.explanations.why import explain_execution
 from node.language import codec
 from node.language.steps.base import HttpFailed, HttpResponse
 from tests.support.rigs.language_v2_rig import level2, results
@@ -221,7 +222,7 @@ async def test_a_terminated_child_is_neither_continued_nor_replaced(node, servic
     await operate(node.engine, await child_of(node, parent.id), TerminateOperation())
     assert (await node.end(parent.id)).error.code == "terminated"
     assert (await retry(node, parent.id)).error.code == "cannot_continue"
-    assert summary((await node.engine.why(parent.id)).writes) == [("charge", True, "")]
+    assert summary((await explain_execution(node.engine, parent.id)).writes) == [("charge", True, "")]
     assert len(service.requests) == 1
 
 
@@ -376,11 +377,14 @@ async def test_a_loop_whose_progress_was_too_large_to_store_is_not_retried(servi
 async def test_a_retry_after_504_uses_the_same_key(node, service):
     failed = await node.run(case("gateway-504"))
     assert failed.error.code == "http_status"
-    (write,) = (await node.engine.why(failed.id)).writes
+    (write,) = (await explain_execution(node.engine, failed.id)).writes
     assert (write.in_doubt, write.key, write.retry_key) == (True, f"{failed.id}:pay", f"{failed.id}:pay")
     assert write.resolve == f"thaiyyal-node skip {failed.id} pay --value JSON"
     assert (await retry(node, failed.id)).status == "completed"
-    assert (service.keys("/pay"), (await node.engine.why(failed.id)).writes) == (["pay", "pay"], [])
+    assert (service.keys("/pay"), (await explain_execution(node.engine, failed.id)).writes) == (
+        ["pay", "pay"],
+        [],
+    )
 
 
 @pytest.mark.parametrize(
@@ -405,7 +409,7 @@ async def test_a_redrive_changes_the_key_only_if_every_attempt_was_refused(node,
 async def test_supplying_the_result_resolves_an_in_doubt_write(node, service):
     failed = await node.run(chain(post("pay", "lose=504"), post("ship")))
     await operate(node.engine, failed.id, SkipOperation("pay"))
-    assert ((await node.end(failed.id)).status, (await node.engine.why(failed.id)).writes) == (
+    assert ((await node.end(failed.id)).status, (await explain_execution(node.engine, failed.id)).writes) == (
         "completed",
         [],
     )
@@ -419,7 +423,7 @@ async def test_an_edited_input_gets_a_new_key_and_the_first_write_stays_in_doubt
     await redrive(node, found, {"amount": 1.0})
     assert (await node.end(found.execution_id)).status == "completed"
     assert service.keys("/pay") == ["pay", "pay:r1"]
-    assert summary((await node.engine.why(found.execution_id)).writes) == [("pay", True, "")]
+    assert summary((await explain_execution(node.engine, found.execution_id)).writes) == [("pay", True, "")]
 
 
 async def test_a_write_stays_in_doubt_when_an_error_port_handles_its_failure(node):
@@ -427,13 +431,13 @@ async def test_a_write_stays_in_doubt_when_an_error_port_handles_its_failure(nod
     payload["edges"][0]["sourceHandle"] = "error"
     await node.register("child", payload)
     completed = await node.run(chain(call()))
-    assert summary((await node.engine.why(completed.id)).writes) == [("pay", True, "")]
+    assert summary((await explain_execution(node.engine, completed.id)).writes) == [("pay", True, "")]
 
 
 async def test_the_advice_names_the_keys_that_a_retry_then_sends(node, service):
     await node.register("child", chain(post("charge"), post("pay", "lose=504"), post("ship")))
     failed = await node.run(chain(call(), post("mail")))
-    writes = (await node.engine.why(failed.id)).writes
+    writes = (await explain_execution(node.engine, failed.id)).writes
     assert summary(writes) == [("pay", True, "pay"), ("mail", False, "mail:g1"), ("ship", False, "ship:g1")]
     assert writes[0].execution_id == await child_of(node, failed.id)
     await retry(node, failed.id)
@@ -502,7 +506,7 @@ async def test_terminate_records_an_interrupted_write_as_in_doubt(node, service)
 
 async def test_a_timeout_records_an_interrupted_write_as_in_doubt(node):
     failed = await node.run(chain(post("pay", "sleep", {"timeout_s": 0.05})))
-    assert (failed.error.code, summary((await node.engine.why(failed.id)).writes)) == (
+    assert (failed.error.code, summary((await explain_execution(node.engine, failed.id)).writes)) == (
         "timeout",
         [("pay", True, "pay")],
     )
@@ -552,7 +556,7 @@ async def test_an_old_execution_keeps_the_key_of_a_504(old_node, service):
     failed = await old_node.run(chain(post("pay", "fail=402&then=504")))
     await retry(old_node, failed.id)
     await raise_level(old_node.engine, LEVEL)
-    assert summary((await old_node.engine.why(failed.id)).writes) == [("pay", True, "pay:g1")]
+    assert summary((await explain_execution(old_node.engine, failed.id)).writes) == [("pay", True, "pay:g1")]
     assert (await retry(old_node, failed.id)).status == "completed"
     assert service.keys("/pay") == ["pay", "pay:g1", "pay:g1"]
 
@@ -610,7 +614,7 @@ async def test_an_old_while_loop_is_refused_before_anything_is_sent(old_node, se
         await (redrive(old_node, found) if policy else retry(old_node, started.id))
     assert len(service.requests) == 3
     if not policy:
-        why = await old_node.engine.why(started.id)
+        why = await explain_execution(old_node.engine, started.id)
         assert (why.writes, "thaiyyal-node fork" in why.to_change) == ([], True)
     forked = await operate(old_node.engine, started.id, ForkOperation("f" * 26, "send", path=(2,)))
     assert ((await old_node.end(forked.id)).status, service.keys("/send")[3:]) == ("completed", ["send:2"])

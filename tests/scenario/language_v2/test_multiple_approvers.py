@@ -15,6 +15,7 @@ from node.errors import Conflict, Overloaded, RequestInvalid, Unavailable
 from node.features.access.policies.state import PutGrant
 from node.features.approvals.signed_links.queries import GetSignalLinkTarget
 from node.features.executions.control.queries import operate
+from node.features.executions.explanations.why import explain_execution
 from node.language import codec
 from node.language.steps.base import StepFailed, StepType
 from tests.scenario.language_v2.test_decisions import ANN, BOB, EVE, ROOT, YES, refused, send, waits
@@ -353,7 +354,9 @@ async def test_why_and_the_history_say_who_has_agreed_and_how_many_are_missing()
         await send(it, id, "go", None, ANN)
         await until(lambda: waits(it, id) == [NAME])
         await send(it, id, NAME, {**YES, "comment": "a secret"}, BOB)
-        [reason] = [each for each in (await it.engine.why(id)).reasons if each.code == "signal"]
+        [reason] = [
+            each for each in (await explain_execution(it.engine, id)).reasons if each.code == "signal"
+        ]
         assert reason.detail == {
             "signal": NAME,
             "approvers": [],

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from unittest import mock
 
-from node.coordinator.leader.reads import write_report
 from node.coordinator.leader.scheduling.dispatcher import Dispatcher
 from node.coordinator.run.lifecycle import children, termination
 from node.coordinator.run.retries import in_doubt_writes, saved_progress
@@ -12,6 +11,7 @@ from node.coordinator.run.retries.in_doubt_writes import note_error
 from node.coordinator.run.retries.retry_tracking import write_succeeded
 from node.coordinator.run.retries.saved_progress import may_continue_loop
 from node.coordinator.run.retries.write_errors import may_have_taken_effect
+from node.features.executions.explanations import write_report
 from tests.patching import replaced
 
 

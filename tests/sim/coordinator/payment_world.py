@@ -39,6 +39,7 @@ from node.coordinator.state.executions.journal import EntryKind, steps_of
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.state import scopes_of
 from node.features.dead_letters.queries import ChangeDeadLetter
+from node.features.executions.explanations.why import explain_execution
 from node.features.workflows.migrations.background import Migrator
 from node.features.workflows.migrations.queries import MigrationRequest, StartMigration
 from node.language.loading.loader import load
@@ -322,7 +323,7 @@ class PaymentWorld(World):
                     if step.status in ("completed", "skipped") and not step.in_doubt:
                         done.add((id, step.id, step.path))
                 if len(place) == 1 or id in self.retried:
-                    writes = (await engine.why(id)).writes
+                    writes = (await explain_execution(engine, id)).writes
                     in_doubt |= {(each.execution_id, each.step, each.path, each.key) for each in writes}
             for write, (key, *sender) in self.service.effects.items():
                 is_known = tuple(sender) in done or (*sender, key) in in_doubt

@@ -50,6 +50,7 @@ from node.errors import (
 )
 from node.features import leader_request_types, schema
 from node.features.executions.control.queries import CancelExecution, ExplainExecution, OperateOnExecution
+from node.features.executions.explanations.why import explain_execution
 from node.features.executions.original_api.queries import ListHttpClients, RegisterHttpClient
 from node.features.queues.queries import ForceBreakerState, ListBreakers, ListQueues, SetQueuePaused
 from node.language.messages import SegmentResult, Task
@@ -582,7 +583,9 @@ async def test_why_is_forwarded_and_fails_without_a_leader(rig: Rig) -> None:
     await until(lambda: rig.leader.coordinator.replica.state.executions[waiting.id].parked)
     why = await rig.engine.call_leader(ExplainExecution(waiting.id))
     assert [reason.code for reason in why.reasons] == ["signal"]
-    assert why == msgspec.structs.replace(await rig.leader.coordinator.why(waiting.id), reasons=why.reasons)
+    assert why == msgspec.structs.replace(
+        await explain_execution(rig.leader.coordinator, waiting.id), reasons=why.reasons
+    )
     rig.watch.set(None, 2)
     with pytest.raises(Unavailable, check=transcribed()):
         await rig.engine.call_leader(ExplainExecution(waiting.id))

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from node.caller import Caller, acting_as
-from node.coordinator.leader.reads.why import StepWaitReason
+from node.coordinator.operations import StepWaitReason
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
 from node.coordinator.state.auth.access import Quota

@@ -7,10 +7,8 @@ import shlex
 from typing import TYPE_CHECKING
 
 from node.coordinator.leader.chunked_scan import scan_in_chunks
-from node.coordinator.leader.reads.why import format_utc
+from node.coordinator.leader.reads.wait_explainer import WaitExplainer, format_utc
 from node.coordinator.run.lifecycle.triggers import TriggerRows
-from node.coordinator.state.cost.budgets import budget_id, raise_budget_command
-from node.coordinator.state.state import State
 from node.features.executions.blockers.report import Blocker, BlockerReport
 
 if TYPE_CHECKING:
@@ -39,12 +37,18 @@ def add_capacity_limits(report: BlockerReport, leader: Coordinator) -> None:
 
 
 async def add_paused_and_exhausted(report: BlockerReport, leader: Coordinator) -> None:
-    """Add exhausted quotas and budgets, and paused queues and triggers."""
+    """Add exhausted quotas, the blockers of other features, and paused queues and triggers."""
     state = leader.state
     async for tenant in scan_in_chunks(sorted({*state.tenants, *state.access.quotas, *state.dedupe_counts})):
         if report.sees(tenant):
             _add_quotas(report, leader, tenant)
-    await _add_budgets(report, state, leader.cluster_clock.now())
+    for explainer in state.extensions[WaitExplainer]:
+        async for each in scan_in_chunks(await explainer.start_blockers(state, leader.cluster_clock.now())):
+            if report.sees(each.tenant, each.workflow or None):
+                report.add(
+                    each.cause,
+                    Blocker(each.code, each.text, each.to_change, True, each.tenant, each.workflow),
+                )
     for queue, paused in state.paused_queues.items() if report.sees_cluster else ():
         text = f"queue {queue} was paused by {paused.by or 'an operator'} at {format_utc(paused.since)}"
         advice = f"thaiyyal-node queues resume {shlex.quote(queue)}"
@@ -105,20 +109,3 @@ def _add_quotas(report: BlockerReport, leader: Coordinator, tenant: str) -> None
         text = f"starts with a new idempotency key are rejected, because the tenant has {count} such keys"
         advice = "wait until older keys expire, or raise the limit dedupe_keys_max"
         report.add(("keys", tenant), Blocker("tenant_quota", text, advice, True, tenant))
-
-
-async def _add_budgets(report: BlockerReport, state: State, now: float) -> None:
-    async for key, budget in scan_in_chunks(state.budgets.items()):
-        tenant, workflow, _ = key
-        terms = budget.terms
-        if terms.then == "nothing" or budget.status_at(now) != "used_up":
-            continue
-        if report.sees(tenant, workflow or None):
-            which = "" if terms.except_priority is None else f" below priority {terms.except_priority}"
-            effect = "held" if terms.then == "hold" else "rejected"
-            text = (
-                f"the budget {budget_id(key)} is used up, so new executions{which} are {effect} "
-                f"until {format_utc(budget.until)}"
-            )
-            advice = f"raise the budget: {raise_budget_command(key)}"
-            report.add(("budget", key), Blocker("budget", text, advice, True, tenant, workflow))

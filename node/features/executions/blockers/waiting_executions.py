@@ -11,13 +11,16 @@ from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
 from node.coordinator.leader.chunked_scan import scan_in_chunks
-from node.coordinator.leader.reads.slot_holders import is_stalled, limit_text, stall_of
-from node.coordinator.leader.reads.why import explain_attempt, explain_whole
+from node.coordinator.leader.reads.wait_explainer import WaitExplainer
 from node.coordinator.run.lifecycle.triggers import trigger_rows_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.flow_control.slots import workflow_slot_key
-from node.coordinator.state.state import Execution, Gate, Stage, budget_queue_key, scopes_of
+from node.coordinator.state.state import Execution, Gate, Stage, scopes_of
 from node.features.executions.blockers.report import Blocker, BlockerReport
+from node.features.executions.explanations.leader_view import LeaderView
+from node.features.executions.explanations.slot_holders import is_stalled, limit_text, stall_of
+from node.features.executions.explanations.step_waits import explain_attempt
+from node.features.executions.explanations.why import explain_whole
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -55,7 +58,7 @@ class _Scan:
     def __init__(self, report: BlockerReport, leader: Coordinator) -> None:
         self._report = report
         self._state = leader.state
-        self._view = leader.leader.view()
+        self._view = LeaderView(leader)
         self._is_stalled = cache(partial(is_stalled, leader.state))
         self._explained: set[Hashable] = set()
         self.steps_explained = 0
@@ -64,13 +67,14 @@ class _Scan:
         program = self._state.definitions[x.plan].program
         if x.paused is not None and x.starter is not None and x.starter.is_backlog:
             self._report.count(("trigger", x.starter.table, x.tenant, x.starter.name), x, needs_action=True)
-        elif x.gate == Gate.BUDGET:
-            for key, _ in self._state.budgets.blocking(budget_queue_key(x), self._view.now):
-                self._report.count(("budget", key), x)
-        elif x.gate != Gate.OPEN and x.paused is None:
-            self._add_gate(x, program)
         elif x.gate == Gate.OPEN:
             self._add_steps(x, program)
+        elif x.gate not in _GATE_CODES:
+            for explainer in self._state.extensions[WaitExplainer]:
+                for cause in explainer.blocked_by(self._state, x, self._view.now):
+                    self._report.count(cause, x)
+        elif x.paused is None:
+            self._add_gate(x, program)
         if x.gate != Gate.TURN:
             self._add_rejecting_limits(x, program)
 
@@ -105,7 +109,9 @@ class _Scan:
                 is_ready = attempt.stage in _READY
                 if not is_ready and attempt.stage not in _THROTTLED:
                     continue
-                if is_ready and self._view.worker_of((x.id, attempt.segment, scope.path, attempt.number)):
+                if is_ready and self._view.scheduler.who_runs(
+                    (x.id, attempt.segment, scope.path, attempt.number)
+                ):
                     continue
                 cause: Hashable = ("queue", program.queues[attempt.segment])
                 if is_ready and cause in self._report:

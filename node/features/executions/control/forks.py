@@ -24,7 +24,6 @@ from node.coordinator.leader.operations.reruns import (
     definition_to_restore,
 )
 from node.coordinator.leader.reads.views import nobody_runs, view_of
-from node.coordinator.leader.reads.write_report import report_writes, with_steps_in_doubt
 from node.coordinator.leader.security.classification import (
     check_classification,
     check_fork_values,
@@ -52,6 +51,7 @@ from node.feature_levels import EXTENDED_FIELDS_LEVEL, RECORDING_LEVEL
 from node.features.debugging.recordings.forks.graph import parse_step_in_round
 from node.features.debugging.recordings.forks.job import ForecastForkJob, PreparedFork, PrepareForkJob
 from node.features.debugging.recordings.process.pool import RecordingJobPool
+from node.features.executions.explanations.write_report import report_writes, with_steps_in_doubt
 from node.language.analysis.state_uses import StateUse
 from node.language.messages import ControlPlan, NewDataKey, WorkflowClassification
 from node.telemetry.trace_ids import normalize_trace

@@ -9,6 +9,7 @@ from node.coordinator.engine import ExecutionView
 from node.coordinator.operations import ExecutionExplanation, ForkOperation, ForkPreview, Operation
 from node.errors import Conflict
 from node.features.executions.control.forks import forecast, fork
+from node.features.executions.explanations.why import explain_execution
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -22,7 +23,7 @@ class ExplainExecution(Query[ExecutionExplanation], frozen=True):
     execution_id: str
 
     async def execute(self, leader: Coordinator) -> ExecutionExplanation:
-        return await leader.why(self.execution_id)
+        return await explain_execution(leader, self.execution_id)
 
 
 class ForecastFork(Query[ForkPreview], frozen=True):

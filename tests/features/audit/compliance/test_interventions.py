@@ -16,6 +16,7 @@ from node.features.audit.compliance.evidence_collector import collect_evidence
 from node.features.audit.compliance.report import ReportEvidence, ReportPeriod, build_report
 from node.features.audit.compliance.signed_files import render_report_files
 from node.features.audit.storage.reader import AuditLog
+from node.features.executions.explanations.why import explain_execution
 from node.features.graphql.background import GraphqlResolverService
 from tests.support.rigs.approvals_rig import approvals_node, request_as, token
 from tests.support.rigs.classified_data import flow, step
@@ -88,7 +89,7 @@ class Shop:
 
     async def _until_reason(self, id, code):
         async def has_reason():
-            return any(code in reason.code for reason in (await self.leader.why(id)).reasons)
+            return any(code in reason.code for reason in (await explain_execution(self.leader, id)).reasons)
 
         await until(has_reason, what=code)
 

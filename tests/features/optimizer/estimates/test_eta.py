@@ -22,6 +22,7 @@ from node.coordinator.prediction.step_stats import times_of
 from node.coordinator.run import commands as c
 from node.errors import Unavailable
 from node.features.cost.budgets.running_executions import find_running_executions
+from node.features.executions.explanations.why import explain_execution
 from node.features.triggers.background import ScheduleService
 from node.language.messages import StepPolicy
 from tests.features.optimizer.estimates.rig import evenly, timed
@@ -96,7 +97,7 @@ async def test_waits_and_early_reads_cause_no_query_and_an_eta_error_fails_no_re
         await asyncio.sleep(1)
         monkeypatch.setattr(eta, "task_input_size", None)
         assert await t.left(young) is None
-        assert (await t.leader.why(young)).reasons[0].code == "running"
+        assert (await explain_execution(t.leader, young)).reasons[0].code == "running"
         assert t.cluster.remote.empty_at("v1", None) is None
 
 
@@ -149,12 +150,12 @@ async def test_durations_do_not_leak_between_tenants_or_under_access_policies_be
         await asyncio.sleep(1)
         assert await t.left(theirs) is None
         await asyncio.sleep(4)
-        assert "longer" not in (await t.twice(lambda: t.leader.why(theirs))).reasons[0].text
-        [reason] = (await t.twice(lambda: t.leader.why(ours))).reasons
+        assert "longer" not in (await t.twice(lambda: explain_execution(t.leader, theirs))).reasons[0].text
+        [reason] = (await t.twice(lambda: explain_execution(t.leader, ours))).reasons
         assert reason.text == transcribed("99")
         assert reason.detail == {"worker": "v1", "longer_than_type": 0.99}
         t.leader.state.rights.put_rules("default", "permit(principal, action, resource);", 0, t.now(), "ann")
-        assert "longer" not in (await t.leader.why(ours)).reasons[0].text
+        assert "longer" not in (await explain_execution(t.leader, ours)).reasons[0].text
         assert t.queries == ["default"]
 
 
@@ -189,15 +190,15 @@ async def test_why_reports_a_step_that_is_slower_than_others_with_a_similar_inpu
         await t.history("one", [(6,)] * 20, more="x" * 5000)
         id, big = await t.start("one", 30), await t.start("one", 30, more="x" * 5000)
         await asyncio.sleep(1.2)
-        [reason] = (await t.twice(lambda: t.leader.why(id))).reasons
+        [reason] = (await t.twice(lambda: explain_execution(t.leader, id))).reasons
         assert ("longer" in reason.text, reason.detail) == (False, {"worker": "v1"})
         await asyncio.sleep(3)
-        [reason] = (await t.leader.why(id)).reasons
+        [reason] = (await explain_execution(t.leader, id)).reasons
         assert reason.text == transcribed("99")
         assert (reason.code, reason.detail["longer_than"]) == ("running", 0.99)
-        assert "longer" not in (await t.leader.why(big)).reasons[0].text
+        assert "longer" not in (await explain_execution(t.leader, big)).reasons[0].text
         await asyncio.sleep(3)
-        assert (await t.leader.why(big)).reasons[0].text.endswith("95 of 100 did"), (
+        assert (await explain_execution(t.leader, big)).reasons[0].text.endswith("95 of 100 did"), (
             "20 cannot tell of 1 in 100"
         )
 
@@ -244,7 +245,7 @@ async def test_a_node_that_drains_is_empty_when_its_last_task_ends(tmp_path):
         await asyncio.sleep(12)
         id = await t.start("hedged", 20)
         await asyncio.sleep(1)
-        await t.twice(lambda: t.leader.why(id))
+        await t.twice(lambda: explain_execution(t.leader, id))
         assert await t.twice(left) is None, "other steps of its type do not tell when it ends"
 
 

@@ -10,6 +10,7 @@ import pytest
 from node.coordinator.leader.versions.release_baseline import read_baseline
 from node.coordinator.state.invariants import check_invariants
 from node.features.backup.state import ResumeAfterRestore
+from node.features.executions.explanations.why import explain_execution
 from node.features.workflows.migrations.background import Migrator
 from node.features.workflows.migrations.state import PROGRESS
 from tests.features.workflows.migrations.driver import DEAD_LETTER, signal, value
@@ -200,7 +201,7 @@ async def test_a_step_suspended_by_a_migration_is_not_reported_as_paused(node, c
     await until(lambda: node.level2.workers.running)
     await client.migrations.start("w", from_version=2, to=1)
     await until(lambda: live(node)[0].active == 1)
-    codes = {reason.code for reason in (await node.level2.engine.why(id)).reasons}
+    codes = {reason.code for reason in (await explain_execution(node.level2.engine, id)).reasons}
     assert codes == {"running", "migration"}
 
 

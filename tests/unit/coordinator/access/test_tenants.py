@@ -19,6 +19,7 @@ from node.coordinator.operations import (
 )
 from node.errors import NotFound
 from node.features.executions.control.queries import operate
+from node.features.executions.explanations.why import explain_execution
 from node.features.executions.statistics.queries import GetExecutionDefinition, GetStatistics
 from node.tenants import key_of, name_of
 from tests.unit.coordinator.plans import chain
@@ -56,7 +57,7 @@ BY_ID: dict[str, Callable[[Coordinator, str], Awaitable[object]]] = {
     "wait": lambda engine, id: engine.get(id, wait_s=1.0),
     "history": lambda engine, id: engine.history(id),
     "events": first_event,
-    "why": lambda engine, id: engine.why(id),
+    "why": lambda engine, id: explain_execution(engine, id),
     "definition": lambda engine, id: GetExecutionDefinition(id).execute(engine),
     "cancel": lambda engine, id: engine.cancel(id),
     "signal": lambda engine, id: engine.signal(id, "go", b"\xc0"),

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from node.coordinator.engine import TERMINAL
 from node.coordinator.leader.workers import remote_workers as remote_module
 from node.coordinator.leader.workers import session_sink as sink_module
+from node.features.executions.explanations.why import explain_execution
 from node.language.messages import StepPolicy
 from node.worker import agent as agent_module
 from node.worker.messages import AttemptLoss
@@ -317,7 +318,7 @@ async def test_a_paused_member_stays_and_gets_nothing_new(tmp_path):
         second = await cluster.start("read")
         await asyncio.sleep(3)
         assert cluster.where(second) == []
-        [reason] = (await cluster.coordinator.why(second)).reasons
+        [reason] = (await explain_execution(cluster.coordinator, second)).reasons
         assert reason.code == "workers_paused"
         assert reason.to_change == transcribed()
         worker.pool.finish(next(iter(worker.pool.frames)), done(READ, 0))

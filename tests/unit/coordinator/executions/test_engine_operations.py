@@ -27,6 +27,7 @@ from node.coordinator.state.store.live import LiveStore
 from node.errors import Conflict, NotFound, RequestInvalid
 from node.features import schema
 from node.features.executions.control.queries import operate
+from node.features.executions.explanations.why import explain_execution
 from node.features.queues.queries import ListQueues, SetQueuePaused
 from node.language.messages import StepPolicy
 from tests.support.rigs.forwarding_rig import engine_of
@@ -342,7 +343,7 @@ async def test_the_command_that_resumes_a_queue_can_be_pasted_whatever_its_name_
             await engine_of(rig.engine).call_leader(SetQueuePaused(queue))
             (held,) = await rig.engine.start([rig.request("plan")])
             await settle()
-            [reason] = (await rig.engine.why(held.id)).reasons
+            [reason] = (await explain_execution(rig.engine, held.id)).reasons
             assert reason.to_change == f"thaiyyal-node queues {command}"
 
 
@@ -359,7 +360,7 @@ async def test_a_paused_queue_dispatches_nothing_while_other_queues_continue(tmp
         [queue] = await engine_of(rig.engine).call_leader(ListQueues())
         assert (queue.waiting, queue.paused_by, queue.handed_out, queue.unfit) == (1, "ann", 0, 0)
         assert queue.waiting_since == held.created_at
-        [reason] = (await rig.engine.why(held.id)).reasons
+        [reason] = (await explain_execution(rig.engine, held.id)).reasons
         assert reason.code == "queue_paused"
         assert reason.text == transcribed("gpu", "ann")
         assert reason.to_change == "thaiyyal-node queues resume gpu"

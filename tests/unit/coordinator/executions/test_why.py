@@ -15,6 +15,7 @@ from node.coordinator.state.cluster.members import ClusterMember
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.limits import Limits
 from node.errors import NotFound
+from node.features.executions.explanations.why import explain_execution
 from node.language import codec
 from node.language.messages import StepPolicy
 from tests.transcripts import transcribed
@@ -42,7 +43,9 @@ async def started(rig, plan="plan", **fields):
 
 async def only_reason(rig, id):
     """Return the single reason of an execution with one open step."""
-    (reason,) = [r for r in (await rig.engine.why(id)).reasons if r.code not in ("steps_before", "join")]
+    (reason,) = [
+        r for r in (await explain_execution(rig.engine, id)).reasons if r.code not in ("steps_before", "join")
+    ]
     return reason
 
 
@@ -51,7 +54,7 @@ async def test_a_step_that_runs_says_where(tmp_path):
         id = await started(rig)
         reason = await only_reason(rig, id)
         assert (reason.code, reason.step, reason.detail) == ("running", "s0", {"worker": "w1"})
-        assert (await rig.engine.why(id)).text == transcribed("1")
+        assert (await explain_execution(rig.engine, id)).text == transcribed("1")
 
 
 async def test_a_queued_step_counts_the_tasks_before_it_by_priority(tmp_path):
@@ -216,7 +219,7 @@ async def test_loops_joins_and_upstream_steps_are_reported(tmp_path):
 
     async with running(tmp_path, {"plan": plan}, behave=behave) as rig:
         id = await started(rig)
-        found = [(r.step, r.path, r.code, r.text) for r in (await rig.engine.why(id)).reasons]
+        found = [(r.step, r.path, r.code, r.text) for r in (await explain_execution(rig.engine, id)).reasons]
         assert found[0] == ("s0", (), "loop", transcribed("0", "5", "2"))
         assert [f[:3] for f in found[1:3]] == [("s1", (0,), "running"), ("s1", (1,), "running")]
         assert found[3:] == [
@@ -232,7 +235,7 @@ async def test_long_lists_are_cut_and_say_so(tmp_path):
         return spawns(plan, 0, [b"\x01"] * 300, at_once=300) if task.segment == 0 else None
 
     async with running(tmp_path, {"plan": plan}, behave=behave) as rig:
-        why = await rig.engine.why(await started(rig))
+        why = await explain_execution(rig.engine, await started(rig))
         assert (len(why.reasons), why.more) == (200, 101)
 
 
@@ -241,7 +244,7 @@ async def test_a_paused_execution_says_by_whom_and_since_when(tmp_path):
         id = await started(rig)
         await rig.engine.operate(id, PauseOperation("ann", "month end"))
         await settle()
-        why = await rig.engine.why(id)
+        why = await explain_execution(rig.engine, id)
         assert why.text == transcribed("ann")
         assert why.text.endswith(" ago (month end)")
         assert why.to_change == f"thaiyyal-node resume {id}"
@@ -252,7 +255,7 @@ async def test_a_cancelled_execution_says_at_which_worker_it_is_stopped(tmp_path
     async with running(tmp_path, {"plan": ONE}, behave=never) as rig:
         id = await started(rig)
         await rig.engine.cancel(id)
-        why = await rig.engine.why(id)
+        why = await explain_execution(rig.engine, id)
         assert why.text == transcribed("1", "w1")
         assert why.to_change == transcribed(f"thaiyyal-node terminate {id}")
         assert [(reason.code, reason.detail) for reason in why.reasons] == [("stopping", {"worker": "w1"})]
@@ -311,16 +314,16 @@ async def test_a_dead_letter_is_reported_with_its_error_and_remedy(tmp_path):
 async def test_an_ended_execution_has_no_reasons(tmp_path):
     async with running(tmp_path, {"plan": ONE, "bad": chain(1, effect="write")}) as rig:
         view = await rig.run()
-        why = await rig.engine.why(view.id)
+        why = await explain_execution(rig.engine, view.id)
         assert (why.status, why.reasons) == ("completed", [])
         assert why.text.startswith("it completed at ")
         rig.workers.behave = lambda task: failed("s0", "no route")
         view = await rig.run("bad")
-        why = await rig.engine.why(view.id)
+        why = await explain_execution(rig.engine, view.id)
         assert why.text.endswith(": error executing node s0: no route")
         assert why.to_change == f"thaiyyal-node retry {view.id}"
         with pytest.raises(NotFound):
-            await rig.engine.why("0" * 26)
+            await explain_execution(rig.engine, "0" * 26)
 
 
 async def test_every_stage_of_an_attempt_has_a_reason(tmp_path):

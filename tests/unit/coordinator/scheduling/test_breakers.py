@@ -39,6 +39,7 @@ from node.coordinator.state.state import Stage
 from node.errors import NotFound
 from node.feature_levels import BREAKPOINTS_LEVEL
 from node.features.debugging.breakpoints.state import AddBreakpoint
+from node.features.executions.explanations.why import explain_execution
 from node.features.queues.queries import ForceBreakerState, ListBreakers
 from node.language.messages import BREAKPOINT, SegmentResult, StepError, Wait
 from tests.support.rigs.forwarding_rig import engine_of
@@ -272,7 +273,7 @@ async def test_a_failing_service_opens_the_breaker_and_later_attempts_are_parked
         assert state.granted == {}, "what is held takes no place in the window of writes"
         check_invariants(state)
         assert rig.engine.count_without_next_step() == 0
-        (reason,) = (await rig.engine.why(late.id)).reasons
+        (reason,) = (await explain_execution(rig.engine, late.id)).reasons
         assert reason.code == "breaker"
         assert re.sub(r"\b\d+ (?!s\b)", "<n> ", reason.text) == transcribed("api.example:443", "1m0s")
         assert reason.to_change == f"thaiyyal-node breakers force {reason.detail['breaker']} closed"
@@ -397,7 +398,7 @@ async def test_a_breaker_that_is_forced_open_stays_open_and_why_names_the_operat
         assert (forced.by, forced.claimed_by) == ("local:ann", "bob")
         (held,) = await rig.engine.start([rig.request()])
         await settle()
-        (reason,) = (await rig.engine.why(held.id)).reasons
+        (reason,) = (await explain_execution(rig.engine, held.id)).reasons
         assert reason.text == transcribed("api.example:443", "local:ann")
         assert reason.to_change == transcribed(view.id)
         await asyncio.sleep(0.3)

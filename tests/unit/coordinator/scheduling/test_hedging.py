@@ -13,6 +13,7 @@ import pytest
 
 from node.coordinator.leader.scheduling.hedging import RecentDurations
 from node.coordinator.settings import Settings
+from node.features.executions.explanations.why import explain_execution
 from node.language.messages import ControlPlan, SegmentResult, StepPolicy, Task
 from node.worker.messages import AttemptLoss
 from tests.transcripts import transcribed
@@ -73,7 +74,7 @@ async def two_workers(
 async def test_the_first_result_counts_and_the_slower_worker_is_told_to_stop(tmp_path):
     async with two_workers(tmp_path) as m:
         run, task = await m.hedged()
-        why = await m.rig.engine.why(task.execution_id)
+        why = await explain_execution(m.rig.engine, task.execution_id)
         assert why.reasons[0].text == transcribed("w1", "w2")
         m.other.finish(task, m.result())
         view = await run

@@ -13,6 +13,7 @@ from node.coordinator.leader.scheduling import dispatcher
 from node.coordinator.settings import Settings
 from node.coordinator.state.feature_levels import LEVEL
 from node.features.access.policies.state import PutPolicies
+from node.features.executions.explanations.why import explain_execution
 from node.language.messages import ControlPlan, StepPolicy
 from node.worker.capabilities import WorkerCapabilities
 from tests.transcripts import transcribed
@@ -74,7 +75,7 @@ async def test_a_python_step_waits_for_a_sandboxed_worker_and_reports_what_is_mi
         await put(rig, CONNECT, owner)
         id = await start(rig, plan)
         assert not rig.workers.seen
-        [reason] = (await rig.engine.why(id)).reasons
+        [reason] = (await explain_execution(rig.engine, id)).reasons
         assert reason.code == "no_walls"
         assert reason.text == transcribed("w1", "bwrap")
         assert (await rig.run("http")).status == "completed"

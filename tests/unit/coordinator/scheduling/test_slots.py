@@ -16,6 +16,7 @@ from node.coordinator.state.limits import Limits
 from node.coordinator.state.state import Stage, scopes_of
 from node.errors import RequestInvalid
 from node.features import schema
+from node.features.executions.explanations.why import explain_execution
 from node.language import codec
 from node.language.messages import Concurrency, Fairness, RateLimit, RetryPolicy, StepPolicy
 from node.language.v2.expressions.functions import FUNCTIONS, FunctionSpec
@@ -470,7 +471,7 @@ async def test_why_reports_waits_for_a_slot_or_a_rate_limit(tmp_path):
         views = await rig.engine.start(
             [rig.request("slots", inputs=account_inputs("acme")) for _ in range(4)]
         )
-        why = await rig.engine.why(views[3].id)
+        why = await explain_execution(rig.engine, views[3].id)
         [reason] = why.reasons
         assert reason.code == "slot"
         assert reason.text == transcribed("2", "acme", "1")
@@ -479,7 +480,7 @@ async def test_why_reports_waits_for_a_slot_or_a_rate_limit(tmp_path):
         assert view.steps is not None
         assert view.steps[0].waits_for == "slot"
         views = await rig.engine.start([rig.request("rate", inputs=account_inputs("acme")) for _ in range(2)])
-        [reason] = (await rig.engine.why(views[1].id)).reasons
+        [reason] = (await explain_execution(rig.engine, views[1].id)).reasons
         assert reason.code == "rate"
         assert "in 10s" in reason.text or "in 9" in reason.text
 

@@ -16,6 +16,7 @@ from node.coordinator.state.state import Gate
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
 from node.features import schema
+from node.features.executions.explanations.why import explain_execution
 from node.language import codec
 from node.language.messages import Concurrency, ControlPlan, RateLimit
 from tests.transcripts import transcribed
@@ -182,7 +183,7 @@ async def test_why_says_what_an_execution_waits_for(tmp_path: Path):
     plan = limited()
     async with running(tmp_path, {"plan": plan}, log=MemoryLog(), behave=lambda task: None) as rig:
         views = [(await rig.engine.start([rig.request()]))[0] for _ in range(3)]
-        why = await rig.engine.why(views[2].id)  # type: ignore[union-attr]
+        why = await explain_execution(rig.engine, views[2].id)  # type: ignore[union-attr]
         assert why.status == "queued"
         assert "1 of 1 executions" in why.text
         assert why.text == transcribed("1")

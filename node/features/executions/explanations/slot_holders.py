@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from typing import Final
 
+from node.coordinator.leader.reads.wait_explainer import WaitExplainer
 from node.coordinator.run.approvals.decisions import APPROVAL
 from node.coordinator.run.lifecycle.triggers import trigger_rows_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.flow_control.slots import TURN
-from node.coordinator.state.state import Execution, Gate, Stage, State, scopes_of
+from node.coordinator.state.state import Attempt, Execution, Gate, Stage, State, scopes_of
 
 _HOLDERS_NAMED: Final = 3
 _HOLDERS_CHECKED: Final = 100
@@ -17,7 +18,6 @@ _CHILD_DEPTH_MAX: Final = 5
 _STALLS: Final = {
     Stage.SIGNAL: "is waiting for a signal",
     Stage.DEAD: "has a dead letter",
-    Stage.BREAKPOINT: "is paused at a breakpoint",
 }
 
 
@@ -25,13 +25,13 @@ def stall_of(state: State, x: Execution, depth: int = 0) -> str:
     """Return the outside action that an execution waits for, as a predicate, or "" if it needs none."""
     if x.paused is not None:
         return "is paused"
-    if x.gate == Gate.BUDGET:
-        return "is held by a budget"
+    if stall := _stall_by_feature(state, x, None):
+        return stall
     program = state.definitions[x.plan].program
     for scope in scopes_of(x):
         for attempt in scope.attempts.values():
             step = program.segments[attempt.segment].steps[0]
-            stall = _STALLS.get(Stage(attempt.stage), "")
+            stall = _STALLS.get(Stage(attempt.stage)) or _stall_by_feature(state, x, attempt)
             if attempt.stage == Stage.SIGNAL and program.plan.step_types[step] == APPROVAL:
                 stall = "is waiting for an approval"
             elif attempt.stage == Stage.CHILD and depth < _CHILD_DEPTH_MAX:
@@ -40,6 +40,13 @@ def stall_of(state: State, x: Execution, depth: int = 0) -> str:
                     stall = "is waiting for a blocked child execution"
             if stall:
                 return f"{stall} at step {program.plan.step_ids[step]}"
+    return ""
+
+
+def _stall_by_feature(state: State, x: Execution, attempt: Attempt | None) -> str:
+    for explainer in state.extensions[WaitExplainer]:
+        if stall := explainer.stall_of(x, attempt):
+            return stall
     return ""
 
 

@@ -1,0 +1,216 @@
+"""Explains why one open step has not ended."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable
+
+from node.coordinator.leader.reads.wait_explainer import (
+    WaitExplainer,
+    format_span,
+    format_utc,
+)
+from node.coordinator.operations import (
+    StepWaitReason,
+)
+from node.coordinator.run.approvals.approval_quorum import deciders_of, votes_missing
+from node.coordinator.run.approvals.decisions import APPROVAL, format_names
+from node.coordinator.state.executions.deadletters import letter_id
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.flow_control.breakers import CLOSED, HALF_OPEN
+from node.coordinator.state.state import (
+    Attempt,
+    Execution,
+    Scope,
+    Stage,
+    State,
+)
+from node.features.executions.explanations.leader_view import LeaderView
+from node.features.executions.explanations.wording import format_command, format_count
+from node.features.executions.explanations.worker_waits import explain_ready
+from node.language.messages import StepError
+from node.language.v2.steps.approval_forms import example_response
+
+
+def explain_attempt(
+    state: State, x: Execution, program: Program, scope: Scope, attempt: Attempt, view: LeaderView
+) -> StepWaitReason:
+    """Return the reason why one open step has not ended."""
+    waits = attempt.stage in (Stage.TIMER, Stage.SIGNAL, Stage.CHILD, Stage.LOOP)
+    steps = program.segments[attempt.segment].steps
+    # A step that waits outside a runner is first in its segment.
+    step = program.plan.step_ids[steps[0 if waits else -1]]
+
+    def reason(code: str, text: str, **more: object) -> StepWaitReason:
+        return StepWaitReason(step=step, path=scope.path, code=code, text=text, **more)  # type: ignore[arg-type]
+
+    since = attempt.since
+    waited = format_span(view.now - since)
+    until = attempt.due or None
+    stage = Stage(attempt.stage)
+    if stage == Stage.HELD and x.paused is None:
+        text = f"ready since {format_utc(since)}, and held until it has migrated"
+        return reason("migration", text, since=since)
+    if stage == Stage.HELD:
+        return reason(
+            "paused",
+            f"ready since {format_utc(since)}, and held: the execution is paused",
+            since=since,
+            to_change=f"thaiyyal-node resume {x.id}",
+        )
+    if stage == Stage.SLOT:
+        place = state.slots.queue_position(x, program, attempt.segment, scope.path)
+        if place is None:
+            return reason("slot", f"waits for a slot of its concurrency, {waited}", since=since)
+        text = (
+            f"waits for a slot: {place.held} of {place.most} with the key {place.key!r} are under way, and "
+            f"{format_count(place.ahead, 'step')} wait{'s' if place.ahead == 1 else ''} before it, {waited}"
+        )
+        change = "when one of them ends, fails or is cancelled; or a higher concurrency.max"
+        detail = {"key": place.key, "max": place.most, "held": place.held, "ahead": place.ahead}
+        return reason("slot", text, since=since, to_change=change, detail=detail)
+    if stage == Stage.RATE:
+        text = (
+            f"its rate lets it begin at {format_utc(attempt.due)}, in {format_span(attempt.due - view.now)}"
+        )
+        return reason("rate", text, since=since, until=until)
+    if stage == Stage.BREAKER:
+        return _explain_breaker(state, attempt, view, reason)
+    for explainer in state.extensions[WaitExplainer]:
+        if (explained := explainer.explain_attempt(state, x, program, scope, attempt)) is not None:
+            return explained
+    if stage == Stage.TIMER:
+        clock = "wall clock" if attempt.wall else "cluster time"
+        text = f"a timer until {format_utc(attempt.due)} ({clock}), in {format_span(attempt.due - view.now)}"
+        return reason("timer", text, since=since, until=until)
+    if stage == Stage.SIGNAL:
+        return _explain_signal(x, program, scope, attempt, view, reason)
+    if stage == Stage.BACKOFF:
+        attempts = program.retries[attempt.segment].max_attempts
+        failure = _failure_of(x, scope, attempt)
+        why = f" ({failure.message})" if failure is not None else ""
+        return reason(
+            "retry",
+            f"attempt {attempt.failures} of {attempts} failed{why}; the next one is due at {format_utc(attempt.due)}, "
+            f"in {format_span(attempt.due - view.now)}",
+            since=since,
+            until=until,
+            detail={"failures": attempt.failures, "max_attempts": attempts},
+        )
+    if stage == Stage.CHILD:
+        child = state.executions.get(attempt.name or "")
+        state_of = "paused" if child is not None and child.paused is not None else "live"
+        return reason(
+            "child",
+            f"waiting for execution {attempt.name} ({state_of}) since {format_utc(since)} ({waited})",
+            since=since,
+            until=until,
+            to_change=f"thaiyyal-node why {attempt.name}",
+            detail={"execution_id": attempt.name},
+        )
+    if stage == Stage.LOOP and attempt.loop is not None:
+        loop = attempt.loop
+        text = f"{loop.done} of {len(loop.items)} items of the loop are done, {loop.running} under way"
+        if program.plan.step_types[steps[0]] == "while_loop":
+            text = f"round {attempt.items_before + 1} of the loop is under way"
+        detail = {"items": len(loop.items), "done": loop.done, "running": loop.running}
+        return reason("loop", text, since=since, until=until, detail=detail)
+    if stage == Stage.DEAD:
+        dead_letter = letter_id(attempt.dead)
+        failure = _failure_of(x, scope, attempt)
+        because = f": {failure.message} ({failure.code})" if failure is not None else ""
+        return reason(
+            "dead_letter",
+            f"failed for good, and waits as dead letter {dead_letter} since {format_utc(since)}{because}",
+            since=since,
+            until=until,
+            to_change=f"thaiyyal-node dead-letters redrive {dead_letter}",
+            detail={"dead_letter": dead_letter, "error": None if failure is None else failure.code},
+        )
+    return explain_ready(state, x, program, scope, attempt, view, reason)
+
+
+def _explain_signal(
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    view: LeaderView,
+    reason: Callable[..., StepWaitReason],
+) -> StepWaitReason:
+    """Explain a step that waits for a signal, or an approval that waits for a decision."""
+    since = attempt.since
+    limit = f"; at {format_utc(attempt.due)} the wait ends without it" if attempt.due else ""
+    detail: dict[str, object] = {"signal": attempt.name}
+    payload, who, target = "JSON", "", ""
+    if program.plan.step_types[program.segments[attempt.segment].steps[0]] == APPROVAL:
+        approvers = detail["approvers"] = view.signals.approvers(x, attempt)
+        each = view.signals.awaited_by(x, attempt)
+        payload = shlex.quote(example_response(each.asks) if each and each.asks else '{"approved": true}')
+        if scope.path:
+            step = program.plan.step_ids[program.segments[attempt.segment].steps[0]]
+            target = "" if attempt.name == f"approval:{step}" else f"--step {shlex.quote(step)} "
+            target += f"--path {','.join(map(str, scope.path))} "
+        who = f"; it is decided by {format_names(approvers)}" if approvers else ""
+        deciders = deciders_of(program, attempt)
+        if deciders is not None:
+            agreed = [each.by for each in attempt.decided or ()]
+            missing = votes_missing(deciders, attempt)
+            detail |= {"needed": deciders.needed, "agreed": agreed, "missing": missing}
+            who += (
+                f"; {format_names(agreed)} agreed, and {missing} more must"
+                if agreed
+                else f"; {missing} must agree"
+            )
+            if deciders.not_starter and x.started_by:
+                detail["not_starter"] = list(x.started_by)
+                who += f"; not {format_names(x.started_by)}, who started it"
+    return reason(
+        "signal",
+        f"waiting for signal {attempt.name} since {format_utc(since)} ({format_span(view.now - since)}){limit}{who}",
+        since=since,
+        until=attempt.due or None,
+        to_change=format_command(f"signal {x.id}", attempt.name or "", f"{target}--payload {payload}"),
+        detail=detail,
+    )
+
+
+def _explain_breaker(
+    state: State, attempt: Attempt, view: LeaderView, reason: Callable[..., StepWaitReason]
+) -> StepWaitReason:
+    """Explain a step that a circuit breaker has parked."""
+    id = attempt.name or ""
+    row = state.breakers.rows.get(id)
+    since = attempt.since
+    if row is None or row.state == CLOSED:
+        return reason("breaker", "its breaker has closed, and it goes on in a moment", since=since)
+    place = f"host {row.destination}" if row.step_type == "http" else f"steps of type {row.step_type}"
+    because = f" ({row.reason})" if row.reason else ""
+    detail = {
+        "breaker": id,
+        "state": row.state,
+        "destination": row.destination,
+        "forced": row.forced,
+        "held": state.breakers.count(id),
+    }
+    if row.forced:
+        by = f" by {row.by}" if row.by else ""
+        text = f"breaker open for {place}, forced{by} since {format_utc(row.since)}{because}"
+        change = f"thaiyyal-node breakers force {id} auto"
+        return reason("breaker", text, since=since, to_change=change, detail=detail)
+    change = f"thaiyyal-node breakers force {id} closed"
+    if row.state == HALF_OPEN:
+        text = f"breaker half-open for {place}: it waits for what a probe finds{because}"
+        return reason("breaker", text, since=since, until=row.until, to_change=change, detail=detail)
+    text = f"breaker open for {place}, probe in {format_span(row.until - view.now)}{because}"
+    return reason("breaker", text, since=since, until=row.until, to_change=change, detail=detail)
+
+
+def _failure_of(x: Execution, scope: Scope, attempt: Attempt) -> StepError | None:
+    """Return the failure that caused the attempt's current wait, if the journal has it."""
+    for entry in reversed(x.journal):
+        if entry.at < attempt.since:
+            break  # Stop early: a summarized loop may omit the entry, and a thousand attempts may wait.
+        if entry.error is not None and (entry.segment, entry.path) == (attempt.segment, scope.path):
+            return entry.error
+    return None

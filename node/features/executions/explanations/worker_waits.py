@@ -1,0 +1,244 @@
+"""Explains an attempt that is running, or is waiting for a worker."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable
+
+from node.coordinator.leader.reads.wait_explainer import (
+    WaitExplainer,
+    format_utc,
+    matching_members,
+)
+from node.coordinator.leader.scheduling.queue_position import AttemptQueuePosition
+from node.coordinator.leader.scheduling.unschedulable import UnschedulableReason
+from node.coordinator.operations import (
+    StepWaitReason,
+)
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.state import (
+    Attempt,
+    Execution,
+    Scope,
+    Stage,
+    State,
+)
+from node.features.executions.explanations.leader_view import LeaderView
+from node.features.executions.explanations.wording import format_command, format_count
+from node.language.policies.placement import describe_placement, format_start_options, to_policy_fields
+from node.worker.messages import WAITING_FOR_HOST_SLOT
+
+
+def explain_ready(
+    state: State,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    view: LeaderView,
+    reason: Callable[..., StepWaitReason],
+) -> StepWaitReason:
+    """Explain a QUEUED or ACTIVE attempt, which is either running or waiting for a worker."""
+    key = (x.id, attempt.segment, scope.path, attempt.number)
+    since = attempt.since
+    queue = program.queues[attempt.segment]
+    worker = view.scheduler.who_runs(key)
+    ending = bool(x.ending) or scope.failed is not None
+    if worker is not None:
+        if ending:
+            text = f"attempt {attempt.failures + 1} is being stopped at worker {worker}, and has not reported"
+            if program.writes[attempt.segment]:
+                text = (
+                    f"the write is still running at worker {worker}, and the execution waits for its result"
+                )
+            return reason("stopping", text, since=since, detail={"worker": worker})
+        if store := view.waits_for(key):
+            text = f"attempt {attempt.failures + 1} waits at worker {worker} for {store}"
+            if store.startswith(WAITING_FOR_HOST_SLOT):
+                change = "when the steps of another host there have ended; or add a node"
+                return reason("running", text, since=since, to_change=change, detail={"worker": worker})
+            change = "when the store answers; or link the secret to another place, or set it"
+            return reason("secret_store", text, since=since, to_change=change, detail={"worker": worker})
+        text = f"attempt {attempt.failures + 1} runs at worker {worker} since about {format_utc(since)}"
+        return reason("running", text, since=since, detail={"worker": worker})
+    if view.takeover is not None and key in view.takeover:
+        names = ", ".join(sorted(view.takeover.awaited)) or "nobody"
+        return reason(
+            "take_over",
+            f"the leader has changed, and it is being found out whether this runs; still to report: {names}",
+            since=since,
+            detail={"awaited": sorted(view.takeover.awaited)},
+        )
+    if key in view.in_transit:
+        return reason("report_under_way", "its report is on the way to the log", since=since)
+    position = view.scheduler.queue_position(key)
+    if position is None:
+        if view.scheduler.knows(key):
+            return reason("grant_under_way", "the leave to run it is on the way to the log", since=since)
+        return reason("handing_out", "it is being handed out", since=since)
+    if queue in state.paused_queues:
+        paused = state.paused_queues[queue]
+        by = f" by {paused.by}" if paused.by else ""
+        because = f" ({paused.reason})" if paused.reason else ""
+        return reason(
+            "queue_paused",
+            f"queue {queue} is paused{by} since {format_utc(paused.since)}{because}; ready since {format_utc(since)}",
+            since=since,
+            to_change=format_command("queues resume", queue),
+            detail={"queue": queue, "by": paused.by},
+        )
+    obstacle = position.lack or _explain_no_worker(state, position)
+    found = obstacle or _explain_backlog(state, attempt, queue, position)
+    for explainer in state.extensions[WaitExplainer]:
+        found = explainer.explain_queued(state, position, found, writes=program.writes[attempt.segment])
+    text = found.text if obstacle is None else f"{found.text}; ready since {format_utc(since)}"
+    return reason(found.code, text, since=since, to_change=found.to_change, detail=found.detail)
+
+
+def _explain_backlog(
+    state: State, attempt: Attempt, queue: str, position: AttemptQueuePosition
+) -> UnschedulableReason:
+    """Explain an attempt that will get a worker when its turn comes."""
+    by_priority = position.ahead_priority + position.ahead_flow
+    ahead = position.ahead_granted + by_priority
+    detail: dict[str, object] = {
+        "queue": queue,
+        "priority": position.priority,
+        "ahead_granted": position.ahead_granted,
+        "ahead_higher_priority": position.ahead_priority,
+        "ahead_same_priority": position.ahead_flow,
+        "of_this_priority": position.waiting_priority,
+    }
+    slots = f"{format_count(position.slots_fitting, 'slot')} of {format_count(position.workers_fitting, 'worker')}"
+    window = state.limits.write_window
+    if attempt.stage == Stage.QUEUED and state.granted.get(queue, 0) >= window:
+        text = (
+            f"{window} writes of queue {queue} run or may run (write_window), so it is granted leave when a slot is "
+            f"free for it; {slots} take them, {ahead} before it"
+        )
+        return UnschedulableReason("grant_window", text, "", detail)
+    change = "more slots or workers" + ("" if position.is_owed else ", or a higher priority")
+    before = [format_count(position.ahead_granted, "granted write")] if position.ahead_granted else []
+    if by_priority:
+        before.append(
+            f"{position.ahead_priority} of higher priority and {position.ahead_flow} of its own priority "
+            f"{position.priority}"
+        )
+    if before:
+        text = f"in queue {queue} behind {', '.join(before)}; {slots} take them"
+    else:
+        text = f"next in queue {queue} (priority {position.priority}); {slots} are busy with other steps"
+    code = "behind" if ahead else "workers_full"
+    return UnschedulableReason(code, text, change, detail)
+
+
+def _explain_no_worker(state: State, position: AttemptQueuePosition) -> UnschedulableReason | None:
+    """Return the reason if no worker can run the attempt, however long it waits."""
+    if position.slots_fitting > 0:
+        return None
+    requirements = f"queue {position.queue}{describe_placement(position.labels, ', ')}"
+    if position.without_sandbox and position.workers_fitting == 0:
+        return _explain_no_sandbox(position, requirements)
+    if position.without_package and position.workers_fitting == 0:
+        return _explain_no_package(position, requirements)
+    if position.needs_sandbox:
+        requirements += " with walls"
+    others = (
+        f"; the others have no walls ({_format_node_reasons(position.without_sandbox)})"
+        if position.without_sandbox
+        else ""
+    )
+    if position.without_package:
+        others += f"; others lack {position.package} ({_format_node_reasons(position.without_package)})"
+    draining = paused = down = able = 0
+    for member in matching_members(state, position):
+        if member.id in position.without_sandbox or member.id in position.without_package:
+            continue
+        if not member.up:
+            down += 1
+        elif member.draining:
+            draining += 1
+        elif member.paused is not None:
+            paused += 1
+        else:
+            able += 1
+    detail: dict[str, object] = {
+        "queue": position.queue,
+        **to_policy_fields(position.labels),
+        "workers_live": position.workers_fitting,
+        "workers_draining": draining,
+        "workers_paused": paused,
+        "workers_down": down,
+    }
+    if position.workers_fitting == 0:
+        text = (
+            f"no live worker takes {requirements}: {format_count(position.workers_live, 'live worker')} "
+            f"{'takes' if position.workers_live == 1 else 'take'} something else; of those that would take it "
+            f"{draining} draining, {paused} paused, {down} down"
+        )
+        queue = shlex.quote(position.queue)
+        change = f"start a worker: thaiyyal-node start --join HOST:PORT --role worker --queues {queue}"
+        return UnschedulableReason("no_worker", text, change + format_start_options(position.labels), detail)
+    if draining and not paused and not able:
+        text = f"every live worker that takes {requirements} is draining ({draining}); {down} down"
+        return UnschedulableReason(
+            "workers_draining",
+            text + others,
+            "thaiyyal-node drain NODE --off, or start another worker",
+            detail,
+        )
+    if paused:
+        text = f"of the live workers that take {requirements} {paused} are paused and {draining} draining, {down} down"
+        if able:
+            text += f"; {format_count(able, 'other')} give no slots now"
+        return UnschedulableReason(
+            "workers_paused",
+            text + others,
+            "thaiyyal-node workers resume NODE, or start another worker",
+            detail,
+        )
+    workers = format_count(position.workers_fitting, "live worker")
+    text = f"{workers} that take {requirements} give no slots now; {down} down"
+    return UnschedulableReason(
+        "no_slots", text + others, "start another worker, or give the nodes more slots (--slots)", detail
+    )
+
+
+def _explain_no_sandbox(position: AttemptQueuePosition, requirements: str) -> UnschedulableReason:
+    """Return the reason for an attempt whose workers all lack a sandbox."""
+    text = (
+        "its Python step runs only behind walls, as a rule names `connect`, "
+        f"and no live worker that takes {requirements} "
+        f"has any ({_format_node_reasons(position.without_sandbox)})"
+    )
+    change = "give a node what it lacks and start it again; `thaiyyal-node members` tells which have walls"
+    lacking = dict(sorted(position.without_sandbox.items())[:100])
+    return UnschedulableReason(
+        "no_walls",
+        text,
+        change,
+        {"queue": position.queue, **to_policy_fields(position.labels), "lacking": lacking},
+    )
+
+
+def _explain_no_package(position: AttemptQueuePosition, requirements: str) -> UnschedulableReason:
+    """Return the reason for an attempt whose workers all lack its package."""
+    text = (
+        f"no live worker that takes {requirements} has {position.package} "
+        f"({_format_node_reasons(position.without_package)})"
+    )
+    lacking = dict(sorted(position.without_package.items())[:100])
+    detail: dict[str, object] = {"queue": position.queue, "package": position.package, "lacking": lacking}
+    return UnschedulableReason("no_package", text, format_command("packages show", position.package), detail)
+
+
+def _format_node_reasons(lacks: dict[str, str]) -> str:
+    """List what each node lacks, grouping the nodes that have the same reason."""
+    by_lack: dict[str, list[str]] = {}
+    for id, lack in sorted(lacks.items()):
+        by_lack.setdefault(lack, []).append(id)
+    groups = [
+        ", ".join(ids[:3]) + (f" and {len(ids) - 3} more" if len(ids) > 3 else "") + f": {lack}"
+        for lack, ids in list(by_lack.items())[:5]
+    ]
+    return "; ".join(groups)
