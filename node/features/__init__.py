@@ -162,6 +162,13 @@ def extensions() -> list[Extension]:
     return [kind() for name in EXTENSION_ORDER for kind in found.get(name, ())]
 
 
+def task_transform() -> str:
+    """Return the `TaskTransform` subclass that a feature's package names in `TASK_TRANSFORM`, or "" if none does."""
+    packages = [import_module(f"{__name__}.{feature.name}") for feature in features()]
+    [name] = [each.TASK_TRANSFORM for each in packages if hasattr(each, "TASK_TRANSFORM")] or [""]
+    return str(name)
+
+
 def leader_request_types() -> list[RequestType]:
     """Return the query and mutation types that any node can send to the leader."""
     from node.api.shared import queries as shared

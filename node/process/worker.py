@@ -19,7 +19,7 @@ from node.cluster.vault_manager import VaultManager
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.feature_levels import LevelUnknown, check_level_supported
 from node.errors import NotFound
-from node.features import schema
+from node.features import schema, task_transform
 from node.language.steps.base import StepType
 from node.process.lifecycle import NodeLifecycle
 from node.process.network import VERSION, NodeNetwork
@@ -111,6 +111,7 @@ class NodeWorker:
             settings=replace(
                 settings.worker,
                 payload_dir=str((settings.data_dir / "payloads").resolve()),
+                task_transform=task_transform(),
                 hidden=(
                     *settings.worker.hidden,
                     *hidden_store_paths(settings.worker.secret_stores.values()),

@@ -14,7 +14,7 @@ talks to the leader, using the messages in `task_protocol.py`.
 - `http_steps/` is the client for `http` steps.
 - `hosts/` runs the code of step packages.
 - `broker/` authorizes and serves the requests of steps for secrets and other outside access.
-- `data_protection/` redacts, classifies and encrypts the data of tasks.
+- `data_protection/` redacts and encrypts the data of tasks.
 - `sandbox/` isolates runners, and `connections/` is their egress proxy.
 - `resource_limits/` runs the steps that declare `resources`.
 """

@@ -160,6 +160,7 @@ class RunnerSettings(Struct, frozen=True):
     payload_dir: str = ""  # the payload store; if "", large values stay inline
     # In a sandbox: the descriptor over which the runner passes its sockets to the node.
     handoff_fd: int = msgspec.field(default=-1, name="hatch")
+    task_transform: str = ""  # a subclass of `TaskTransform`, as `module:Class`
 
     @property
     def is_sandboxed(self) -> bool:

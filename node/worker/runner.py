@@ -25,6 +25,7 @@ if __name__ == "__main__":
 import asyncio
 import contextlib
 import os
+import pkgutil
 import queue
 import signal
 import socket
@@ -48,8 +49,8 @@ from node.values.class_keys import DataErased
 from node.values.encryption import SALT_BYTES, DecryptionFailed, TenantEncryptor
 from node.values.runner_payloads import PayloadExchange, PayloadLost, RunnerPayloads
 from node.worker.connections.source_tags import SourceTaggingLoop, end_connections, install_source_tags
-from node.worker.data_protection.classification import TaskClassifier
 from node.worker.data_protection.task_access import NO_ACCESS, TaskAccess
+from node.worker.data_protection.task_transform import TaskTransform
 from node.worker.frames import FrameInvalid, FrameSplitter
 from node.worker.hosts.runner_calls import PackageCalls
 from node.worker.http_steps.lazy_client import LazyHttpClient, fetch_http_connection
@@ -119,7 +120,9 @@ class RunnerRuntime:
         segments: SegmentExecutor,
         reaper: RunnerZombieReaper,
         packages: PackageCalls,
+        transform_type: type[TaskTransform],
     ) -> None:
+        self._transform_type = transform_type
         self._packages = packages
         self._settings = settings
         self._reaper = reaper
@@ -252,8 +255,10 @@ class RunnerRuntime:
         ):
             return NO_ACCESS
         encryptor = None if encrypted_for is None else self._encryptors[encrypted_for]
-        classifier = None if keys is None else TaskClassifier(*keys, loaded.plan, loaded.flows, encryptor)
-        return TaskAccess(encryptor, secrets, tenant, links, classifier)
+        transform = (
+            None if keys is None else self._transform_type(*keys, loaded.plan, loaded.flows, encryptor)
+        )
+        return TaskAccess(encryptor, secrets, tenant, links, transform)
 
     def _take_unstarted(self) -> list[RunningAttempt]:
         """Remove and return the queued CPU tasks. The main thread may start some of them concurrently."""
@@ -442,9 +447,9 @@ def protect_failed_result(attempt: RunningAttempt, result: SegmentResult) -> Seg
     assert result.error is not None, "a task that failed from outside"
     policy = attempt.loaded.plan.segments[attempt.task.segment].policy
     error = attempt.access.protect_error(_sanitize_error(result.error), policy)
-    classifier = attempt.access.classifier
+    transform = attempt.access.transform
     return msgspec.structs.replace(
-        result, error=error, marked=classifier and classifier.classification_update()
+        result, error=error, marked=transform and transform.classification_update()
     )
 
 
@@ -490,6 +495,10 @@ def main() -> None:
     page_descriptor = int(sys.argv[3])
     splitter = FrameSplitter(int(sys.argv[4]))
     settings, further = receive_first(inbox, splitter, RunnerSettings)
+    # Import it before `confine`, because another user may have no permission to read this installation.
+    transform_type = (
+        pkgutil.resolve_name(settings.task_transform) if settings.task_transform else TaskTransform
+    )
     if settings.is_sandboxed:
         from node.worker.sandbox import payload_client
 
@@ -548,7 +557,9 @@ def main() -> None:
         digests_inputs=True,
         is_write_cancelled=_is_write_cancelled,
     )
-    runner = RunnerRuntime(settings, outbox, page, SegmentExecutor(services, payloads), reaper, packages)
+    runner = RunnerRuntime(
+        settings, outbox, page, SegmentExecutor(services, payloads), reaper, packages, transform_type
+    )
     runner.serve(inbox, splitter, further)
 
 

@@ -55,6 +55,8 @@ class WorkerSettings:
     """Operating system user that runners run as. Defaults to the node's own user."""
     payload_dir: str = ""
     """Directory of the payload store, set by the node. If empty, large results are not moved to the store."""
+    task_transform: str = ""
+    """Class that encrypts classified values in runners, set by the node. If empty, tasks with such values fail."""
     hidden: tuple[str, ...] = ()
     """Absolute paths of the node's own files and directories, which are never visible in a sandbox."""
     wall_read: tuple[str, ...] = ()

@@ -42,7 +42,7 @@ thaiyyal.SyncClient().close()
     [
         pytest.param(NODE, {"rich", "thaiyyal.client", "thaiyyal._client"}, id="node"),
         pytest.param(
-            "import node.worker.runner",
+            "import node.worker.runner, node.features.privacy.protection.task_classifier",
             {"aiohttp", "cryptography", "node.language.v2.formats.parsing"},
             id="runner",
         ),

@@ -23,9 +23,9 @@ from node.language.steps import uris
 from node.values.encryption import Encryptor, TenantEncryptor
 from node.values.policy_keys import KEYS_NEEDED, masked_item_keys
 from node.values.signed_links import LinkSigner
-from node.worker.data_protection.classification import TaskClassifier
 from node.worker.data_protection.redaction import Redactor, TokenRedactor, iter_secret_parts
 from node.worker.data_protection.result_encryption import encrypt_error, encrypt_result
+from node.worker.data_protection.task_transform import TaskTransform
 
 _KEYS_NEEDED: Final = codec.encode({KEYS_NEEDED: []})[:-1]
 _redactor_lock: Final = threading.Lock()
@@ -42,10 +42,10 @@ class TaskAccess:
         "_keys_needed",
         "_redactor",
         "_tokens",
-        "classifier",
         "links",
         "secrets",
         "tenant",
+        "transform",
     )
 
     def __init__(
@@ -54,13 +54,13 @@ class TaskAccess:
         secrets: Mapping[str, Any] | None,
         tenant: str = DEFAULT_TENANT,
         links: LinkSigner | None = None,
-        classifier: TaskClassifier | None = None,
+        transform: TaskTransform | None = None,
     ) -> None:
         """Set up the protection of one task.
 
-        `links` creates signed links to the execution. `classifier` is given if the execution has classified values.
+        `links` creates signed links to the execution. `transform` is given if the execution has its own keys.
         """
-        self.classifier = classifier
+        self.transform = transform
         self.tenant = tenant
         self.links = links
         self._encryptor = encryptor
@@ -98,8 +98,8 @@ class TaskAccess:
 
     def decrypt_task(self, task: Task) -> Task:
         """Return the task with decrypted values. Raises `DecryptionFailed` or `ReferenceInvalid`."""
-        if self.classifier is not None:
-            return self.classifier.decrypt_task(task)
+        if self.transform is not None:
+            return self.transform.decrypt_task(task)
         encryptor = self._encryptor
         if encryptor is None:
             return task
@@ -124,8 +124,8 @@ class TaskAccess:
         """Redact and encrypt a result before it leaves the runner."""
         if self._redactor is not None:
             result = _redacted(result, self._redactor)
-        if self.classifier is not None:
-            return self.classifier.encrypt_result(result, policy, self.tenant)
+        if self.transform is not None:
+            return self.transform.encrypt_result(result, policy, self.tenant)
         return (
             result
             if self._encryptor is None
@@ -133,7 +133,7 @@ class TaskAccess:
         )
 
     def _task_encryptor(self) -> Encryptor | None:
-        return self._encryptor if self.classifier is None else self.classifier.encryptor() or self._encryptor
+        return self._encryptor if self.transform is None else self.transform.encryptor() or self._encryptor
 
     def protect_error(self, error: StepError, policy: StepPolicy | None) -> StepError:
         """Redact and encrypt an error that did not come from a step."""
@@ -151,8 +151,8 @@ class TaskAccess:
 
     def decrypt_value(self, value: bytes) -> bytes:
         """Decrypt the details of a heartbeat. Raises `DecryptionFailed`."""
-        if self.classifier is not None:
-            return self.classifier.decrypt_value(value)
+        if self.transform is not None:
+            return self.transform.decrypt_value(value)
         return value if self._encryptor is None else self._encryptor.decrypt(value)
 
     def redacted(self, text: str) -> str:
@@ -183,7 +183,7 @@ class TaskAccess:
         if not isinstance(encryptor, TenantEncryptor):  # A number can identify a person too.
             fields = {name: str(value) for name, value in fields.items()}
         log_step_encryptors = (
-            self.classifier.log_encryptors(step, text) if self.classifier is not None and step else None
+            self.transform.log_encryptors(step, text) if self.transform is not None and step else None
         )
         for_text, for_field = log_step_encryptors or (encryptor, lambda _: encryptor)
         encrypted = {
@@ -197,7 +197,7 @@ class TaskAccess:
     @property
     def is_encrypted(self) -> bool:
         """Whether the task has encrypted or classified values."""
-        return self._encryptor is not None or self.classifier is not None
+        return self._encryptor is not None or self.transform is not None
 
     @property
     def has_secrets(self) -> bool:
@@ -210,7 +210,7 @@ class TaskAccess:
 
     def hidden(self, classes: Collection[str]) -> HiddenValues:
         """Return which values have a data class that is not in `classes`."""
-        return NOTHING_HIDDEN if self.classifier is None else self.classifier.hidden(classes)
+        return NOTHING_HIDDEN if self.transform is None else self.transform.hidden(classes)
 
 
 NO_ACCESS: Final = TaskAccess(None, None)

@@ -263,8 +263,8 @@ class RunningAttempt:
 
     def record_connection(self, host: str) -> None:
         """Record that the current step connects to `host`, so that an erasure can report where data went."""
-        if self.access.classifier is not None:
-            self.access.classifier.record_connection(self.step, host)
+        if self.access.transform is not None:
+            self.access.transform.record_connection(self.step, host)
 
     def report_seen(self, action: Literal["connect", "write"], thing: str, port: int) -> None:
         """Send an access hint about the current step, unless it was sent before."""

@@ -166,8 +166,8 @@ class SegmentExecutor:
 
     def _services_for(self, access: TaskAccess, loaded: LoadedPlan, task: Task) -> Services:
         services = self._services if task.stops is None else replace(self._services, redactor=access)
-        if access.classifier is not None and access.classifier.has_messages:
-            services = replace(services, filled_texts=access.classifier.filled_texts)
+        if access.transform is not None and access.transform.has_messages:
+            services = replace(services, filled_texts=access.transform.filled_texts)
         if not access.secrets and access.links is None:
             return services
         link = None if access.links is None else _make_link_function(access.links, loaded, task)

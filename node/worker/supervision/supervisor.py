@@ -239,6 +239,7 @@ def runner_settings(settings: WorkerSettings, import_path: Sequence[str]) -> Run
         http_clients=dict(settings.http_clients),
         proxies=settings.proxies,
         payload_dir=settings.payload_dir,
+        task_transform=settings.task_transform,
         user=settings.user,
     )
 

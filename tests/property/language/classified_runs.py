@@ -26,6 +26,7 @@ from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.state import Execution, Stage, encode_execution
 from node.coordinator.state.timers import TimerSet
 from node.features import schema
+from node.features.privacy.protection.task_classifier import TaskClassifier
 from node.language import codec
 from node.language.messages import SegmentResult, WorkflowClassification
 from node.language.plan import Plan
@@ -34,7 +35,6 @@ from node.language.steps.registry import LEVEL1
 from node.language.values import Value, from_json
 from node.tenants import key_of as key_in
 from node.values.classified_inputs import encrypt_classified_inputs
-from node.worker.data_protection.classification import TaskClassifier
 from node.worker.data_protection.task_access import NO_ACCESS, TaskAccess
 from node.worker.runtime.segment_executor import LoadedPlan, SegmentExecutor
 
@@ -149,7 +149,7 @@ class Run:
         if x.key_rows is not None:
             keys = task_keys_for(self.state, x, ready.attempt)
             access = TaskAccess(
-                None, None, classifier=TaskClassifier(TENANT_KEY, keys, loaded.plan, loaded.flows, None)
+                None, None, transform=TaskClassifier(TENANT_KEY, keys, loaded.plan, loaded.flows, None)
             )
         result = _at_once(self._segments.run(loaded, task, access))
         self.done.append(CompletedTask((x.workflow_id, task.segment, task.path), loaded.plan, result))

@@ -9,6 +9,12 @@ import pytest
 
 from node.feature_levels import LEVEL_0_23
 from node.features.privacy.classification.values import ValueReencryptor
+from node.features.privacy.protection.partial_masks import (
+    MaskableTextPart,
+    PartialEncryptor,
+    parts_max,
+    status_parts,
+)
 from node.language import codec
 from node.language.messages import StepError
 from node.values.class_keys import ClassKeys
@@ -16,7 +22,6 @@ from node.values.classified_format import KeyScope, mask, mask_classified_text
 from node.values.encrypted_format import with_text_fingerprints
 from node.values.encryption import NO_ENCRYPTION, DataKey, TenantEncryptor
 from node.values.error_texts import normalize_error_text
-from node.values.partial_masks import MaskableTextPart, PartialEncryptor, parts_max, status_parts
 from tests.features.executions.forks.world import flow, step
 from tests.property.language.classified_runs import CLINIC, ROW, TENANT_KEY, Run
 from tests.property.language.test_data_classification import keys_of

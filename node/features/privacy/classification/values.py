@@ -9,6 +9,7 @@ from typing import Final
 
 from node.cluster.payloads.service import PayloadService
 from node.errors import NotFound
+from node.features.privacy.protection.partial_masks import status_words
 from node.language import codec
 from node.language.values import Value
 from node.values.class_keys import ClassEncryptor, ClassKeys, DataErased, new_seed
@@ -30,7 +31,6 @@ from node.values.encrypted_format import (
 )
 from node.values.encryption import NO_ENCRYPTION, TenantEncryptor
 from node.values.error_texts import BREAKER_PHRASES, normalize_error_text
-from node.values.partial_masks import status_words
 from node.values.references import (
     REFERENCE_MARKER,
     PayloadReference,

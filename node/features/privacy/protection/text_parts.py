@@ -11,6 +11,7 @@ from collections.abc import Callable, Container, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
+from node.features.privacy.protection.partial_masks import MaskableTextPart, PartialEncryptor, status_parts
 from node.language.classification.reads import ReadSet, StepFlow, merge_reads
 from node.language.messages import Task
 from node.language.plan import Plan, StepPlan
@@ -18,7 +19,6 @@ from node.language.v2.expressions.scope import ExpressionError, FilledTexts
 from node.language.v2.expressions.templates import compile_template, to_template_text
 from node.values.encrypted_format import split_at_encrypted
 from node.values.encryption import Encryptor
-from node.values.partial_masks import MaskableTextPart, PartialEncryptor, status_parts
 from node.values.references import fields_of, text_of_element
 
 _ERROR_FIELD: Final = re.compile(r"(?:input\.|node\.[\w-]+\.)?error\.(code|message)")

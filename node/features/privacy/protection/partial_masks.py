@@ -1,7 +1,7 @@
 """Encrypts only the personal parts of a text, so that a masked reader still sees the rest.
 
-The result is an ordinary string with encrypted texts (`encrypted_format.py`) in it. Readers decrypt or mask each of
-them in place.
+The result is an ordinary string with encrypted texts (node/values/encrypted_format.py) in it. Readers decrypt or mask
+each of them in place.
 """
 
 from __future__ import annotations

@@ -17,6 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from node.feature_levels import PARTIAL_MASKS_LEVEL
+from node.features.privacy.protection.text_parts import TextParts
 from node.language import codec
 from node.language.classification.reads import ReadSet, StepFlow
 from node.language.messages import (
@@ -34,7 +35,6 @@ from node.language.messages import (
 from node.language.plan import Plan, StepPlan
 from node.language.runtime.redaction import HiddenValues
 from node.language.v2.expressions.grammar import fields_read_in
-from node.language.v2.expressions.scope import FilledTexts
 from node.language.v2.step_types import MESSAGE_TYPES
 from node.values.class_keys import ClassKeys, DataErased, hash_subjects, item_row_id, new_seed
 from node.values.classified_format import (
@@ -61,7 +61,7 @@ from node.worker.data_protection.result_encryption import (
     encrypt_fields,
     encrypt_wait,
 )
-from node.worker.data_protection.text_parts import TextParts
+from node.worker.data_protection.task_transform import TaskTransform
 from node.worker.messages import TaskKeys
 
 _ITEM, _RESULTS, _MARKS = map(codec.encode, ("item", "results", "marks"))
@@ -93,7 +93,7 @@ def _merge_labels(labels: Iterable[_Label]) -> _Label:
     return found
 
 
-class TaskClassifier:
+class TaskClassifier(TaskTransform):
     """Tracks the data classes in one task. Call `decrypt_task` first and `encrypt_result` last."""
 
     def __init__(
@@ -104,7 +104,7 @@ class TaskClassifier:
         flows: Sequence[StepFlow],
         encryptor: TenantEncryptor | None,
     ) -> None:
-        """Create the classifier. `encryptor` handles unclassified values if the tenant encrypts its values."""
+        super().__init__(tenant_key, keys, plan, flows, encryptor)
         self._task_keys = keys
         self._keys = ClassKeys(tenant_key, seeds=keys.seeds)
         self._plan, self._flows = plan, flows
@@ -123,9 +123,6 @@ class TaskClassifier:
         self._implied_classes: DataClasses = ()
         self._own: dict[int, _Label] = {}  # by step, the classes that it declares itself
         self._encrypted: Task | None = None  # the task as it arrived, if texts may be masked in parts
-        self.has_messages = False
-        """Whether a step of the task builds a message, whose templates must be recorded in `filled_texts`."""
-        self.filled_texts: dict[str, FilledTexts] = {}
 
     # ---- before the steps run ---------------------------------------------------------------------------------
 
