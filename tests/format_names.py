@@ -5,11 +5,16 @@ The recorded formats never change. If you rename a recorded class, add it to `te
 
 import json
 from pathlib import Path
-from typing import Any, get_origin
+from typing import Any, get_args, get_origin
+
+from node.pages import Page
 
 _RENAMED = json.loads((Path(__file__).parent / "data" / "format_names.json").read_text())
 
 
 def recorded_name(kind: Any) -> str:
     cls = get_origin(kind) or kind
+    if cls is Page:  # Each item type has its own sample.
+        name = f"Page[{get_args(kind)[0].__name__}]"
+        return _RENAMED.get(name, name)
     return _RENAMED.get(f"{cls.__module__}.{cls.__name__}", cls.__name__)

@@ -19,7 +19,7 @@ from datetime import UTC, datetime
 from enum import Enum
 from hashlib import sha256
 from pathlib import Path
-from typing import Any, Final, NamedTuple, Union, get_args
+from typing import Any, Final, NamedTuple, Union, get_args, get_origin
 from zlib import crc32
 
 import msgspec
@@ -34,7 +34,7 @@ from node.cluster.payloads import wire as payload_wire
 from node.cluster.pki import certificate_signer, trust_wire
 from node.cluster.rpc import leader_progress
 from node.cluster.rpc import wire as engine
-from node.cluster.rpc.queries import COMMAND, group_by_method
+from node.cluster.rpc.queries import COMMAND, Query, group_by_method, response_type_of
 from node.coordinator import change_feed, operations
 from node.coordinator import engine as views
 from node.coordinator.leader.operations import approvals
@@ -119,6 +119,7 @@ from node.features.triggers.message_triggers import queries as triggers
 from node.features.triggers.message_triggers import wire as holding
 from node.identity import join_messages
 from node.language import messages as workflow
+from node.pages import Page
 from node.peers import hello, rpc_messages
 from node.worker import task_protocol
 from raft import messages as raft
@@ -252,13 +253,13 @@ FAMILIES: Final[dict[str, Family]] = {
         (ASKED["engine.letters"],),
         (
             letters.DeadLetterView,
-            letters.DeadLetterPage,
+            Page[letters.DeadLetterView],
             letters.DeadLetterGroups,
             letters.DeadLetterBulkResult,
             letters.DeadLetterChunkResult,
         ),
     ),
-    "values": Family((ASKED["engine.kv"],), (values.KvView, values.KvPage)),
+    "values": Family((ASKED["engine.kv"],), (values.KvView, Page[values.KvView])),
     "insight": Family(
         (ASKED["engine.insight"],),
         (
@@ -449,7 +450,7 @@ def reached() -> set[type]:
         if isinstance(info, StructType):
             if info.cls in seen:
                 continue
-            seen.add(info.cls)
+            seen |= {info.cls, get_origin(info.cls) or info.cls}
         for name in ("fields", "types", "item_types"):
             todo += [getattr(part, "type", part) for part in getattr(info, name, ())]
         for name in ("item_type", "key_type", "value_type"):
@@ -463,12 +464,14 @@ def _add_features() -> None:
     for feature in features():
         made = [kind for module in ("state", "queries") for kind in feature.find_definitions(module, Struct)]
         made += [table._kind for table in feature.find_definitions("state", Table)]
+        responses = map(response_type_of, feature.find_definitions("queries", Query))
+        made += [kind for kind in responses if get_origin(kind) is Page]
         new = [
             kind
             for kind in dict.fromkeys(made)
-            if isinstance(kind, type)
-            and issubclass(kind, Struct)
-            and kind.__struct_config__.array_like
+            if isinstance(cls := get_origin(kind) or kind, type)
+            and issubclass(cls, Struct)
+            and cls.__struct_config__.array_like
             and kind not in known
             and f"{kind.__module__}.{kind.__name__}" not in ELSEWHERE
         ]

@@ -4,6 +4,8 @@ Start with `server.py`.
 
     server.py          request handling, time and size limits, and the `Call` that handlers get
     router.py          `Route`, path matching, and the 404 and 405 errors
+    signatures.py      the body, query parameters and response type that a handler declares
+    annotations.py     reading of the type annotations in node/json_fields.py
     dependencies.py    the node's services, which handlers access as `call.node`
     connections.py     connection limits and malformed HTTP
     tls.py             server and client certificates

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from node.api.responses.problems import ApiError, invalid_query
+from node.api.responses.problems import ApiError
 from node.api.responses.replies import AnyReply, Reply, StreamReply
 from node.cluster.read_context import RegionalRequest
 from node.cluster.topology import Topology
@@ -25,20 +25,6 @@ CONSISTENCY_HEADER: Final = "X-Thaiyyal-Consistency"
 Unlike the query parameter, it is not rejected by routes or releases that do not support it.
 """
 _STRONG: Final = ("strong", "linearizable")
-
-
-def is_stale_read(query: dict[str, str]) -> bool:
-    """Return whether `?consistency=stale` selects this node's replica. An unknown value raises `ApiError`."""
-    text = query.get("consistency", "strong")
-    if text not in (*_STRONG, "stale"):
-        raise invalid_query("consistency", f"must be strong (or linearizable) or stale, got {text[:50]!r}")
-    return text == "stale"
-
-
-def check_strong(text: str) -> None:
-    """Raise `ApiError` unless the consistency is strong, for a route that supports no other."""
-    if text not in _STRONG:
-        raise invalid_query("consistency", f"must be strong (or linearizable) here, got {text[:50]!r}")
 
 
 def stale_read_headers(call: Call, stale: bool) -> bytes:

@@ -9,14 +9,18 @@ import difflib
 import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import wraps
+from types import NoneType
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote
 
 from msgspec import Struct
 
-from node.api.openapi.schema import Json, query
+from node.api.openapi.schema import Json
+from node.api.requests.consistency import STRONG_ONLY
 from node.api.responses.problems import ApiError
 from node.api.responses.replies import AnyReply
+from node.api.signatures import HandlerSignature
 from node.authorization.permissions import Permission
 
 if TYPE_CHECKING:
@@ -35,17 +39,7 @@ CHECKED_ON_LOOKUP: Final = "found"
 See node/coordinator/leader/security/authorizer.py.
 """
 
-STRONG_QUERY: Final = query(
-    "consistency",
-    {"enum": ["strong", "linearizable"]},
-    "Ask the leader. Without it, in a cluster of several regions, a replica of this region answers.",
-)
-CONSISTENCY_QUERY: Final = query(
-    "consistency",
-    {"enum": ["strong", "linearizable", "stale"]},
-    "strong (or linearizable): ask the leader. stale: answer from the replica of the node that is asked, at once; "
-    "X-Applied-Index and X-Age-Seconds say how old.",
-)
+STRONG_QUERY: Final = STRONG_ONLY.describe()
 
 Handler = Callable[["Call"], Awaitable[AnyReply]]
 
@@ -54,10 +48,10 @@ Handler = Callable[["Call"], Awaitable[AnyReply]]
 class Route:
     """One API operation and its OpenAPI description.
 
-    Use it to decorate the handler:
+    Use it to decorate the handler, whose signature declares the body, query parameters and response (`signatures.py`):
 
-        @Route("GET /v1/kv/{key}", "getValue", Permission.READ, {200: "Value"}, problems=(404, 503))
-        async def get_value(call: Call) -> AnyReply:
+        @Route("GET /v1/kv/{key}", "getValue", Permission.READ, problems=(404, 503))
+        async def get_value(call: Call, *, consistency: Consistency = "strong") -> KvView:
     """
 
     request: str
@@ -66,16 +60,23 @@ class Route:
     """The OpenAPI `operationId`, which is also the action in the audit log."""
     permission: Permission
     """The permission that a caller needs (node/authorization/permissions.py). Every route must have one."""
-    responses: Mapping[int, str | None]
-    """The schema name for each status. An empty name allows any body, and None means no body."""
+    responses: Mapping[int, Any] = field(default_factory=dict)
+    """The type or schema name for each status, for the replies that the handler builds itself.
+
+    An empty name allows any body, and None means no body.
+    """
+    statuses: tuple[int, ...] = ()
+    """The statuses that have the handler's return type, usual one first. The default is 200, or 204 for None."""
     tag: str = ""
     """The OpenAPI tag, if it differs from the feature's `TAG`."""
     body: type[Struct] | None = None
+    """The type of the body. Set it only if the handler reads the body itself."""
     body_optional: bool = False
     text_body: str = ""
     """A text content type that is accepted in addition to JSON."""
     any_body: bool = False
     parameters: tuple[Json, ...] = ()
+    """The headers, and any query parameters that the handler reads itself."""
     problems: tuple[int, ...] = ()
     """The error statuses that the route can return."""
     default_response: Json | None = None
@@ -128,12 +129,23 @@ class Route:
     def __post_init__(self) -> None:
         self.method, _, self.path = self.request.partition(" ")
         self.permission_name = str(self.permission)
+
+    def __call__(self, handler: Callable[..., Awaitable[Any]]) -> Route:
+        """Attach the handler, add the declarations of its signature, and return this route."""
+        signature = HandlerSignature(handler)
+        self.body = signature.body or self.body
+        self.parameters = (*(each.describe() for each in signature.parameters), *self.parameters)
         if self.is_region_local and not {"consistency"} & {each["name"] for each in self.parameters}:
             self.parameters = (*self.parameters, STRONG_QUERY)
-
-    def __call__(self, handler: Handler) -> Route:
-        """Attach the handler, and return this route."""
-        self.handler = handler
+        is_empty = signature.response is NoneType
+        statuses = self.statuses or (204 if is_empty else 200,)
+        if signature.response is not None:
+            self.responses = {
+                **dict.fromkeys(statuses, None if is_empty else signature.response),
+                **self.responses,
+            }
+        is_typed = signature.body or signature.parameters or signature.response
+        self.handler = _typed_handler(handler, signature, statuses[0]) if is_typed else handler
         return self
 
     @property
@@ -141,6 +153,21 @@ class Route:
         """The first paragraph of the handler's docstring."""
         first = (self.handler.__doc__ or "").partition("\n\n")[0]
         return " ".join(first.split()).rstrip(".")
+
+
+def _typed_handler(
+    handler: Callable[..., Awaitable[Any]], signature: HandlerSignature, status: int
+) -> Handler:
+    """Wrap a handler, so that it gets parsed arguments and its result is rendered."""
+
+    @wraps(handler)
+    async def handle(call: Call) -> AnyReply:
+        arguments = signature.query_arguments(call.query()) if signature.parameters else {}
+        if signature.body is not None:
+            arguments["body"] = await call.read(signature.body)
+        return signature.reply(await handler(call, **arguments), status)
+
+    return handle
 
 
 class Router:

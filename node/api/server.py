@@ -40,11 +40,12 @@ from node.api.dependencies import ApiDependencies
 from node.api.regions import (
     add_freshness_headers,
     add_topology_header,
-    check_strong,
     read_context_of,
     with_failover_hint,
 )
 from node.api.requests.bodies import Body, check_depth, reader_of
+from node.api.requests.consistency import STRONG_ONLY
+from node.api.requests.query_parameters import EXACT_INTEGER_MAX, parse_flag, parse_integer, parse_number
 from node.api.responses.problems import ApiError, invalid_query
 from node.api.responses.replies import AnyReply, DisconnectedReply, Reply, StreamReply, add_headers
 from node.api.router import STRONG_QUERY, Route, Router
@@ -232,7 +233,7 @@ class Call:
             if name in values:
                 raise invalid_query(name, "is given twice")
             if name == "consistency" and STRONG_QUERY in self.route.parameters:
-                check_strong(value)
+                STRONG_ONLY.parse(value)
             values[name] = value
         return values
 
@@ -246,37 +247,25 @@ class QueryParameters(dict[str, str]):
 
     def integer(self, name: str, default: int) -> int:
         """Return an integer parameter, or `default` if it is absent."""
-        text = self.get(name)
-        if text is None:
-            return default
-        low, high = self._bounds(name)
-        if re.fullmatch(r"-?[0-9]{1,18}", text, re.ASCII) and low <= int(text) <= high:
-            return int(text)
-        raise invalid_query(name, f"must be an integer from {low} to {high}, got {text[:50]!r}")
+        return self._parse(name, parse_integer, *self._bounds(name)) if name in self else default
 
     def number(self, name: str) -> float:
         """Return a decimal parameter, such as a number of seconds, or 0 if it is absent."""
-        text = self.get(name)
-        if text is None:
-            return 0.0
-        low, high = self._bounds(name)
-        if re.fullmatch(r"[0-9]{1,12}(\.[0-9]{1,9})?", text, re.ASCII) and low <= float(text) <= high:
-            return float(text)
-        raise invalid_query(name, f"must be a number from {low:g} to {high:g}, got {text[:50]!r}")
+        return self._parse(name, parse_number, *self._bounds(name)) if name in self else 0.0
 
     def flag(self, name: str) -> bool:
         """Return a boolean parameter, such as `?steps=1`."""
-        text = self.get(name)
-        if text in (None, "0", "false"):
-            return False
-        if text in ("1", "true", ""):
-            return True
-        raise invalid_query(name, f"must be 1 or 0, got {text[:50]!r}" if text else "must be 1 or 0")
+        return name in self and self._parse(name, parse_flag)
+
+    def _parse(self, name: str, parse: Callable[..., T], *bounds: float) -> T:
+        try:
+            return parse(self[name], *bounds)
+        except ValueError as error:
+            raise invalid_query(name, str(error)) from None
 
     def _bounds(self, name: str) -> tuple[float, float]:
         [schema] = [each["schema"] for each in self._route.parameters if each["name"] == name]
-        # the range in which JSON parsers keep integers exact
-        return schema.get("minimum", 0), schema.get("maximum", 1 << 53)
+        return schema.get("minimum", 0), schema.get("maximum", EXACT_INTEGER_MAX)
 
 
 # `curl -d` labels JSON as a form by default. A real browser form is rejected by the origin check.

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from typing import Literal, Protocol
+from typing import Annotated, Literal, Protocol
 
 import msgspec
 from msgspec import Struct
 
 from node.feature_levels import BASE_LEVEL
+from node.json_fields import Count, Doc, Internal, Timestamp, schema_name
 
 MemberStatus = Literal["up", "deaf", "down", "joining", "unknown"]
 """The health of a member.
@@ -69,37 +70,42 @@ class ClusterView(Struct, frozen=True, kw_only=True):
 
     cluster_id: str
     leader_id: str | None
-    term: int
-    voters: int
-    voters_live: int
-    voters_wanted: int
-    losses_survived: int
-    members: int
-    members_up: int
-    commit_index: int
-    applied_index: int
-    executions_live: int
-    executions_without_next_step: int | None
-    tasks_queued: int | None
-    tasks_running: int | None
-    slots: int
-    next: str  # the autopilot's current action or blocker; "" if idle
-    feature_level: int = BASE_LEVEL
-    feature_level_max: int = BASE_LEVEL  # the highest level that any member supports
-    feature_level_held_by: list[str] = []  # members that do not support that level
-    trust: str = ""  # the CA or key rotation in progress, and who blocks it; "" if none
+    term: Count
+    voters: Count
+    voters_live: Count
+    voters_wanted: Count
+    losses_survived: Annotated[int, Doc("So many voters may be lost now, and the cluster goes on.")]
+    members: Count
+    members_up: Count
+    commit_index: Count
+    applied_index: Count
+    executions_live: Count
+    executions_without_next_step: Annotated[
+        Count | None, Doc("Must be 0. null, as below: not known while nobody leads.")
+    ]
+    tasks_queued: Count | None
+    tasks_running: Count | None
+    slots: Count
+    next: Annotated[str, Doc("What is being done about the voters; empty: nothing.")]
+    feature_level: Annotated[Count, Doc("What all members know may be used. Never falls.")] = BASE_LEVEL
+    feature_level_max: Annotated[Count, Doc("The highest level that a member speaks.")] = BASE_LEVEL
+    feature_level_held_by: Annotated[list[str], Doc("Members that do not speak it: upgrade them.")] = []
+    trust: Annotated[
+        str, Doc("What is being replaced of CA and keys, and who holds it up; empty: nothing.")
+    ] = ""
 
 
+@schema_name("Token")
 class TokenView(Struct, frozen=True, kw_only=True):
     """A join token. `text` is set only in the response that creates it."""
 
     id: str
     role: Literal["voter", "worker", "any"]
-    created_at: float
-    expires_at: float
-    uses_left: int
+    created_at: Timestamp
+    expires_at: Timestamp
+    uses_left: Count
     note: str = ""
-    text: str | None = None
+    text: Internal[str | None] = None
 
 
 class ClusterAdmin(Protocol):

@@ -18,7 +18,7 @@ import random
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Final
+from typing import Annotated, Final
 
 from msgspec import Struct
 
@@ -30,6 +30,7 @@ from node.coordinator.state.audit.audit_records import CLUSTER
 from node.coordinator.state.resources.vault import UNENCRYPTED_KINDS, RowKind, VaultRow
 from node.errors import Conflict, RequestInvalid, Unavailable
 from node.identity.master_keys import ID_BYTES, MasterKeyInvalid, MasterKeys
+from node.json_fields import Count, JsonName, NullIfEmpty, Timestamp
 from node.values import signed_links
 from node.values.encryption import KEY_BYTES, KEY_ID_BYTES, SALT_BYTES, DataKey, TenantEncryptor, TenantKeys
 
@@ -51,8 +52,8 @@ class SecretView(Struct, frozen=True):
     """The metadata of a secret, without its value."""
 
     name: str
-    created_at: float
-    changed_at: float
+    created_at: Timestamp
+    changed_at: Timestamp
     place: str | None = None  # the external location of a linked secret
 
 
@@ -63,11 +64,11 @@ class EncryptionOverview(Struct, frozen=True):
     `tenants` counts the data keys per tenant.
     """
 
-    encrypts: bool
-    current: str
-    masters: list[str]
-    in_use: dict[str, int]
-    tenants: dict[str, int]
+    encrypts: Annotated[bool, JsonName("encrypt_payloads")]
+    current: Annotated[NullIfEmpty[str], JsonName("master_key")]
+    masters: Annotated[list[str], JsonName("master_keys")]
+    in_use: dict[str, Count]
+    tenants: dict[str, Count]
 
 
 class KeyMissing(Unavailable):

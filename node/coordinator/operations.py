@@ -8,10 +8,21 @@ caller claims, and is stored as `claimed_by`.
 
 from __future__ import annotations
 
-from typing import Any, Literal
+from typing import Annotated, Any, Literal
 
 from msgspec import Struct
 
+from node.json_fields import (
+    After,
+    ClaimedName,
+    Count,
+    Doc,
+    JsonName,
+    NullIfEmpty,
+    OmitIfEmpty,
+    Timestamp,
+    schema_name,
+)
 from node.values.fields import BigValue, Plain
 
 Status = Literal[
@@ -176,18 +187,23 @@ class StepWaitReason(Struct, frozen=True, kw_only=True, array_like=True):
     detail: dict[str, Any] = {}
 
 
+@schema_name("Write")
 class WriteView(Struct, frozen=True, kw_only=True, array_like=True):
     """A write that is in doubt, or that a retry would send. It may belong to a child execution."""
 
-    execution_id: str
+    execution_id: Annotated[str, Doc("The execution that has the step, which may be a child.")]
     step: str
-    path: tuple[int, ...]
-    in_doubt: bool
-    key: str = ""  # the idempotency key under which it may have taken effect
-    retry_key: str = (
-        ""  # the key that a retry would send, with * for a loop index; empty if it is not sent again
-    )
-    resolve: str = ""  # the command with which a person supplies its result, if there is one
+    path: Annotated[tuple[Count, ...], Doc("Loop path; empty outside loops.")]
+    in_doubt: Annotated[bool, Doc("Whether the write may have taken effect.")]
+    key: Annotated[NullIfEmpty[str], Doc("The idempotency key under which it may have taken effect.")] = ""
+    retry_key: Annotated[
+        NullIfEmpty[str],
+        Doc(
+            "The key that a retry or redrive would send, with * for the index of each remaining "
+            "loop iteration. It is null if the write would not be sent again."
+        ),
+    ] = ""
+    resolve: Annotated[NullIfEmpty[str], Doc("The command that supplies its result, if there is one.")] = ""
 
 
 class ExecutionExplanation(Struct, frozen=True, kw_only=True, array_like=True):
@@ -211,16 +227,16 @@ class BreakerView(Struct, frozen=True, kw_only=True, array_like=True):
     step_type: str
     destination: str
     state: BreakerState
-    since: float | None = None
-    until: float | None = None
+    since: Timestamp | None = None
+    until: Timestamp | None = None
     forced: bool = False
     by: str = ""
     reason: str = ""
-    calls: int = 0  # Calls in the window since the breaker last closed.
-    failures: int = 0
-    slow: int = 0
-    parked: int = 0  # Attempts that wait for the breaker.
-    claimed_by: str = ""  # The name that `by` claimed.
+    calls: Count = 0  # Calls in the window since the breaker last closed.
+    failures: Count = 0
+    slow: Count = 0
+    parked: Count = 0  # Attempts that wait for the breaker.
+    claimed_by: Annotated[ClaimedName, After("by")] = ""  # The name that `by` claimed.
 
 
 class QueueDemand(Struct, frozen=True, kw_only=True, array_like=True):
@@ -252,6 +268,12 @@ class QueueDemandInRegions(QueueDemand, frozen=True, kw_only=True):
     by_region: dict[str, int] = {}
 
 
+WaitingByRegion = Annotated[
+    OmitIfEmpty[dict[str, Count]],
+    Doc("Of those that wait: how many may run in one region only. Absent when there are none."),
+]
+
+
 class QueueView(Struct, frozen=True, kw_only=True, array_like=True):
     """A queue as the leader sees it.
 
@@ -260,19 +282,26 @@ class QueueView(Struct, frozen=True, kw_only=True, array_like=True):
     """
 
     name: str
-    waiting: int
-    workers: int  # Workers that serve the queue, whatever their labels.
-    slots: int  # The capacity of those workers.
-    paused_since: float | None = None
+    waiting: Count
+    workers: Count  # Workers that serve the queue, whatever their labels.
+    slots: Count  # The capacity of those workers.
+    paused_since: Timestamp | None = None
     paused_by: str = ""
     reason: str = ""
-    waiting_since: float | None = None
-    handed_out: int = 0
-    unfit: int = 0
-    claimed_by: str = ""  # The name that `paused_by` claimed.
+    waiting_since: Annotated[Timestamp | None, Doc("Of what waits longest.")] = None
+    handed_out: Annotated[Count, Doc("Attempts; begins anew after a long time without work.")] = 0
+    unfit: Annotated[Count, Doc("Those that require labels that no worker has.")] = 0
+    claimed_by: Annotated[ClaimedName, After("paused_by")] = ""  # The name that `paused_by` claimed.
+
+    json_properties = ("paused", "by_region")
 
     @property
-    def by_region(self) -> dict[str, int]:
+    def paused(self) -> Annotated[bool, After("slots")]:
+        """Whether the queue is paused."""
+        return self.paused_since is not None
+
+    @property
+    def by_region(self) -> Annotated[WaitingByRegion, JsonName("waiting_by_region")]:
         """The part of `waiting` that requires a specific region, by region."""
         return {}
 

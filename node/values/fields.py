@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import cache
 from types import UnionType
-from typing import Annotated, Any, Final, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Final, Union, get_args, get_origin
 
-from msgspec import Struct
+from msgspec import Struct, structs
 from msgspec.structs import replace
 
 _WHOLE: Final = "value"
@@ -60,10 +60,12 @@ def _build_mapper(kind: Any, where: str) -> ValueMapper | None:
     if origin is Annotated and parts[0] is bytes:
         is_big = _BIG in parts
         return None if _PLAIN in parts else lambda found, by: by(found, is_big)
-    if isinstance(kind, type) and issubclass(kind, Struct):
-        hints = get_type_hints(kind, include_extras=True)
+    if origin is Annotated:
+        return _build_mapper(parts[0], where)
+    if isinstance(origin or kind, type) and issubclass(origin or kind, Struct):
         fields = {
-            name: _build_mapper(hints[name], f"{kind.__name__}.{name}") for name in kind.__struct_fields__
+            each.name: _build_mapper(each.type, f"{kind.__name__}.{each.name}")
+            for each in structs.fields(kind)
         }
         inner = {name: mapper for name, mapper in fields.items() if mapper is not None}
         return _struct_mapper(inner) if inner else None
@@ -91,4 +93,4 @@ def _struct_mapper(fields: dict[str, ValueMapper]) -> ValueMapper:
 
 def _runtime_class(kind: Any) -> Any:
     """Return the class that `type()` gives for a value with this annotation."""
-    return bytes if get_origin(kind) is Annotated else get_origin(kind) or kind
+    return _runtime_class(get_args(kind)[0]) if get_origin(kind) is Annotated else get_origin(kind) or kind

@@ -34,6 +34,7 @@ from node.features.debugging.bundles.format.reader import BundleRecordingReader
 from node.features.debugging.replay.change import ReplayChange
 from node.features.debugging.replay.replay import replay
 from node.language import codec
+from node.pages import Page
 from node.peers.rpc import PeerRpc
 from node.peers.settings import PeerSettings, TrafficClass
 from node.worker.task_protocol import Heartbeat, TaskMessage, TaskPort, encode
@@ -105,7 +106,8 @@ def structs(of: type = msgspec.Struct) -> Iterator[type[msgspec.Struct]]:
 def test_bytes_of_every_version_are_read(family: str, name: str):
     data, then, reader = golden(family, name)
     found = msgspec.msgpack.decode(data, type=reader)
-    assert recorded_name(type(found)) == name, "the tag stands for another kind now"
+    kind = reader if isinstance(found, Page) else type(found)  # A page has no tag.
+    assert recorded_name(kind) == name, "the tag stands for another kind now"
     assert_fields_preserved(told(found), then, name)
 
 

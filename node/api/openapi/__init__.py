@@ -1,8 +1,7 @@
 """The OpenAPI 3.1 document at /v1/openapi.json.
 
-Start with `document.py`, which builds it from the routes. `schema.py` has the helpers with which routes describe their
-parameters and responses.
+Start with `document.py`, which builds it from the routes. `type_schemas.py` derives schemas from the types that parse
+query parameters and render responses. Request schemas come from the structs that decode the bodies.
 
-Request schemas are generated from the structs that decode the bodies, so they always match what is accepted. Response
-schemas are written separately, and tests/unit/api/test_openapi.py validates real responses against them.
+`schema.py` has helpers to write a schema by hand, for JSON that is not rendered from a type.
 """

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from typing import Final
+from typing import Any, Final
 
 from msgspec import json as msgspec_json
 
 from node.api.openapi.schema import TEXT, TIME, Json, object_of, ref
+from node.api.openapi.type_schemas import SchemaBuilder
 from node.api.requests.privacy_headers import PRIVACY_HEADERS
 from node.api.responses.problems import CATALOGUE, PROBLEM_TYPE
 from node.api.router import Route
@@ -98,8 +99,11 @@ def build_openapi_document(
 ) -> Json:
     """Build the document for these routes. `tags` maps each tag name to its description."""
     paths: Json = {}
+    types = SchemaBuilder()
     for route in routes:
-        paths.setdefault(route.path, {})[route.method.lower()] = _operation(route)
+        paths.setdefault(route.path, {})[route.method.lower()] = _operation(route, types)
+    if twice := types.named.keys() & {*_SCHEMAS, *schemas}:
+        raise ValueError(f"both a type and `SCHEMAS` define the schemas {sorted(twice)}")
     return {
         "openapi": "3.1.0",
         "info": {
@@ -114,7 +118,7 @@ def build_openapi_document(
         ],
         "paths": paths,
         "components": {
-            "schemas": _with_bodies({**_SCHEMAS, **schemas}, routes),
+            "schemas": _with_bodies({**_SCHEMAS, **schemas, **types.named}, routes),
             "securitySchemes": {
                 "token": {
                     "type": "http",
@@ -126,7 +130,7 @@ def build_openapi_document(
     }
 
 
-def _operation(route: Route) -> Json:
+def _operation(route: Route, types: SchemaBuilder) -> Json:
     entry: Json = {
         "operationId": route.name,
         "summary": route.summary,
@@ -155,8 +159,8 @@ def _operation(route: Route) -> Json:
     if route.any_body:
         entry["requestBody"] = {"required": True, "content": {"application/json": {"schema": {}}}}
     responses: Json = {}
-    for status, schema in route.responses.items():
-        responses[str(status)] = _response(status, schema, route.content)
+    for status, declared in route.responses.items():
+        responses[str(status)] = _response(status, declared, route.content, types)
     can_wait = route.method != "GET" and route.permission is not Permission.OPEN and not route.is_secret
     if can_wait and not route.is_envelope and 202 not in route.responses:
         responses["202"] = _CHANGE_REQUEST_RESPONSE
@@ -185,13 +189,14 @@ _CHANGE_REQUEST_RESPONSE: Final = {
 }
 
 
-def _response(status: int, schema: str | None, content: str) -> Json:
+def _response(status: int, declared: Any, content: str, types: SchemaBuilder) -> Json:
     words = {200: "OK", 201: "Created", 202: "Accepted; not ended yet", 204: "Nothing"}
     entry: Json = {"description": words.get(status, "Not possible; the body says why")}
-    if schema is not None:
+    if declared is not None:
+        schema = ref(declared) if isinstance(declared, str) else types.response(declared)
         kinds = content.split(", ") if status < 400 else ["application/json"]
         entry["content"] = {
-            kind: {"schema": ref(schema) if schema and kind == "application/json" else {}} for kind in kinds
+            kind: {"schema": schema if declared and kind == "application/json" else {}} for kind in kinds
         }
     return entry
 

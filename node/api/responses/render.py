@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
 from msgspec import Raw
 from msgspec import json as msgspec_json
@@ -25,10 +25,10 @@ from node.coordinator.engine import (
     WorkflowView,
     usage_object,
 )
-from node.coordinator.operations import WriteView
 from node.coordinator.state.executions.region_latency import region_wait_in, with_region_wait
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.execution_duration import duration_s
+from node.json_fields import Ref
 from node.language.codec import decode
 from node.language.messages import StepError, Usage
 from node.language.packages.pins import pins_in, versions_of
@@ -95,7 +95,7 @@ def time_or_null(timestamp: float | None) -> str | None:
     return None if timestamp is None else time_text(timestamp)
 
 
-def range_object(times: tuple[float, float] | None) -> dict[str, str] | None:
+def range_object(times: tuple[float, float] | None) -> Annotated[dict[str, str], Ref("ExpectedTime")] | None:
     """Render the earliest and latest time of an estimate, if there is one."""
     return None if times is None else {"earliest": time_text(times[0]), "latest": time_text(times[1])}
 
@@ -113,7 +113,7 @@ def error_json(error: StepError | None) -> bytes:
     return b"null" if error is None else _encode(error_object(error))
 
 
-def error_object(error: StepError) -> dict[str, Any]:
+def error_object(error: StepError) -> Annotated[dict[str, Any], Ref("ExecutionError")]:
     """Render an error as `{"code", "message", "node"}`, with its type and loop item if they are known."""
     data: dict[str, Any] = {"code": error.code, "message": error.message, "node": error.node}
     if error.type:
@@ -217,19 +217,6 @@ def step_object(step: StepView) -> dict[str, Any]:
         "in_doubt": step.in_doubt,
         "waits_for": step.waits_for,
         "usage": None if step.usage is None else usage_object(step.usage),
-    }
-
-
-def write_object(write: WriteView) -> dict[str, Any]:
-    """Render a write that is in doubt, or that a retry would send."""
-    return {
-        "execution_id": write.execution_id,
-        "step": write.step,
-        "path": list(write.path),
-        "in_doubt": write.in_doubt,
-        "key": write.key or None,
-        "retry_key": write.retry_key or None,
-        "resolve": write.resolve or None,
     }
 
 

@@ -35,13 +35,13 @@ from node.features.dead_letters.views import (
     DeadLetterFilter,
     DeadLetterGroup,
     DeadLetterGroups,
-    DeadLetterPage,
     DeadLetterView,
     dead_letter_inputs,
     dead_letter_view,
     matches,
 )
 from node.features.executions.explanations.write_report import report_writes
+from node.pages import Page
 from node.tenants import may_see
 from node.values.fields import BigValue
 
@@ -56,7 +56,7 @@ _SCAN_CHUNK_SIZE: Final = 2000  # Dead letters scanned before yielding to the ev
 _CHANGED_PER_COMMAND: Final = 100  # Limited, because each dead letter may end an execution.
 
 
-class ListDeadLetters(Query[DeadLetterPage], frozen=True, tag=1):
+class ListDeadLetters(Query[Page[DeadLetterView]], frozen=True, tag=1):
     """Lists dead letters, newest first. The cursor is the ID of the last one on the previous page."""
 
     method = "engine.letters"
@@ -66,7 +66,7 @@ class ListDeadLetters(Query[DeadLetterPage], frozen=True, tag=1):
     limit: int = 50
     cursor: str | None = None
 
-    async def execute(self, leader: Coordinator) -> DeadLetterPage:
+    async def execute(self, leader: Coordinator) -> Page[DeadLetterView]:
         below = None
         if self.cursor is not None:
             below = number_of(self.cursor)
@@ -76,9 +76,9 @@ class ListDeadLetters(Query[DeadLetterPage], frozen=True, tag=1):
         items: list[DeadLetterView] = []
         async for dead_letter in _matching(leader, self.filter, below=below):
             if len(items) == limit:
-                return DeadLetterPage(items, items[-1].id)
+                return Page(items, items[-1].id)
             items.append(dead_letter_view(leader.state, dead_letter, in_list=True))
-        return DeadLetterPage(items, None)
+        return Page(items, None)
 
 
 class GroupDeadLetters(Query[DeadLetterGroups], frozen=True, tag=2):

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Final, Literal
+from typing import Annotated, Final, Literal
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.api.responses.common_types import ErrorJson
 from node.coordinator.leader.workers.task_builder import inputs_of
 from node.coordinator.operations import WriteView
 from node.coordinator.run.retries.in_doubt_writes import leaves_doubt
@@ -17,7 +18,18 @@ from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.executions.deadletters import DeadLetter, letter_id
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import Attempt, Execution, State, scope_at
-from node.language.messages import StepError
+from node.json_fields import (
+    After,
+    Convert,
+    Count,
+    Doc,
+    JsonName,
+    NullIfEmpty,
+    OmitIfNone,
+    Schema,
+    Timestamp,
+    schema_name,
+)
 from node.values.fields import BigValue
 
 DeadLetterAction = Literal["redrive", "resolve", "purge"]
@@ -49,8 +61,8 @@ class DeadLetterFilter(Struct, array_like=True, frozen=True, kw_only=True):
 class FailedAttemptView(Struct, frozen=True, array_like=True):
     """One of the step's most recent failed attempts."""
 
-    at: float
-    attempt: int
+    at: Annotated[Timestamp, JsonName("time")]
+    attempt: Count
     code: str
     message: str
 
@@ -59,11 +71,12 @@ class DeadLetterInputsView(Struct, frozen=True, array_like=True):
     """A summary of a step's inputs: the steps whose results it gets, and whether it has a loop item."""
 
     steps: list[str]
-    has_item: bool
-    bytes: int
-    is_edited: bool = False
+    has_item: Annotated[bool, JsonName("item")]
+    bytes: Count
+    is_edited: Annotated[bool, JsonName("edited")] = False
 
 
+@schema_name("DeadLetter")
 class DeadLetterView(Struct, frozen=True, kw_only=True, array_like=True):
     """A step that waits after its last attempt has failed.
 
@@ -71,7 +84,7 @@ class DeadLetterView(Struct, frozen=True, kw_only=True, array_like=True):
     the action is possible.
     """
 
-    id: str
+    id: Annotated[str, Schema(pattern="^dl-[0-9]+$")]
     kind: DeadLetterKind
     queue: str
     execution_id: str
@@ -80,53 +93,64 @@ class DeadLetterView(Struct, frozen=True, kw_only=True, array_like=True):
     tenant: str
     step: str
     step_type: str
-    path: tuple[int, ...]
-    error: StepError
-    errors: list[FailedAttemptView]
-    attempts: int
-    generation: int
-    at: float
-    expires: float | None
-    fingerprint: str
+    path: tuple[Count, ...]
+    error: ErrorJson
+    errors: Annotated[list[FailedAttemptView], Doc("The last ones, oldest first.")]
+    attempts: Annotated[Count, Doc("Since the start, or the last redrive.")]
+    generation: Annotated[Count, Doc("The number of redrives that changed the idempotency key.")]
+    at: Annotated[Timestamp, JsonName("time"), Doc("Since when it waits.")]
+    expires: Annotated[
+        Timestamp | None, JsonName("expires_at"), Doc("When it is purged by its age; null: never.")
+    ]
+    fingerprint: Annotated[str, Doc("The same for failures that are alike.")]
     payload: DeadLetterInputsView
-    no_edit: str = ""
-    no_value: str = ""
-    inputs: dict[str, BigValue] | None = None  # By step ID. Set only on request.
-    item: BigValue | None = None
-    in_doubt: bool = False  # a write of the step, of its loop or of its child may have taken effect
-    writes: list[WriteView] | None = None  # Not set in lists.
-
-
-class DeadLetterPage(Struct, frozen=True, array_like=True):
-    """A page of dead letters, newest first. `cursor` continues after the last item, and is None at the end."""
-
-    items: list[DeadLetterView]
-    cursor: str | None
+    no_edit: Annotated[
+        NullIfEmpty[str], JsonName("input_fixed_because"), Doc("Why no edited input is taken; null: one is.")
+    ] = ""
+    no_value: Annotated[
+        NullIfEmpty[str],
+        JsonName("value_refused_because"),
+        Doc("Why no value can be its result; null: one can."),
+    ] = ""
+    inputs: Annotated[
+        OmitIfNone[dict[str, BigValue]], After("writes"), Doc("With ?inputs=1: what the step gets, by step.")
+    ] = None
+    item: Annotated[
+        OmitIfNone[BigValue], After("inputs"), Doc("With ?inputs=1, in a loop: its item and round.")
+    ] = None
+    in_doubt: Annotated[
+        bool, Doc("Whether a write of the step, its loop or its child may have taken effect.")
+    ] = False
+    writes: Annotated[
+        OmitIfNone[list[WriteView]],
+        Doc("The in-doubt writes, and those that a redrive would send. Lists omit this field."),
+    ] = None
 
 
 class DeadLetterGroup(Struct, frozen=True, kw_only=True, array_like=True):
     """The dead letters with one fingerprint. `sample` is the ID of the newest."""
 
     fingerprint: str
-    count: int
-    first_at: float
-    last_at: float
+    count: Count
+    first_at: Timestamp
+    last_at: Timestamp
     workflow_id: str
     step: str
     code: str
-    message: str
+    message: Annotated[str, Doc("Of the newest.")]
     queues: list[str]
-    sample: str
+    sample: Annotated[str, Doc("The id of the newest.")]
 
 
 class DeadLetterGroups(Struct, frozen=True, array_like=True):
     """The largest groups, with the total numbers of dead letters and groups."""
 
     groups: list[DeadLetterGroup]
-    letters: int
-    groups_total: int
+    letters: Annotated[Count, JsonName("dead_letters")]
+    groups_total: Count
 
 
+@schema_name("DeadLetterChanges")
 class DeadLetterBulkResult(Struct, frozen=True, kw_only=True, array_like=True):
     """The result of a bulk change.
 
@@ -134,11 +158,12 @@ class DeadLetterBulkResult(Struct, frozen=True, kw_only=True, array_like=True):
     changes or a change of leader.
     """
 
-    matched: int
-    done: int
-    up_to: int  # The newest match. A retry with this number leaves later dead letters alone.
+    matched: Count
+    done: Annotated[Count, Doc("By this request; less than `matched` where others were at work.")]
+    # The newest match. A retry with this number leaves later dead letters alone.
+    up_to: Annotated[int, Convert(letter_id), Doc("Send it with a repetition: later letters are not meant.")]
     sample: list[DeadLetterView]
-    dry_run: bool
+    dry_run: Annotated[bool, After("up_to")]
 
 
 class DeadLetterChunkResult(Struct, frozen=True, array_like=True):

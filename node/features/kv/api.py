@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from hashlib import sha256
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 
 from msgspec import Meta, Struct, field, msgpack
 from msgspec import json as msgspec_json
@@ -12,26 +12,18 @@ from msgspec.structs import asdict, replace
 
 from node.api.change_requests.body_classification import BodyClassification
 from node.api.openapi.schema import (
-    ANY,
     CREATE_PROBLEMS,
-    CURSOR_QUERY,
-    LIMIT_QUERY,
-    TEXT,
-    TEXT_OR_NULL,
-    TIME,
-    Json,
-    object_of,
-    query,
-    ref,
 )
-from node.api.regions import is_stale_read, stale_read_headers
+from node.api.regions import stale_read_headers
 from node.api.requests.bodies import AnyValue, ShortText, encode_raw_json, reader_of
+from node.api.requests.consistency import Consistency
 from node.api.requests.idempotency import idempotency_key_of
+from node.api.requests.query_parameters import Cursor, Limit
 from node.api.responses.problems import ApiError, invalid_value
-from node.api.responses.render import time_text, value_json
-from node.api.responses.replies import AnyReply, Reply
-from node.api.router import CONSISTENCY_QUERY, Route
+from node.api.responses.render import value_json
+from node.api.router import Route
 from node.api.server import Call
+from node.api.signatures import Response
 from node.authorization.permissions import Permission
 from node.cluster.rpc.queries import A, Query
 from node.errors import NotLeader
@@ -44,7 +36,9 @@ from node.features.kv.queries import (
     PutClassifiedKvMutation,
     PutKvMutation,
 )
+from node.json_fields import Doc, Envelope
 from node.language.messages import BUILT_IN_CLASSES
+from node.pages import Page
 from node.values.classified_inputs import is_mask
 
 TAG: Final = "values"
@@ -70,57 +64,35 @@ class KvBody(Struct, frozen=True, forbid_unknown_fields=True):
     subject: SubjectNames = None
 
 
-_IF_REVISION: Final = query(
-    "if_revision",
-    {"type": "integer", "minimum": 1, "maximum": revision_max},
-    "Only the value of this revision.",
-)
+ValuePage = Annotated[Page[KvView], Envelope("ValuePage", "items")]
 
 
-@Route(
-    "GET /v1/kv/{key}",
-    "getValue",
-    Permission.READ,
-    {200: "Value"},
-    parameters=(CONSISTENCY_QUERY,),
-    problems=(400, 404, 503),
-)
-async def get_value(call: Call) -> AnyReply:
+@Route("GET /v1/kv/{key}", "getValue", Permission.READ, problems=(400, 404, 503))
+async def get_value(call: Call, *, consistency: Consistency = "strong") -> Response[KvView]:
     """Get the value of a key. The read is linearizable by default."""
-    view, age = await _read(call, GetKv(call.caller.tenant, call.parameters["key"]))
-    return Reply(_json(view) + b"\n", headers=age)
+    return await _read(call, GetKv(call.caller.tenant, call.parameters["key"]), consistency)
 
 
-async def _read(call: Call, leader_query: Query[A]) -> tuple[A, bytes]:
+async def _read(call: Call, leader_query: Query[A], consistency: Consistency) -> Response[A]:
     """Run a query. Return its result, and headers with its age if the caller allowed a `stale` read."""
-    if is_stale_read(call.query()):
+    if consistency == "stale":
         with contextlib.suppress(NotLeader):  # the leader must audit each read of a classified value
-            return await call.call_leader(leader_query, stale=True), stale_read_headers(call, stale=True)
-    return await call.call_leader(leader_query), b""
+            found = await call.call_leader(leader_query, stale=True)
+            return Response(found, headers=stale_read_headers(call, stale=True))
+    return Response(await call.call_leader(leader_query))
 
 
-@Route(
-    "GET /v1/kv",
-    "listValues",
-    Permission.READ,
-    {200: "ValuePage"},
-    parameters=(
-        query("prefix", TEXT, "Only those whose key begins so."),
-        LIMIT_QUERY,
-        CURSOR_QUERY,
-        CONSISTENCY_QUERY,
-    ),
-    problems=(400, 503),
-)
-async def list_values(call: Call) -> AnyReply:
+@Route("GET /v1/kv", "listValues", Permission.READ, problems=(400, 503))
+async def list_values(
+    call: Call,
+    *,
+    prefix: Annotated[str, Doc("Only those whose key begins so.")] = "",
+    limit: Limit = 100,
+    cursor: Cursor = None,
+    consistency: Consistency = "strong",
+) -> Response[ValuePage]:
     """List key-value entries, sorted by key."""
-    query = call.query()
-    limit = query.integer("limit", 100)
-    page, age = await _read(
-        call, ListKv(call.caller.tenant, query.get("prefix", ""), limit, query.get("cursor"))
-    )
-    cursor = msgspec_json.encode(page.cursor)
-    return Reply(b'{"items":[%b],"cursor":%b}\n' % (b",".join(map(_json, page.items)), cursor), headers=age)
+    return await _read(call, ListKv(call.caller.tenant, prefix, limit, cursor), consistency)
 
 
 async def _value_before(call: Call) -> object:
@@ -147,30 +119,25 @@ async def _classify_body(call: Call, body: bytes) -> BodyClassification:
     "PUT /v1/kv/{key}",
     "putValue",
     Permission.OPERATE,
-    {200: "Value"},
-    body=KvBody,
     problems=CREATE_PROBLEMS,
     row="kv key",
     before=_value_before,
     classify_body=_classify_body,
 )
-async def put_value(call: Call) -> AnyReply:
+async def put_value(call: Call, body: KvBody) -> KvView:
     """Store a value of up to 32 KiB. Use `if_revision` for compare-and-set."""
-    fields = await call.read(KvBody)
-    value = bytes(fields.value)
+    value = bytes(body.value)
     if not call.parameters["key"]:
         raise ApiError("invalid_value", "a key has at least one character")
     put = PutKvMutation(
         call.caller.tenant,
         call.parameters["key"],
         encode_raw_json(value, "value"),
-        fields.if_revision,
-        _operation_id(call, fields.key, value, fields.if_revision),
+        body.if_revision,
+        _operation_id(call, body.key, value, body.if_revision),
     )
-    is_plain = fields.classes is None and fields.subject in (None, [])
-    return Reply(
-        _json(await (call.call_leader(put) if is_plain else _put_classified(call, put, fields))) + b"\n"
-    )
+    is_plain = body.classes is None and body.subject in (None, [])
+    return await (call.call_leader(put) if is_plain else _put_classified(call, put, body))
 
 
 async def _put_classified(call: Call, put: PutKvMutation, fields: KvBody) -> KvView:
@@ -195,25 +162,22 @@ async def _put_classified(call: Call, put: PutKvMutation, fields: KvBody) -> KvV
     "DELETE /v1/kv/{key}",
     "deleteValue",
     Permission.OPERATE,
-    {204: None},
-    parameters=(_IF_REVISION,),
     problems=(400, 404, 409, 429, 503, 507),
     row="kv key",
     before=_value_before,
 )
-async def delete_value(call: Call) -> AnyReply:
+async def delete_value(
+    call: Call,
+    *,
+    if_revision: Annotated[
+        int | None, Meta(ge=1, le=revision_max), Doc("Only the value of this revision.")
+    ] = None,
+) -> None:
     """Delete a key-value entry."""
-    query = call.query()
-    revision = query.integer("if_revision", -1)
+    operation = _operation_id(call, None, b"", if_revision or -1)
     await call.call_leader(
-        DeleteKvMutation(
-            call.caller.tenant,
-            call.parameters["key"],
-            None if revision < 0 else revision,
-            _operation_id(call, None, b"", revision),
-        )
+        DeleteKvMutation(call.caller.tenant, call.parameters["key"], if_revision, operation)
     )
-    return Reply(b"", status=204, content_type="")
 
 
 def _operation_id(call: Call, key: str | None, value: bytes, revision: int | None) -> str:
@@ -225,29 +189,3 @@ def _operation_id(call: Call, key: str | None, value: bytes, revision: int | Non
         return ""
     content = repr((call.request.method, call.parameters["key"], value, revision)).encode()
     return f"{key}/{sha256(content).hexdigest()[:32]}"
-
-
-def _json(view: KvView) -> bytes:
-    head: dict[str, Any] = {
-        "key": view.key,
-        "revision": view.revision,
-        "changed_at": time_text(view.changed_at),
-    }
-    if view.classes:
-        head["class"] = view.classes
-    return b'%b,"value":%b}' % (msgspec_json.encode(head)[:-1], value_json(view.value))
-
-
-SCHEMAS: Final[dict[str, Json]] = {
-    "Value": object_of(
-        {
-            "key": TEXT,
-            "revision": {"type": "integer", "minimum": 1, "description": "Never that of another value."},
-            "changed_at": TIME,
-            "class": {"type": "array", "items": TEXT, "description": "With these `value` may be a mask."},
-            "value": ANY,
-        },
-        optional=("class",),
-    ),
-    "ValuePage": object_of({"items": {"type": "array", "items": ref("Value")}, "cursor": TEXT_OR_NULL}),
-}

@@ -6,7 +6,7 @@ They are linearizable: each takes effect exactly once, between its start and its
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
 from msgspec import Struct
@@ -19,7 +19,9 @@ from node.errors import NotFound
 from node.feature_levels import CLASSIFICATION_LEVEL
 from node.features.kv import state
 from node.features.kv.state import VALUES, KvEntry
+from node.json_fields import After, Doc, JsonName, OmitIfEmpty, Schema, Timestamp, schema_name
 from node.language.messages import NewDataKey, WorkflowClassification
+from node.pages import Page
 from node.values.class_keys import ClassKeys
 from node.values.classified_format import DataClasses, key_scope_of, mask
 from node.values.fields import Plain, Value
@@ -31,21 +33,17 @@ if TYPE_CHECKING:
 _LIST_MAX: Final = 1000
 
 
+@schema_name("Value")
 class KvView(Struct, frozen=True, array_like=True):
     """A key-value entry. Its `revision` is never reused for another value, under this key or any other."""
 
     key: str
-    value: Value
-    revision: int
-    changed_at: float
-    classes: DataClasses = ()
-
-
-class KvPage(Struct, frozen=True, array_like=True):
-    """A page of entries, sorted by key. `cursor` continues after the last one, and is None at the end."""
-
-    items: list[KvView]
-    cursor: str | None
+    value: Annotated[Value, After("class")]
+    revision: Annotated[int, Schema(minimum=1), Doc("Never that of another value.")]
+    changed_at: Timestamp
+    classes: Annotated[
+        OmitIfEmpty[DataClasses], JsonName("class"), Doc("With these `value` may be a mask.")
+    ] = ()
 
 
 class GetKv(Query[KvView], frozen=True, tag=1):
@@ -64,8 +62,8 @@ class GetKv(Query[KvView], frozen=True, tag=1):
         return (await _decrypted_views(leader, self.tenant, [(self.key, entry)]))[0]
 
 
-class ListKv(Query[KvPage], frozen=True, tag=2):
-    """Lists the entries whose key starts with `prefix`."""
+class ListKv(Query[Page[KvView]], frozen=True, tag=2):
+    """Lists the entries whose key starts with `prefix`, sorted by key."""
 
     method = "engine.kv"
     allowed_callers = "any node"
@@ -75,13 +73,13 @@ class ListKv(Query[KvPage], frozen=True, tag=2):
     limit: int
     cursor: str | None
 
-    async def execute(self, leader: Coordinator) -> KvPage:
+    async def execute(self, leader: Coordinator) -> Page[KvView]:
         limit = min(self.limit, _LIST_MAX)
         found = VALUES.of(leader.state).page(
             self.tenant, prefix=self.prefix, after=self.cursor, limit=limit + 1
         )
         cursor = found[limit - 1][0] if len(found) > limit else None
-        return KvPage(await _decrypted_views(leader, self.tenant, found[:limit]), cursor)
+        return Page(await _decrypted_views(leader, self.tenant, found[:limit]), cursor)
 
 
 class PutKvMutation(Mutation[KvView], frozen=True, tag=90):

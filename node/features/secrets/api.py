@@ -2,23 +2,21 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
-from node.api.openapi.schema import COUNT, TEXT, TEXT_OR_NULL, TIME, Json, object_of
 from node.api.requests.bodies import ShortText
-from node.api.responses.render import time_text
-from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.cluster.payloads.value_crypto import callers_tenant
-from node.cluster.vault_manager import SECRET_BYTES_MAX, SecretView, check_secret_name
+from node.cluster.vault_manager import SECRET_BYTES_MAX, EncryptionOverview, SecretView, check_secret_name
 from node.errors import Conflict
 from node.feature_levels import LINKED_SECRETS_LEVEL, UNANNOUNCED_LEVEL
 from node.features.secrets.locations import parse_secret_location, place_chars_max
 from node.features.secrets.queries import LinkSecretMutation, UnlinkSecretMutation
+from node.json_fields import Count, Envelope, Flattened
 
 TAG: Final = "workflows"
 
@@ -41,79 +39,82 @@ class RotateBody(Struct, frozen=True, forbid_unknown_fields=True):
     tenant: ShortText | None = None
 
 
-@Route("GET /v1/secrets", "listSecrets", Permission.WORKFLOWS, {200: "Secrets"}, problems=(503,))
-async def list_secrets(call: Call) -> AnyReply:
+Secrets = Annotated[list[SecretView], Envelope("Secrets", "secrets")]
+
+
+class Encryption(Struct, frozen=True):
+    """The encryption keys, and the number of rows that this request has re-encrypted."""
+
+    overview: Flattened[EncryptionOverview]
+    rewrapped: Count = 0
+
+
+@Route("GET /v1/secrets", "listSecrets", Permission.WORKFLOWS, problems=(503,))
+async def list_secrets(call: Call) -> Secrets:
     """List the names of the tenant's secrets, and the locations of linked ones. Values are never returned."""
-    return await _secrets_reply(call)
+    return await call.node.vault.list_secrets(callers_tenant())
 
 
 @Route(
     "PUT /v1/secrets/{name}",
     "putSecret",
     Permission.WRITE,
-    {200: "Secrets"},
-    body=SecretBody,
     problems=(400, 408, 413, 415, 422, 429, 503, 507),
     resource="Secret name",
     is_secret=True,
     row="secrets name",
     has_secret_body=True,
 )
-async def put(call: Call) -> AnyReply:
+async def put(call: Call, body: SecretBody) -> Secrets:
     """Create or replace a secret. Steps read it as `secrets.NAME`."""
-    fields = await call.read(SecretBody)
-    await call.node.vault.set_secret(callers_tenant(), call.parameters["name"], fields.value)
-    return await _secrets_reply(call)
+    await call.node.vault.set_secret(callers_tenant(), call.parameters["name"], body.value)
+    return await call.node.vault.list_secrets(callers_tenant())
 
 
 @Route(
     "DELETE /v1/secrets/{name}",
     "deleteSecret",
     Permission.WRITE,
-    {200: "Secrets"},
     problems=(404, 503),
     resource="Secret name",
     row="secrets name",
 )
-async def delete(call: Call) -> AnyReply:
+async def delete(call: Call) -> Secrets:
     """Delete a stored or linked secret."""
     await call.node.vault.delete_secret(callers_tenant(), call.parameters["name"])
-    return await _secrets_reply(call)
+    return await call.node.vault.list_secrets(callers_tenant())
 
 
 @Route(
     "PUT /v1/secrets/{name}/link",
     "linkSecret",
     Permission.WRITE,
-    {200: "Secrets"},
-    body=LinkBody,
     problems=(400, 408, 409, 413, 415, 422, 429, 503, 507),
     resource="Secret name",
     row="secrets name",
 )
-async def link(call: Call) -> AnyReply:
+async def link(call: Call, body: LinkBody) -> Secrets:
     """Link a secret to an external store, replacing any secret of that name. Nodes fetch it when a step reads it."""
-    name, place = call.parameters["name"], parse_secret_location((await call.read(LinkBody)).place)
+    name, place = call.parameters["name"], parse_secret_location(body.place)
     check_secret_name(name)
     _check_level(call)
     await call.call_leader(LinkSecretMutation(callers_tenant(), name, str(place)))
-    return await _secrets_reply(call)
+    return await call.node.vault.list_secrets(callers_tenant())
 
 
 @Route(
     "DELETE /v1/secrets/{name}/link",
     "unlinkSecret",
     Permission.WRITE,
-    {200: "Secrets"},
     problems=(404, 409, 503),
     resource="Secret name",
     row="secrets name",
 )
-async def unlink(call: Call) -> AnyReply:
+async def unlink(call: Call) -> Secrets:
     """Remove the link to an external secret. The external store is not changed."""
     _check_level(call)
     await call.call_leader(UnlinkSecretMutation(callers_tenant(), call.parameters["name"]))
-    return await _secrets_reply(call)
+    return await call.node.vault.list_secrets(callers_tenant())
 
 
 def _check_level(call: Call) -> None:
@@ -128,110 +129,44 @@ def _check_level(call: Call) -> None:
         )
 
 
-async def _secrets_reply(call: Call) -> Reply:
-    secrets = await call.node.vault.list_secrets(callers_tenant())
-    return Reply(as_json({"secrets": [_object_of(secret) for secret in secrets]}))
-
-
 @Route(
     "GET /v1/encryption",
     "getEncryption",
     Permission.CLUSTER_ADMIN,
-    {200: "Encryption"},
     tag="cluster",
     problems=(503,),
     is_dry_run=True,
 )
-async def encryption(call: Call) -> AnyReply:
+async def encryption(call: Call) -> Encryption:
     """List the master keys by id, and how much is encrypted under each."""
-    return await _encryption_reply(call, 0)
+    return Encryption(await call.node.vault.overview())
 
 
-@Route(
-    "POST /v1/encryption/rewrap",
-    "rewrapKeys",
-    Permission.CLUSTER_ADMIN,
-    {200: "Encryption"},
-    tag="cluster",
-    problems=(503,),
-)
-async def rewrap(call: Call) -> AnyReply:
+@Route("POST /v1/encryption/rewrap", "rewrapKeys", Permission.CLUSTER_ADMIN, tag="cluster", problems=(503,))
+async def rewrap(call: Call) -> Encryption:
     """Re-encrypt data keys and secrets under the current master key. If interrupted, call it again to continue."""
-    return await _encryption_reply(call, await call.node.vault.rewrap())
+    rewrapped = await call.node.vault.rewrap()
+    return Encryption(await call.node.vault.overview(), rewrapped)
 
 
 @Route(
     "POST /v1/encryption/data-keys",
     "newDataKey",
     Permission.CLUSTER_ADMIN,
-    {200: "Encryption"},
     tag="cluster",
-    body=RotateBody,
     body_optional=True,
     problems=(400, 408, 413, 415, 429, 503),
 )
-async def new_data_key(call: Call) -> AnyReply:
+async def new_data_key(call: Call, body: RotateBody) -> Encryption:
     """Create a new data key for a tenant. It encrypts all values from now on."""
-    fields = await call.read(RotateBody)
-    await call.node.vault.new_data_key(fields.tenant or callers_tenant())
-    return await _encryption_reply(call, 0)
+    await call.node.vault.new_data_key(body.tenant or callers_tenant())
+    return Encryption(await call.node.vault.overview())
 
 
 @Route(
-    "POST /v1/encryption/link-key",
-    "newLinkKey",
-    Permission.CLUSTER_ADMIN,
-    {200: "Encryption"},
-    tag="cluster",
-    problems=(409, 503),
+    "POST /v1/encryption/link-key", "newLinkKey", Permission.CLUSTER_ADMIN, tag="cluster", problems=(409, 503)
 )
-async def new_link_key(call: Call) -> AnyReply:
+async def new_link_key(call: Call) -> Encryption:
     """Rotate the key for signed links. All existing signed links stop working."""
     await call.node.vault.new_link_key()
-    return await _encryption_reply(call, 0)
-
-
-async def _encryption_reply(call: Call, rewrapped: int) -> Reply:
-    found = await call.node.vault.overview()
-    response: dict[str, Any] = {
-        "encrypt_payloads": found.encrypts,
-        "master_key": found.current or None,
-        "master_keys": found.masters,
-        "in_use": found.in_use,
-        "tenants": found.tenants,
-        "rewrapped": rewrapped,
-    }
-    return Reply(as_json(response))
-
-
-def _object_of(secret: SecretView) -> dict[str, Any]:
-    return {
-        "name": secret.name,
-        "created_at": time_text(secret.created_at),
-        "changed_at": time_text(secret.changed_at),
-        "place": secret.place,
-    }
-
-
-SCHEMAS: Final[dict[str, Json]] = {
-    "Secrets": object_of(
-        {
-            "secrets": {
-                "type": "array",
-                "items": object_of(
-                    {"name": TEXT, "created_at": TIME, "changed_at": TIME, "place": TEXT_OR_NULL}
-                ),
-            }
-        }
-    ),
-    "Encryption": object_of(
-        {
-            "encrypt_payloads": {"type": "boolean"},
-            "master_key": TEXT_OR_NULL,
-            "master_keys": {"type": "array", "items": TEXT},
-            "in_use": {"type": "object", "additionalProperties": COUNT},
-            "tenants": {"type": "object", "additionalProperties": COUNT},
-            "rewrapped": COUNT,
-        }
-    ),
-}
+    return Encryption(await call.node.vault.overview())

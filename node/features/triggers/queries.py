@@ -94,6 +94,7 @@ from node.features.triggers.views import (
     schedules_by_calendar,
     visible_schedules,
 )
+from node.pages import Page
 from node.tenants import key_of
 from node.values.encrypted_format import ENCRYPTED_MARKER
 from node.values.fields import Plain, Value
@@ -136,20 +137,6 @@ _TRIES: Final = 10
 """The most attempts at an update. An attempt fails if a concurrent decision has moved the watermark."""
 
 
-class SchedulePage(Struct, frozen=True, array_like=True):
-    """A page of schedules, sorted by name."""
-
-    items: list[ScheduleView]
-    cursor: str | None
-
-
-class CalendarPage(Struct, frozen=True, array_like=True):
-    """A page of calendars, sorted by name. It has fewer items if the calendars are large."""
-
-    items: list[CalendarView]
-    cursor: str | None
-
-
 class ScheduleLogPage(Struct, frozen=True, array_like=True):
     """A page of a schedule's log, newest first."""
 
@@ -169,7 +156,7 @@ class GetSchedule(Query[ScheduleView], frozen=True, tag=1):
         return schedule_view(leader, (self.tenant, self.name), _UPCOMING_COUNT)
 
 
-class ListSchedules(Query[SchedulePage], frozen=True, tag=2):
+class ListSchedules(Query[Page[ScheduleView]], frozen=True, tag=2):
     """Lists the schedules of a tenant that the caller may see."""
 
     method = "engine.schedules"
@@ -178,7 +165,7 @@ class ListSchedules(Query[SchedulePage], frozen=True, tag=2):
     limit: int
     cursor: str | None
 
-    async def execute(self, leader: Coordinator) -> SchedulePage:
+    async def execute(self, leader: Coordinator) -> Page[ScheduleView]:
         limit = min(self.limit, _LIST_MAX)
         after = self.cursor or ""
         schedules, sees = SCHEDULES.of(leader.state), leader.authorizer.visibility_filter()
@@ -194,7 +181,7 @@ class ListSchedules(Query[SchedulePage], frozen=True, tag=2):
                 views.append(schedule_view(leader, (self.tenant, name), 1, is_detailed=False))
             if number % _CHUNK_SIZE == 0:
                 await asyncio.sleep(0)
-        return SchedulePage(views, page[-1] if len(names) > limit else None)
+        return Page(views, page[-1] if len(names) > limit else None)
 
 
 class ListScheduledTimes(Query[list[ScheduledTimeView]], frozen=True, tag=3):
@@ -532,7 +519,7 @@ class DeleteCalendar(Mutation[None], frozen=True, tag=130):
             raise Conflict(f"schedules go by {self.name!r}: change them first") from None
 
 
-class ListCalendars(Query[CalendarPage], frozen=True, tag=5):
+class ListCalendars(Query[Page[CalendarView]], frozen=True, tag=5):
     """Lists a tenant's calendars by name, or only the one called `name`. Raises `NotFound`."""
 
     method = "engine.schedules"
@@ -542,7 +529,7 @@ class ListCalendars(Query[CalendarPage], frozen=True, tag=5):
     limit: int = 1
     cursor: str | None = None
 
-    async def execute(self, leader: Coordinator) -> CalendarPage:
+    async def execute(self, leader: Coordinator) -> Page[CalendarView]:
         rows, users = CALENDARS.of(leader.state), schedules_by_calendar(leader, self.tenant)
         if self.name is not None:
             if (self.tenant, self.name) not in rows:
@@ -562,7 +549,7 @@ class ListCalendars(Query[CalendarPage], frozen=True, tag=5):
             items.append(
                 calendar_view(name, row, visible_schedules(leader, self.tenant, users.get(name, [])))
             )
-        return CalendarPage(items, items[-1].name if len(items) < len(names) else None)
+        return Page(items, items[-1].name if len(items) < len(names) else None)
 
 
 # ---- on the leader ----------------------------------------------------------------------------------------------

@@ -10,22 +10,28 @@ import contextlib
 import logging
 import time
 from collections.abc import Iterator
-from typing import Annotated, Any, Final, Literal
+from typing import Annotated, Final, Literal
 
-import msgspec
 from msgspec import Meta, Struct
 
-from node.api.openapi.schema import UPDATE_PROBLEMS, query
+from node.api.openapi.schema import UPDATE_PROBLEMS
 from node.api.responses.problems import ApiError
-from node.api.responses.render import range_object, time_text
-from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
-from node.cluster.admin import MemberView, TokenView
+from node.cluster.admin import MemberView
 from node.errors import NotFound, Problem
-from node.features.cluster.members.openapi import SCHEMAS as SCHEMAS
-from node.sites import site_of, user_labels
+from node.features.cluster.members.responses import (
+    Cluster,
+    Leadership,
+    Leaving,
+    Member,
+    Members,
+    NewToken,
+    Tokens,
+    TrustState,
+)
+from node.json_fields import Doc
 
 TAG: Final = "cluster"
 TAG_ABOUT: Final = "Members, votes, join tokens, drains, backup"
@@ -83,200 +89,165 @@ class TrustBody(Struct, frozen=True, forbid_unknown_fields=True):
     finish: bool = False
 
 
-@Route("GET /v1/cluster", "getCluster", Permission.CLUSTER, {200: "Cluster"}, problems=(400, 503))
-async def view(call: Call) -> AnyReply:
+@Route("GET /v1/cluster", "getCluster", Permission.CLUSTER, problems=(400, 503))
+async def view(call: Call) -> Cluster:
     """Get the cluster's leader, its fault tolerance, and the changes in progress.
 
     `answered_by` and `time` refer to the node that received the request.
     """
     call.query()
-    document = msgspec.to_builtins(await call.node.admin.view())
-    document["answered_by"] = str(call.node.facts().get("node_id", ""))
-    document["time"] = time_text(time.time())
-    return Reply(as_json(document))
+    return Cluster(await call.node.admin.view(), str(call.node.facts().get("node_id", "")), time.time())
 
 
-@Route("GET /v1/cluster/members", "listMembers", Permission.CLUSTER, {200: "Members"}, problems=(400, 503))
-async def list_members(call: Call) -> AnyReply:
+@Route("GET /v1/cluster/members", "listMembers", Permission.CLUSTER, problems=(400, 503))
+async def list_members(call: Call) -> Members:
     """List all nodes with their voting role, status and load.
 
     The leader comes first. The others are sorted by voting role and ID.
     """
     call.query()
-    members = await call.node.admin.members()
-    return Reply(as_json({"members": [_member_object(member) for member in sorted(members, key=_sort_key)]}))
+    return [Member.of(member) for member in sorted(await call.node.admin.members(), key=_sort_key)]
 
 
 @Route(
     "POST /v1/cluster/members/{id}/drain",
     "drainMember",
     Permission.CLUSTER_OPERATE,
-    {202: "Member"},
-    body=DrainBody,
+    statuses=(202,),
     body_optional=True,
     problems=UPDATE_PROBLEMS,
     row="members id",
 )
-async def drain(call: Call) -> AnyReply:
+async def drain(call: Call, body: DrainBody) -> Member:
     """Drain a node, so that it gets no new tasks, or cancel a drain. Name it by ID, ID prefix or host:port."""
-    fields = await call.read(DrainBody)
-    if fields.within_s is not None and not fields.on:
+    if body.within_s is not None and not body.on:
         message = "within_s begins a drain, and on=false takes one back: give one of them"
         raise ApiError("invalid_value", message, problems=[Problem("within_s", message)])
     with _not_found_hint(_MEMBERS_LIST):
-        view = await call.node.admin.drain(_node_parameter(call), on=fields.on, within_s=fields.within_s)
-    return Reply(as_json(_member_object(view)), status=202)
+        view = await call.node.admin.drain(_node_parameter(call), on=body.on, within_s=body.within_s)
+    return Member.of(view)
 
 
 @Route(
     "POST /v1/cluster/members/{id}/pause",
     "pauseMember",
     Permission.CLUSTER_OPERATE,
-    {202: "Member"},
-    body=PauseBody,
+    statuses=(202,),
     body_optional=True,
     problems=UPDATE_PROBLEMS,
     row="members id",
 )
-async def pause(call: Call) -> AnyReply:
+async def pause(call: Call, body: PauseBody) -> Member:
     """Pause or resume the assignment of tasks to a node. Its role as a leader or voter is not affected."""
-    fields = await call.read(PauseBody)
-    view = await call.node.admin.pause(
-        _node_parameter(call), on=fields.on, by=fields.by, reason=fields.reason
-    )
-    return Reply(as_json(_member_object(view)), status=202)
+    view = await call.node.admin.pause(_node_parameter(call), on=body.on, by=body.by, reason=body.reason)
+    return Member.of(view)
 
 
 @Route(
     "DELETE /v1/cluster/members/{id}",
     "removeMember",
     Permission.CLUSTER_ADMIN,
-    {204: None},
-    parameters=(
-        query("force", {"enum": ["0", "1"]}, "1: even though it lives."),
-        query("revoke", {"enum": ["0", "1"]}, "1: cut it off now, and replace the keys that it knows."),
-    ),
     problems=UPDATE_PROBLEMS,
     row="members id",
 )
-async def remove(call: Call) -> AnyReply:
+async def remove(
+    call: Call,
+    *,
+    force: Annotated[bool, Doc("1: even though it lives.")] = False,
+    revoke: Annotated[bool, Doc("1: cut it off now, and replace the keys that it knows.")] = False,
+) -> None:
     """Remove a node permanently. The response is 409 if it is alive and not drained.
 
     `force` removes it even if it is alive. `revoke` cuts it off without its cooperation, and rotates the keys that it
     knows.
     """
-    query = call.query()
-    force, revoke = query.flag("force"), query.flag("revoke")
     with _not_found_hint(_MEMBERS_LIST):
         if revoke:
             await call.node.admin.revoke(_node_parameter(call))
         else:
             await call.node.admin.remove(_node_parameter(call), force=force)
-    return Reply(b"", status=204, content_type="")
 
 
 @Route(
     "POST /v1/cluster/trust",
     "replaceTrust",
     Permission.CLUSTER_ADMIN,
-    {202: "TrustState"},
-    body=TrustBody,
+    statuses=(202,),
     problems=UPDATE_PROBLEMS,
 )
-async def replace_trust(call: Call) -> AnyReply:
+async def replace_trust(call: Call, body: TrustBody) -> TrustState:
     """Rotate the cluster's CA or its gossip keys without downtime.
 
     The response is sent once the rotation is accepted. The cluster's `trust` field shows when it is complete.
     """
-    fields = await call.read(TrustBody)
-    return Reply(
-        as_json({"trust": await call.node.admin.replace_trust(fields.replace, finish=fields.finish)}),
-        status=202,
-    )
+    return await call.node.admin.replace_trust(body.replace, finish=body.finish)
 
 
 @Route(
     "POST /v1/cluster/leave",
     "leaveCluster",
     Permission.CLUSTER_ADMIN,
-    {202: "Leaving"},
+    statuses=(202,),
     problems=UPDATE_PROBLEMS,
     is_node_local=True,
 )
-async def leave(call: Call) -> AnyReply:
+async def leave(call: Call) -> Leaving:
     """Drain the node that receives this request, remove it from the cluster, and stop it."""
     if call.request.body_exists:
         await call.body()
     await call.node.admin.leave()
-    return Reply(as_json({"leaving": str(call.node.facts().get("node_id", ""))}), status=202)
+    return str(call.node.facts().get("node_id", ""))
 
 
 @Route(
     "POST /v1/cluster/leadership",
     "transferLeadership",
     Permission.CLUSTER_OPERATE,
-    {200: "Leadership"},
-    body=LeadershipBody,
     body_optional=True,
     problems=UPDATE_PROBLEMS,
     is_audited=True,
 )
-async def leadership(call: Call) -> AnyReply:
+async def leadership(call: Call, body: LeadershipBody) -> Leadership:
     """Transfer leadership to another voter."""
-    fields = await call.read(LeadershipBody)
     with _not_found_hint(_MEMBERS_LIST):
-        return Reply(as_json({"leader_id": await call.node.admin.transfer_leadership(fields.to)}))
+        return await call.node.admin.transfer_leadership(body.to)
 
 
 @Route(
     "POST /v1/cluster/tokens",
     "createToken",
     Permission.CLUSTER_ADMIN,
-    {201: "NewToken"},
-    body=TokenBody,
+    statuses=(201,),
     body_optional=True,
     problems=UPDATE_PROBLEMS,
     is_secret=True,
 )
-async def create_token(call: Call) -> AnyReply:
+async def create_token(call: Call, body: TokenBody) -> NewToken:
     """Create a join token. Its secret text is shown only in this response."""
-    fields = await call.read(TokenBody)
     token = await call.node.admin.create_token(
-        role=fields.role, ttl_s=fields.ttl_s, uses=fields.uses, note=fields.note
+        role=body.role, ttl_s=body.ttl_s, uses=body.uses, note=body.note
     )
-    return Reply(as_json({**_token_object(token), "text": token.text}), status=201)
+    assert token.text is not None, "a new token has its text"
+    return NewToken(token, token.text)
 
 
-@Route(
-    "GET /v1/cluster/tokens",
-    "listTokens",
-    Permission.CLUSTER_ADMIN,
-    {200: "Tokens"},
-    problems=(400, 503),
-    is_dry_run=True,
-)
-async def list_tokens(call: Call) -> AnyReply:
+@Route("GET /v1/cluster/tokens", "listTokens", Permission.CLUSTER_ADMIN, problems=(400, 503), is_dry_run=True)
+async def list_tokens(call: Call) -> Tokens:
     """List the join tokens that can still be used."""
     call.query()
-    tokens = sorted(await call.node.admin.tokens(), key=lambda token: -token.created_at)
-    return Reply(as_json({"tokens": [_token_object(token) for token in tokens]}))
+    return sorted(await call.node.admin.tokens(), key=lambda token: -token.created_at)
 
 
 @Route(
-    "DELETE /v1/cluster/tokens/{id}",
-    "revokeToken",
-    Permission.CLUSTER_ADMIN,
-    {204: None},
-    problems=(404, 429, 503, 507),
+    "DELETE /v1/cluster/tokens/{id}", "revokeToken", Permission.CLUSTER_ADMIN, problems=(404, 429, 503, 507)
 )
-async def revoke_token(call: Call) -> AnyReply:
+async def revoke_token(call: Call) -> None:
     """Revoke a join token, so that no more nodes can join with it."""
     token_id = call.parameters["id"]
     with _not_found_hint(_TOKENS_LIST):
         if not 0 < len(token_id) <= 100:
             raise NotFound(f"no join token has the id {token_id[:100]!r}")
         await call.node.admin.revoke_token(token_id)
-    return Reply(b"", status=204, content_type="")
 
 
 _MEMBERS_LIST: Final = "`thaiyyal-node members` shows the nodes (`GET /v1/cluster/members`)."
@@ -308,29 +279,3 @@ _VOTES: Final = {"leader": 0, "voter": 1, "learner": 2, "standby": 3, "none": 4}
 
 def _sort_key(member: MemberView) -> tuple[int, str]:
     return _VOTES[member.vote], member.id
-
-
-def _member_object(member: MemberView) -> dict[str, Any]:
-    document: dict[str, Any] = msgspec.to_builtins(member)
-    document["labels"] = user_labels(member.labels)
-    document |= site_of(member.labels).to_document()
-    document["joined_at"] = time_text(member.joined_at)
-    document["expected_empty"] = range_object(member.expected_empty)
-    if member.gone_by is not None:
-        document["gone_by"] = time_text(member.gone_by)
-    if member.paused_since is not None:
-        document["paused_since"] = time_text(member.paused_since)
-    if member.certificate_expires_at is not None:
-        document["certificate_expires_at"] = time_text(member.certificate_expires_at)
-    return document
-
-
-def _token_object(token: TokenView) -> dict[str, Any]:
-    return {
-        "id": token.id,
-        "role": token.role,
-        "created_at": time_text(token.created_at),
-        "expires_at": time_text(token.expires_at),
-        "uses_left": token.uses_left,
-        "note": token.note,
-    }

@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
+from msgspec import Struct
 from msgspec import json as msgspec_json
 
 from node import features
@@ -16,9 +17,11 @@ from node.api.responses.render import time_text
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import INLINE_DECODE_BYTES_MAX, Call
+from node.api.signatures import Response
 from node.authorization.permissions import Permission
 from node.coordinator.engine import ForwardingEngine
 from node.features.cluster.status.sbom import bill_of_materials
+from node.json_fields import OmitIfNone
 from node.language.catalogue.custom_steps import describe_package_step
 from node.language.catalogue.functions import describe_functions
 from node.language.schema import with_custom_types, workflow_schema
@@ -33,25 +36,32 @@ _CYCLONEDX: Final = "application/vnd.cyclonedx+json"
 _METRICS_MEDIA_TYPES: Final = ("application/openmetrics-text", "text/plain", "text/*", "*/*")
 
 
-@Route("GET /healthz", "getHealthz", Permission.OPEN, {200: "Health"})
-async def healthz(call: Call) -> AnyReply:
+class Health(Struct, frozen=True):
+    """The result of a health check."""
+
+    status: str
+    reason: OmitIfNone[str] = None
+
+
+@Route("GET /healthz", "getHealthz", Permission.OPEN)
+async def healthz(call: Call) -> Health:
     """Check liveness. The response is 200 as long as the process can respond.
 
     The check depends on nothing else, so it is suitable for a liveness probe.
     """
-    return Reply(b'{"status":"healthy"}\n')
+    return Health("healthy")
 
 
 @Route(
     "GET /readyz",
     "getReadyz",
     Permission.OPEN,
-    {200: "Health", 503: "Health"},
+    statuses=(200, 503),
     parameters=(
         query("reads", {"enum": ["0", "1"]}, "1: 200 also in a region that is cut off and answers reads."),
     ),
 )
-async def readyz(call: Call) -> AnyReply:
+async def readyz(call: Call) -> Health | Response[Health]:
     """Check readiness. The response is 200 if the node accepts new executions.
 
     That requires a known leader that responds, which can be this node or another.
@@ -61,7 +71,7 @@ async def readyz(call: Call) -> AnyReply:
         if not await vicinity.reads.can_answer():
             return _not_ready(reason)
         if call.request.rel_url.query.get("reads") in ("1", "true", ""):
-            return Reply(as_json({"status": "reads_only", "reason": reason}))
+            return Health("reads_only", reason)
         return _not_ready(reason, "reads_only")
     reason = call.node.ready()
     if not reason and isinstance(call.node.engine, ForwardingEngine):
@@ -69,11 +79,11 @@ async def readyz(call: Call) -> AnyReply:
         if leader.problem:
             who = f"the leader ({leader.leader_id})" if leader.leader_id else "a leader"
             reason = f"{who} does not answer: {leader.problem}"
-    return _not_ready(reason) if reason else Reply(b'{"status":"ready"}\n')
+    return _not_ready(reason) if reason else Health("ready")
 
 
-def _not_ready(reason: str, status: str = "not_ready") -> Reply:
-    return Reply(as_json({"status": status, "reason": reason}), status=503, headers=b"Retry-After: 1\r\n")
+def _not_ready(reason: str, status: str = "not_ready") -> Response[Health]:
+    return Response(Health(status, reason), status=503, headers=b"Retry-After: 1\r\n")
 
 
 @Route("GET /v1/status", "getStatus", Permission.CLUSTER, {200: "Status"})
@@ -298,5 +308,4 @@ SCHEMAS: Final[dict[str, Json]] = {
             },
         }
     ),
-    "Health": object_of({"status": TEXT, "reason": TEXT}, optional=("reason",)),
 }

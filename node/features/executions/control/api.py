@@ -36,8 +36,9 @@ from node.api.requests.bodies import (
 )
 from node.api.requests.idempotency import idempotency_key_of
 from node.api.requests.short_ids import execution_id_of
+from node.api.responses.json_types import render
 from node.api.responses.problems import ApiError, invalid_value
-from node.api.responses.render import execution_reply, time_or_null, time_text, write_object
+from node.api.responses.render import execution_reply, time_or_null, time_text
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import CHECKED_ON_LOOKUP, Route
 from node.api.server import Call
@@ -372,7 +373,7 @@ def _why_object(why: ExecutionExplanation) -> dict[str, Any]:
         "to_change": why.to_change,
         "reasons": [_reason_object(reason) for reason in why.reasons],
         "more": why.more,
-        "writes": [write_object(write) for write in why.writes],
+        "writes": [render(write) for write in why.writes],
         "more_writes": why.has_more_writes,
     }
 

@@ -11,7 +11,8 @@ from msgspec import json as msgspec_json
 from msgspec.structs import replace
 
 from node.api.openapi.schema import CREATE_PROBLEMS, CURSOR_QUERY, LIMIT_QUERY, TEXT, TIME, Json, query
-from node.api.regions import check_not_cut_off, is_stale_read, stale_read_headers
+from node.api.regions import check_not_cut_off, stale_read_headers
+from node.api.requests.consistency import Consistency
 from node.api.requests.idempotency import key_as_sent
 from node.api.requests.short_ids import execution_id_of
 from node.api.responses.event_streams import event_stream
@@ -25,7 +26,7 @@ from node.api.responses.render import (
     value_json,
 )
 from node.api.responses.replies import AnyReply, Reply, as_json
-from node.api.router import CHECKED_ON_LOOKUP, CONSISTENCY_QUERY, Route
+from node.api.router import CHECKED_ON_LOOKUP, Route
 from node.api.server import Call
 from node.api.shared.queries import GetHistory, ListExecutions
 from node.authorization.permissions import Permission
@@ -168,17 +169,16 @@ async def start_batch(call: Call) -> AnyReply:
         query("steps", {"enum": ["0", "1"]}, "1 adds the state of each step."),
         query("inputs", {"enum": ["0", "1"]}, "1 adds its inputs."),
         WAIT_QUERY,
-        CONSISTENCY_QUERY,
     ),
     problems=(400, 404, 503),
     resource=CHECKED_ON_LOOKUP,
     is_region_local=True,
 )
-async def get_execution(call: Call) -> AnyReply:
+async def get_execution(call: Call, *, consistency: Consistency = "strong") -> AnyReply:
     """Get an execution."""
     query = call.query()
     wait_s = query.number("wait_s")
-    stale = is_stale_read(query)
+    stale = consistency == "stale"
     execution_id, steps = await execution_id_of(call), query.flag("steps")
     if not query.flag("inputs") or call.node.level() < EXECUTION_INPUTS_LEVEL:
         view = await call.node.engine.get(execution_id, steps=steps, wait_s=wait_s, stale=stale)
@@ -207,16 +207,15 @@ async def get_execution(call: Call) -> AnyReply:
         LIMIT_QUERY,
         CURSOR_QUERY,
         query("cursors", {"enum": ["0", "1"]}, "1 adds to each the cursor that goes on behind it."),
-        CONSISTENCY_QUERY,
     ),
     problems=(400, 503),
     resource=CHECKED_ON_LOOKUP,
     is_region_local=True,
 )
-async def list_executions(call: Call) -> AnyReply:
+async def list_executions(call: Call, *, consistency: Consistency = "strong") -> AnyReply:
     """List executions, newest first."""
     query = call.query()
-    stale = is_stale_read(query)
+    stale = consistency == "stale"
     status = query.get("status")
     if status is not None and status not in _STATUSES:
         raise invalid_query("status", f"{status[:50]!r} is not a status; there are {', '.join(_STATUSES)}")

@@ -123,27 +123,6 @@ SCHEMAS: Final[dict[str, Json]] = {
             },
         }
     ),
-    "Write": object_of(
-        {
-            "execution_id": {**TEXT, "description": "The execution that has the step, which may be a child."},
-            "step": TEXT,
-            "path": {"type": "array", "items": COUNT, "description": "Loop path; empty outside loops."},
-            "in_doubt": {"type": "boolean", "description": "Whether the write may have taken effect."},
-            "key": {
-                **TEXT_OR_NULL,
-                "description": "The idempotency key under which it may have taken effect.",
-            },
-            "retry_key": {
-                **TEXT_OR_NULL,
-                "description": "The key that a retry or redrive would send, with * for the index of each remaining "
-                "loop iteration. It is null if the write would not be sent again.",
-            },
-            "resolve": {
-                **TEXT_OR_NULL,
-                "description": "The command that supplies its result, if there is one.",
-            },
-        }
-    ),
     "ExecutionError": object_of(
         {
             "code": TEXT,

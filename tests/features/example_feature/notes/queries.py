@@ -9,17 +9,19 @@ from node.features.notes import state
 
 from node.cluster.rpc.queries import Mutation, Query
 from node.errors import NotFound
+from node.json_fields import Timestamp, schema_name
 from node.values.fields import Value
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 
+@schema_name("Note")
 class NoteView(Struct, frozen=True, array_like=True):
     """The leader's response: a note's text and the time of its last change."""
 
     text: Value
-    changed_at: float
+    changed_at: Timestamp
 
 
 class GetNote(Query[NoteView], frozen=True):

@@ -1,0 +1,115 @@
+"""The responses of /v1/autoscale: the demand for workers, and the capacity of nodes."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Struct
+
+from node.api.openapi.schema import COUNT
+from node.coordinator.leader.scheduling.pool_demand import PoolDemand
+from node.coordinator.operations import QueueDemand, WaitingByRegion
+from node.json_fields import (
+    Convert,
+    Count,
+    Doc,
+    JsonName,
+    OmitIfEmpty,
+    OmitIfNone,
+    Rounded,
+    Schema,
+    Undocumented,
+    from_fields,
+)
+from node.language.messages import ResourceSize
+from node.language.policies.placement import to_policy_fields
+from node.language.policies.resources import amounts_of
+from node.sites import site_of, user_labels
+from node.worker.autoscaling.scaler import ScalingCapacity
+
+Amounts = Annotated[
+    Annotated[ResourceSize, Convert(amounts_of), Schema(additionalProperties=COUNT)] | None,
+    Doc("`cpu` in thousandths of a processor, `memory` in bytes, and what is counted."),
+]
+
+
+class WorkerDemand(Struct, frozen=True):
+    """The load of one queue or of all queues, and the number of workers that it needs."""
+
+    workers_desired: Annotated[
+        Count, Doc("Nodes without a vote that there should be, beside the voters' own runners.")
+    ]
+    workers: Count
+    backlog: Count
+    oldest_age_s: Annotated[float, Rounded(3), Doc("How long the first of the backlog has waited.")]
+    drain_per_s: Annotated[float, Rounded(3), Doc("Tasks handed out per second, of late.")]
+    load: Annotated[float, Rounded(3), Doc("Runners that would be busy all the time.")]
+    slots: Count
+    slots_busy: Annotated[float, Rounded(3)]
+    slots_voters: Count
+    by_region: Annotated[WaitingByRegion, JsonName("backlog_by_region")]
+
+    @classmethod
+    def of(cls, view: QueueDemand, slots_per_worker: int) -> WorkerDemand:
+        """Compute the demand. `slots_per_worker` is the size of a new worker; 0 means the current average."""
+        worker_slots = slots_per_worker or (view.slots - view.slots_voters) / max(view.workers, 1) or 1.0
+        desired = ScalingCapacity(worker_slots, view.slots_voters).number_for(view.load)
+        return from_fields(cls, view, workers_desired=desired)
+
+
+class Autoscale(Struct, frozen=True):
+    """The demand in total and by queue."""
+
+    total: WorkerDemand
+    queues: dict[str, WorkerDemand]
+
+
+class TaskGroup(Struct, frozen=True):
+    """A `WorkGroup`, with its region separated from its labels."""
+
+    queue: str
+    labels: dict[str, str]
+    size: Amounts
+    is_steady: Annotated[bool, Doc("They stay off pre-emptible nodes.")]
+    needs_walls: bool
+    running: Count
+    waiting: Annotated[Count, Doc("For a node; not for a quota, or in a paused queue.")]
+    load: Annotated[
+        float,
+        Rounded(3),
+        Doc("Runners that they would keep busy; with a size: how many that wait should run at once."),
+    ]
+    region: Annotated[OmitIfNone[str], Doc("Where they require one.")] = None
+    prefer: Undocumented[OmitIfNone[list[str]]] = None
+
+
+class NodeCapacity(Struct, frozen=True):
+    """A `MemberCapacity`, with its region separated from its labels."""
+
+    id: str
+    labels: Annotated[dict[str, str], Convert(user_labels)]
+    queues: Annotated[list[str] | None, Doc("null: every queue.")]
+    slots: Count
+    offer: Amounts
+    held: Amounts
+    has_walls: Annotated[bool | None, Doc("null: not told to this leader.")]
+    takes_tasks: bool
+    region: Annotated[OmitIfEmpty[str], Doc("Left out if it names none.")]
+
+
+class AutoscaleWork(Struct, frozen=True):
+    """The tasks by their node requirements, and the capacity of each node."""
+
+    needs: list[TaskGroup]
+    nodes: list[NodeCapacity]
+
+    @classmethod
+    def of(cls, found: PoolDemand) -> AutoscaleWork:
+        """Convert the leader's response."""
+        return cls(
+            [from_fields(TaskGroup, each, **to_policy_fields(each.labels)) for each in found.needs],
+            [
+                from_fields(NodeCapacity, each, region=site_of(each.labels).region)
+                for each in found.capacities
+            ],
+        )
