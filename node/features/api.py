@@ -10,6 +10,7 @@ from msgspec import json as msgspec_json
 from node.api.dependencies import ApiDependencies
 from node.api.openapi.document import build_openapi_document
 from node.api.openapi.schema import Json
+from node.api.openapi.type_schemas import response_schema_name
 from node.api.router import Route
 from node.api.server import ApiServer
 from node.authorization.permissions import Permission
@@ -41,7 +42,7 @@ def routes_of(feature: Feature) -> list[Route]:
 
 
 def routes() -> list[Route]:
-    """Return the routes of all features. Raises `ValueError` for a duplicate route, operation ID or body name."""
+    """Return the routes of all features. Raises `ValueError` for a duplicate route, operation ID or type name."""
     given = [(feature, route) for feature in features() for route in routes_of(feature)]
     merge_unique(
         "route", [(feature, re.sub(r"\w+}", "…}", route.request), route) for feature, route in given]
@@ -50,11 +51,16 @@ def routes() -> list[Route]:
     merge_unique(
         "body", [(feature, route.body.__name__, route.body) for feature, route in given if route.body]
     )
+    responses = [(feature, kind) for feature, route in given for kind in route.responses.values()]
+    merge_unique(
+        "schema",
+        [(feature, name, kind) for feature, kind in responses if (name := response_schema_name(kind))],
+    )
     return [route for _, route in given]
 
 
 def schemas() -> dict[str, Json]:
-    """Return the OpenAPI schemas by name. Raises `ValueError` if different schemas have the same name."""
+    """Return the hand-written schemas by name. Raises `ValueError` if different schemas have the same name."""
     given = [(feature, feature.module("api").get("SCHEMAS", {})) for feature in features()]
     return merge_unique(
         "schema", [(feature, name, found[name]) for feature, found in given for name in found]

@@ -11,6 +11,7 @@ from msgspec import Meta, Raw, UnsetType
 
 from node.api.annotations import (
     converted_type,
+    find_marker,
     has_fields,
     json_fields,
     split_markers,
@@ -139,6 +140,15 @@ class SchemaBuilder:
         if self._owners.setdefault(name, owner) != owner:
             raise ValueError(f"{self._owners[name]} and {owner} both have the schema name {name}")
         return is_new
+
+
+def response_schema_name(kind: Any) -> str | None:
+    """Return the name that `SchemaBuilder.response` gives a type, without the cost of building its schema."""
+    if envelope := find_marker(split_markers(kind)[1], Envelope):
+        return envelope.name
+    if kind in SCHEMA_NAMES:
+        return SCHEMA_NAMES[kind][0]
+    return str(kind.__name__) if has_fields(kind) else None
 
 
 def _nullable(schema: Json) -> Json:
