@@ -20,9 +20,10 @@ from cli.analytics.formatting import (
     share_text,
 )
 from cli.common.approval_options import change_request_options
-from cli.common.options import CommandGroup, duration_s, json_option, node_option
+from cli.common.options import CommandGroup, json_option, node_option
 from cli.ui.output import age_text, note, one_line, print_json
 from node.language.durations import DurationInvalid, parse_duration_or_days
+from node.request_times import duration_s
 from thaiyyal.api.analytics.queries import JsonObject
 
 _DAY_S: Final = 86400

@@ -3,28 +3,24 @@
 from __future__ import annotations
 
 import re
-from contextlib import suppress
 from datetime import UTC, datetime
 
 import click
 
-from cli.common.options import duration_s
-from node.language.datetimes import parse_iso_datetime
+from node.request_times import parse_time
 
 
 def _parse_time(context: click.Context, parameter: click.Parameter, value: str | None) -> float | None:
     """Parse `2h` (ago), `2026-12-17` or `2026-12-17T08:00:00+01:00` as Unix time. The default zone is UTC."""
     if value is None:
         return None
-    if re.fullmatch("[12][0-9]{7}", value) is None:  # 20261217 is a date, not a number of seconds.
-        with suppress(ValueError):
-            return datetime.now(UTC).timestamp() - duration_s(value)
+    # A number alone means seconds ago, but 20261217 is a date.
+    is_seconds = re.fullmatch(r"(?![12][0-9]{7}\Z)\s*[0-9]{1,9}(\.[0-9]{1,3})?\s*", value)
     try:
-        found = parse_iso_datetime(value)
+        return parse_time(f"{value.strip()}s" if is_seconds else value, now=datetime.now(UTC).timestamp())
     except ValueError:
         text = f"{value!r} is no time; give a date (2026-12-17), a date with a time, or how long ago: 90s, 5m, 2h, 1d"
         raise click.BadParameter(text, context, parameter) from None
-    return (found if found.tzinfo else found.replace(tzinfo=UTC)).timestamp()
 
 
 since_option = click.option(

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import shlex
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -15,6 +14,7 @@ from click.shell_completion import CompletionItem
 from cli.common import exits
 from cli.common.files import file_value, parse_argument, print_source_warnings, read_object
 from cli.ui.hints import NODE_OPTION_KEY
+from node.request_times import duration_s
 from thaiyyal._transport.connection import DEFAULT_ADDRESS, normalize_address
 from thaiyyal.api.workflows.names import VersionPin, split_name
 from thaiyyal.errors import ApiError
@@ -223,14 +223,6 @@ def parse_text_pairs(
             raise click.BadParameter(f"{value!r} is not NAME=VALUE", context, parameter)
         pairs[name] = text
     return pairs
-
-
-def duration_s(text: str) -> float:
-    """Convert `90`, `90s`, `5m`, `2h` or `1d` to seconds. Raises `ValueError` for anything else."""
-    found = re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]{1,3})?)(s|m|min|h|d)?", text.strip().lower(), re.ASCII)
-    if found is None:
-        raise ValueError(f"{text!r} is not a time; give seconds, or 90s, 5m, 2h, 1d")
-    return float(found[1]) * {None: 1, "s": 1, "m": 60, "min": 60, "h": 3600, "d": 86400}[found[2]]
 
 
 class DurationParam(click.ParamType):  # type: ignore[type-arg]  # not generic in older click releases

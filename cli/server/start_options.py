@@ -13,7 +13,7 @@ import click
 
 from cli.common import exits
 from cli.common.addresses import parse_address
-from cli.common.options import duration_s, proxies_of
+from cli.common.options import proxies_of
 from cli.server.api_options import access_settings, api_options
 from cli.server.audit_options import audit_options
 from cli.server.cluster_options import cluster_options, membership
@@ -23,6 +23,7 @@ from cli.server.sandbox_options import sandbox_options
 from cli.server.settings import ConfiguredCommand, config_option, precedence
 from cli.ui.hints import program_name
 from node.interpreter import single_file
+from node.request_times import duration_s
 
 if TYPE_CHECKING:
     from node.process.settings import NodeSettings

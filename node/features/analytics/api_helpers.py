@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import math
 import time
-from datetime import UTC
 from typing import Final
 
 from node.api.openapi.schema import TEXT, TIME, object_of, query
 from node.api.responses.problems import invalid_query
 from node.api.server import Call, QueryParameters
+from node.api.shared.times import parse_time_parameter
 from node.features.analytics.background import AnalyticsService
 from node.features.analytics.query_router import AnalyticsQueryRouter
 from node.features.analytics.schema import DAY_S, LOG_PREFIX
-from node.language.datetimes import parse_iso_datetime
 from node.language.durations import DurationInvalid, parse_duration_or_days
 
 TAG: Final = "analytics"
@@ -54,18 +53,6 @@ def parse_period(
     if since >= until:
         raise invalid_query("since", "is not before `until`")
     return since, until
-
-
-def parse_time_parameter(name: str, text: str) -> float:
-    """Parse a date or time into a Unix timestamp. The default zone is UTC. Raises ApiError."""
-    try:
-        # An unescaped + arrives as a space.
-        parsed = parse_iso_datetime(text.strip().replace(" ", "+") if "T" in text else text)
-        return (parsed if parsed.tzinfo else parsed.replace(tzinfo=UTC)).timestamp()
-    except (ValueError, OverflowError):
-        raise invalid_query(
-            name, f"must be a day or a time, as 2026-11-01T08:00Z, got {text[:50]!r}"
-        ) from None
 
 
 def parse_duration_parameter(name: str, text: str) -> float:

@@ -80,8 +80,8 @@ from node.features.triggers.run_requests import run_request
 from node.features.triggers.validation import validate_schedule
 from node.features.triggers.views import ScheduleView
 from node.language import codec
-from node.language.datetimes import parse_iso_datetime
-from node.language.v2.expressions.time_zones import from_local_time, zone_of
+from node.language.v2.expressions.time_zones import zone_of
+from node.request_times import parse_absolute_time
 
 TAG: Final = "schedules"
 TAG_ABOUT: Final = "Workflows that start when they are due, and what became of each due time"
@@ -648,12 +648,12 @@ def _validated_name(call: Call) -> str:
 
 def _parse_local_time(text: str, zone: str, field: str) -> float:
     try:
-        moment = parse_iso_datetime(text)
+        moment = parse_absolute_time(text, zone_of(zone))
     except ValueError as error:
         raise invalid_value(field, f"is no day or time such as 2027-01-04: {error}") from None
     if not 1970 < moment.year < 9000:
         raise invalid_value(field, "is too far away")
-    return (moment if moment.tzinfo is not None else from_local_time(moment, zone_of(zone))).timestamp()
+    return moment.timestamp()
 
 
 def _parse_until(until: str, zone: str) -> float:
@@ -661,4 +661,5 @@ def _parse_until(until: str, zone: str) -> float:
     moment = _parse_local_time(until, zone, "until")
     if ":" in until:
         return moment
-    return _parse_local_time(str(parse_iso_datetime(until) + timedelta(days=1)), zone, "until") - 1.0
+    next_day = parse_absolute_time(until, zone_of(zone)) + timedelta(days=1)
+    return _parse_local_time(str(next_day), zone, "until") - 1.0

@@ -7,7 +7,7 @@ from datetime import UTC, date, datetime, timedelta
 from typing import Final
 
 from node.api.responses.problems import invalid_query
-from node.features.analytics.api_helpers import parse_time_parameter
+from node.api.shared.times import parse_time_parameter
 
 PERIOD_FORMATS: Final = "2026-11, 2026-W48, 2026-11-03 or 2026-11-01..2026-11-07"
 _NAMED: Final = re.compile(r"(\d{4})-(?:W(\d\d)|(\d\d)(?:-(\d\d))?)", re.ASCII)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import AsyncGenerator
 from typing import Any, Final, get_args
 
@@ -29,6 +28,7 @@ from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import CHECKED_ON_LOOKUP, Route
 from node.api.server import Call
 from node.api.shared.queries import GetHistory, ListExecutions
+from node.api.shared.times import parse_time_parameter
 from node.authorization.permissions import Permission
 from node.caller import acting_as, masked_reads
 from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionView, StartRequest, Status
@@ -48,13 +48,11 @@ from node.features.executions.lifecycle.starts import (
     start_request,
     wait_s_max,
 )
-from node.language.datetimes import parse_iso_datetime
 
 TAG: Final = "executions"
 TAG_ABOUT: Final = "Start, read, follow, cancel"
 
 
-_LOST_PLUS: Final = re.compile(r"([Tt].*) (\d\d:?\d\d)$", re.ASCII)  # An unescaped `+` arrives as a space.
 _STATUSES: Final = get_args(Status)
 
 
@@ -224,8 +222,8 @@ async def list_executions(call: Call, *, consistency: Consistency = "strong") ->
         workflow=query.get("workflow"),
         tag=_parse_tag(query.get("tag")),
         text=query.get("text") or None,
-        since=_parse_time_parameter(query, "since"),
-        until=_parse_time_parameter(query, "until"),
+        since=parse_time_parameter("since", query["since"]) if "since" in query else None,
+        until=parse_time_parameter("until", query["until"]) if "until" in query else None,
         limit=query.integer("limit", 50),
         cursor=query.get("cursor"),
     )
@@ -336,21 +334,6 @@ def _parse_tag(text: str | None) -> tuple[str, str] | None:
     if not colon or not name:
         raise invalid_query("tag", "must be name:value")
     return name, value
-
-
-def _parse_time_parameter(query: dict[str, str], name: str) -> float | None:
-    """Parse a query parameter in RFC 3339 format into a Unix time."""
-    text = query.get(name)
-    if text is None:
-        return None
-    try:
-        moment = parse_iso_datetime(_LOST_PLUS.sub(r"\1+\2", text))
-    except ValueError:
-        moment = None
-    if moment is None or moment.tzinfo is None:
-        message = f"must be a time with its zone, such as 2026-01-31T12:00:00Z, got {text[:50]!r}"
-        raise invalid_query(name, message)
-    return moment.timestamp()
 
 
 def _last_event_id(call: Call) -> int:

@@ -395,7 +395,7 @@ async def test_an_unknown_execution_is_a_404(served: Served, path: str, rest: st
         "status=done",
         "tag=x",
         "limit=",
-        "since=2026-01-31T12:00:00",
+        "since=2026-01-32T12:00:00",
     ],
 )
 async def test_a_wrong_query_is_a_400_that_names_the_parameter(served: Served, query: str) -> None:
@@ -424,6 +424,9 @@ async def test_a_list_takes_every_form_of_a_time(served: Served) -> None:
     for since, count in (
         ("2016-12-31T23:59:60Z", 1),
         ("2016-12-31t23:59:59z", 1),
+        ("2016-12-31T12:00:00", 1),
+        ("2999-01-01", 0),
+        ("1h", 1),
         ("2999-01-01t00:00:00z", 0),
         ("2999-01-01T00:00:00+02:00", 0),  # A `+` is decoded as a space in a query string.
     ):

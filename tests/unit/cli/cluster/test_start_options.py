@@ -14,10 +14,10 @@ import pytest
 
 import node.process.main
 from cli.common.addresses import format_address, parse_address
-from cli.common.options import duration_s
 from cli.server.start_options import start_settings
 from node.identity.join_tokens import JoinToken
 from node.process.settings import NodeSettings
+from node.request_times import duration_s
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.cli.conftest import Command
 
