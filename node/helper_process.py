@@ -27,7 +27,6 @@ from typing import Final, Generic, Literal, Self, TypeVar
 from node.descriptors import open_process
 from node.errors import TooLarge, Unavailable
 from node.framing import FrameTooLarge, receive_frame
-from node.worker.settings import helper_process_environment
 
 T = TypeVar("T")
 H = TypeVar("H", bound="SupervisedHelper")
@@ -38,10 +37,33 @@ Detach = Literal["session", "group"] | None
 Linux schedules each session separately, so a child that must yield the CPU to the node needs "group".
 """
 
+INHERITED_VARIABLES: Final = (
+    "COVERAGE_PROCESS_CONFIG",
+    "COVERAGE_PROCESS_START",
+    "HOME",
+    "LANG",
+    "LC_ALL",
+    "LC_CTYPE",
+    "PATH",
+    "SSL_CERT_DIR",
+    "SSL_CERT_FILE",
+    "THAIYYAL_PACKAGES",
+    "TMPDIR",
+    "TZ",
+    "VIRTUAL_ENV",
+)
+"""The variables that a child inherits: enough to find programs, time zones and certificates, but no secrets."""
+
 START_S_MAX: Final = 60.0
 _READY_BYTES_MAX: Final = 1024
 _PIECE_BYTES: Final = 256 * 1024  # copied per event loop iteration
 _EXIT_POLL_S: Final = 0.05
+
+
+def _helper_environment() -> dict[str, str]:
+    """Return the environment for a subprocess of our own code, with the import path but no secrets."""
+    inherited = {name: os.environ[name] for name in INHERITED_VARIABLES if name in os.environ}
+    return inherited | {"PYTHONPATH": os.pathsep.join(path or os.getcwd() for path in sys.path)}
 
 
 def module_command(module: str, *arguments: object, unbuffered: bool = False) -> list[str]:
@@ -107,7 +129,7 @@ class HelperProcess:
         detach: Detach = "session",
     ) -> Self:
         """Start a helper whose environment has `variables`, but none of the node's secrets. Raises `OSError`."""
-        environment = {**helper_process_environment(), **(variables or {})}
+        environment = {**_helper_environment(), **(variables or {})}
         async with _socket_to_child() as (reader, writer, theirs):
             command = module_command(module, *arguments, os.getpid(), theirs, unbuffered=unbuffered)
             process = spawn(
@@ -226,7 +248,7 @@ async def run_to_exit(
     By default, the command gets the node's whole environment and its import path.
     """
     if environment is None:
-        environment = os.environ | helper_process_environment()
+        environment = os.environ | _helper_environment()
     async with _socket_to_child() as (reader, writer, theirs):
         child = spawn(command, environment, descriptors, stdout=DEVNULL, stderr=theirs, detach=detach)
     process = HelperProcess(child, reader, writer)

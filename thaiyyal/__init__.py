@@ -14,6 +14,7 @@ Start with `client.py`. This package imports nothing from the rest of the projec
     _client/        the implementation of `Client`
     _blocking/      `SyncClient` and its sub-APIs, generated from the async classes
     _transport/     HTTP, credentials, retries and failover
+    _backoff.py     exponential backoff, which the node uses too
     _aliases.py     the import paths and names of earlier releases
 """
 

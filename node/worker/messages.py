@@ -422,10 +422,13 @@ FromRunner = (
     | FromChunk
 )
 
-FRAME_HEADER_BYTES: Final = 4  # length of the body, little endian
+
+def split_calls(calls: list[tuple[int, int, bytes]]) -> list[list[tuple[int, int, bytes]]]:
+    """Batch calls for `ToCalls` and `FromCalls`: all together, or singly if they might overflow a frame."""
+    return [calls] if sum([len(each[2]) for each in calls]) < 1 << 20 else [[each] for each in calls]
+
 
 __all__ = [
-    "FRAME_HEADER_BYTES",
     "AttemptLoss",
     "Effect",
     "FromFailed",

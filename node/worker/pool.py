@@ -34,11 +34,11 @@ import msgspec
 
 from node import clocks
 from node.errors import Overloaded
+from node.framing import encode_frame
 from node.worker.autoscaling.load import LoadMeter
 from node.worker.broker.access_broker import AccessBroker, AccessSession
 from node.worker.broker.access_hints import handle_access_hint
 from node.worker.broker.runner_requests import handle_runner_request
-from node.worker.frames import encode_frame
 from node.worker.hosts.manager import HostManager
 from node.worker.hosts.tasks import HostedTasks
 from node.worker.messages import (

@@ -40,6 +40,7 @@ from weakref import WeakValueDictionary
 import msgspec
 
 from node.caller import DEFAULT_TENANT
+from node.framing import FrameSplitter, FrameTooLarge
 from node.interpreter import keep_path_from_other_pythons
 from node.language.codec import use_legacy_encoding
 from node.language.messages import SegmentResult, StepError, Usage
@@ -51,7 +52,6 @@ from node.values.runner_payloads import PayloadExchange, PayloadLost, RunnerPayl
 from node.worker.connections.source_tags import SourceTaggingLoop, end_connections, install_source_tags
 from node.worker.data_protection.task_access import NO_ACCESS, TaskAccess
 from node.worker.data_protection.task_transform import TaskTransform
-from node.worker.frames import FrameInvalid, FrameSplitter
 from node.worker.hosts.runner_calls import PackageCalls
 from node.worker.http_steps.lazy_client import LazyHttpClient, fetch_http_connection
 from node.worker.messages import (
@@ -175,7 +175,7 @@ class RunnerRuntime:
                 if not received:
                     exit_with_children(0)
                 bodies = splitter.feed(received)
-        except (OSError, msgspec.DecodeError, FrameInvalid) as error:
+        except (OSError, msgspec.DecodeError, FrameTooLarge) as error:
             self._outbox.send(FromFailed(f"the node sent what a runner cannot read: {error}"))
         except BaseException as error:
             self._outbox.send(FromFailed(f"the reader of the runner failed: {error!r}"))

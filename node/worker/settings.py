@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import math
 import os
-import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from node.helper_process import INHERITED_VARIABLES
 from node.language.steps.base import NamedClient, Settings
 from node.worker.broker.secret_stores import SecretStoreConfig
 from node.worker.http_steps.proxies import NO_PROXIES, Proxies
@@ -16,23 +16,6 @@ from node.worker.resource_limits.machine import available_millicpu
 from node.worker.supervision.runner_user import RunnerUser
 
 MIB: Final = 1024 * 1024
-
-INHERITED_VARIABLES: Final = (
-    "COVERAGE_PROCESS_CONFIG",
-    "COVERAGE_PROCESS_START",
-    "HOME",
-    "LANG",
-    "LC_ALL",
-    "LC_CTYPE",
-    "PATH",
-    "SSL_CERT_DIR",
-    "SSL_CERT_FILE",
-    "THAIYYAL_PACKAGES",
-    "TMPDIR",
-    "TZ",
-    "VIRTUAL_ENV",
-)
-"""The variables that a runner inherits: enough to find programs, time zones and certificates, but no secrets."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,12 +125,6 @@ class WorkerSettings:
         inherited["PYTHONPATH"] = os.pathsep.join(import_path)
         inherited["MALLOC_ARENA_MAX"] = "2"  # glibc reserves 64 MiB of address space per arena
         return inherited | dict(self.environment)
-
-
-def helper_process_environment() -> dict[str, str]:
-    """Return the environment for a subprocess of our own code, with the import path but no secrets."""
-    inherited = {name: os.environ[name] for name in INHERITED_VARIABLES if name in os.environ}
-    return inherited | {"PYTHONPATH": os.pathsep.join(path or os.getcwd() for path in sys.path)}
 
 
 def slots_auto() -> int:

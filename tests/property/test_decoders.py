@@ -27,6 +27,7 @@ from gossip import codec as gossip_codec
 from gossip.errors import MalformedGossipMessage
 from gossip.messages import decode_datagram
 from gossip.meta import decode_meta
+from node import framing
 from node.cluster.payloads import wire as payload_wire
 from node.cluster.pki import trust_wire
 from node.cluster.pki.certificate_signer import decode_admission
@@ -39,7 +40,7 @@ from node.identity import join_tokens as tokens
 from node.language import codec
 from node.peers import hello, rpc_messages, wire
 from node.values import references
-from node.worker import frames, task_protocol
+from node.worker import task_protocol
 from node.worker.supervision import runner_process
 from raft import journal_format
 from raft import messages as raft
@@ -132,7 +133,7 @@ READERS: Final = {
     "payloads: fields of a value": Reader(references.fields_of, (ValueError,), "segments"),
     "payloads: items of a value": Reader(references.items_of, (ValueError,), "segments"),
     "values": Reader(codec.decode, (codec.CodecError,), "segments"),
-    "runners: frames": Reader(frames.FrameSplitter(1000).feed, (frames.FrameInvalid,)),
+    "runners: frames": Reader(framing.FrameSplitter(1000).feed, (framing.FrameTooLarge,)),
     "runners: messages": Reader(runner_process._decoder.decode, UNREADABLE, "segments"),
     "audit: exports": Reader(lambda data: verify(data.splitlines(), None), (ChainBroken,)),
     "backups": Reader(lambda data: list(BackupDecoder(io.BytesIO(data), "x").frames()), (BackupInvalid,)),

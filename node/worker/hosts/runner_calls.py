@@ -16,10 +16,9 @@ import msgspec
 from node.language.errors import StepFailed
 from node.language.steps.base import Step
 from node.language.values import Value
-from node.worker.frames import split_calls
 from node.worker.hosts.package_errors import hides_possible_write
 from node.worker.hosts.package_meters import unreported_meters
-from node.worker.messages import FromCalls, Stream, ToCalls
+from node.worker.messages import FromCalls, Stream, ToCalls, split_calls
 from node.worker.python_steps.user_steps import RunnerStepContext, current_attempt, from_result, to_plain
 from node.worker.runtime.attempts import RunnerOutbox, RunningAttempt
 from thaiyyal.contract.serialization import NotPlain, pack, unpack

@@ -16,13 +16,13 @@ from typing import Final
 
 from node.authorization.evaluator import AuthorizationDecision
 from node.errors import ThaiyyalError
+from node.framing import encode_frame
 from node.worker.broker.access_broker import AccessEvent, is_retryable_broker_error
 from node.worker.connections.authorizer import format_endpoint_cached
-from node.worker.frames import encode_frame, split_calls
 from node.worker.hosts.host import HostLease, PackageHost
 from node.worker.hosts.interfaces import DecryptedConnection, HostFailed
 from node.worker.hosts.manager import HostManager
-from node.worker.messages import FromCalls, StepError, TaskOutcome, ToCalls
+from node.worker.messages import FromCalls, StepError, TaskOutcome, ToCalls, split_calls
 from node.worker.scheduling.dispatch import Dispatch
 from node.worker.supervision.runner_process import RunnerProcess
 from node.worker.supervision.runner_slot import RunnerSlot

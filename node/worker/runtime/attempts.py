@@ -19,12 +19,12 @@ from contextvars import ContextVar
 from typing import Any, Final, Literal
 
 from node import clocks
+from node.framing import encode_frame
 from node.language.steps.base import HttpRequest, HttpResponse
 from node.telemetry.http_spans import client_attributes
 from node.telemetry.logs import extra_fields_of
 from node.telemetry.trace_ids import is_sampled
 from node.worker.data_protection.task_access import NO_ACCESS, TaskAccess
-from node.worker.frames import encode_frame
 from node.worker.messages import (
     SECRET_NOT_READY,
     BrokerRequestKind,

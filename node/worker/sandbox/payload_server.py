@@ -15,6 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from node.framing import encode_frame
 from node.values.references import (
     CHUNK_BYTES,
     PAYLOAD_BYTES_MAX,
@@ -23,7 +24,6 @@ from node.values.references import (
     decode_manifest,
 )
 from node.values.runner_payloads import PayloadLost, RunnerPayloads, outbox_path, task_payload_hashes
-from node.worker.frames import encode_frame
 from node.worker.messages import FromChunk, FromRead, ToResponse
 from node.worker.scheduling.dispatch import Dispatch
 from node.worker.supervision.runner_process import RunnerProcess

@@ -17,8 +17,8 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from node import clocks
+from node.framing import encode_frame
 from node.worker.broker.access_broker import AccessBroker
-from node.worker.frames import encode_frame
 from node.worker.messages import TaskOutcome, ToReturn
 from node.worker.sandbox.builder import SandboxBuilder
 from node.worker.sandbox.profiles import (

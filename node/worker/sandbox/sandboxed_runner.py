@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from node import clocks
 from node.authorization.evaluator import AuthorizationDecision
+from node.framing import encode_frame
 from node.worker.broker.access_broker import NODE_REFUSAL_PREFIX, AccessBroker, AccessEvent, AccessSession
 from node.worker.http_steps.proxies import NO_PROXIES
 from node.worker.messages import (
@@ -41,7 +42,7 @@ from node.worker.sandbox.view import is_within
 from node.worker.settings import MIB, WorkerSettings
 from node.worker.shared_page import CPU_LAST_STARTED
 from node.worker.supervision.child_process import LaunchSpec, exit_text
-from node.worker.supervision.runner_process import RunnerProcess, encode_settings_frame
+from node.worker.supervision.runner_process import RunnerProcess
 from node.worker.supervision.runner_slot import KillReason, LostRunner, RunnerSlot
 from node.worker.supervision.supervisor import SupervisorEvents, runner_settings
 
@@ -242,7 +243,7 @@ class SandboxedRunner:
     def _send_setup(self, profile: SandboxProfile) -> None:
         setup = profile.setup_message(self._settings)
         self._process.has_secrets = bool(setup.http_clients)
-        self._process.send(encode_settings_frame(setup))
+        self._process.send(encode_frame(setup))
         self._loop.add_reader(self._handoff.fileno(), self._take_sockets, profile)
 
     def _take_sockets(self, profile: SandboxProfile) -> None:

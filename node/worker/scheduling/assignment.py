@@ -16,10 +16,10 @@ from typing import Any, Final, Protocol
 from node import clocks
 from node.caller import DEFAULT_TENANT
 from node.errors import ThaiyyalError, Unavailable
+from node.framing import encode_frame
 from node.values.encryption import TenantKeys
 from node.values.signed_links import LinkSigner
 from node.worker.broker.access_broker import AccessBroker
-from node.worker.frames import encode_frame
 from node.worker.messages import TaskKeys, TaskOutcome, ToKeys, ToTasks
 from node.worker.scheduling.dispatch import Dispatch
 from node.worker.scheduling.handover import NODE_LEAVING_REASON

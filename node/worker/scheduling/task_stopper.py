@@ -14,7 +14,7 @@ from typing import Final
 import msgspec
 
 from node import clocks
-from node.worker.frames import encode_frame
+from node.framing import encode_frame
 from node.worker.messages import LostCode, SegmentResult, TaskKey, TaskOutcome, ToReturn, ToStop
 from node.worker.scheduling.dispatch import Dispatch
 from node.worker.settings import WorkerSettings

@@ -6,17 +6,17 @@ It makes no decisions about tasks. It runs on the node's event loop, and notifie
 from __future__ import annotations
 
 import os
-import sys
 from collections import OrderedDict
 from collections.abc import Mapping
 from typing import Final, Protocol
 
 import msgspec
 
+from node.framing import FrameSplitter, FrameTooLarge, encode_frame
+from node.helper_process import module_command
 from node.language.packages.descriptions import PackageDescription
 from node.values.encryption import TenantKeys
-from node.worker.frames import FrameInvalid, FrameSplitter, encode_frame
-from node.worker.messages import FromRunner, RunnerSettings, ToForget, ToPlan, ToSandboxSetup
+from node.worker.messages import FromRunner, RunnerSettings, ToForget, ToPlan
 from node.worker.shared_page import SharedPage, create_page
 from node.worker.supervision.child_process import ChildProcess, LaunchSpec
 
@@ -62,7 +62,7 @@ class RunnerProcess(ChildProcess):
         page_descriptor = create_page()
         try:
             self.page = SharedPage(page_descriptor)
-            command = [*launch.command, sys.executable, "-P", "-m", "node.worker.runner"]
+            command = [*launch.command, *module_command("node.worker.runner")]
             super().__init__(
                 LaunchSpec(command, (page_descriptor, *launch.descriptors), launch.has_limit_supervisor),
                 [str(page_descriptor), str(settings.frame_bytes_max)],
@@ -73,7 +73,7 @@ class RunnerProcess(ChildProcess):
             os.close(page_descriptor)
         if launch.has_limit_supervisor and not settings.is_sandboxed:
             settings = msgspec.structs.replace(settings, parent_pid=self.pid)
-        self.send(encode_settings_frame(settings))
+        self.send(encode_frame(settings))
 
     def frames_for_plan(
         self, plan_hash: bytes, definition: bytes, packages: tuple[PackageDescription, ...] = ()
@@ -107,7 +107,7 @@ class RunnerProcess(ChildProcess):
         try:
             for body in self._splitter.feed(received):
                 self._events.on_message(self, _decoder.decode(body))
-        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, FrameInvalid) as error:
+        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, FrameTooLarge) as error:
             self._stop_reading()
             self._events.on_garbage(self, str(error))
 
@@ -117,9 +117,3 @@ class RunnerProcess(ChildProcess):
     def _on_exit(self, status: int) -> None:
         self._events.on_death(self, status)
         self.page.close()
-
-
-def encode_settings_frame(settings: RunnerSettings | ToSandboxSetup) -> bytes:
-    """Encode one of the initial messages to a runner, which have no tags."""
-    body = msgspec.msgpack.encode(settings)
-    return len(body).to_bytes(4, "little") + body

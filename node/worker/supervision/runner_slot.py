@@ -72,7 +72,7 @@ class RunnerSlot:
     process: RunnerProcess | None = None
     is_ready: bool = False
     kill_reason: KillReason | None = None
-    restart_delay_s: float = 0.0
+    failed_starts: int = 0  # since a runner was last ready
     start_timer: asyncio.TimerHandle | None = None  # the startup timeout, or the restart delay
     is_leaving: bool = False  # The pool has shrunk, and this slot is surplus.
     is_retired: bool = False  # Its process was stopped because it is no longer needed.

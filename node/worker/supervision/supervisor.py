@@ -22,6 +22,7 @@ from node.worker.settings import WorkerSettings, language_settings_to_plain
 from node.worker.supervision.child_process import exit_text
 from node.worker.supervision.runner_process import RunnerProcess
 from node.worker.supervision.runner_slot import LostRunner, RunnerSlot
+from thaiyyal._backoff import backoff_s
 
 log = logging.getLogger("thaiyyal.worker")
 
@@ -189,7 +190,7 @@ class RunnerSupervisor:
     def _on_ready(self, runner: RunnerSlot) -> None:
         self._cancel_start(runner)
         runner.is_ready = True
-        runner.restart_delay_s = 0.0
+        runner.failed_starts = 0
         assert self._started is not None
         if not self._started.done() and all(runner.is_ready for runner in self.runners):
             self._started.set_result(None)
@@ -212,9 +213,9 @@ class RunnerSupervisor:
 
     def _restart_later(self, runner: RunnerSlot) -> None:
         settings = self._settings
-        delay = runner.restart_delay_s * 2 or settings.restart_delay_s
-        runner.restart_delay_s = min(delay, settings.restart_delay_s_max)
-        runner.start_timer = self._loop.call_later(runner.restart_delay_s, self._spawn_or_wait, runner)
+        delay_s = backoff_s(runner.failed_starts, settings.restart_delay_s, settings.restart_delay_s_max)
+        runner.failed_starts += 1
+        runner.start_timer = self._loop.call_later(delay_s, self._spawn_or_wait, runner)
 
     def _log_loss(self, lost: LostRunner) -> None:
         self.runners_lost += 1

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from node.worker.frames import FrameInvalid, FrameSplitter, encode_frame
+from node.framing import FrameSplitter, FrameTooLarge, encode_frame
 from node.worker.messages import FromHeartbeat, FromRunner, ToForget
 from tests.transcripts import transcribed
 
@@ -25,7 +25,7 @@ def test_frames_come_out_whole_however_the_stream_is_cut(size: int):
 def test_a_length_at_the_bound_passes_and_one_above_is_refused_before_its_body_comes():
     body = b"x" * 10
     assert FrameSplitter(10).feed((10).to_bytes(4, "little") + body) == [body]
-    with pytest.raises(FrameInvalid, check=transcribed("11", "10")):
+    with pytest.raises(FrameTooLarge, check=transcribed("11", "10")):
         FrameSplitter(10).feed((11).to_bytes(4, "little"))
 
 

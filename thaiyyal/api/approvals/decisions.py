@@ -25,6 +25,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 from urllib.parse import quote
 
+from thaiyyal._backoff import Backoff
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import decode, decode_all
 from thaiyyal._transport.payloads import upload_if_large
@@ -273,10 +274,9 @@ class DecisionCalls:
 
 def poll_delays_s() -> Iterator[float]:
     """Yield growing delays for polling a change request, because approvers can take a long time."""
-    pause_s = _poll_first_s
+    backoff = Backoff(_poll_first_s, _poll_max_s, 1.5)
     while True:
-        yield pause_s
-        pause_s = min(pause_s * 1.5, _poll_max_s)
+        yield backoff.advance()
 
 
 async def wait_for_stored_response(calls: DecisionCalls, decision: ChangeRequest) -> ChangeRequest:

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any, Final, cast
 from urllib.parse import quote
 
+from thaiyyal._backoff import Backoff
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import decode, decode_all
 from thaiyyal.files import File
@@ -91,10 +92,10 @@ class PackageCalls:
             Package,
             await self._connection.call("POST", "/v1/packages", body=body, answer_s=_RESPONSE_TIMEOUT_S),
         )
-        deadline, pause_s = time.monotonic() + wait_s, 0.02
+        deadline, backoff = time.monotonic() + wait_s, Backoff(0.02, 1.0, 1.5)
         while any(each.state == "unpacking" for each in package.nodes) and time.monotonic() < deadline:
-            await asyncio.sleep(pause_s)
-            package, pause_s = await self.get(package.pin), min(1.5 * pause_s, 1.0)
+            await asyncio.sleep(backoff.advance())
+            package = await self.get(package.pin)
         return package
 
     async def list(self) -> tuple[Package, ...]:

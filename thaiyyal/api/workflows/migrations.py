@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import quote
 
+from thaiyyal._backoff import Backoff
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import computed, decode, decode_all
 
@@ -105,12 +106,11 @@ class MigrationCalls:
         self, workflow_id: str, migration_id: str, *, on_progress: Callable[[Migration], None] | None = None
     ) -> Migration:
         """Wait until a migration is no longer running."""
-        pause_s = _POLL_FIRST_S
+        backoff = Backoff(_POLL_FIRST_S, _POLL_MAX_S)
         while (migration := await self.get(workflow_id, migration_id)).status == "running":
             if on_progress is not None:
                 on_progress(migration)
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, _POLL_MAX_S)
+            await asyncio.sleep(backoff.advance())
         return migration
 
     async def stop(self, workflow_id: str, migration_id: str) -> Migration:
