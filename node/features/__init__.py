@@ -36,7 +36,12 @@ T = TypeVar("T")
 
 _CONTRIBUTING_MODULES: Final = ("api", "background", "extension", "metrics", "queries", "state")
 
-EXTENSION_ORDER: Final[tuple[str, ...]] = ("debugging.breakpoints", "cost.budgets", "regions")
+EXTENSION_ORDER: Final[tuple[str, ...]] = (
+    "debugging.breakpoints",
+    "cost.budgets",
+    "regions",
+    "privacy.protection",
+)
 """The features that have an `extension.py`, in the order in which the core calls them at each extension point.
 
 The order is part of the log's meaning, because it decides which extension acts first. Add new features at the end.
@@ -65,8 +70,8 @@ class Feature:
     def find_definitions(self, module: str, *kinds: type) -> list[Any]:
         """Return the instances and subclasses of `kinds` in one of the feature's modules.
 
-        A class counts only if it is defined in that module, or imported from a module of the same name in a direct
-        subpackage.
+        A class counts only if it is defined in that module, imported from a module of the same name in a direct
+        subpackage, or listed in the `__all__` of `extension.py`.
         """
 
         def is_own(path: str) -> bool:
@@ -74,10 +79,16 @@ class Feature:
             rest = path.removeprefix(prefix).split(".")
             return path.startswith(prefix) and len(rest) <= 2 and rest[-1] == module
 
+        namespace = self.module(module)
+        listed = namespace.get("__all__", ()) if module == "extension" else ()
         return [
             item
-            for item in self.module(module).values()
-            if (isinstance(item, type) and issubclass(item, kinds) and is_own(item.__module__))
+            for name, item in namespace.items()
+            if (
+                isinstance(item, type)
+                and issubclass(item, kinds)
+                and (name in listed or is_own(item.__module__))
+            )
             or isinstance(item, kinds)
         ]
 

@@ -10,7 +10,7 @@ the points that it needs in its `extension.py`, and the core calls every impleme
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 
 
 class Extension:
@@ -19,6 +19,9 @@ class Extension:
     An extension has no state of its own, because all replicas in a process share one instance. It stores replicated
     data in its feature's tables.
     """
+
+    is_exclusive: ClassVar[bool] = False
+    """Whether the point always has exactly one implementation. If no feature provides it, the point's class does."""
 
 
 E = TypeVar("E", bound=Extension)
@@ -34,7 +37,15 @@ class Extensions(dict[Any, Any]):
         super().__init__({Extension: tuple(extensions)})
 
     def __missing__(self, point: type[E]) -> tuple[E, ...]:
-        found = self[point] = tuple(each for each in self[Extension] if isinstance(each, point))
+        found = tuple(each for each in self[Extension] if isinstance(each, point))
+        if point.is_exclusive and not found:
+            found = (point(),)
+        self[point] = found
+        return found
+
+    def only(self, point: type[E]) -> E:
+        """Return the implementation of an exclusive point. Raises `ValueError` if several features provide one."""
+        [found] = self[point]
         return found
 
     if TYPE_CHECKING:

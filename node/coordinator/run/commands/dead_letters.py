@@ -14,6 +14,7 @@ from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.effects import CommandRefused, CommandResponse
 from node.coordinator.state.executions.deadletters import letter_id
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.retention_rules import is_retained
 from node.coordinator.state.state import Attempt, Execution, Scope, scope_at
 from node.values.references import is_object
 
@@ -56,7 +57,7 @@ class RedriveDeadLettersCommand(Command, frozen=True, tag=40):
 
 
 class PurgeDeadLettersCommand(Command, frozen=True, tag=41):
-    """Purge these dead letters and fail their steps, except for those under legal hold."""
+    """Purge these dead letters and fail their steps, except for those that a `RetentionRule` retains."""
 
     numbers: list[int]
 
@@ -66,7 +67,7 @@ class PurgeDeadLettersCommand(Command, frozen=True, tag=41):
             found = _find_step(t, number)
             if found is None:
                 continue
-            if not t.state.holds.of_execution(found[0]):
+            if not is_retained(t.state, found[0]):
                 t.touch(found[0], PurgeDeadLettersCommand([number]))
                 purge_dead_letter(t, *found)
                 handled.append(number)

@@ -19,7 +19,6 @@ from node.coordinator.run.interventions.breakpoints import BREAKPOINT_TIMER, end
 from node.coordinator.run.interventions.operator_actions import return_undispatched
 from node.coordinator.run.lifecycle.activation import accept, grant_write
 from node.coordinator.run.lifecycle.admission import admit_after_rate, begin, refusal_by_budget, why_full
-from node.coordinator.run.lifecycle.classification import create_key_row
 from node.coordinator.run.lifecycle.idempotency_keys import (
     key_limit_refusal,
     remember_key,
@@ -34,6 +33,7 @@ from node.coordinator.run.recordings.recorded_events import LATER, WritesGranted
 from node.coordinator.run.releases.canary_counts import enrol_in_release
 from node.coordinator.run.retries.failures import lose_attempt
 from node.coordinator.run.transition import Transition
+from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
 from node.coordinator.state.executions.enum_constants import STAGE_ACTIVE, STAGE_QUEUED
@@ -68,7 +68,7 @@ class Start(Command, frozen=True, tag=1, gc=False):
     starter: TriggerOrigin | None = None  # from feature level 4 on, as is `claim`
     claim: bytes = b""  # data for the trigger's table
     by_admin: bool = False  # see `Execution.by_admin`; from feature level 5 on
-    row: NewDataKey | None = None  # the key for its classified values; from feature level 8 on
+    row: NewDataKey | None = None  # its own key (see `ValueProtection`); from feature level 8 on
     label: str = ""  # see `Execution`; from feature level 10 on, as is `draw`
     draw: int = NO_DRAW
     # If set, it fails with this message and only stores its inputs. From feature level 11 on.
@@ -132,7 +132,7 @@ class Start(Command, frozen=True, tag=1, gc=False):
             x.started_by, x.by_admin = (), self.by_admin
             record_initiator(t, x)
         if self.row is not None:
-            create_key_row(t, x, self.row)
+            state.extensions.only(ValueProtection).create_keys(t, x, self.row)
         if self.refused:
             t.recorder.begin_recording(x)
             end_execution(

@@ -27,7 +27,6 @@ from node.coordinator.run.lifecycle.admission import (
     refusal_by_budget,
     why_full,
 )
-from node.coordinator.run.lifecycle.classification import create_key_row, why_keys_unusable
 from node.coordinator.run.lifecycle.idempotency_keys import (
     key_limit_refusal,
     remember_key,
@@ -40,6 +39,7 @@ from node.coordinator.run.retries.retry_tracking import resolved_by_person, retr
 from node.coordinator.run.retries.revival import revive, why_values_are_gone
 from node.coordinator.run.retries.saved_progress import discard_loop_progress
 from node.coordinator.run.transition import Transition
+from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.cluster.members import PauseInfo
 from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
@@ -243,7 +243,7 @@ class Fork(Command, frozen=True, tag=36):
     key: str | None = None  # idempotency key, as for a start
     digest: bytes = b""
     claimed_by: str = ""
-    row: NewDataKey | None = None  # the key for its classified values; from feature level 8 on
+    row: NewDataKey | None = None  # its own key (see `ValueProtection`); from feature level 8 on
 
     def apply(self, t: Transition) -> CommandResponse:
         state = t.state
@@ -263,7 +263,7 @@ class Fork(Command, frozen=True, tag=36):
         response = response or self._refusal(t, x, definition.program)
         if response is not None:
             return response
-        if closed := why_keys_unusable(state, x.key_rows or ()):
+        if closed := state.extensions.only(ValueProtection).why_unusable(state, x.key_rows or ()):
             return CommandRefused("conflict", f"execution {x.origin} cannot be forked: {closed}")
         remember_key(state, self)
         x.created_at = t.now
@@ -276,7 +276,7 @@ class Fork(Command, frozen=True, tag=36):
         x.has_retry_state = state.level >= LEVEL_0_23
         make_live(t, x, definition)
         if self.row is not None:
-            create_key_row(t, x, self.row, enclosing_row=self.row.follows)
+            state.extensions.only(ValueProtection).create_keys(t, x, self.row, origin=self.row.follows)
         record_initiator(t, x)
         self._begin(t, x, definition.program)
         return StartAccepted(x.id, x)

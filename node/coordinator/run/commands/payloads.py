@@ -8,6 +8,7 @@ from node.coordinator.state.auth.access import NO_QUOTA
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.effects import CommandResponse
 from node.coordinator.state.resources.payloads import PIN_KEEP_S_MAX
+from node.coordinator.state.retention_rules import unretained_payloads
 from node.values.references import PayloadManifest, split_hashes
 
 
@@ -46,7 +47,7 @@ class DropPayloads(InternalCommand, frozen=True, tag=52):
     hashes: list[bytes]
 
     def apply(self, t: Transition) -> CommandResponse:
-        return t.state.payloads.drop(t.state.unheld_payloads(self.hashes), t.now)
+        return t.state.payloads.drop(unretained_payloads(t.state, self.hashes), t.now)
 
 
 def _retained_until(t: Transition, command: PinPayload | PayloadStored) -> float:

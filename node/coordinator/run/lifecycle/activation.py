@@ -7,7 +7,6 @@ from sys import intern
 from msgspec.structs import replace
 
 from node.coordinator.run.lifecycle.attempts import park
-from node.coordinator.run.lifecycle.classification import adjust_key_row_users
 from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
 from node.coordinator.run.lifecycle.step_rates import reserve_rate
 from node.coordinator.run.lifecycle.timeouts import start_timeout
@@ -15,6 +14,7 @@ from node.coordinator.run.recordings.recorded_events import LookupKind
 from node.coordinator.run.retries.in_doubt_writes import in_doubt_write
 from node.coordinator.run.retries.saved_progress import restore_outcome
 from node.coordinator.run.transition import Transition
+from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.executions.enum_constants import (
     KIND_ACCEPTED,
@@ -144,7 +144,8 @@ def make_live(t: Transition, x: Execution, definition: StoredDefinition) -> None
     state.count_live(x.tenant, 1, 0)
     state.add_trigger_run(x)
     t.touch(x)
-    adjust_key_row_users(t, x, 1)
+    if x.key_rows:
+        state.extensions.only(ValueProtection).count_users(t, x, 1)
     size, x.held = held_bytes(x), 0
     t.count_bytes(x, size)
     for value in values_of(x):

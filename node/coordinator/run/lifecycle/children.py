@@ -5,25 +5,19 @@ from __future__ import annotations
 import hashlib
 from typing import Any, Final
 
-import msgspec
 from msgspec.structs import replace
 
 from node.coordinator.run.encoded_values import NIL, truncate_error
 from node.coordinator.run.lifecycle.activation import accept, resume_step
 from node.coordinator.run.lifecycle.admission import begin, why_full
 from node.coordinator.run.lifecycle.attempts import park_with_timeout, unpark
-from node.coordinator.run.lifecycle.classification import (
-    classification_for_start,
-    create_key_row,
-    key_row_of,
-    why_child_key_invalid,
-)
 from node.coordinator.run.lifecycle.resolution import report_late
 from node.coordinator.run.recordings.recorded_events import ChildEnded, LookupKind, WaitRefusal
 from node.coordinator.run.releases.canary_counts import enrol_in_release
 from node.coordinator.run.retries.failures import refuse_wait
 from node.coordinator.run.retries.retry_tracking import child_link, retry_state_of
 from node.coordinator.run.transition import Transition
+from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.effects import EndedChild
 from node.coordinator.state.executions.active_time import active_us, own_active_us
 from node.coordinator.state.executions.journal import format_step_error
@@ -47,7 +41,6 @@ from node.language.messages import SegmentResult, StepError, Wait
 from node.telemetry.trace_ids import execution_span, with_parent_span
 from node.tenants import key_of
 from node.values.classified_format import attach_key_row
-from node.values.classified_inputs import CLASSIFICATION_NEEDED
 from node.values.encrypted_format import ENCRYPTED_MARKER, blank_opaque_values, is_opaque
 from node.values.policy_keys import KEYS_NEEDED, ROUTING_KEY_PREFIX, compute_routing_key
 from node.values.references import fields_of
@@ -150,21 +143,17 @@ def _accept_child(
     definition = state.definitions[version.plan]
     expressions = definition.program.keys
     is_encrypted = context is not None and ENCRYPTED_MARKER in context
-    classification = classification_for_start(state, x.tenant, workflow_id, pin, definition.plan)
-    classification_json = "" if classification is None else msgspec.json.encode(classification).decode()
-    if classification_json and x.key_rows is None:
-        t.recorder.request_image(x, is_within_event=True)
-        x.key_rows = []
-    is_classified = x.key_rows is not None
+    protection = state.extensions.only(ValueProtection)
+    required = protection.child_requirements(t, x, workflow_id, pin, definition.plan)
     lacks_keys = is_encrypted and not all(text in given for text in expressions + drawn_by)
-    if lacks_keys or (is_classified and (wait.key is None or encrypted_with != classification_json)):
+    if lacks_keys or (required and (wait.key is None or encrypted_with != required[1])):
         needed = {
-            **({CLASSIFICATION_NEEDED: classification_json} if is_classified else {}),
+            **(dict([required]) if required else {}),
             KEYS_NEEDED: list(expressions + drawn_by),
         }
         return codec.encode(needed)  # the runner, which can read the inputs, repeats the request
-    row = wait.key if is_classified else None
-    if row is not None and (problem := why_child_key_invalid(state, x, row)):
+    row = wait.key if required else None
+    if problem := protection.why_child_refused(state, x, definition.plan, row):
         return "result_invalid", problem, False
     keys = [given[text] for text in expressions] if is_encrypted and expressions else None
     ancestors = ancestors_for(t, x, scope, attempt)
@@ -193,7 +182,7 @@ def _accept_child(
     child.ancestors = ancestors
     enrol_in_release(t, child, chosen.label, draw)
     if row is not None:
-        create_key_row(t, child, row, enclosing_row=key_row_of(x, scope), feeds=True)
+        protection.create_child_keys(t, x, scope, child, row)
     return child_id
 
 
@@ -333,7 +322,7 @@ def _child_request(
 ) -> tuple[str, VersionPin, bytes | None, str, dict[str, str], object]:
     """Parse a child wait. Raises `ValueError` or `CodecError`.
 
-    Return (workflow id, version, encoded inputs, on_cancel, policy keys by expression, the classification that the
+    Return (workflow id, version, encoded inputs, on_cancel, policy keys by expression, the requirements that the
     inputs were encrypted with).
     """
     data = wait.data or NIL

@@ -13,7 +13,6 @@ from node.coordinator.run.lifecycle.attempts import (
     leave_active,
     record_end,
 )
-from node.coordinator.run.lifecycle.classification import apply_classification_report
 from node.coordinator.run.lifecycle.loops import start_loop
 from node.coordinator.run.lifecycle.resolution import (
     propagate_resolution,
@@ -28,6 +27,7 @@ from node.coordinator.run.retries.failures import fail_attempt, give_more_memory
 from node.coordinator.run.retries.in_doubt_writes import note_doubt, note_error
 from node.coordinator.run.retries.retry_tracking import write_succeeded
 from node.coordinator.run.transition import Transition
+from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.executions.enum_constants import KIND_DONE, PHASE_DONE
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import LIVE, Attempt, Execution, Scope, is_doomed
@@ -113,7 +113,7 @@ def _value_problem(t: Transition, x: Execution, scope: Scope, result: SegmentRes
     if not why and result.wait is not None and result.wait.ask is not None:
         why = payloads.reference_problem(tenant, result.wait.ask.title, *result.wait.ask.values)
     if not why and result.marked is not None:
-        why = apply_classification_report(t, x, scope, result.marked)
+        why = t.state.extensions.only(ValueProtection).apply_report(t, x, scope, result)
     return why or None
 
 

@@ -9,7 +9,6 @@ from node.coordinator.run.approvals.approval_requests import archive_approval
 from node.coordinator.run.encoded_values import NIL
 from node.coordinator.run.extension_points import EndObserver
 from node.coordinator.run.lifecycle.attempts import close_attempt, drop_edit, take_dead_letter, unpark
-from node.coordinator.run.lifecycle.classification import adjust_key_row_users
 from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
 from node.coordinator.run.recordings.recorded_events import LookupKind
 from node.coordinator.run.releases.canary_counts import count_ended
@@ -22,10 +21,12 @@ from node.coordinator.run.retries.saved_progress import (
     save_stopped_iteration,
 )
 from node.coordinator.run.transition import Transition
+from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.effects import FinishedExecution
 from node.coordinator.state.executions.approval_request import ENDED
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.retention_rules import RetentionRule
 from node.coordinator.state.state import (
     Attempt,
     Execution,
@@ -173,10 +174,11 @@ def finish(t: Transition, x: Execution, status: str) -> None:
     for observer in state.extensions[EndObserver]:
         observer.execution_ended(t, x)
     if x.key_rows:
-        adjust_key_row_users(t, x, -1)
+        state.extensions.only(ValueProtection).count_users(t, x, -1)
     if x.payloads:
         state.payloads.release(x.payloads, t.now + state.limits.payloads.history_keep_s)
-        state.holds.retain_payloads(x, t.now)
+        for rule in state.extensions[RetentionRule]:
+            rule.payloads_released(state, x, t.now)
     state.deadletters.drop_execution(x.id)
     if not may_continue:
         x.shared = None

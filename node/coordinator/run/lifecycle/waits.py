@@ -17,7 +17,6 @@ from node.coordinator.run.lifecycle.activation import (
 )
 from node.coordinator.run.lifecycle.attempts import park_with_timeout, unpark
 from node.coordinator.run.lifecycle.children import start_child
-from node.coordinator.run.lifecycle.classification import may_use_cached
 from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
 from node.coordinator.run.lifecycle.loops import end_loop
 from node.coordinator.run.lifecycle.termination import abandon_or_cancel_child, close_approval
@@ -28,16 +27,16 @@ from node.coordinator.run.retries.failures import fail_attempt, refuse_wait
 from node.coordinator.run.retries.legacy_retries import derive_retry_state
 from node.coordinator.run.retries.saved_progress import drop_resume
 from node.coordinator.run.transition import Transition
+from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.executions.approval_request import DECIDED, TIMED_OUT
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.flow_control.keyed_state import KeyedLimitExceeded
 from node.coordinator.state.state import Attempt, Execution, Scope, Stage, steps_left
-from node.feature_levels import CLASSIFICATION_LEVEL, EXTENDED_FIELDS_LEVEL
+from node.feature_levels import EXTENDED_FIELDS_LEVEL
 from node.language import codec
 from node.language.durations import format_duration
 from node.language.messages import StepError, Wait
-from node.values.classified_format import attach_key_row, key_scope_of
 
 _FOUND: Final = b"\x82\xa5found\xc3\xa5value"
 _NOT_FOUND: Final = b"\x82\xa5found\xc2\xa5value\xc0"
@@ -208,12 +207,12 @@ def deliver_signal(
 
 
 def _cached(t: Transition, x: Execution, scope: Scope, value: bytes | None) -> bytes:
-    """Encode the result of a cache lookup. A classified value is a miss unless the step may use its keys."""
-    lock = key_scope_of(value) if value is not None and t.state.level >= CLASSIFICATION_LEVEL else None
-    if lock is None:
-        return _found(value)
+    """Encode the result of a cache lookup. An encrypted value is a miss unless the step may use its keys."""
+    if value is None:
+        return _NOT_FOUND
     return (
-        attach_key_row(lock.row, _found(value)) if may_use_cached(t.state, x, scope, lock.row) else _NOT_FOUND
+        t.state.extensions.only(ValueProtection).cache_hit(t.state, x, scope, value, _found(value))
+        or _NOT_FOUND
     )
 
 

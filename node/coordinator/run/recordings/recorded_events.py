@@ -36,7 +36,7 @@ class LookupKind(IntEnum):
     WINDOW = 4  # True: the write has to wait for a grant
     BREAKER = 5  # (destination, reason) of the breaker that blocks the step
     LETTER = 6  # the dead letter's number, or (queue size,) if the queue is full
-    HOLD = 7  # True: a legal hold retains its dead letter
+    HOLD = 7  # True: a `RetentionRule` retains its dead letter
     KEYED = 8  # from the cache or a rate limiter: a value, a time, or a `WaitRefusal`
     CHILD = 9  # the child's id, a value that makes the step ask again, or a `WaitRefusal`
     CHILD_END = 10  # the outcome of a child that ended immediately

@@ -31,11 +31,12 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions import deadletters as dl
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, encode_timings, operation_entry
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.retention_rules import is_retained
 from node.coordinator.state.state import Attempt, Execution, PauseInfo, Scope, SegmentPhase, Stage, scope_at
 from node.coordinator.state.timers import TimerKey, TimerSet
 from node.language.messages import SegmentResult, StepError
 
-_LEGAL_HOLD_EXTENSION_S: Final = 86_400.0
+_RETENTION_EXTENSION_S: Final = 86_400.0
 
 
 def note_failure(t: Transition, program: Program, attempt: Attempt, error: StepError, number: int) -> None:
@@ -215,15 +216,15 @@ def resolve_dead_letter(
 
 
 def expire_dead_letter(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
-    """Purge an expired dead letter. One under legal hold is extended by up to a day instead."""
+    """Purge an expired dead letter. One that a `RetentionRule` retains is extended by up to a day instead."""
     if not t.read_external(
-        LookupKind.HOLD, lambda t, x, *_: bool(t.state.holds.of_execution(x)) or None, x, scope, attempt
+        LookupKind.HOLD, lambda t, x, *_: is_retained(t.state, x) or None, x, scope, attempt
     ):
         purge_dead_letter(t, x, program, scope, attempt, by_age=True)
         return
     dead_letters = t.state.deadletters.letters
     attempt.due = t.now + min(
-        t.state.limits.dead_letters.keep_s or _LEGAL_HOLD_EXTENSION_S, _LEGAL_HOLD_EXTENSION_S
+        t.state.limits.dead_letters.keep_s or _RETENTION_EXTENSION_S, _RETENTION_EXTENSION_S
     )
     dead_letters[attempt.dead] = replace(dead_letters[attempt.dead], expires=attempt.due)
     t.fx.timers.append(TimerSet(TimerKey(x.id, attempt.segment, scope.path, attempt.number), attempt.due))

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 from node.coordinator.run.encoded_values import RECEIVED, error_for_journal, truncate_error
 from node.coordinator.run.lifecycle.activation import make_ready_again
 from node.coordinator.run.lifecycle.attempts import close_attempt, drop_edit, leave_active, park, record_end
-from node.coordinator.run.lifecycle.classification import record_host_of_lost_attempt
 from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
 from node.coordinator.run.lifecycle.resolution import (
     propagate_resolution,
@@ -29,6 +28,7 @@ from node.coordinator.run.retries.in_doubt_writes import (
 from node.coordinator.run.retries.loop_locations import with_loop_location
 from node.coordinator.run.retries.saved_progress import drop_resume, save_outcome
 from node.coordinator.run.transition import Transition
+from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import Attempt, Execution, Scope, SegmentPhase, Stage, is_doomed, size_of
@@ -176,7 +176,8 @@ def lose_attempt(
     other task is dispatched again, unless it has crashed runners or been lost too often.
     """
     leave_active(t, x, program, attempt)
-    record_host_of_lost_attempt(t, x, program, attempt.segment)
+    if x.key_rows:
+        t.state.extensions.only(ValueProtection).attempt_lost(t, x, program, attempt.segment)
     if x.ending or is_doomed(x, program, scope):
         note_error(t, x, program, scope, attempt, None)
         note_doubt(t, x, program, scope, attempt, None)

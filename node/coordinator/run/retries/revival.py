@@ -7,11 +7,11 @@ from itertools import chain
 from typing import Any
 
 from node.coordinator.run.lifecycle.activation import make_live
-from node.coordinator.run.lifecycle.classification import why_keys_unusable
 from node.coordinator.run.retries.legacy_retries import derive_retry_state, with_retry_state
 from node.coordinator.run.retries.loop_progress import is_loop, lost_progress, would_repeat
 from node.coordinator.run.retries.retry_tracking import AnyEntry, belongs_to
 from node.coordinator.run.transition import Transition
+from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import RetryState
@@ -21,9 +21,9 @@ from node.feature_levels import LEVEL_0_23
 
 def why_values_are_gone(state: State, x: Execution, *more: bytes) -> str:
     """Return why the execution's values can no longer be used, or "" if they can."""
-    return state.payloads.reference_problem(x.tenant, *more, *values_of(x)) or why_keys_unusable(
-        state, x.key_rows or ()
-    )
+    return state.payloads.reference_problem(x.tenant, *more, *values_of(x)) or state.extensions.only(
+        ValueProtection
+    ).why_unusable(state, x.key_rows or ())
 
 
 def why_writes_would_repeat(

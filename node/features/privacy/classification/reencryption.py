@@ -17,7 +17,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.api.server import Call
-from node.coordinator.run.lifecycle.classification import sent_hosts_max
 from node.coordinator.state.privacy.key_rows import KeyRow
 from node.coordinator.state.state import Execution, decode_execution, encode_execution, values_of
 from node.coordinator.state.tables import encode
@@ -41,6 +40,7 @@ from node.features.privacy.classification.recipes import ReencryptionRecipe
 from node.features.privacy.classification.records import RecordReencryptor
 from node.features.privacy.classification.subjects import RecomputedSubjects
 from node.features.privacy.classification.values import PayloadRewriter, ValueReencryptor
+from node.features.privacy.protection.key_lifecycle import sent_hosts_max
 from node.language.codec import CodecError
 from node.values.class_keys import ClassKeys, new_seed
 from node.values.classified_format import DataClasses, encode_classes, merge_classes
