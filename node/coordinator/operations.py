@@ -178,11 +178,11 @@ class StepWaitReason(Struct, frozen=True, kw_only=True, array_like=True):
     """
 
     step: str
-    code: str
+    code: Annotated[str, Doc("Stable; docs/reference/api.md lists them.")]
     text: str
-    path: tuple[int, ...] = ()
-    since: float | None = None
-    until: float | None = None
+    path: Annotated[tuple[Count, ...], After("step")] = ()
+    since: Annotated[Timestamp | None, After("detail")] = None
+    until: Annotated[Timestamp | None, After("since")] = None
     to_change: str = ""
     detail: dict[str, Any] = {}
 
@@ -211,12 +211,17 @@ class ExecutionExplanation(Struct, frozen=True, kw_only=True, array_like=True):
 
     execution_id: str
     status: Status
-    text: str
+    text: Annotated[str, Doc("What holds the execution as a whole.")]
     reasons: list[StepWaitReason] = []
-    more: int = 0
-    to_change: str = ""
-    writes: list[WriteView] = []  # those in doubt come first
-    has_more_writes: bool = False
+    more: Annotated[Count, Doc("Reasons that were left out.")] = 0
+    to_change: Annotated[str, After("text"), Doc("What would change it: a command, often.")] = ""
+    writes: Annotated[
+        list[WriteView],
+        Doc("In-doubt writes, then the writes that a retry would send, including those of children."),
+    ] = []
+    has_more_writes: Annotated[
+        bool, JsonName("more_writes"), Doc("Whether the list of writes was cut off.")
+    ] = False
 
 
 class BreakerView(Struct, frozen=True, kw_only=True, array_like=True):

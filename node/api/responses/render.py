@@ -19,7 +19,6 @@ from node.coordinator.engine import (
     TERMINAL,
     Compatibility,
     ExecutionEvent,
-    ExecutionSummary,
     ExecutionView,
     StepView,
     WorkflowView,
@@ -104,7 +103,7 @@ def _time_json(timestamp: float | None) -> bytes:
     return b"null" if timestamp is None else b'"%b"' % time_text(timestamp).encode()
 
 
-def _duration_or_null(execution: ExecutionView | ExecutionSummary) -> float | None:
+def _duration_or_null(execution: ExecutionView) -> float | None:
     return None if execution.finished_at is None else duration_s(execution.created_at, execution.finished_at)
 
 
@@ -217,23 +216,6 @@ def step_object(step: StepView) -> dict[str, Any]:
         "in_doubt": step.in_doubt,
         "waits_for": step.waits_for,
         "usage": None if step.usage is None else usage_object(step.usage),
-    }
-
-
-def summary_object(item: ExecutionSummary) -> dict[str, Any]:
-    """Render an entry in a list of executions."""
-    return {
-        "id": item.id,
-        "workflow_id": item.workflow_id,
-        "status": item.status,
-        "created_at": time_text(item.created_at),
-        "started_at": time_or_null(item.started_at),
-        "finished_at": time_or_null(item.finished_at),
-        "duration_s": _duration_or_null(item),
-        "tags": item.tags,
-        "error_message": item.error_message,
-        "steps_total": item.steps_total,
-        "steps_done": item.steps_done,
     }
 
 

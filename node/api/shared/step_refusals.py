@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Protocol, runtime_checkable
+from typing import Annotated, Protocol, runtime_checkable
 
 from msgspec import Struct
+
+from node.authorization.step_schema import STEP_RESOURCE_TYPES
+from node.json_fields import Count, Doc, Schema, Timestamp
 
 
 class StepRefusal(Struct, frozen=True):
@@ -15,12 +18,12 @@ class StepRefusal(Struct, frozen=True):
     """
 
     step: str
-    attempt: int
-    time: float
+    attempt: Count
+    time: Timestamp
     text: str
-    action: str
+    action: Annotated[str, Schema(enum=list(STEP_RESOURCE_TYPES))]
     thing: str
-    rules: list[str]
+    rules: Annotated[list[str], Doc("None: nothing permits it.")]
     to_change: str
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Hashable
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 from msgspec import Struct
 
@@ -11,6 +11,7 @@ from node.authorization.evaluator import CLUSTER
 from node.authorization.permissions import Permission
 from node.caller import current_caller
 from node.coordinator.state.state import Execution
+from node.json_fields import Count, Doc, JsonName, NullIfEmpty, schema_name
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -19,25 +20,29 @@ BLOCKERS_MAX: Final = 200
 """The most blockers in one response."""
 
 
+@schema_name("Blocker")
 class Blocker(Struct, array_like=True):
     """One cause that rejects or delays starts. `tenant` and `workflow` are empty if it is not limited to one."""
 
-    code: str
+    code: Annotated[str, Doc("The kind of blocker. docs/operations/blocked-starts.md lists the codes.")]
     text: str
-    to_change: str
-    needs_action: bool
-    """False for a limit that clears automatically, or a deliberate pause that delays nothing."""
-    tenant: str = ""
-    workflow: str = ""
-    waiting: int = 0
-    execution_id: str = ""  # one of the executions that are affected
+    to_change: Annotated[str, Doc("The remedy, which is often a command. It can be empty.")]
+    needs_action: Annotated[
+        bool, Doc("False for a limit that clears automatically, or a pause that delays nothing yet.")
+    ]
+    tenant: Annotated[NullIfEmpty[str], Doc("Null if the blocker affects the whole cluster.")] = ""
+    workflow: Annotated[NullIfEmpty[str], Doc("Null if the blocker is not limited to one workflow.")] = ""
+    waiting: Annotated[Count, Doc("The number of waiting executions that the caller may read.")] = 0
+    execution_id: Annotated[NullIfEmpty[str], Doc("One of the executions that are affected.")] = ""
 
 
 class Blockers(Struct, array_like=True, frozen=True):
     """The blockers, with those that need action first."""
 
     blockers: list[Blocker]
-    is_truncated: bool
+    is_truncated: Annotated[
+        bool, JsonName("truncated"), Doc("True if there are more blockers than are listed.")
+    ]
 
 
 class BlockerReport:

@@ -2,23 +2,20 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Final, get_args
+from typing import Annotated, Final
 
 from msgspec import UNSET, Meta, Raw, Struct, UnsetType
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from node.api.change_requests.body_classification import execution_field_classifier
 from node.api.ids import new_execution_id
 from node.api.openapi.schema import (
     COUNT,
     TEXT,
-    TIME,
-    TIME_OR_NULL,
     UPDATE_PROBLEMS,
     VALIDATED_UPDATE_PROBLEMS,
     Json,
     object_of,
-    ref,
 )
 from node.api.requests.bodies import (
     AnyValue,
@@ -38,26 +35,22 @@ from node.api.requests.idempotency import idempotency_key_of
 from node.api.requests.short_ids import execution_id_of
 from node.api.responses.json_types import render
 from node.api.responses.problems import ApiError, invalid_value
-from node.api.responses.render import execution_reply, time_or_null, time_text
+from node.api.responses.render import execution_reply
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import CHECKED_ON_LOOKUP, Route
 from node.api.server import Call
 from node.api.shared.queries import SendSignal, SendSignalToStep
 from node.api.shared.step_refusals import StepRefusal, StepRefusalSource
 from node.authorization.permissions import Permission
-from node.authorization.step_schema import STEP_RESOURCE_TYPES
 from node.caller import DRY_RUN, acting_as
-from node.coordinator.engine import Status
 from node.coordinator.operations import (
     ExecutionExplanation,
     ForkOperation,
-    ForkPreview,
     Operation,
     PauseOperation,
     ResumeOperation,
     RetryOperation,
     SkipOperation,
-    StepWaitReason,
     TerminateOperation,
 )
 from node.errors import Conflict, Problem, ThaiyyalError
@@ -68,6 +61,7 @@ from node.features.executions.control.queries import (
     ForecastFork,
     OperateOnExecution,
 )
+from node.json_fields import Doc, Flattened
 from node.language.v2.steps.approval_decisions import signal_chars_max
 from node.telemetry.trace_ids import current_trace
 
@@ -139,17 +133,25 @@ class ForkBody(Struct, frozen=True, forbid_unknown_fields=True):
     dry_run: bool = False
 
 
+class Why(Struct, frozen=True):
+    """The explanation of an execution's status, and the access that its steps were denied."""
+
+    explanation: Flattened[ExecutionExplanation]
+    refused: Annotated[
+        list[StepRefusal], Doc("What the access rules have refused to its steps, also where they went on.")
+    ]
+
+
 _EXECUTION: Final = {200: "Execution", 202: "Execution"}
 
 
-def _operation_route(request: str, name: str, body: type[Struct] = OperationBody, value: str = "") -> Route:
+def _operation_route(request: str, name: str, value: str = "") -> Route:
     """Return the route of an operation. `value` names the body field whose data enters the execution."""
     return Route(
         request,
         name,
         Permission.OPERATE,
         _EXECUTION,
-        body=body,
         classify_body=execution_field_classifier(value) if value else None,
         body_optional=True,
         problems=UPDATE_PROBLEMS,
@@ -158,11 +160,10 @@ def _operation_route(request: str, name: str, body: type[Struct] = OperationBody
     )
 
 
-@_operation_route("POST /v1/executions/{id}/cancel", "cancelExecution", CancelBody)
-async def cancel(call: Call) -> AnyReply:
+@_operation_route("POST /v1/executions/{id}/cancel", "cancelExecution")
+async def cancel(call: Call, body: CancelBody) -> AnyReply:
     """Cancel an execution. The response is 202 once `cancelling` is durable, or 200 if it has ended by then."""
-    fields = await call.read(CancelBody)
-    view = await call.call_leader(CancelExecution(await execution_id_of(call), reason=fields.reason))
+    view = await call.call_leader(CancelExecution(await execution_id_of(call), reason=body.reason))
     return execution_reply(view)
 
 
@@ -170,17 +171,16 @@ async def cancel(call: Call) -> AnyReply:
     "GET /v1/executions/{id}/why",
     "explainExecution",
     Permission.READ,
-    {200: "Why"},
     problems=(400, 404, 503),
     resource=CHECKED_ON_LOOKUP,
 )
-async def why(call: Call) -> AnyReply:
+async def why(call: Call) -> Why:
     """Explain why each step is waiting and how to unblock it, and list any access that steps were denied."""
     why = await call.call_leader(ExplainExecution(await execution_id_of(call)))
-    return Reply(as_json(_why_object(why) | {"refused": await _access_denials(call, why.execution_id)}))
+    return Why(why, await _access_denials(call, why.execution_id))
 
 
-async def _access_denials(call: Call, execution_id: str) -> list[dict[str, Any]]:
+async def _access_denials(call: Call, execution_id: str) -> list[StepRefusal]:
     """Return the distinct access denials of each step. If they are unavailable, return [], so `why` still works."""
     try:
         services = [
@@ -194,24 +194,22 @@ async def _access_denials(call: Call, execution_id: str) -> list[dict[str, Any]]
     first: dict[tuple[str, str], StepRefusal] = {}
     for each in found:
         first.setdefault((each.step, each.text), each)
-    return [asdict(each) | {"time": time_text(each.time)} for each in first.values()]
+    return list(first.values())
 
 
 @_operation_route("POST /v1/executions/{id}/pause", "pauseExecution")
-async def pause(call: Call) -> AnyReply:
+async def pause(call: Call, body: OperationBody) -> AnyReply:
     """Pause an execution. The response is 202 once the pause is durable.
 
     No new tasks are dispatched. Running steps continue, and timers and signals are still processed.
     """
-    fields = await call.read(OperationBody)
-    return await _operate(call, PauseOperation(fields.by, fields.reason), fields.key)
+    return await _operate(call, PauseOperation(body.by, body.reason), body.key)
 
 
 @_operation_route("POST /v1/executions/{id}/resume", "resumeExecution")
-async def resume(call: Call) -> AnyReply:
+async def resume(call: Call, body: OperationBody) -> AnyReply:
     """Resume a paused execution. The response is 202 once that is durable, or 409 if it is not paused."""
-    fields = await call.read(OperationBody)
-    return await _operate(call, ResumeOperation(fields.by, fields.reason), fields.key)
+    return await _operate(call, ResumeOperation(body.by, body.reason), body.key)
 
 
 @Route(
@@ -219,39 +217,35 @@ async def resume(call: Call) -> AnyReply:
     "terminateExecution",
     Permission.OPERATE,
     {200: "Execution"},
-    body=OperationBody,
     body_optional=True,
     problems=UPDATE_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
     row="executions id",
 )
-async def terminate(call: Call) -> AnyReply:
+async def terminate(call: Call, body: OperationBody) -> AnyReply:
     """End the execution and the children that it waits for immediately. Interrupted writes are recorded as in doubt."""
-    fields = await call.read(OperationBody)
-    return await _operate(call, TerminateOperation(fields.by, fields.reason), fields.key)
+    return await _operate(call, TerminateOperation(body.by, body.reason), body.key)
 
 
 @_operation_route("POST /v1/executions/{id}/retry", "retryExecution")
-async def retry(call: Call) -> AnyReply:
+async def retry(call: Call, body: OperationBody) -> AnyReply:
     """Continue a failed execution from its unfinished steps.
 
     A write that is in doubt keeps its idempotency key, and a write that has succeeded is not sent again.
     """
-    fields = await call.read(OperationBody)
-    return await _operate(call, RetryOperation(fields.by, fields.reason), fields.key)
+    return await _operate(call, RetryOperation(body.by, body.reason), body.key)
 
 
-@_operation_route("POST /v1/executions/{id}/steps/{step}/skip", "skipStep", SkipBody, "value")
-async def skip(call: Call) -> AnyReply:
+@_operation_route("POST /v1/executions/{id}/steps/{step}/skip", "skipStep", "value")
+async def skip(call: Call, body: SkipBody) -> AnyReply:
     """Skip a waiting or failed step, use the given value as its result, and continue.
 
     The response is 409 if the step is running, has finished, or has not been reached.
     """
-    fields = await call.read(SkipBody)
-    value = _NIL if fields.value is UNSET else encode_raw_json(bytes(fields.value), "value")
+    value = _NIL if body.value is UNSET else encode_raw_json(bytes(body.value), "value")
     step = call.parameters["step"]
-    operation = SkipOperation(step, tuple(fields.path), value, fields.by, fields.reason)
-    return await _operate(call, operation, fields.key)
+    operation = SkipOperation(step, tuple(body.path), value, body.by, body.reason)
+    return await _operate(call, operation, body.key)
 
 
 @Route(
@@ -259,53 +253,51 @@ async def skip(call: Call) -> AnyReply:
     "forkExecution",
     Permission.OPERATE,
     {200: "ForkAnswer", 202: "Execution"},
-    body=ForkBody,
     classify_body=execution_field_classifier("results"),
     problems=tuple(sorted({*VALIDATED_UPDATE_PROBLEMS, 429})),
     resource=CHECKED_ON_LOOKUP,
     row="executions id",
 )
-async def fork(call: Call) -> AnyReply:
+async def fork(call: Call, body: ForkBody) -> AnyReply:
     """Start a new execution from the results that this one had at an event or before a step.
 
     The original is not changed. A dry run needs no approval, and responds with 200 and the steps that would be reused
     and run.
     """
-    fields = await call.read(ForkBody)
-    _check_fork(fields)
-    inputs = None if fields.inputs is UNSET else encode_raw_inputs(bytes(fields.inputs), "inputs") or _EMPTY
+    _check_fork(body)
+    inputs = None if body.inputs is UNSET else encode_raw_inputs(bytes(body.inputs), "inputs") or _EMPTY
     results: dict[str, bytes] = {}
-    if fields.results is not UNSET:
-        given = read_json_object(bytes(fields.results), "results")
+    if body.results is not UNSET:
+        given = read_json_object(bytes(body.results), "results")
         results = {name: encode_json_value(value, f"results.{name}") for name, value in given.items()}
     operation = ForkOperation(
         new_execution_id(),
-        fields.from_step or "",
+        body.from_step or "",
         inputs,
         results,
-        fields.by,
-        fields.reason,
+        body.by,
+        body.reason,
         current_trace.get(),
-        at=fields.at,
-        path=tuple(fields.path),
-        workflow=None if fields.workflow is UNSET else bytes(fields.workflow),
-        version=fields.version,
-        is_paused=fields.paused,
+        at=body.at,
+        path=tuple(body.path),
+        workflow=None if body.workflow is UNSET else bytes(body.workflow),
+        version=body.version,
+        is_paused=body.paused,
     )
-    if (operation.needs_recording_level or fields.dry_run) and call.node.level() < RECORDING_LEVEL:
+    if (operation.needs_recording_level or body.dry_run) and call.node.level() < RECORDING_LEVEL:
         raise Conflict(
             f"a fork with `at`, `path`, `workflow`, `version`, `paused` or `dry_run` needs feature level "
             f"{RECORDING_LEVEL} of the cluster: upgrade all nodes first"
         )
-    key = idempotency_key_of(call, fields.key)
-    if fields.dry_run and call.caller.asks:
+    key = idempotency_key_of(call, body.key)
+    if body.dry_run and call.caller.asks:
         call.caller = replace(call.caller, agreed=(DRY_RUN,))
     with acting_as(call.caller):
         if operation.workflow is not None:
             await call.check_inline_workflow()
         id = await execution_id_of(call)
-        if fields.dry_run:
-            return Reply(as_json(_forecast_object(await call.call_leader(ForecastFork(id, operation)))))
+        if body.dry_run:
+            return Reply(as_json(render(await call.call_leader(ForecastFork(id, operation)))))
         return execution_reply(
             await call.call_leader(OperateOnExecution(id, operation, key=key or "")), is_new=True
         )
@@ -324,13 +316,8 @@ def _check_fork(fields: ForkBody) -> None:
         raise invalid_value("version", "`workflow` and `version` are both given; send one of them")
 
 
-def _forecast_object(forecast: ForkPreview) -> dict[str, Any]:
-    lists = ("kept", "runs", "writes_again")
-    return asdict(forecast) | {name: [asdict(each) for each in getattr(forecast, name)] for name in lists}
-
-
-@_operation_route("POST /v1/executions/{id}/signals/{name}", "signalExecution", SignalBody, "payload")
-async def signal(call: Call) -> AnyReply:
+@_operation_route("POST /v1/executions/{id}/signals/{name}", "signalExecution", "payload")
+async def signal(call: Call, body: SignalBody) -> AnyReply:
     """Send a signal to the step that waits for it, now or later. The response is 202 once it is durable.
 
     An approval accepts `{"approved": true}` or `{"approved": false}` from its approvers, with an optional `comment`. An
@@ -343,18 +330,17 @@ async def signal(call: Call) -> AnyReply:
     if not 0 < len(name) <= signal_chars_max:
         text = f"a signal's name has 1 to {signal_chars_max} characters"
         raise ApiError("invalid_value", text, problems=[Problem(path="name", message=text)])
-    fields = await call.read(SignalBody)
-    payload = _NIL if fields.payload is UNSET else encode_raw_json(bytes(fields.payload), "payload")
-    if fields.path and not fields.step:
+    payload = _NIL if body.payload is UNSET else encode_raw_json(bytes(body.payload), "payload")
+    if body.path and not body.step:
         text = "`path` is that of a step: say which, with `step`"
         raise ApiError("invalid_value", text, problems=[Problem(path="step", message=text)])
-    key, id = idempotency_key_of(call, fields.key) or "", await execution_id_of(call)
+    key, id = idempotency_key_of(call, body.key) or "", await execution_id_of(call)
     # Older leaders route signals only by name.
-    if fields.step and (fields.path or call.node.level() >= STEP_ADDRESSING_LEVEL):
+    if body.step and (body.path or call.node.level() >= STEP_ADDRESSING_LEVEL):
         return execution_reply(
-            await call.call_leader(SendSignalToStep(id, name, payload, key, fields.step, tuple(fields.path)))
+            await call.call_leader(SendSignalToStep(id, name, payload, key, body.step, tuple(body.path)))
         )
-    signal_type = SendSignalToStep if fields.require_path and call.node.level() >= LEVEL_0_23 else SendSignal
+    signal_type = SendSignalToStep if body.require_path and call.node.level() >= LEVEL_0_23 else SendSignal
     return execution_reply(await call.call_leader(signal_type(id, name, payload, key)))
 
 
@@ -362,33 +348,6 @@ async def _operate(call: Call, operation: Operation, key: str | None) -> AnyRepl
     key = idempotency_key_of(call, key)
     view = await call.call_leader(OperateOnExecution(await execution_id_of(call), operation, key=key or ""))
     return execution_reply(view)
-
-
-def _why_object(why: ExecutionExplanation) -> dict[str, Any]:
-    """Render an explanation as JSON, with formatted times."""
-    return {
-        "execution_id": why.execution_id,
-        "status": why.status,
-        "text": why.text,
-        "to_change": why.to_change,
-        "reasons": [_reason_object(reason) for reason in why.reasons],
-        "more": why.more,
-        "writes": [render(write) for write in why.writes],
-        "more_writes": why.has_more_writes,
-    }
-
-
-def _reason_object(reason: StepWaitReason) -> dict[str, Any]:
-    return {
-        "step": reason.step,
-        "path": list(reason.path),
-        "code": reason.code,
-        "text": reason.text,
-        "to_change": reason.to_change,
-        "detail": reason.detail,
-        "since": time_or_null(reason.since),
-        "until": time_or_null(reason.until),
-    }
 
 
 def _step_list_schema(description: str, more: dict[str, Json]) -> Json:
@@ -421,55 +380,6 @@ SCHEMAS: Final[dict[str, Json]] = {
             ),
             "counts": object_of(dict.fromkeys(("kept", "stale", "runs", "writes_again"), COUNT)),
             "lines": {"type": "array", "items": TEXT, "description": "The same for people."},
-        }
-    ),
-    "Why": object_of(
-        {
-            "execution_id": TEXT,
-            "status": {"enum": list(get_args(Status))},
-            "text": {"type": "string", "description": "What holds the execution as a whole."},
-            "to_change": {"type": "string", "description": "What would change it: a command, often."},
-            "reasons": {
-                "type": "array",
-                "items": object_of(
-                    {
-                        "step": TEXT,
-                        "path": {"type": "array", "items": COUNT},
-                        "code": {
-                            "type": "string",
-                            "description": "Stable; docs/reference/api.md lists them.",
-                        },
-                        "text": TEXT,
-                        "to_change": TEXT,
-                        "detail": {"type": "object"},
-                        "since": TIME_OR_NULL,
-                        "until": TIME_OR_NULL,
-                    }
-                ),
-            },
-            "more": {"type": "integer", "minimum": 0, "description": "Reasons that were left out."},
-            "writes": {
-                "type": "array",
-                "items": ref("Write"),
-                "description": "In-doubt writes, then the writes that a retry would send, including those of children.",
-            },
-            "more_writes": {"type": "boolean", "description": "Whether the list of writes was cut off."},
-            "refused": {
-                "type": "array",
-                "description": "What the access rules have refused to its steps, also where they went on.",
-                "items": object_of(
-                    {
-                        "step": TEXT,
-                        "attempt": COUNT,
-                        "time": TIME,
-                        "text": TEXT,
-                        "action": {"enum": list(STEP_RESOURCE_TYPES)},
-                        "thing": TEXT,
-                        "rules": {"type": "array", "items": TEXT, "description": "None: nothing permits it."},
-                        "to_change": TEXT,
-                    }
-                ),
-            },
         }
     ),
 }

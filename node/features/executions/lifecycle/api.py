@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator
-from typing import Any, Final, get_args
+from functools import partial
+from typing import Annotated, Any, Final, get_args
 
+from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec import json as msgspec_json
 from msgspec.structs import replace
 
-from node.api.openapi.schema import CREATE_PROBLEMS, CURSOR_QUERY, LIMIT_QUERY, TEXT, TIME, Json, query
+from node.api.openapi.schema import CREATE_PROBLEMS, Json
 from node.api.regions import check_not_cut_off, stale_read_headers
 from node.api.requests.consistency import Consistency
 from node.api.requests.idempotency import key_as_sent
+from node.api.requests.query_parameters import Cursor, IfInvalid, Limit, Parse, parse_integer
 from node.api.requests.short_ids import execution_id_of
 from node.api.responses.event_streams import event_stream
 from node.api.responses.problems import ApiError, invalid_query, problem_object
@@ -20,21 +23,29 @@ from node.api.responses.render import (
     event_object,
     execution_json,
     execution_reply,
-    page_json,
-    summary_object,
     value_json,
 )
-from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.responses.replies import AnyReply, Reply
 from node.api.router import CHECKED_ON_LOOKUP, Route
 from node.api.server import Call
 from node.api.shared.queries import GetHistory, ListExecutions
 from node.api.shared.times import parse_time_parameter
+from node.api.signatures import Response
 from node.authorization.permissions import Permission
 from node.caller import acting_as, masked_reads
-from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionView, StartRequest, Status
+from node.coordinator.engine import (
+    TERMINAL,
+    ExecutionEvent,
+    ExecutionSummary,
+    ExecutionView,
+    StartRequest,
+    Status,
+)
 from node.coordinator.state.feature_levels import LEVEL
 from node.errors import AgreementNeeded, RequestInvalid, ThaiyyalError
+from node.execution_duration import duration_s
 from node.feature_levels import EXECUTION_INPUTS_LEVEL
+from node.features.executions.lifecycle.openapi import DURATION
 from node.features.executions.lifecycle.openapi import SCHEMAS as SCHEMAS
 from node.features.executions.lifecycle.queries import GetExecutionWithInputs
 from node.features.executions.lifecycle.starts import (
@@ -48,19 +59,28 @@ from node.features.executions.lifecycle.starts import (
     start_request,
     wait_s_max,
 )
+from node.json_fields import (
+    Convert,
+    Count,
+    Doc,
+    Envelope,
+    Ref,
+    Schema,
+    Timestamp,
+    TimeText,
+    from_fields,
+    schema_name,
+)
+from node.pages import Page
 
 TAG: Final = "executions"
 TAG_ABOUT: Final = "Start, read, follow, cancel"
 
 
-_STATUSES: Final = get_args(Status)
+_NOT_A_STATUS: Final = IfInvalid("{got} is not a status; there are " + ", ".join(get_args(Status)))
 
 
-WAIT_QUERY: Final = query(
-    "wait_s",
-    {"type": "number", "minimum": 0, "maximum": wait_s_max},
-    "Wait so long for the end of the execution.",
-)
+AfterSeq = Annotated[int, Meta(ge=0), Doc("Only events with a greater seq.")]
 KEY_HEADER: Final[Json] = {
     "name": "Idempotency-Key",
     "in": "header",
@@ -163,103 +183,151 @@ async def start_batch(call: Call) -> AnyReply:
     "getExecution",
     Permission.READ,
     {200: "Execution"},
-    parameters=(
-        query("steps", {"enum": ["0", "1"]}, "1 adds the state of each step."),
-        query("inputs", {"enum": ["0", "1"]}, "1 adds its inputs."),
-        WAIT_QUERY,
-    ),
     problems=(400, 404, 503),
     resource=CHECKED_ON_LOOKUP,
     is_region_local=True,
 )
-async def get_execution(call: Call, *, consistency: Consistency = "strong") -> AnyReply:
+async def get_execution(
+    call: Call,
+    *,
+    steps: Annotated[bool, Doc("1 adds the state of each step.")] = False,
+    inputs: Annotated[bool, Doc("1 adds its inputs.")] = False,
+    wait_s: Annotated[
+        float, Meta(ge=0, le=wait_s_max), Doc("Wait so long for the end of the execution.")
+    ] = 0.0,
+    consistency: Consistency = "strong",
+) -> AnyReply:
     """Get an execution."""
-    query = call.query()
-    wait_s = query.number("wait_s")
     stale = consistency == "stale"
-    execution_id, steps = await execution_id_of(call), query.flag("steps")
-    if not query.flag("inputs") or call.node.level() < EXECUTION_INPUTS_LEVEL:
+    execution_id = await execution_id_of(call)
+    if not inputs or call.node.level() < EXECUTION_INPUTS_LEVEL:
         view = await call.node.engine.get(execution_id, steps=steps, wait_s=wait_s, stale=stale)
         return Reply(execution_json(view), headers=stale_read_headers(call, stale))
     if wait_s:
         with acting_as(replace(call.caller, wants_masks=True)):  # This response is discarded.
             await call.node.engine.get(execution_id, wait_s=wait_s, stale=stale)
     found = await call.call_leader(GetExecutionWithInputs(execution_id, steps), stale=stale)
-    inputs = b"{}" if found.inputs is None else value_json(found.inputs)
-    body = b'%b,"inputs":%b}\n' % (execution_json(found.view).removesuffix(b"}\n"), inputs)
+    inputs_json = b"{}" if found.inputs is None else value_json(found.inputs)
+    body = b'%b,"inputs":%b}\n' % (execution_json(found.view).removesuffix(b"}\n"), inputs_json)
     return Reply(body, headers=stale_read_headers(call, stale))
+
+
+@schema_name("ExecutionSummary")
+class ListedExecution(Struct, frozen=True, kw_only=True):
+    """An execution as it appears in a list."""
+
+    id: str
+    workflow_id: str
+    status: Status
+    created_at: Timestamp
+    started_at: Timestamp | None
+    finished_at: Timestamp | None
+    duration_s: Annotated[float | None, Schema(**DURATION)]
+    tags: dict[str, str]
+    error_message: str | None
+    steps_total: Count
+    steps_done: Count
+    cursor: Annotated[str | UnsetType | None, Doc("With ?cursors=1.")] = UNSET
+
+    @classmethod
+    def of(cls, item: ExecutionSummary, *, with_cursor: bool) -> ListedExecution:
+        """Add the duration, and optionally the cursor that continues after this execution."""
+        duration = None if item.finished_at is None else duration_s(item.created_at, item.finished_at)
+        cursor = str(item.number) if item.number else None
+        return from_fields(cls, item, duration_s=duration, cursor=cursor if with_cursor else UNSET)
+
+
+ExecutionPage = Annotated[Page[ListedExecution], Envelope("ExecutionPage", "executions")]
+
+
+def _parse_tag(text: str) -> tuple[str, str]:
+    name, colon, value = text.partition(":")
+    if not colon or not name:
+        raise ValueError("must be name:value")
+    return name, value
 
 
 @Route(
     "GET /v1/executions",
     "listExecutions",
     Permission.READ,
-    {200: "ExecutionPage"},
-    parameters=(
-        query("status", {"enum": list(get_args(Status))}, "Only those in this status."),
-        query("workflow", TEXT, "Only those of this workflow id."),
-        query("tag", {"type": "string", "pattern": "^[^:]+:"}, "Only those with this tag, as name:value."),
-        query("text", TEXT, "Only those with this part in their id, workflow, tags or error."),
-        query("since", TIME, "Only those accepted at this time or later."),
-        query("until", TIME, "Only those accepted before."),
-        LIMIT_QUERY,
-        CURSOR_QUERY,
-        query("cursors", {"enum": ["0", "1"]}, "1 adds to each the cursor that goes on behind it."),
-    ),
     problems=(400, 503),
     resource=CHECKED_ON_LOOKUP,
     is_region_local=True,
 )
-async def list_executions(call: Call, *, consistency: Consistency = "strong") -> AnyReply:
+async def list_executions(
+    call: Call,
+    *,
+    status: Annotated[Status | None, _NOT_A_STATUS, Doc("Only those in this status.")] = None,
+    workflow: Annotated[str | None, Doc("Only those of this workflow id.")] = None,
+    tag: Annotated[
+        tuple[str, str] | None,
+        Parse(_parse_tag),
+        Schema(pattern="^[^:]+:"),
+        Doc("Only those with this tag, as name:value."),
+    ] = None,
+    text: Annotated[
+        str | None, Doc("Only those with this part in their id, workflow, tags or error.")
+    ] = None,
+    since: Annotated[
+        float | None,
+        Parse(partial(parse_time_parameter, "since"), TimeText),
+        Doc("Only those accepted at this time or later."),
+    ] = None,
+    until: Annotated[
+        float | None,
+        Parse(partial(parse_time_parameter, "until"), TimeText),
+        Doc("Only those accepted before."),
+    ] = None,
+    limit: Limit = 50,
+    cursor: Cursor = None,
+    cursors: Annotated[bool, Doc("1 adds to each the cursor that goes on behind it.")] = False,
+    consistency: Consistency = "strong",
+) -> Response[ExecutionPage]:
     """List executions, newest first."""
-    query = call.query()
     stale = consistency == "stale"
-    status = query.get("status")
-    if status is not None and status not in _STATUSES:
-        raise invalid_query("status", f"{status[:50]!r} is not a status; there are {', '.join(_STATUSES)}")
     list_query = ListExecutions(
         status=status,
-        workflow=query.get("workflow"),
-        tag=_parse_tag(query.get("tag")),
-        text=query.get("text") or None,
-        since=parse_time_parameter("since", query["since"]) if "since" in query else None,
-        until=parse_time_parameter("until", query["until"]) if "until" in query else None,
-        limit=query.integer("limit", 50),
-        cursor=query.get("cursor"),
+        workflow=workflow,
+        tag=tag,
+        text=text or None,
+        since=since,
+        until=until,
+        limit=limit,
+        cursor=cursor,
     )
     page = await call.call_leader(list_query, stale=stale)
-    lines = [summary_object(item) for item in page.items]
-    if query.flag("cursors"):
-        for line, item in zip(lines, page.items, strict=True):
-            line["cursor"] = str(item.number) if item.number else None
-    return Reply(page_json("executions", lines, page.cursor), headers=stale_read_headers(call, stale))
+    items = [ListedExecution.of(item, with_cursor=cursors) for item in page.items]
+    return Response(Page(items, page.cursor), headers=stale_read_headers(call, stale))
+
+
+class History(Struct, frozen=True):
+    """A page of events. `next_after` is None on the last page."""
+
+    events: list[Annotated[ExecutionEvent, Convert(event_object), Ref("Event")]]
+    next_after: int | None
 
 
 @Route(
     "GET /v1/executions/{id}/history",
     "getHistory",
     Permission.READ,
-    {200: "History"},
-    parameters=(
-        query("after", {"type": "integer", "minimum": 0}, "Only events with a greater seq."),
-        query("limit", {"type": "integer", "minimum": 1, "maximum": 10_000}, "Events of a page."),
-    ),
     problems=(400, 404, 503),
     resource=CHECKED_ON_LOOKUP,
     is_region_local=True,
 )
-async def history(call: Call) -> AnyReply:
+async def history(
+    call: Call,
+    *,
+    after: AfterSeq = 0,
+    limit: Annotated[int, Meta(ge=1, le=10_000), Doc("Events of a page.")] = 1000,
+) -> History:
     """Get the event history of an execution.
 
     Events are listed oldest first. Pass `next_after` as `after` to get the next page.
     """
-    query = call.query()
-    after = query.integer("after", 0)
-    limit = query.integer("limit", 1000)
     events = await call.call_leader(GetHistory(await execution_id_of(call), after=after, limit=limit))
-    more = events[-1].seq if len(events) == limit else None
-    document = {"events": [event_object(event) for event in events], "next_after": more}
-    return Reply(as_json(document))
+    return History(events, events[-1].seq if len(events) == limit else None)
 
 
 @Route(
@@ -268,7 +336,6 @@ async def history(call: Call) -> AnyReply:
     Permission.READ,
     {200: "Event", 204: None},
     parameters=(
-        query("after", {"type": "integer", "minimum": 0}, "Only events with a greater seq."),
         {
             "name": "Last-Event-ID",
             "in": "header",
@@ -282,13 +349,13 @@ async def history(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
     is_region_local=True,
 )
-async def events(call: Call) -> AnyReply:
+async def events(call: Call, *, after: AfterSeq | None = None) -> AnyReply:
     """Stream an execution's history as server-sent events. The response is 204 if no more events will come.
 
     The stream starts at the first event, or after Last-Event-ID. The 204 also tells a browser to stop reconnecting.
     """
     execution_id = await execution_id_of(call)
-    after = _last_event_id(call)
+    after = _last_event_id(call) if after is None else after
     with masked_reads():
         view = await call.node.engine.get(execution_id)
     if view.status in TERMINAL and not await call.call_leader(GetHistory(execution_id, after=after, limit=1)):
@@ -327,21 +394,11 @@ async def _stream(call: Call, execution_id: str, after: int) -> AsyncGenerator[b
             await source.aclose()
 
 
-def _parse_tag(text: str | None) -> tuple[str, str] | None:
-    if text is None:
-        return None
-    name, colon, value = text.partition(":")
-    if not colon or not name:
-        raise invalid_query("tag", "must be name:value")
-    return name, value
-
-
 def _last_event_id(call: Call) -> int:
-    query = call.query()
-    header = call.request.headers.get("Last-Event-ID")
-    if header is not None and "after" not in query:
-        query["after"] = header.strip()
-    return query.integer("after", 0)
+    try:
+        return parse_integer(call.request.headers.get("Last-Event-ID", "0").strip())
+    except ValueError as error:
+        raise invalid_query("after", str(error)) from None
 
 
 def _batch_entry(result: ExecutionView | ThaiyyalError) -> bytes:

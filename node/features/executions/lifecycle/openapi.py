@@ -1,4 +1,7 @@
-"""The OpenAPI schemas of executions, their steps and their events."""
+"""The OpenAPI schemas of executions, their steps and their events.
+
+They are written by hand because, for speed, node/api/responses/render.py renders these objects without types.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ _DEFINITION: Final[Json] = {
     "dependentRequired": {"version": ["workflow_id"]},
 }
 
-_DURATION: Final[Json] = {
+DURATION: Final[Json] = {
     "type": ["number", "null"],
     "description": "Seconds from `created_at` to `finished_at`, including queues and waits. Null until the end.",
 }
@@ -48,7 +51,7 @@ SCHEMAS: Final[dict[str, Json]] = {
             "created_at": TIME,
             "started_at": TIME_OR_NULL,
             "finished_at": TIME_OR_NULL,
-            "duration_s": _DURATION,
+            "duration_s": DURATION,
             "priority": COUNT,
             "tags": TAGS,
             "steps_total": COUNT,
@@ -135,26 +138,6 @@ SCHEMAS: Final[dict[str, Json]] = {
         },
         optional=("type", "path", "place", "item"),
     ),
-    "ExecutionSummary": object_of(
-        {
-            "id": TEXT,
-            "workflow_id": TEXT,
-            "status": {"enum": list(get_args(Status))},
-            "created_at": TIME,
-            "started_at": TIME_OR_NULL,
-            "finished_at": TIME_OR_NULL,
-            "duration_s": _DURATION,
-            "tags": TAGS,
-            "error_message": TEXT_OR_NULL,
-            "steps_total": COUNT,
-            "steps_done": COUNT,
-            "cursor": {**TEXT_OR_NULL, "description": "With ?cursors=1."},
-        },
-        optional=("cursor",),
-    ),
-    "ExecutionPage": object_of(
-        {"executions": {"type": "array", "items": ref("ExecutionSummary")}, "cursor": TEXT_OR_NULL}
-    ),
     "BatchAnswer": object_of(
         {
             "executions": {
@@ -175,8 +158,5 @@ SCHEMAS: Final[dict[str, Json]] = {
             "detail": {"type": "object"},
         },
         optional=("step", "path", "attempt", "detail"),
-    ),
-    "History": object_of(
-        {"events": {"type": "array", "items": ref("Event")}, "next_after": {"type": ["integer", "null"]}}
     ),
 }

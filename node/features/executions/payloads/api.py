@@ -10,16 +10,17 @@ import asyncio
 import codecs
 import json
 import re
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import Final
+from typing import Annotated, Final, Literal
 from urllib.parse import quote
 
-from node.api.openapi.schema import Json, object_of, query
+from msgspec import Meta, Struct
+
+from node.api.requests.query_parameters import IfInvalid
 from node.api.requests.uploads import receive_to_file
 from node.api.responses.problems import ApiError, invalid_query
-from node.api.responses.render import time_text
-from node.api.responses.replies import AnyReply, Reply, StreamReply, as_json, header_lines
+from node.api.responses.replies import AnyReply, Reply, StreamReply, header_lines
 from node.api.router import Route
 from node.api.server import Call
 from node.api.shared.approvals import PATH_QUERY, fetch_approval
@@ -29,6 +30,7 @@ from node.api.shared.payload_transfers import (
     spool_files,
     write_with_head,
 )
+from node.api.signatures import Response
 from node.authorization.permissions import Permission
 from node.caller import masked_reads
 from node.cluster.payloads.service import PayloadService
@@ -36,6 +38,7 @@ from node.cluster.payloads.sources import FileSource
 from node.cluster.payloads.value_crypto import callers_tenant
 from node.errors import NotFound, Problem
 from node.features.executions.payloads.convert import convert
+from node.json_fields import Doc, Schema, Timestamp
 from node.language import codec
 from node.values.classified_format import may_contain_classified
 from node.values.encrypted_format import from_store
@@ -55,36 +58,44 @@ _TEXT_HEADS: Final = {0xD9: 2, 0xDA: 3, 0xDB: 5}
 # --- upload -------------------------------------------------------------------------------------------------
 
 
+class Payload(Struct, frozen=True, kw_only=True):
+    """A stored payload."""
+
+    payload: Annotated[str, Schema(pattern="^[0-9a-f]{64}$"), Doc("Its name.")]
+    bytes: Annotated[int, Schema(minimum=1), Doc("Of the encoded value.")]
+    kept_until: Timestamp
+
+
 @Route(
     "PUT /v1/payloads",
     "putPayload",
     Permission.START,
-    {201: "Payload"},
+    statuses=(201,),
     any_body=True,
-    parameters=(
-        query(
-            "keep_s",
-            {"type": "number", "minimum": 1, "maximum": 2_592_000},
-            "Kept at least so long if nothing names it; a day without.",
-        ),
-        query("format", {"enum": ["bytes"]}, "The body is a file, also if it is JSON or a text."),
-        query("name", {"type": "string"}, "Of the file."),
-    ),
     problems=(400, 408, 413, 415, 429, 503, 507),
     resource="Some",
 )
-async def put_payload(call: Call) -> AnyReply:
+async def put_payload(
+    call: Call,
+    *,
+    keep_s: Annotated[
+        float, Meta(ge=1, le=2_592_000), Doc("Kept at least so long if nothing names it; a day without.")
+    ] = DEFAULT_RETENTION_S,
+    format: Annotated[
+        Literal["bytes"] | None,
+        IfInvalid("format is bytes, not {got}"),
+        Doc("The body is a file, also if it is JSON or a text."),
+    ] = None,
+    name: Annotated[str | None, Doc("Of the file.")] = None,
+) -> Response[Payload]:
     """Store a value of up to 64 MiB. Inputs and signals refer to it as {"$payload": name}.
 
     A body with the type `application/json`, or with no type, is stored as a JSON value, and `text/plain` as a string.
     With any other type, or with `?format=bytes`, it is stored as a file.
     """
-    query = call.query()
-    keep_s = query.number("keep_s") or DEFAULT_RETENTION_S
-    _check_format(query, "bytes")
     declared = call.request.headers.get("Content-Type", "")
     kind = declared.partition(";")[0].strip().lower()
-    is_file = "format" in query or kind not in ("", *_JSON_TYPES, "text/plain")
+    is_file = format is not None or kind not in ("", *_JSON_TYPES, "text/plain")
     opening = call.node.opening
     is_older = opening.has_older_members
     if kind.startswith("multipart/"):
@@ -103,7 +114,7 @@ async def put_payload(call: Call) -> AnyReply:
         encryptor = await opening.encryptor_for_new()
         async with transfers.converting:
             if is_file:
-                head = codec.encode_bytes_header(size, declared.strip() or None, query.get("name") or None)
+                head = codec.encode_bytes_header(size, declared.strip() or None, name or None)
                 if size + len(head) > PAYLOAD_BYTES_MAX:
                     raise _too_large()
                 await asyncio.to_thread(write_with_head, head, body, value)
@@ -116,19 +127,18 @@ async def put_payload(call: Call) -> AnyReply:
                 await asyncio.to_thread(encrypt_file, value, encryptor)
         reference = await payloads.keep(FileSource(value), tenant=tenant, keep_s=keep_s)
     view = (await payloads.look(reference.hash, tenant)).view
-    name = reference.hash.hex()
-    response = {"payload": name, "bytes": view.size, "kept_until": time_text(view.keep_until)}
-    return Reply(as_json(response), status=201, headers=b"Location: /v1/payloads/%b\r\n" % name.encode())
+    stored = Payload(payload=reference.hash.hex(), bytes=view.size, kept_until=view.keep_until)
+    return Response(stored, headers=b"Location: /v1/payloads/%b\r\n" % stored.payload.encode())
 
 
 # --- download -----------------------------------------------------------------------------------------------
 
 
-_FORMAT_QUERY: Final = query(
-    "format",
-    {"enum": ["json", "text", "bytes", "plain"]},
-    "text: a text without quotes; bytes: a file as it is; plain: both, and everything else as JSON.",
-)
+DownloadFormat = Annotated[
+    Literal["json", "text", "bytes", "plain"],
+    IfInvalid("format is json or text or bytes or plain, not {got}"),
+    Doc("text: a text without quotes; bytes: a file as it is; plain: both, and everything else as JSON."),
+]
 
 
 @Route(
@@ -136,18 +146,18 @@ _FORMAT_QUERY: Final = query(
     "getQuestionPayload",
     Permission.LOOK,
     {200: ""},
-    parameters=(PATH_QUERY, _FORMAT_QUERY),
+    parameters=(PATH_QUERY,),
     problems=(400, 404, 429, 503),
     resource="Tenant",
 )
-async def get_approval_payload(call: Call) -> AnyReply:
+async def get_approval_payload(call: Call, *, format: DownloadFormat = "json") -> AnyReply:
     """Download a payload that an approval shows or received. Anyone who may read the approval may do so."""
     name = call.parameters["name"]
     with masked_reads():
         approval = await fetch_approval(call)
     if name not in approval.payloads:
         raise NotFound(f"the question has no payload with the name {name[:100]!r}")
-    return await get_payload.handler(call)
+    return await _download(call, format)
 
 
 @Route(
@@ -155,16 +165,17 @@ async def get_approval_payload(call: Call) -> AnyReply:
     "getPayload",
     Permission.READ,
     {200: ""},
-    parameters=(_FORMAT_QUERY,),
     problems=(400, 404, 429, 503),
     resource="Some",
     is_region_local=True,
 )
-async def get_payload(call: Call) -> AnyReply:
+async def get_payload(call: Call, *, format: DownloadFormat = "json") -> AnyReply:
     """Download a payload as JSON, or as raw text or a raw file."""
-    query = call.query()
-    _check_format(query, "json", "text", "bytes", "plain")
-    form = query.get("format", "json")
+    return await _download(call, format)
+
+
+async def _download(call: Call, format: DownloadFormat) -> AnyReply:
+    form = format
     name = call.parameters["name"]
     if not _NAME.fullmatch(name):
         raise NotFound(f"no payload has the name {name[:100]!r}")
@@ -178,9 +189,9 @@ async def get_payload(call: Call) -> AnyReply:
         return Reply(b"", content_type="application/json")
     headers = b""
     chunks = _decrypted_chunks(
-        call, payloads.read(bytes.fromhex(name), tenant), is_whole=query.get("format") in ("text", "bytes")
+        call, payloads.read(bytes.fromhex(name), tenant), is_whole=format in ("text", "bytes")
     )
-    if form == "bytes" and query.get("format") == "plain":  # A masked file is a string.
+    if form == "bytes" and format == "plain":  # A masked file is a string.
         begin = await anext(chunks, b"\xc0")
         chunks, is_text = _prepend(begin, chunks), codec.read_bytes_header(begin) is None
     if form == "text" and not is_text:
@@ -240,13 +251,6 @@ async def _json_of(
         with document.open("rb") as file:
             while chunk := await asyncio.to_thread(file.read, CHUNK_BYTES // 4):
                 yield chunk
-
-
-def _check_format(query: Mapping[str, str], *known: str) -> None:
-    form = query.get("format", known[0])
-    if form not in known:
-        message = f"format is {' or '.join(known)}, not {form[:50]!r}"
-        raise invalid_query("format", message)
 
 
 async def _unpack_file(chunks: AsyncIterator[bytes]) -> tuple[AsyncIterator[bytes], str, bytes]:
@@ -323,14 +327,3 @@ def _unsupported_type(message: str, what_to_do: str) -> ApiError:
 
 def _too_large() -> ApiError:
     return ApiError("too_large", f"a payload has up to {PAYLOAD_BYTES_MAX} bytes (limit: PAYLOAD_BYTES_MAX)")
-
-
-SCHEMAS: Final[dict[str, Json]] = {
-    "Payload": object_of(
-        {
-            "payload": {"type": "string", "pattern": "^[0-9a-f]{64}$", "description": "Its name."},
-            "bytes": {"type": "integer", "minimum": 1, "description": "Of the encoded value."},
-            "kept_until": {"type": "string", "format": "date-time"},
-        }
-    )
-}

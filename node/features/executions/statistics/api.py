@@ -3,37 +3,45 @@
 from __future__ import annotations
 
 from datetime import date
-from typing import Any, Final, get_args
+from typing import Annotated, Any, Final
 
-from msgspec.structs import asdict
+from msgspec import Meta, Raw, Struct
 
-from node.api.openapi.schema import COUNT, SECONDS, TEXT, TIME, Json, object_of, query
+from node.api.openapi.schema import COUNT, SECONDS, TEXT, Json, object_of
+from node.api.requests.query_parameters import IfInvalid, Parse
 from node.api.requests.short_ids import execution_id_of
 from node.api.responses.problems import invalid_query
-from node.api.responses.render import time_text, value_json
+from node.api.responses.render import value_json
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import CHECKED_ON_LOOKUP, Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.coordinator.engine import usage_object
 from node.features.executions.statistics.queries import GetExecutionDefinition, GetStatistics, GetUsage
-from node.features.executions.statistics.summary import GroupBy, UsageLine
+from node.features.executions.statistics.summary import ExecutionStatistics, GroupBy, UsageLine
+from node.json_fields import Doc, Schema
 
 TAG: Final = "executions"
 
 _EPOCH_ORDINAL: Final = date(1970, 1, 1).toordinal()
 
 
+class ExecutionDefinition(Struct, frozen=True):
+    """The definition and the inputs of an execution, as JSON texts."""
+
+    workflow: Annotated[Raw, Schema(type=["object", "null"])]
+    inputs: Annotated[Raw, Schema(type="object")]
+
+
 @Route(
     "GET /v1/executions/{id}/definition",
     "getExecutionDefinition",
     Permission.READ,
-    {200: "ExecutionDefinition"},
     problems=(404, 503),
     resource=CHECKED_ON_LOOKUP,
     is_region_local=True,
 )
-async def definition(call: Call) -> AnyReply:
+async def definition(call: Call) -> ExecutionDefinition:
     """Get the workflow definition of an execution, as it was submitted, and its inputs.
 
     The definition includes the editor's layout.
@@ -41,43 +49,42 @@ async def definition(call: Call) -> AnyReply:
     call.query()
     found = await call.call_leader(GetExecutionDefinition(await execution_id_of(call)))
     inputs = b"{}" if found.inputs is None else value_json(found.inputs)
-    return Reply(b'{"workflow":%b,"inputs":%b}\n' % (found.payload, inputs))
+    return ExecutionDefinition(Raw(found.payload), Raw(inputs))
 
 
 @Route(
     "GET /v1/statistics",
     "getStatistics",
     Permission.READ,
-    {200: "Statistics"},
-    parameters=(
-        query("window_s", {"type": "integer", "minimum": 60, "maximum": 2_592_000}, "An hour without."),
-        query("parts", {"type": "integer", "minimum": 1, "maximum": 500}, "Equal parts of it; 60 without."),
-        query("workflow", TEXT, "Only this one."),
-    ),
     problems=(400, 503),
     resource=CHECKED_ON_LOOKUP,
     is_region_local=True,
 )
-async def statistics(call: Call) -> AnyReply:
+async def statistics(
+    call: Call,
+    *,
+    window_s: Annotated[int, Meta(ge=60, le=2_592_000), Doc("An hour without.")] = 3600,
+    parts: Annotated[int, Meta(ge=1, le=500), Doc("Equal parts of it; 60 without.")] = 60,
+    workflow: Annotated[str | None, Doc("Only this one.")] = None,
+) -> ExecutionStatistics:
     """Get the numbers of recently accepted, completed and failed executions, and their durations."""
-    query = call.query()
-    found = await call.call_leader(
-        GetStatistics(
-            query.integer("window_s", 3600),
-            query.integer("parts", 60),
-            query.get("workflow"),
-        )
-    )
-    document = {
-        "since": time_text(found.since),
-        "part_s": found.part_s,
-        "accepted": found.accepted,
-        "completed": found.completed,
-        "failed": found.failed,
-        "is_sample": found.is_sample,
-        "workflows": [asdict(workflow) for workflow in found.workflows],
-    }
-    return Reply(as_json(document))
+    return await call.call_leader(GetStatistics(window_s, parts, workflow))
+
+
+def _parse_day(text: str) -> int:
+    """Parse an ISO date into days since 1970."""
+    day = date.fromisoformat(text).toordinal() - _EPOCH_ORDINAL
+    if day < 0:
+        raise ValueError("is before 1970")
+    return day
+
+
+Day = Annotated[
+    int | None,
+    Parse(_parse_day),
+    Schema(format="date"),
+    IfInvalid("must be a date such as 2026-05-31, got {got}"),
+]
 
 
 @Route(
@@ -85,40 +92,28 @@ async def statistics(call: Call) -> AnyReply:
     "getUsage",
     Permission.READ,
     {200: "UsageReport"},
-    parameters=(
-        query("by", {"enum": list(get_args(GroupBy))}, "By workflow without."),
-        query("since", {"type": "string", "format": "date"}, "First day (UTC); 30 days without."),
-        query("until", {"type": "string", "format": "date"}, "Last day; today without."),
-        query("tenant", TEXT, "Only this one; who belongs to one tenant sees no other."),
-        query("workflow", TEXT, "Only this one."),
-        query("limit", {"type": "integer", "minimum": 1, "maximum": 1000}, "Lines; 100 without."),
-    ),
     problems=(400, 503),
     resource=CHECKED_ON_LOOKUP,
     is_region_local=True,
 )
-async def usage(call: Call) -> AnyReply:
+async def usage(
+    call: Call,
+    *,
+    by: Annotated[GroupBy, Doc("By workflow without.")] = "workflow",
+    since: Annotated[Day, Doc("First day (UTC); 30 days without.")] = None,
+    until: Annotated[Day, Doc("Last day; today without.")] = None,
+    tenant: Annotated[str | None, Doc("Only this one; who belongs to one tenant sees no other.")] = None,
+    workflow: Annotated[str | None, Doc("Only this one.")] = None,
+    limit: Annotated[int, Meta(ge=1, le=1000), Doc("Lines; 100 without.")] = 100,
+) -> AnyReply:
     """Get the time, memory, bytes and calls that attempts have used, by workflow, tenant or day.
 
     A caller who belongs to one tenant sees only that tenant's usage.
     """
-    query = call.query()
-    by = query.get("by", "workflow")
-    if by not in get_args(GroupBy):
-        raise invalid_query("by", f"must be one of {', '.join(get_args(GroupBy))}, got {by[:50]!r}")
-    since, until = _parse_day(query.get("since"), "since"), _parse_day(query.get("until"), "until")
     if since is not None and until is not None and since > until:
         raise invalid_query("since", "is after `until`")
-    found = await call.call_leader(
-        GetUsage(
-            by,  # type: ignore[arg-type]
-            since,
-            until,
-            query.get("tenant") if call.caller.everywhere else call.caller.tenant,
-            query.get("workflow"),
-            query.integer("limit", 100),
-        )
-    )
+    tenant = tenant if call.caller.everywhere else call.caller.tenant
+    found = await call.call_leader(GetUsage(by, since, until, tenant, workflow, limit))
     document = {
         "since": _date_text(found.since),
         "until": _date_text(found.until),
@@ -143,20 +138,6 @@ def _date_text(day: int) -> str:
     return date.fromordinal(_EPOCH_ORDINAL + day).isoformat()
 
 
-def _parse_day(text: str | None, name: str) -> int | None:
-    """Parse an ISO date into days since 1970."""
-    if text is None:
-        return None
-    try:
-        day = date.fromisoformat(text).toordinal() - _EPOCH_ORDINAL
-    except ValueError:
-        day = -1
-    if day < 0:
-        raise invalid_query(name, f"must be a date such as 2026-05-31, got {text[:50]!r}")
-    return day
-
-
-_COUNTS: Final[Json] = {"type": "array", "items": COUNT}
 _USAGE_FIELDS: Final[dict[str, Json]] = {
     "wall_s": SECONDS,
     "cpu_s": SECONDS,
@@ -178,38 +159,6 @@ _USAGE_LINE = object_of(
 )
 
 SCHEMAS: Final[dict[str, Json]] = {
-    "Statistics": object_of(
-        {
-            "since": TIME,
-            "part_s": {
-                "type": "number",
-                "description": "Seconds of one part; every list has one count for each.",
-            },
-            "accepted": _COUNTS,
-            "completed": _COUNTS,
-            "failed": _COUNTS,
-            "is_sample": {
-                "type": "boolean",
-                "description": "There were more than are looked at: the newest count.",
-            },
-            "workflows": {
-                "type": "array",
-                "description": "Executions that ended in this period. The percentiles are of the `duration_s` "
-                "of the completed ones.",
-                "items": object_of(
-                    {
-                        "workflow_id": TEXT,
-                        "completed": COUNT,
-                        "failed": COUNT,
-                        "others": COUNT,
-                        "p50_s": SECONDS,
-                        "p95_s": SECONDS,
-                        "p99_s": SECONDS,
-                    }
-                ),
-            },
-        }
-    ),
     "Usage": object_of(
         {
             **_USAGE_FIELDS,
@@ -228,8 +177,5 @@ SCHEMAS: Final[dict[str, Json]] = {
             "usage": {"type": "array", "items": _USAGE_LINE},
             "total": {**_USAGE_LINE, "description": "Of everything asked for, lines that were left out too."},
         }
-    ),
-    "ExecutionDefinition": object_of(
-        {"workflow": {"type": ["object", "null"]}, "inputs": {"type": "object"}}
     ),
 }

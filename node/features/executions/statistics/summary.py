@@ -5,12 +5,13 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple
+from typing import TYPE_CHECKING, Annotated, Final, Literal, NamedTuple
 
 from msgspec import Struct
 
 from node.coordinator.state.cost.usage import DAY_S, UsageKey, UsageRow, sum_usages
 from node.execution_duration import duration_s
+from node.json_fields import After, Count, Doc, Seconds, Timestamp, schema_name
 from node.language.messages import USAGE_AMOUNT_MAX, Usage
 
 if TYPE_CHECKING:
@@ -25,27 +26,34 @@ class WorkflowStatistics(Struct, frozen=True, array_like=True, kw_only=True):
     """Summarizes the executions of one workflow that ended in a period. Durations cover the completed ones."""
 
     workflow_id: str
-    completed: int
-    failed: int
-    others: int  # cancelled and terminated
-    p50_s: float
-    p95_s: float
-    p99_s: float
+    completed: Count
+    failed: Count
+    others: Count  # cancelled and terminated
+    p50_s: Seconds
+    p95_s: Seconds
+    p99_s: Seconds
 
 
+@schema_name("Statistics")
 class ExecutionStatistics(Struct, frozen=True, array_like=True, kw_only=True):
     """Execution counts in equal time buckets from `since` on.
 
     `is_sample` means that there were too many executions to read, so older ones are missing.
     """
 
-    since: float
-    part_s: float
-    accepted: list[int]
-    completed: list[int]
-    failed: list[int]
-    workflows: list[WorkflowStatistics]
-    is_sample: bool = False
+    since: Timestamp
+    part_s: Annotated[float, Doc("Seconds of one part; every list has one count for each.")]
+    accepted: list[Count]
+    completed: list[Count]
+    failed: list[Count]
+    workflows: Annotated[
+        list[WorkflowStatistics],
+        After("is_sample"),
+        Doc(
+            "Executions that ended in this period. The percentiles are of the `duration_s` of the completed ones."
+        ),
+    ]
+    is_sample: Annotated[bool, Doc("There were more than are looked at: the newest count.")] = False
 
 
 GroupBy = Literal["workflow", "tenant", "day"]

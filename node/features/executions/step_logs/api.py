@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
-from typing import Final
+from typing import Annotated, Final
 
+from msgspec import Meta
 from msgspec import json as msgspec_json
 
-from node.api.openapi.schema import COUNT, TEXT, TIME, Json, object_of, query, ref
 from node.api.requests.short_ids import execution_id_of
 from node.api.responses.event_streams import event_stream
-from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.responses.json_types import render
+from node.api.responses.replies import AnyReply
 from node.api.router import CHECKED_ON_LOOKUP, Route
 from node.api.server import Call
 from node.api.shared.queries import GetHistory
@@ -22,7 +23,8 @@ from node.errors import Forbidden, NotFound, ThaiyyalError
 from node.features.executions.step_logs import gaps
 from node.features.executions.step_logs.background import StepLogService
 from node.features.executions.step_logs.lines import StepLine
-from node.features.executions.step_logs.render import line_object
+from node.features.executions.step_logs.render import LogLineView, Logs, MissingLogs
+from node.json_fields import Doc
 
 TAG: Final = "executions"
 
@@ -32,27 +34,28 @@ _WAIT_S: Final = 30.0
 """The length of one wait for a followed execution to end. Each new wait checks the caller's access again."""
 
 
+StepFilter = Annotated[str | None, Doc("Only lines of this step.")]
+
+
 @Route(
     "GET /v1/executions/{id}/logs",
     "getLogs",
     Permission.READ,
-    {200: "Logs"},
-    parameters=(
-        query("step", TEXT, "Only lines of this step."),
-        query("limit", {"type": "integer", "minimum": 1, "maximum": 10_000}, "Only the last so many."),
-    ),
     problems=(400, 404, 503),
     resource=CHECKED_ON_LOOKUP,
     is_region_local=True,
 )
-async def get_lines(call: Call) -> AnyReply:
+async def get_lines(
+    call: Call,
+    *,
+    step: StepFilter = None,
+    limit: Annotated[int, Meta(ge=1, le=lines_max), Doc("Only the last so many.")] = lines_max,
+) -> Logs:
     """Get the output and log records of an execution's steps.
 
     `omitted` counts the older lines that `limit` excludes. `missing` lists the reasons why lines may have been lost.
     """
-    query = call.query()
-    limit = query.integer("limit", lines_max)
-    execution, step = await _authorized_execution(call), query.get("step")
+    execution = await _authorized_execution(call)
     gathered = await call.node.service(StepLogService).gather(execution.id)
     lines, reasons = _filter_by_step(gathered.lines, step), gaps.reasons_for(gathered, execution.created_at)
     if not lines and not reasons:
@@ -60,31 +63,28 @@ async def get_lines(call: Call) -> AnyReply:
             history = await call.call_leader(GetHistory(execution.id))
         if gaps.has_lost_attempt(history, step):
             reasons.append("attempt_lost")
-    document = {
-        "lines": [line_object(line) for line in await call.node.opening.texts(lines[-limit:])],
-        "omitted": max(len(lines) - limit, 0),
-        "missing": [{"reason": reason, "message": gaps.MESSAGES[reason]} for reason in reasons],
-    }
-    return Reply(as_json(document))
+    return Logs(
+        lines=[LogLineView.of(line) for line in await call.node.opening.texts(lines[-limit:])],
+        omitted=max(len(lines) - limit, 0),
+        missing=[MissingLogs(reason=reason, message=gaps.MESSAGES[reason]) for reason in reasons],
+    )
 
 
 @Route(
     "GET /v1/executions/{id}/logs/live",
     "followLogs",
     Permission.READ,
-    {200: "LogLine"},
-    parameters=(query("step", TEXT, "Only lines of this step."),),
+    {200: LogLineView},
     problems=(400, 404, 429, 503),
     content="text/event-stream",
     resource=CHECKED_ON_LOOKUP,
     is_region_local=True,
 )
-async def follow(call: Call) -> AnyReply:
+async def follow(call: Call, *, step: StepFilter = None) -> AnyReply:
     """Stream the logs of an execution's steps as server-sent `line` events.
 
     The last event is `end`, which comes shortly after the execution has ended.
     """
-    step = call.query().get("step")
     return event_stream(
         call, _stream(call, call.node.service(StepLogService), (await _authorized_execution(call)).id, step)
     )
@@ -111,7 +111,10 @@ async def _stream(
             found = await call.node.opening.texts(_filter_by_step(lines, step))
             if found:
                 yield b"".join(
-                    [b"event: line\ndata: %b\n\n" % msgspec_json.encode(line_object(line)) for line in found]
+                    [
+                        b"event: line\ndata: %b\n\n" % msgspec_json.encode(render(LogLineView.of(line)))
+                        for line in found
+                    ]
                 )
                 last_sent_at = loop.time()
             elif loop.time() - last_sent_at > call.node.settings.heartbeat_s:
@@ -137,29 +140,3 @@ async def _wait_ended(call: Call, execution_id: str) -> None:
 
 def _filter_by_step(lines: Sequence[StepLine], step: str | None) -> Sequence[StepLine]:
     return lines if step is None else [line for line in lines if line.step == step]
-
-
-SCHEMAS: Final[dict[str, Json]] = {
-    "LogLine": object_of(
-        {
-            "id": TEXT,
-            "time": TIME,
-            "step": TEXT,
-            "attempt": COUNT,
-            "stream": {"enum": ["stdout", "stderr", "log"]},
-            "text": TEXT,
-            "node": TEXT,
-            "path": {"type": "array", "items": COUNT},
-            "fields": {"type": "object"},
-        },
-        optional=("path", "fields"),
-    ),
-    "MissingLogs": object_of({"reason": {"enum": list(gaps.MESSAGES)}, "message": TEXT}),
-    "Logs": object_of(
-        {
-            "lines": {"type": "array", "items": ref("LogLine")},
-            "omitted": COUNT,
-            "missing": {"type": "array", "items": ref("MissingLogs")},
-        }
-    ),
-}

@@ -19,6 +19,7 @@ from typing import Any, Final, Self, TypeVar
 
 import msgspec
 
+from node.api.responses.json_types import render
 from node.api.shared.step_refusals import StepRefusal
 from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.leader_watch import LeaderWatch
@@ -50,7 +51,7 @@ from node.features.executions.step_logs.lines import (
     StepLogReadRequest,
     StepLogReadResult,
 )
-from node.features.executions.step_logs.render import line_object
+from node.features.executions.step_logs.render import LogLineView
 from node.features.executions.step_logs.store import FILE_NAME, LINE_BYTES, StepLogSettings, StepLogStore
 from node.peers.rpc import PeerRpc
 from node.worker.messages import LogLine
@@ -461,7 +462,7 @@ class StepLogService(BackgroundService):
 
     async def rendered_lines(self, execution_id: str, count_max: int) -> list[dict[str, Any]]:
         """Return the last `count_max` lines as JSON objects. See `StepLogSource`."""
-        return [line_object(line) for line in (await self.read(execution_id))[-count_max:]]
+        return [render(LogLineView.of(line)) for line in (await self.read(execution_id))[-count_max:]]
 
     async def refusals(self, execution_id: str) -> list[StepRefusal]:
         """Return an execution's access denials, after waiting briefly for this node's own. See `StepRefusalSource`."""
