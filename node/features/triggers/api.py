@@ -6,7 +6,7 @@ import re
 from datetime import timedelta
 from hashlib import sha256
 from secrets import token_hex
-from typing import Annotated, Any, Final, Literal, cast, get_args
+from typing import Annotated, Any, Final, Literal
 
 from msgspec import Meta, Struct
 from msgspec import json as msgspec_json
@@ -16,20 +16,18 @@ from node import clocks
 from node.api.ids import new_execution_id
 from node.api.openapi.schema import (
     CREATE_PROBLEMS,
-    CURSOR_QUERY,
-    LIMIT_QUERY,
-    TEXT,
     UPDATE_PROBLEMS,
     VALIDATED_UPDATE_PROBLEMS,
-    query,
 )
 from node.api.requests.bodies import ReasonText, ShortText, reader_of
 from node.api.requests.idempotency import idempotency_key_of, key_as_sent
+from node.api.requests.query_parameters import Cursor, IfInvalid, Limit
 from node.api.responses.problems import ApiError, invalid_query, invalid_value
-from node.api.responses.render import execution_reply, page_json
-from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.responses.render import execution_reply
+from node.api.responses.replies import AnyReply
 from node.api.router import CHECKED_ON_LOOKUP, Route
 from node.api.server import Call
+from node.api.signatures import Response
 from node.authorization.permissions import Permission, permits
 from node.caller import DRY_RUN, acting_as
 from node.errors import ThaiyyalError
@@ -49,7 +47,6 @@ from node.features.triggers.message_triggers.api import build_replay_request
 from node.features.triggers.message_triggers.api import dry_run as dry_run
 from node.features.triggers.message_triggers.api import seek_trigger as seek_trigger
 from node.features.triggers.message_triggers.validation import PositionPolicy
-from node.features.triggers.openapi import SCHEMAS as SCHEMAS
 from node.features.triggers.queries import (
     DeleteCalendar,
     DeleteSchedule,
@@ -67,46 +64,53 @@ from node.features.triggers.queries import (
 )
 from node.features.triggers.recurrence.calendar import parse_calendar
 from node.features.triggers.recurrence.errors import WhenInvalid
-from node.features.triggers.render import (
-    backfill_object,
-    calendar_object,
+from node.features.triggers.responses import (
+    BackfillResponse,
+    LogEntryResponse,
+    ScheduledTimeResponse,
+    ScheduledTimes,
+    ScheduleResponse,
     describe_when,
-    log_entry_object,
-    schedule_object,
-    scheduled_time_object,
 )
 from node.features.triggers.rows import RunClaim
 from node.features.triggers.run_requests import run_request
 from node.features.triggers.validation import validate_schedule
-from node.features.triggers.views import ScheduleView
+from node.features.triggers.views import CalendarView, ScheduleView
+from node.json_fields import Doc, Envelope, JsonName, Schema
 from node.language import codec
 from node.language.v2.expressions.time_zones import zone_of
+from node.pages import Page
 from node.request_times import parse_absolute_time
 
 TAG: Final = "schedules"
 TAG_ABOUT: Final = "Workflows that start when they are due, and what became of each due time"
 
 _NAME: Final = re.compile(r"[A-Za-z0-9._~-]{1,100}", re.ASCII)
-_UNTIL: Final = query(
-    "until",
-    TEXT,
-    "Up to this time, or to the end of this day. On the clocks of the schedule, unless it has an offset.",
-)
-_FROM: Final = query(
-    "from", TEXT, "From this day or time on, also in the past: those that the present rule has there."
-)
 
 
-_IF_REVISION: Final = query(
-    "if_revision",
-    {"type": "integer", "minimum": 0},
-    "Only in place of this revision; 0: only a new one.",
-)
-_POSITIONS: Final = query(
-    "positions",
-    {"enum": ["keep", "forget"]},
-    "Where fields of its trigger change: it reads the same messages as before, or begins anew.",
-)
+_Until = Annotated[
+    str | None,
+    Doc(
+        "Up to this time, or to the end of this day. On the clocks of the schedule, unless it has an offset."
+    ),
+]
+_From = Annotated[
+    str | None,
+    JsonName("from"),
+    Doc("From this day or time on, also in the past: those that the present rule has there."),
+]
+_IfRevision = Annotated[int | None, Meta(ge=0), Doc("Only in place of this revision; 0: only a new one.")]
+_Positions = Annotated[
+    PositionPolicy,
+    Schema(enum=["keep", "forget"]),
+    IfInvalid("is keep or forget"),
+    Doc("Where fields of its trigger change: it reads the same messages as before, or begins anew."),
+]
+
+SchedulePage = Annotated[Page[ScheduleResponse], Envelope("SchedulePage", "items")]
+ScheduleLog = Annotated[Page[LogEntryResponse], Envelope("ScheduleLog", "items")]
+BackfillPage = Annotated[Page[BackfillResponse], Envelope("BackfillPage", "items")]
+CalendarPage = Annotated[Page[CalendarView], Envelope("CalendarPage", "items")]
 
 
 class ScheduleChange(Struct, frozen=True, forbid_unknown_fields=True):
@@ -169,85 +173,65 @@ class CalendarBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 async def _schedule_before(call: Call) -> object:
-    return schedule_object(await call.call_leader(GetSchedule(call.caller.tenant, call.parameters["name"])))[
-        "definition"
-    ]
+    view = await call.call_leader(GetSchedule(call.caller.tenant, call.parameters["name"]))
+    return ScheduleResponse.of(view).definition
 
 
 @Route(
     "PUT /v1/schedules/{name}",
     "putSchedule",
     Permission.WRITE,
-    {200: "Schedule"},
-    body=ScheduleBody,
-    parameters=(_IF_REVISION, _POSITIONS),
     problems=VALIDATED_UPDATE_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
     row="schedules name",
     before=_schedule_before,
 )
-async def put_schedule(call: Call) -> AnyReply:
+async def put_schedule(
+    call: Call, body: ScheduleBody, *, if_revision: _IfRevision = None, positions: _Positions = ""
+) -> ScheduleResponse:
     """Create or update a schedule, and return it with its next scheduled times. Past times are never run."""
-    revision = call.query().integer("if_revision", -1)
-    fields = await call.read(ScheduleBody)
-    positions = call.query().get("positions") or ""
-    if positions not in get_args(PositionPolicy):
-        raise invalid_query("positions", "is keep or forget")
-    text, inputs = await validate_schedule(call, _validated_name(call), fields)
+    text, inputs = await validate_schedule(call, _validated_name(call), body)
     view = await call.call_leader(
         PutSchedule(
             call.caller.tenant,
             _validated_name(call),
             text,
             inputs,
-            None if revision < 0 else revision,
-            codec.encode(token_hex(16)) if "hook" in fields.when else None,
-            cast(PositionPolicy, positions),
+            if_revision,
+            codec.encode(token_hex(16)) if "hook" in body.when else None,
+            positions,
         )
     )
-    return _schedule_reply(call, view)
+    return _schedule_response(call, view)
 
 
-def _schedule_reply(call: Call, view: ScheduleView) -> AnyReply:
+def _schedule_response(call: Call, view: ScheduleView) -> ScheduleResponse:
     """Return the response for a schedule. Only callers who may edit the schedule see its webhook URL."""
-    found = schedule_object(view)
     if view.hook is not None and (call.caller.asks or permits(call.caller, Permission.WRITE)):
         base = next(iter(call.node.settings.public_urls), "").rstrip("/")
         path = f"/v1/hooks/{call.caller.tenant}/{view.name}/{codec.decode(view.hook)}"
-        found["address"] = base + path
-    return Reply(as_json(found))
+        return ScheduleResponse.of(view, base + path)
+    return ScheduleResponse.of(view)
 
 
-@Route(
-    "GET /v1/schedules",
-    "listSchedules",
-    Permission.READ,
-    {200: "SchedulePage"},
-    parameters=(LIMIT_QUERY, CURSOR_QUERY),
-    problems=(400, 503),
-    resource=CHECKED_ON_LOOKUP,
-)
-async def list_schedules(call: Call) -> AnyReply:
+@Route("GET /v1/schedules", "listSchedules", Permission.READ, problems=(400, 503), resource=CHECKED_ON_LOOKUP)
+async def list_schedules(call: Call, *, limit: Limit = 100, cursor: Cursor = None) -> SchedulePage:
     """List schedules by name, each with its next scheduled time and its last run."""
-    query = call.query()
-    page = await call.call_leader(
-        ListSchedules(call.caller.tenant, query.integer("limit", 100), query.get("cursor"))
-    )
-    return Reply(page_json("items", list(map(schedule_object, page.items)), page.cursor))
+    page = await call.call_leader(ListSchedules(call.caller.tenant, limit, cursor))
+    return Page(list(map(ScheduleResponse.of, page.items)), page.cursor)
 
 
 @Route(
     "GET /v1/schedules/{name}",
     "getSchedule",
     Permission.READ,
-    {200: "Schedule"},
     problems=(404, 503),
     resource=CHECKED_ON_LOOKUP,
 )
-async def get_schedule(call: Call) -> AnyReply:
+async def get_schedule(call: Call) -> ScheduleResponse:
     """Get a schedule with its next scheduled times."""
     call.query()
-    return _schedule_reply(
+    return _schedule_response(
         call, await call.call_leader(GetSchedule(call.caller.tenant, call.parameters["name"]))
     )
 
@@ -256,17 +240,16 @@ async def get_schedule(call: Call) -> AnyReply:
     "POST /v1/schedules/{name}/address",
     "replaceHookAddress",
     Permission.WRITE,
-    {200: "Schedule"},
     problems=(404, 409, 429, 503, 507),
     resource=CHECKED_ON_LOOKUP,
     is_secret=True,
     row="schedules name",
 )
-async def rotate_webhook_url(call: Call) -> AnyReply:
+async def rotate_webhook_url(call: Call) -> ScheduleResponse:
     """Rotate the URL of a webhook, for example after a leak. The previous URL stops working."""
     call.query()
     key = codec.encode(token_hex(16))
-    return _schedule_reply(
+    return _schedule_response(
         call, await call.call_leader(RotateWebhookUrl(call.caller.tenant, call.parameters["name"], key))
     )
 
@@ -275,143 +258,109 @@ async def rotate_webhook_url(call: Call) -> AnyReply:
     "DELETE /v1/schedules/{name}",
     "deleteSchedule",
     Permission.WRITE,
-    {204: None},
     problems=(404, 409, 429, 503, 507),
     resource=CHECKED_ON_LOOKUP,
     row="schedules name",
     before=_schedule_before,
 )
-async def delete_schedule(call: Call) -> AnyReply:
+async def delete_schedule(call: Call) -> None:
     """Delete a schedule. Started runs continue. Queued runs are cancelled, except those of message triggers."""
     call.query()
     await call.call_leader(DeleteSchedule(call.caller.tenant, call.parameters["name"]))
-    return Reply(b"", status=204, content_type="")
 
 
 @Route(
     "GET /v1/schedules/{name}/next",
     "getDueTimes",
     Permission.READ,
-    {200: "DueTimes"},
-    parameters=(_FROM, _UNTIL, LIMIT_QUERY),
     problems=(400, 404, 503),
     resource=CHECKED_ON_LOOKUP,
 )
-async def get_scheduled_times(call: Call) -> AnyReply:
+async def get_scheduled_times(
+    call: Call, *, first: _From = None, until: _Until = None, limit: Limit | None = None
+) -> ScheduledTimes:
     """List the upcoming scheduled times, with notes on irregular ones."""
-    query = call.query()
     view = await call.call_leader(GetSchedule(call.caller.tenant, call.parameters["name"]))
     zone = definition_of(view.definition).zone
-    until = query.get("until")
-    limit = query.integer("limit", 500 if until is not None else 10)
+    limit = limit or (500 if until is not None else 10)
     last = None if until is None else _parse_until(until, zone)
     since = None
-    if (first := query.get("from")) is not None:
+    if first is not None:
         since = _parse_local_time(first, zone, "from") - 1.0  # Makes `from` inclusive.
     found = await call.call_leader(
         ListScheduledTimes(call.caller.tenant, view.name, last, limit, since=since)
     )
-    return Reply(
-        as_json(
-            {
-                "in_words": describe_when(view.definition),
-                "items": [scheduled_time_object(due, zone) for due in found],
-            }
-        )
+    return ScheduledTimes(
+        describe_when(view.definition), [ScheduledTimeResponse.of(each, zone) for each in found]
     )
 
 
 @Route(
-    "POST /v1/schedules:preview",
-    "previewSchedule",
-    Permission.READ,
-    {200: "DueTimes"},
-    body=PreviewBody,
-    problems=(400, 404, 408, 413, 415, 503),
+    "POST /v1/schedules:preview", "previewSchedule", Permission.READ, problems=(400, 404, 408, 413, 415, 503)
 )
-async def preview(call: Call) -> AnyReply:
+async def preview(call: Call, body: PreviewBody) -> ScheduledTimes:
     """Preview the scheduled times of a rule without saving anything."""
-    fields = await call.read(PreviewBody)
-    given = {name: value for name in PreviewBody.__struct_fields__ if (value := getattr(fields, name))}
+    given = {name: value for name in PreviewBody.__struct_fields__ if (value := getattr(body, name))}
     del given["count"]
-    given["when"] = with_default_secret(fields.when, "preview")
+    given["when"] = with_default_secret(body.when, "preview")
     definition_json = msgspec_json.encode({"workflow": "preview", **given})
     reader_of(ScheduleBody).decode(definition_json)  # Raises the same errors as PUT.
     text = with_interval_start(definition_json, clocks.wall())
     zone = read_definition(text).zone
-    found = await call.call_leader(
-        ListScheduledTimes(call.caller.tenant, "preview", None, fields.count, text)
-    )
-    return Reply(
-        as_json(
-            {"in_words": describe_when(text), "items": [scheduled_time_object(due, zone) for due in found]}
-        )
-    )
+    found = await call.call_leader(ListScheduledTimes(call.caller.tenant, "preview", None, body.count, text))
+    return ScheduledTimes(describe_when(text), [ScheduledTimeResponse.of(each, zone) for each in found])
 
 
 @Route(
     "GET /v1/schedules/{name}/log",
     "getScheduleLog",
     Permission.READ,
-    {200: "ScheduleLog"},
-    parameters=(LIMIT_QUERY, CURSOR_QUERY),
     problems=(400, 404, 503),
     resource=CHECKED_ON_LOOKUP,
 )
-async def get_log(call: Call) -> AnyReply:
+async def get_log(call: Call, *, limit: Limit = 100, cursor: Cursor = None) -> ScheduleLog:
     """List the outcome of each scheduled time, newest first: started, skipped or missed, with the reason."""
-    query = call.query()
-    cursor = query.get("cursor")
     if cursor is not None and not re.fullmatch(r"[0-9]{1,18}", cursor, re.ASCII):
         raise invalid_query("cursor", "is not from a page before")
     below = int(cursor) if cursor is not None else None
     view = await call.call_leader(GetSchedule(call.caller.tenant, call.parameters["name"]))
     zone = definition_of(view.definition).zone
-    page = await call.call_leader(
-        GetScheduleLog(call.caller.tenant, view.name, query.integer("limit", 100), below)
-    )
-    items = [log_entry_object(line, zone) for line in page.lines]
-    return Reply(page_json("items", items, str(page.cursor) if page.cursor is not None else None))
+    page = await call.call_leader(GetScheduleLog(call.caller.tenant, view.name, limit, below))
+    items = [LogEntryResponse.of(line, zone) for line in page.lines]
+    return Page(items, str(page.cursor) if page.cursor is not None else None)
 
 
 @Route(
     "POST /v1/schedules/{name}/pause",
     "pauseSchedule",
     Permission.OPERATE,
-    {200: "Schedule"},
-    body=ScheduleChange,
     body_optional=True,
     problems=UPDATE_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
     row="schedule_places name",
 )
-async def pause_schedule(call: Call) -> AnyReply:
+async def pause_schedule(call: Call, body: ScheduleChange) -> ScheduleResponse:
     """Pause a schedule. Scheduled times are skipped; webhook deliveries and events are stored in a backlog."""
-    return await _pause(call, pause=True)
+    return await _pause(call, body.reason, pause=True)
 
 
 @Route(
     "POST /v1/schedules/{name}/resume",
     "resumeSchedule",
     Permission.OPERATE,
-    {200: "Schedule"},
-    body=ScheduleChange,
     body_optional=True,
     problems=UPDATE_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
     row="schedule_places name",
 )
-async def resume_schedule(call: Call) -> AnyReply:
+async def resume_schedule(call: Call, body: ScheduleChange) -> ScheduleResponse:
     """Resume a schedule from its next scheduled time, and run its backlog in order."""
-    return await _pause(call, pause=False)
+    return await _pause(call, body.reason, pause=False)
 
 
-async def _pause(call: Call, *, pause: bool) -> AnyReply:
-    fields = await call.read(ScheduleChange)
-    view = await call.call_leader(
-        PauseSchedule(call.caller.tenant, call.parameters["name"], pause, fields.reason)
-    )
-    return Reply(as_json(schedule_object(view)))
+async def _pause(call: Call, reason: str, *, pause: bool) -> ScheduleResponse:
+    view = await call.call_leader(PauseSchedule(call.caller.tenant, call.parameters["name"], pause, reason))
+    return ScheduleResponse.of(view)
 
 
 @Route(
@@ -419,21 +368,19 @@ async def _pause(call: Call, *, pause: bool) -> AnyReply:
     "runSchedule",
     Permission.OPERATE,
     {200: "Execution", 202: "Execution"},
-    body=RunBody,
     body_optional=True,
     problems=VALIDATED_UPDATE_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
     row="schedules name",
 )
-async def run_schedule(call: Call) -> AnyReply:
+async def run_schedule(call: Call, body: RunBody) -> AnyReply:
     """Start a run for the current time, or for a past scheduled time that was missed, was skipped or failed."""
-    fields = await call.read(RunBody)
     tenant, name = call.caller.tenant, call.parameters["name"]
-    time = None if fields.time is None else _parse_local_time(fields.time, await _schedule_zone(call), "time")
+    time = None if body.time is None else _parse_local_time(body.time, await _schedule_zone(call), "time")
     plan = await call.call_leader(PlanManualRun(tenant, name, time))
-    if fields.delivery is not None and definition_of(plan.definition).subscription is not None:
-        request = await build_replay_request(call, plan, fields.delivery)
-        request = replace(request, idempotency_key=key_as_sent(call, fields.key))
+    if body.delivery is not None and definition_of(plan.definition).subscription is not None:
+        request = await build_replay_request(call, plan, body.delivery)
+        request = replace(request, idempotency_key=key_as_sent(call, body.key))
     else:
         request = run_request(
             tenant,
@@ -442,18 +389,16 @@ async def run_schedule(call: Call) -> AnyReply:
             plan.inputs or b"",
             time=plan.time,
             since=plan.since,
-            claim=RunClaim(None, None, call.caller.subject, fields.delivery or ""),
-            event=codec.decode(await call.call_leader(GetDelivery(tenant, name, fields.delivery)))
-            if fields.delivery is not None
+            claim=RunClaim(None, None, call.caller.subject, body.delivery or ""),
+            event=codec.decode(await call.call_leader(GetDelivery(tenant, name, body.delivery)))
+            if body.delivery is not None
             else None,
-            key=key_as_sent(call, fields.key),
+            key=key_as_sent(call, body.key),
             by=call.caller,
         )
     # The inputs can contain the current time, so a retry is recognized by the request's fields instead.
-    fingerprint = sha256(
-        "\n".join([name, fields.time or "", fields.delivery or ""]).encode("utf-8", "replace")
-    )
-    request = replace(request, is_literal=fields.delivery is not None, digest=fingerprint.digest())
+    fingerprint = sha256("\n".join([name, body.time or "", body.delivery or ""]).encode("utf-8", "replace"))
+    request = replace(request, is_literal=body.delivery is not None, digest=fingerprint.digest())
     [result] = await call.node.engine.start([request])
     if isinstance(result, ThaiyyalError):
         raise result
@@ -467,31 +412,29 @@ async def run_schedule(call: Call) -> AnyReply:
     "POST /v1/schedules/{name}/backfills",
     "startBackfill",
     Permission.OPERATE,
-    {200: "Backfill", 202: "Backfill"},
-    body=BackfillBody,
+    statuses=(200, 202),
     problems=VALIDATED_UPDATE_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
     row="schedules name",
 )
-async def start_backfill(call: Call) -> AnyReply:
+async def start_backfill(call: Call, body: BackfillBody) -> Response[BackfillResponse]:
     """Start runs for past scheduled times, a few at a time. With `dry_run`, only list the times."""
-    fields = await call.read(BackfillBody)
     tenant, name = call.caller.tenant, call.parameters["name"]
-    with acting_as(replace(call.caller, agreed=(DRY_RUN,)) if fields.dry_run else call.caller):
-        first, last = await _parse_time_range(call, fields.from_, fields.to)
-        plan = await call.call_leader(PlanBackfill(tenant, name, first, last, fields.max, fields.again))
-    if fields.dry_run:
-        return Reply(as_json(backfill_object(plan)))
-    key = idempotency_key_of(call, fields.key)
+    with acting_as(replace(call.caller, agreed=(DRY_RUN,)) if body.dry_run else call.caller):
+        first, last = await _parse_time_range(call, body.from_, body.to)
+        plan = await call.call_leader(PlanBackfill(tenant, name, first, last, body.max, body.again))
+    if body.dry_run:
+        return Response(BackfillResponse.of(plan))
+    key = idempotency_key_of(call, body.key)
     id = new_execution_id()[2:] if key is None else sha256(key.encode()).hexdigest()[:24]
     if key is not None:
         for known in await call.call_leader(ListBackfills(tenant, name)):
             if known.id == id:
-                return Reply(as_json(backfill_object(known)), status=202)
+                return Response(BackfillResponse.of(known), status=202)
     if not plan.backfill.planned:
         raise ApiError("conflict", f"nothing is to be done: {plan.backfill.left_out} due times are left out")
     view = await call.call_leader(PutBackfill(tenant, name, id, plan.backfill))
-    return Reply(as_json(backfill_object(replace(view, zone=plan.zone))), status=202)
+    return Response(BackfillResponse.of(replace(view, zone=plan.zone)), status=202)
 
 
 async def _schedule_zone(call: Call) -> str:
@@ -514,15 +457,14 @@ async def _parse_time_range(call: Call, first: str, last: str) -> tuple[float, f
     "GET /v1/schedules/{name}/backfills",
     "listBackfills",
     Permission.READ,
-    {200: "BackfillPage"},
     problems=(404, 503),
     resource=CHECKED_ON_LOOKUP,
 )
-async def list_backfills(call: Call) -> AnyReply:
+async def list_backfills(call: Call) -> BackfillPage:
     """List the backfills of a schedule, newest first."""
     call.query()
     views = await call.call_leader(ListBackfills(call.caller.tenant, call.parameters["name"]))
-    return Reply(page_json("items", list(map(backfill_object, views)), None))
+    return Page(list(map(BackfillResponse.of, views)), None)
 
 
 def _backfill_action_route(change: str) -> Route:
@@ -531,7 +473,6 @@ def _backfill_action_route(change: str) -> Route:
         f"POST {path}",
         f"{change}Backfill",
         Permission.OPERATE,
-        {200: "Backfill"},
         problems=UPDATE_PROBLEMS,
         resource=CHECKED_ON_LOOKUP,
         row="schedules name",
@@ -539,27 +480,27 @@ def _backfill_action_route(change: str) -> Route:
 
 
 @_backfill_action_route("pause")
-async def pause_backfill(call: Call) -> AnyReply:
+async def pause_backfill(call: Call) -> BackfillResponse:
     """Pause a backfill, so that it starts no further runs."""
     return await _change_backfill(call, "paused")
 
 
 @_backfill_action_route("resume")
-async def resume_backfill(call: Call) -> AnyReply:
+async def resume_backfill(call: Call) -> BackfillResponse:
     """Resume a paused backfill."""
     return await _change_backfill(call, "running")
 
 
 @_backfill_action_route("cancel")
-async def cancel_backfill(call: Call) -> AnyReply:
+async def cancel_backfill(call: Call) -> BackfillResponse:
     """Cancel a backfill. Runs that have already started continue."""
     return await _change_backfill(call, "cancelled")
 
 
-async def _change_backfill(call: Call, status: Literal["running", "paused", "cancelled"]) -> AnyReply:
+async def _change_backfill(call: Call, status: Literal["running", "paused", "cancelled"]) -> BackfillResponse:
     call.query()
     tenant, name, id = call.caller.tenant, call.parameters["name"], call.parameters["id"]
-    return Reply(as_json(backfill_object(await call.call_leader(ChangeBackfill(tenant, name, id, status)))))
+    return BackfillResponse.of(await call.call_leader(ChangeBackfill(tenant, name, id, status)))
 
 
 # ---- calendars ---------------------------------------------------------------------------------------------------
@@ -567,76 +508,58 @@ async def _change_backfill(call: Call, status: Literal["running", "paused", "can
 
 async def _calendar_before(call: Call) -> object:
     [view] = (await call.call_leader(ListCalendars(call.caller.tenant, call.parameters["name"]))).items
-    return calendar_object(view)["definition"]
+    return msgspec_json.decode(view.definition)
 
 
 @Route(
     "PUT /v1/calendars/{name}",
     "putCalendar",
     Permission.WRITE,
-    {200: "Calendar"},
-    body=CalendarBody,
-    parameters=(_IF_REVISION,),
     problems=CREATE_PROBLEMS,
     row="calendars name",
     before=_calendar_before,
 )
-async def put_calendar(call: Call) -> AnyReply:
+async def put_calendar(call: Call, body: CalendarBody, *, if_revision: _IfRevision = None) -> CalendarView:
     """Create or update a calendar. The change applies immediately to the schedules that use it."""
-    revision = call.query().integer("if_revision", -1)
-    fields = await call.read(CalendarBody)
-    given: dict[str, Any] = {"closed": fields.closed}
-    if fields.open is not None:
-        given["open"] = fields.open
-    if fields.until is not None:
-        given["until"] = fields.until
+    given: dict[str, Any] = {"closed": body.closed}
+    if body.open is not None:
+        given["open"] = body.open
+    if body.until is not None:
+        given["until"] = body.until
     try:
         parse_calendar(given)
     except WhenInvalid as error:
         raise invalid_value(error.path, str(error)) from None
-    text, if_revision = msgspec_json.encode(given), None if revision < 0 else revision
-    view = await call.call_leader(PutCalendar(call.caller.tenant, _validated_name(call), text, if_revision))
-    return Reply(as_json(calendar_object(view)))
+    text = msgspec_json.encode(given)
+    return await call.call_leader(PutCalendar(call.caller.tenant, _validated_name(call), text, if_revision))
 
 
-@Route(
-    "GET /v1/calendars",
-    "listCalendars",
-    Permission.READ,
-    {200: "CalendarPage"},
-    parameters=(LIMIT_QUERY, CURSOR_QUERY),
-    problems=(400, 503),
-)
-async def list_calendars(call: Call) -> AnyReply:
+@Route("GET /v1/calendars", "listCalendars", Permission.READ, problems=(400, 503))
+async def list_calendars(call: Call, *, limit: Limit = 100, cursor: Cursor = None) -> CalendarPage:
     """List calendars by name. A page can have fewer than `limit` items if the calendars are large."""
-    query = call.query()
-    limit, cursor = query.integer("limit", 100), query.get("cursor")
-    page = await call.call_leader(ListCalendars(call.caller.tenant, limit=limit, cursor=cursor))
-    return Reply(page_json("items", list(map(calendar_object, page.items)), page.cursor))
+    return await call.call_leader(ListCalendars(call.caller.tenant, limit=limit, cursor=cursor))
 
 
-@Route("GET /v1/calendars/{name}", "getCalendar", Permission.READ, {200: "Calendar"}, problems=(404, 503))
-async def get_calendar(call: Call) -> AnyReply:
+@Route("GET /v1/calendars/{name}", "getCalendar", Permission.READ, problems=(404, 503))
+async def get_calendar(call: Call) -> CalendarView:
     """Get a calendar."""
     call.query()
     [view] = (await call.call_leader(ListCalendars(call.caller.tenant, call.parameters["name"]))).items
-    return Reply(as_json(calendar_object(view)))
+    return view
 
 
 @Route(
     "DELETE /v1/calendars/{name}",
     "deleteCalendar",
     Permission.WRITE,
-    {204: None},
     problems=(404, 409, 429, 503, 507),
     row="calendars name",
     before=_calendar_before,
 )
-async def delete_calendar(call: Call) -> AnyReply:
+async def delete_calendar(call: Call) -> None:
     """Delete a calendar that no schedule uses."""
     call.query()
     await call.call_leader(DeleteCalendar(call.caller.tenant, call.parameters["name"]))
-    return Reply(b"", status=204, content_type="")
 
 
 def _validated_name(call: Call) -> str:

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 from statistics import median
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 from msgspec import Struct
+from msgspec import json as msgspec_json
 
 from node.authorization.permissions import Permission
 from node.coordinator.leader.security.authorizer import workflow_of
@@ -31,6 +32,7 @@ from node.features.triggers.rows import (
 )
 from node.features.triggers.run_lifecycle import SCHEDULES
 from node.features.triggers.time_format import time_text
+from node.json_fields import Convert, Doc, Ref, Schema, Timestamp, schema_name
 from node.values.fields import Plain, Value
 
 if TYPE_CHECKING:
@@ -71,15 +73,20 @@ class ScheduleView(Struct, frozen=True, array_like=True):
     backlog: int = 0  # The number of waiting runs that a pause has delayed.
 
 
+def _decode_definition(text: bytes) -> Any:
+    return msgspec_json.decode(text)
+
+
+@schema_name("Calendar")
 class CalendarView(Struct, frozen=True, array_like=True):
     """A calendar with the schedules that use it."""
 
     name: str
-    definition: Plain
-    revision: int
-    changed_at: float
+    definition: Annotated[Plain, Convert(_decode_definition), Ref("CalendarBody")]
+    revision: Annotated[int, Schema(minimum=1)]
+    changed_at: Timestamp
     changed_by: str
-    schedules: list[str]
+    schedules: Annotated[list[str], Doc("Those that go by it.")]
 
 
 def get_authorized_schedule(leader: Coordinator, key: Key) -> Schedule:

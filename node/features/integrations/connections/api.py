@@ -4,28 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, Literal
 
 from msgspec import Meta, Struct
+from msgspec.structs import replace
 
 from node.api.openapi.schema import (
-    COUNT,
     CREATE_PROBLEMS,
-    CURSOR_QUERY,
-    LIMIT_QUERY,
-    TEXT,
-    TEXT_OR_NULL,
-    TIME,
-    TIME_OR_NULL,
     VALIDATED_UPDATE_PROBLEMS,
     Json,
-    object_of,
-    query,
-    ref,
 )
 from node.api.requests.bodies import ShortText, reader_of
-from node.api.responses.render import time_or_null, time_text
-from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.requests.query_parameters import Cursor, Limit, Parse, parse_flag
+from node.api.responses.replies import as_json
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.evaluator import CLUSTER
@@ -34,11 +25,15 @@ from node.coordinator.state.resources.connections import StoredConnection
 from node.errors import Conflict, Forbidden, LoginTooOld, NotFound, Problem, RequestInvalid
 from node.features.integrations.connections import edits
 from node.features.integrations.connections.background import ConnectionService
-from node.features.integrations.connections.connection_tester import ConnectionTestRequest
+from node.features.integrations.connections.connection_tester import (
+    ConnectionTestOutcome,
+    ConnectionTestRequest,
+)
 from node.features.integrations.connections.egress import normalize_allowlist_entry
 from node.features.integrations.connections.last_errors import LastConnectionError
 from node.features.integrations.connections.queries import (
     AllowConnectionMutation,
+    ConnectionUsers,
     ConnectionView,
     DeleteConnectionMutation,
     ListConnections,
@@ -47,6 +42,8 @@ from node.features.integrations.connections.queries import (
 )
 from node.features.integrations.connections.state import allowed_max, missing_connection_message
 from node.features.integrations.connections.validation import validation_error
+from node.json_fields import Doc, Envelope, Schema, Timestamp, from_fields, schema_name
+from node.pages import Page
 
 TAG: Final = "connections"
 TAG_ABOUT: Final = "How steps and triggers reach databases, queues and services"
@@ -75,61 +72,81 @@ class AllowedBody(Struct, frozen=True, forbid_unknown_fields=True):
     remove: _Destinations = ()
 
 
-@Route(
-    "GET /v1/connection-types",
-    "listConnectionTypes",
-    Permission.LOOK,
-    {200: "ConnectionTypes"},
-    problems=(400, 503),
-)
-async def list_types(call: Call) -> AnyReply:
+class ConnectionTypeResponse(Struct, frozen=True):
+    """A connection type. The built-in type has no package."""
+
+    name: str
+    package: str | None
+    version: str | None
+    does: str
+    schema: Json
+
+
+@schema_name("Connection")
+class ConnectionResponse(Struct, frozen=True):
+    """A connection with its users and its last error. `secrets` holds only field names."""
+
+    name: str
+    type: str
+    source: Literal["cluster", "file"]
+    fields: Json
+    secrets: Sequence[str]
+    allowed: Sequence[str]
+    created_at: Timestamp | None
+    changed_at: Timestamp | None
+    used_by: ConnectionUsers
+    last_error: LastConnectionError | None
+
+
+class ConnectionTest(Struct, frozen=True):
+    """The result of a connection test on all nodes."""
+
+    ok: bool
+    nodes: list[ConnectionTestOutcome]
+
+
+ConnectionTypes = Annotated[list[ConnectionTypeResponse], Envelope("ConnectionTypes", "items")]
+ConnectionPage = Annotated[Page[ConnectionResponse], Envelope("ConnectionPage", "items")]
+
+
+@Route("GET /v1/connection-types", "listConnectionTypes", Permission.LOOK, problems=(400, 503))
+async def list_types(call: Call) -> ConnectionTypes:
     """List the connection types: `http` and those from packages.
 
     Each has a JSON Schema for its fields, in which `x-secret` identifies a secret field.
     """
     call.query()
-    items = [
-        {
-            "name": name,
-            "package": package and package.name,
-            "version": package and package.version,
-            "does": described.does,
-            "schema": described.schema,
-        }
+    return [
+        from_fields(
+            ConnectionTypeResponse,
+            described,
+            name=name,
+            package=package and package.name,
+            version=package and package.version,
+        )
         for name, (described, package) in (await edits.connection_types(call)).items()
     ]
-    return Reply(as_json({"items": items}))
 
 
-@Route(
-    "GET /v1/connections",
-    "listConnections",
-    Permission.WORKFLOWS,
-    {200: "ConnectionPage"},
-    parameters=(query("type", TEXT, "Only those of this type."), LIMIT_QUERY, CURSOR_QUERY),
-    problems=(400, 503),
-)
-async def list_connections(call: Call) -> AnyReply:
+@Route("GET /v1/connections", "listConnections", Permission.WORKFLOWS, problems=(400, 503))
+async def list_connections(
+    call: Call,
+    *,
+    type: Annotated[str, Doc("Only those of this type.")] = "",
+    limit: Limit = 100,
+    cursor: Cursor = None,
+) -> ConnectionPage:
     """List the tenant's connections and the HTTP clients configured on nodes, sorted by name."""
-    params = call.query()
-    limit = params.integer("limit", 100)
-    request = ListConnections(call.caller.tenant, params.get("cursor", ""), limit + 1, params.get("type", ""))
+    request = ListConnections(call.caller.tenant, cursor or "", limit + 1, type)
     views = [] if edits.is_below_level(call) else await call.call_leader(request)
-    cursor = views[limit].name if len(views) > limit else None
-    return Reply(as_json({"items": await _objects(call, views[:limit]), "cursor": cursor}))
+    return Page(await _responses(call, views[:limit]), views[limit].name if len(views) > limit else None)
 
 
-@Route(
-    "GET /v1/connections/{name}",
-    "getConnection",
-    Permission.WORKFLOWS,
-    {200: "Connection"},
-    problems=(400, 404, 409, 503),
-)
-async def get(call: Call) -> AnyReply:
+@Route("GET /v1/connections/{name}", "getConnection", Permission.WORKFLOWS, problems=(400, 404, 409, 503))
+async def get(call: Call) -> ConnectionResponse:
     """Get a connection, with the workflows and schedules that use it and its last error."""
     call.query()
-    return await _connection_reply(call)
+    return await _connection_response(call)
 
 
 def _redacted(connection: StoredConnection, new: Sequence[str] = ()) -> dict[str, Any]:
@@ -151,8 +168,6 @@ async def _without_secrets(call: Call, body: bytes) -> bytes:
     "PUT /v1/connections/{name}",
     "putConnection",
     Permission.WRITE,
-    {200: "Connection"},
-    body=ConnectionBody,
     problems=CREATE_PROBLEMS,
     resource="Connection name",
     row="connections name",
@@ -161,19 +176,18 @@ async def _without_secrets(call: Call, body: bytes) -> bytes:
     has_secret_body=True,
     redact_body=_without_secrets,
 )
-async def put(call: Call) -> AnyReply:
+async def put(call: Call, body: ConnectionBody) -> ConnectionResponse:
     """Create a connection, or change some of its fields.
 
     If you change where it connects to, you must provide its secrets again.
     """
-    given = await call.read(ConnectionBody)
     for _ in range(_TRIES - 1):
         with suppress(Conflict):
-            return await _put(call, given)
-    return await _put(call, given)
+            return await _put(call, body)
+    return await _put(call, body)
 
 
-async def _put(call: Call, given: ConnectionBody) -> Reply:
+async def _put(call: Call, given: ConnectionBody) -> ConnectionResponse:
     stored = await _load_stored(call, given)
     existing, form = stored.connection, await edits.apply_edit(call, stored, given.type, given.fields)
     if existing is None or form.changed or form.secrets or form.connection.type != existing.type:
@@ -188,7 +202,7 @@ async def _put(call: Call, given: ConnectionBody) -> Reply:
                 form.changed,
             )
         )
-    return await _connection_reply(call)
+    return await _connection_response(call)
 
 
 async def _load_stored(call: Call, given: ConnectionBody) -> edits.ExistingConnection:
@@ -203,26 +217,26 @@ async def _load_stored(call: Call, given: ConnectionBody) -> edits.ExistingConne
     "DELETE /v1/connections/{name}",
     "deleteConnection",
     Permission.WRITE,
-    {204: None},
-    parameters=(query("force", {"type": "boolean"}, "Also if it is used."),),
     problems=(400, 404, 409, 503),
     resource="Connection name",
     row="connections name",
 )
-async def delete(call: Call) -> AnyReply:
+async def delete(
+    call: Call,
+    *,
+    force: Annotated[
+        bool, Parse(parse_flag, Any), Schema(type="boolean"), Doc("Also if it is used.")
+    ] = False,
+) -> None:
     """Delete a connection that no workflow or schedule uses."""
-    force = call.query().flag("force")
     edits.check_level(call)
     await call.call_leader(DeleteConnectionMutation(call.caller.tenant, call.parameters["name"], force))
-    return Reply(b"", status=204, content_type="")
 
 
 @Route(
     "POST /v1/connections/{name}/test",
     "testConnection",
     Permission.WRITE,
-    {200: "ConnectionTest"},
-    body=ConnectionBody,
     body_optional=True,
     problems=VALIDATED_UPDATE_PROBLEMS,
     resource="Connection name",
@@ -230,15 +244,15 @@ async def delete(call: Call) -> AnyReply:
     is_dry_run=True,
     is_audited=True,
 )
-async def test(call: Call) -> AnyReply:
+async def test(call: Call, body: ConnectionBody) -> ConnectionTest:
     """Test a connection from every node that runs steps.
 
     Changes in the request body are applied for the test, but are not saved.
     """
-    given, name = await call.read(ConnectionBody), call.parameters["name"]
-    connection, credentials = stored = await _load_stored(call, given)
-    if given.type or given.fields:
-        form = await edits.apply_edit(call, stored, given.type, given.fields)
+    name = call.parameters["name"]
+    connection, credentials = stored = await _load_stored(call, body)
+    if body.type or body.fields:
+        form = await edits.apply_edit(call, stored, body.type, body.fields)
         connection, credentials = form.connection, edits.encrypted_credentials(call, stored, form)
     if connection is None:
         raise file_client_error((await _view(call)).name)
@@ -251,30 +265,25 @@ async def test(call: Call) -> AnyReply:
         await call.node.service(ConnectionService).tester.run_on_all_nodes(test_request), 1
     ):
         node = each.node if shows_node_names else f"#{number}"
-        details = {"code": each.code or None, "field": each.field or None, "allow": each.allow or None}
-        text = each.text.replace(each.node, node)
-        nodes.append({"node": node, "ok": not each.code, "text": text, "ms": each.ms, **details})
-    return Reply(as_json({"ok": bool(nodes) and all(each["ok"] for each in nodes), "nodes": nodes}))
+        nodes.append(replace(each, node=node, text=each.text.replace(each.node, node)))
+    return ConnectionTest(bool(nodes) and all(each.ok for each in nodes), nodes)
 
 
 @Route(
     "POST /v1/connections/{name}/allowed",
     "allowConnection",
     Permission.CLUSTER_ADMIN,
-    {200: "Connection"},
-    body=AllowedBody,
     problems=VALIDATED_UPDATE_PROBLEMS,
     row="connections name",
 )
-async def allow(call: Call) -> AnyReply:
+async def allow(call: Call, body: AllowedBody) -> ConnectionResponse:
     """Allow a connection to reach a private address or a folder, or revoke that permission."""
-    given = await call.read(AllowedBody)
-    add, remove = _allowances("add", given.add), _allowances("remove", given.remove)
+    add, remove = _allowances("add", body.add), _allowances("remove", body.remove)
     edits.check_level(call)
     await call.call_leader(
         AllowConnectionMutation(call.caller.tenant, call.parameters["name"], add, remove, edits.new_stamp())
     )
-    return await _connection_reply(call)
+    return await _connection_response(call)
 
 
 def _allowances(path: str, given: Sequence[str]) -> tuple[str, ...]:
@@ -304,79 +313,30 @@ async def _view(call: Call) -> ConnectionView:
     return views[0]
 
 
-async def _connection_reply(call: Call) -> Reply:
-    [found] = await _objects(call, [await _view(call)])
-    return Reply(as_json(found))
+async def _connection_response(call: Call) -> ConnectionResponse:
+    [found] = await _responses(call, [await _view(call)])
+    return found
 
 
-async def _objects(call: Call, views: Sequence[ConnectionView]) -> list[dict[str, Any]]:
+async def _responses(call: Call, views: Sequence[ConnectionView]) -> list[ConnectionResponse]:
     stamps = {view.name: view.connection.stamp for view in views}
     errors = (
         await call.node.service(ConnectionService).errors.newest(call.caller.tenant, stamps) if views else {}
     )
-    shows_node_names = bool(errors) and await _may_see_node_names(call)
+    if errors and not await _may_see_node_names(call):
+        errors = {name: replace(error, node="a node") for name, error in errors.items()}
     return [
-        {
-            "name": view.name,
-            "type": view.connection.type,
-            "source": "file" if view.created_at is None else "cluster",
-            "fields": view.connection.fields,
-            "secrets": view.connection.secrets,
-            "allowed": view.connection.allowed,
-            "created_at": time_or_null(view.created_at),
-            "changed_at": time_or_null(view.changed_at),
-            "used_by": {
-                "workflows": sorted(view.users.workflows),
-                "schedules": sorted(view.users.schedules),
-                "others": view.users.others,
-            },
-            "last_error": _error(errors[view.name], shows_node_names) if view.name in errors else None,
-        }
+        from_fields(
+            ConnectionResponse,
+            view.connection,
+            name=view.name,
+            source="file" if view.created_at is None else "cluster",
+            created_at=view.created_at,
+            changed_at=view.changed_at,
+            used_by=ConnectionUsers(
+                sorted(view.users.workflows), sorted(view.users.schedules), view.users.others
+            ),
+            last_error=errors.get(view.name),
+        )
         for view in views
     ]
-
-
-def _error(last_error: LastConnectionError, shows_node_names: bool) -> dict[str, Any]:
-    return {
-        "at": time_text(last_error.at),
-        "node": last_error.node if shows_node_names else "a node",
-        "code": last_error.code,
-        "text": last_error.text,
-        "field": last_error.field or None,
-    }
-
-
-def _array(items: Json) -> Json:
-    return {"type": "array", "items": items}
-
-
-_OBJECT: Final = {"type": "object"}
-_FLAG: Final = {"type": "boolean"}
-_TYPE: Final = object_of(
-    {"name": TEXT, "package": TEXT_OR_NULL, "version": TEXT_OR_NULL, "does": TEXT, "schema": _OBJECT}
-)
-_ERROR: Final = object_of({"at": TIME, "node": TEXT, "code": TEXT, "text": TEXT, "field": TEXT_OR_NULL})
-_TESTED: Final = object_of(
-    {"node": TEXT, "ok": _FLAG, "text": TEXT, "ms": COUNT}
-    | dict.fromkeys(("code", "field", "allow"), TEXT_OR_NULL)
-)
-
-SCHEMAS: Final[dict[str, Json]] = {
-    "ConnectionTypes": object_of({"items": _array(_TYPE)}),
-    "Connection": object_of(
-        {
-            "name": TEXT,
-            "type": TEXT,
-            "source": {"enum": ["cluster", "file"]},
-            "fields": _OBJECT,
-            "secrets": _array(TEXT),
-            "allowed": _array(TEXT),
-            "created_at": TIME_OR_NULL,
-            "changed_at": TIME_OR_NULL,
-            "used_by": object_of({"workflows": _array(TEXT), "schedules": _array(TEXT), "others": COUNT}),
-            "last_error": {"anyOf": [_ERROR, {"type": "null"}]},
-        }
-    ),
-    "ConnectionPage": object_of({"items": _array(ref("Connection")), "cursor": TEXT_OR_NULL}),
-    "ConnectionTest": object_of({"ok": _FLAG, "nodes": _array(_TESTED)}),
-}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
-from typing import Final
+from typing import Annotated, Final
 
 from msgspec import Struct, msgpack
 
@@ -21,6 +21,7 @@ from node.features.integrations.connections.provider import (
     redact_error,
     redact_text,
 )
+from node.json_fields import After, Count, NullIfEmpty
 from node.worker.hosts.interfaces import HostFailed
 
 EVERYWHERE: Final = "connections.test"
@@ -48,11 +49,17 @@ class ConnectionTestOutcome(Struct, frozen=True, array_like=True):
     """The result of a connection test on one node. `code` is empty on success."""
 
     node: str
-    code: str
+    code: Annotated[NullIfEmpty[str], After("text")]
     text: str
-    field: str = ""
-    allow: str = ""
-    ms: int = 0
+    field: NullIfEmpty[str] = ""
+    allow: NullIfEmpty[str] = ""
+    ms: Annotated[Count, After("text")] = 0
+
+    json_properties = ("ok",)
+
+    @property
+    def ok(self) -> Annotated[bool, After("node")]:
+        return not self.code
 
 
 class ConnectionTester:

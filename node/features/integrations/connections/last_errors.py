@@ -14,6 +14,7 @@ from msgspec import Struct, msgpack
 from node.cluster.background import NodeContext
 from node.cluster.rpc.leader_client import LeaderClient
 from node.errors import ThaiyyalError
+from node.json_fields import Internal, NullIfEmpty, Timestamp
 
 REPORT: Final = "connections.tell"
 ERRORS: Final = "connections.errors"
@@ -28,12 +29,12 @@ _TIMEOUT_S: Final = 5.0
 class LastConnectionError(Struct, frozen=True, array_like=True):
     """An error of the connection revision with this `stamp`. `at` is the wall-clock time on its node."""
 
-    stamp: str
-    at: float
+    stamp: Internal[str]
+    at: Timestamp
     node: str
     code: str
     text: str
-    field: str
+    field: NullIfEmpty[str]
 
 
 _Report = list[tuple[str, str, LastConnectionError | None]]

@@ -16,6 +16,7 @@ from node.coordinator.leader.chunked_scan import scan_in_chunks
 from node.coordinator.state.resources.connections import HTTP, StoredConnection, connection_in, types_in
 from node.errors import Conflict, NotFound, RequestInvalid
 from node.features.integrations.connections import state
+from node.json_fields import Count
 from node.tenants import name_of
 from node.values.fields import Plain
 
@@ -34,7 +35,7 @@ class ConnectionUsers(Struct, array_like=True):
 
     workflows: list[str] = []
     schedules: list[str] = []
-    others: int = 0
+    others: Count = 0
 
 
 class ConnectionView(Struct, frozen=True, array_like=True):

@@ -9,31 +9,41 @@ from pathlib import Path
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
+from msgspec.structs import replace
 
-from node.api.openapi.schema import CREATE_PROBLEMS, CURSOR_QUERY, LIMIT_QUERY, query
+from node.api.openapi.schema import CREATE_PROBLEMS
+from node.api.requests.query_parameters import Cursor, Limit, Parse, parse_flag
 from node.api.requests.uploads import receive_to_file
 from node.api.responses.problems import invalid_query, invalid_value
-from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
 from node.api.shared.payload_transfers import PayloadTransferLimits, spool_files
+from node.api.signatures import Response
 from node.authorization.permissions import Permission
 from node.cluster.package_cache import package_not_found
 from node.cluster.payloads.sources import FileSource
 from node.coordinator.state.audit.audit_records import CLUSTER
 from node.errors import Conflict, TooLarge
-from node.features.integrations.packages import render
 from node.features.integrations.packages.background import PackageService
 from node.features.integrations.packages.queries import (
     GetPackageDependents,
     GetPackageStatus,
     RemovePackageMutation,
 )
+from node.features.integrations.packages.responses import (
+    Machine,
+    Machines,
+    PackageDetails,
+    PackagePage,
+    PackageResponse,
+    UploadedWheel,
+)
 from node.features.integrations.packages.state import packages_max, wheel_bytes_max, wheels_max
+from node.json_fields import Doc, Schema, from_fields
+from node.pages import Page
 
 TAG: Final = "packages"
 TAG_ABOUT: Final = "Steps, connections and triggers that come as wheels"
-SCHEMAS: Final = render.SCHEMAS
 
 UPLOAD_RETENTION_S: Final = 86_400.0
 """The retention time of an uploaded wheel that no package uses."""
@@ -68,128 +78,102 @@ class PackageBody(Struct, frozen=True, forbid_unknown_fields=True):
     partial: bool = False
 
 
-@Route(
-    "GET /v1/packages",
-    "listPackages",
-    Permission.WORKFLOWS,
-    {200: "Packages"},
-    parameters=(LIMIT_QUERY, CURSOR_QUERY),
-    problems=(400, 503),
-    resource="Some",
-)
-async def list_packages(call: Call) -> AnyReply:
+@Route("GET /v1/packages", "listPackages", Permission.WORKFLOWS, problems=(400, 503), resource="Some")
+async def list_packages(call: Call, *, limit: Limit = packages_max, cursor: Cursor = None) -> PackagePage:
     """List all package versions, sorted by name and then newest first."""
-    given, catalog = call.query(), call.node.catalog
-    cursor = given.get("cursor") or "0"
+    catalog = call.node.catalog
+    cursor = cursor or "0"
     if not re.fullmatch("[0-9]{1,6}", cursor):
         raise invalid_query("cursor", "is the `next_cursor` of the page before")
-    end = int(cursor) + given.integer("limit", packages_max)
+    end = int(cursor) + limit
     await catalog.refresh()
     rows, installed = catalog.rows, catalog.known
     pins = list(installed)[int(cursor) : end]
     nodes = await call.call_leader(GetPackageStatus(pins)) if pins else {}
-    found = [render.row_object(rows[pin], installed, nodes[pin], call.caller) for pin in pins]
-    return Reply(as_json({"packages": found, "next_cursor": str(end) if end < len(installed) else None}))
+    found = [PackageResponse.of(rows[pin], installed, nodes[pin], call.caller) for pin in pins]
+    return Page(found, str(end) if end < len(installed) else None)
 
 
 @Route(
-    "GET /v1/packages/{name}",
-    "getPackage",
-    Permission.WORKFLOWS,
-    {200: "Package"},
-    problems=(400, 404, 503),
-    resource="Some",
+    "GET /v1/packages/{name}", "getPackage", Permission.WORKFLOWS, problems=(400, 404, 503), resource="Some"
 )
-async def get_package(call: Call) -> AnyReply:
+async def get_package(call: Call) -> PackageResponse:
     """Get a package's contents, its state on each node, and what depends on it.
 
     The name is `NAME==VERSION`, or `NAME` for the newest version.
     """
-    return Reply(as_json(await _package_details(call, (await _matching_pins(call))[0])))
+    return await _package_details(call, (await _matching_pins(call))[0])
 
 
 @Route(
     "POST /v1/packages",
     "addPackage",
     Permission.CLUSTER_ADMIN,
-    {200: "Package", 201: "Package"},
-    body=PackageBody,
+    statuses=(200, 201),
     problems=CREATE_PROBLEMS,
     is_node_local=True,
 )
-async def add_package(call: Call) -> AnyReply:
+async def add_package(call: Call, body: PackageBody) -> Response[PackageResponse]:
     """Add a package from uploaded wheels, test-load it, and distribute it to every node.
 
     For an existing version, this adds wheels for further kinds of machine.
     """
     from node.features.integrations.packages.installation import install_package
 
-    body, service = await call.read(PackageBody), call.node.service(PackageService)
+    service = call.node.service(PackageService)
     service.check_may_add()
     async with service.add_lock:
         pin, is_new = await install_package(call, service, body)
-    return Reply(as_json(await _package_details(call, pin)), status=201 if is_new else 200)
+    return Response(await _package_details(call, pin), status=201 if is_new else 200)
 
 
 @Route(
     "DELETE /v1/packages/{name}",
     "removePackage",
     Permission.CLUSTER_ADMIN,
-    {204: None},
-    parameters=(
-        query("drop_versions", {"type": "boolean"}, "With the old versions of workflows that have it."),
-    ),
     problems=(400, 404, 409, 429, 503, 507),
     row="packages name",
 )
-async def remove_package(call: Call) -> AnyReply:
+async def remove_package(
+    call: Call,
+    *,
+    drop_versions: Annotated[
+        bool,
+        Parse(parse_flag, Any),
+        Schema(type="boolean"),
+        Doc("With the old versions of workflows that have it."),
+    ] = False,
+) -> None:
     """Remove an unused package version: `NAME==VERSION`, or `NAME` if it has only one version."""
     pins = await _matching_pins(call)
     if len(pins) > 1:
         raise Conflict(f"there are several versions; say which one: {', '.join(pins[:10])}")
-    await call.call_leader(RemovePackageMutation(pins[0], call.query().flag("drop_versions")))
-    return Reply(b"", status=204, content_type="")
+    await call.call_leader(RemovePackageMutation(pins[0], drop_versions))
 
 
 @Route(
-    "GET /v1/machines",
-    "listMachines",
-    Permission.CLUSTER_ADMIN,
-    {200: "Machines"},
-    problems=(400, 409, 503),
-    is_dry_run=True,
+    "GET /v1/machines", "listMachines", Permission.CLUSTER_ADMIN, problems=(400, 409, 503), is_dry_run=True
 )
-async def list_machines(call: Call) -> AnyReply:
+async def list_machines(call: Call) -> Machines:
     """List the Python versions and platforms in the cluster, with the wheel tags that each accepts."""
     call.query()
     service = call.node.service(PackageService)
     service.check_may_add()
     found = await service.machines()
-    machines = [
-        {
-            "name": each.name,
-            "python": each.python,
-            "platform": each.platform,
-            "markers": each.markers,
-            "tags": each.tags,
-            "nodes": nodes,
-        }
-        for each, nodes in found.kinds
-    ]
-    return Reply(as_json({"machines": machines, "unasked": found.unasked}))
+    return Machines([from_fields(Machine, each, nodes=nodes) for each, nodes in found.kinds], found.unasked)
 
 
 @Route(
     "PUT /v1/wheels/{file}",
     "putWheel",
     Permission.CLUSTER_ADMIN,
-    {201: "Wheel"},
+    statuses=(201,),
     any_body=True,
     problems=CREATE_PROBLEMS,
     is_dry_run=True,
     is_audited=True,
 )
-async def put_wheel(call: Call) -> AnyReply:
+async def put_wheel(call: Call) -> UploadedWheel:
     """Upload a wheel of up to 64 MiB, for use in `POST /v1/packages` within a day.
 
     This also repairs damaged copies of the same wheel.
@@ -211,9 +195,7 @@ async def put_wheel(call: Call) -> AnyReply:
         reference = await payloads.keep(
             FileSource(path), tenant=CLUSTER, keep_s=UPLOAD_RETENTION_S, repair=True
         )
-    return Reply(
-        as_json({"file": file, "payload": reference.hash.hex(), "sha256": sha256, "bytes": size}), status=201
-    )
+    return UploadedWheel(file, reference.hash.hex(), sha256, size)
 
 
 async def _matching_pins(call: Call) -> list[str]:
@@ -233,15 +215,14 @@ async def _matching_pins(call: Call) -> list[str]:
     return pins
 
 
-async def _package_details(call: Call, pin: str) -> dict[str, Any]:
+async def _package_details(call: Call, pin: str) -> PackageResponse:
     row, installed = await call.node.catalog.row(pin), call.node.catalog.known
     dependents, nodes = (
         await call.call_leader(GetPackageDependents(pin)),
         await call.call_leader(GetPackageStatus([pin])),
     )
-    return render.row_object(row, installed, nodes[pin], call.caller) | render.details_object(
-        row, installed, dependents
-    )
+    package = PackageResponse.of(row, installed, nodes[pin], call.caller)
+    return replace(package, details=PackageDetails.of(row, installed, dependents))
 
 
 def _canonical_version(version: str) -> str:

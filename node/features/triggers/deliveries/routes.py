@@ -23,6 +23,7 @@ from node.api.change_requests.body_classification import BodyClassification, inp
 from node.api.connections import error_reply
 from node.api.ids import new_execution_id
 from node.api.openapi.schema import CREATE_PROBLEMS
+from node.api.responses.json_types import render
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.render import value_json
 from node.api.responses.replies import AnyReply, Reply, as_json, header_lines
@@ -57,6 +58,12 @@ from node.features.triggers.deliveries.queries import (
     GetWebhook,
     RecordRejectedDelivery,
     WebhookView,
+)
+from node.features.triggers.deliveries.responses import (
+    AcceptedDelivery,
+    AcceptedEvent,
+    AcceptedEvents,
+    EventOutcome,
 )
 from node.features.triggers.rows import RunClaim
 from node.features.triggers.run_lifecycle import PAUSED_PREFIX
@@ -153,12 +160,12 @@ async def _classify_events(call: Call, body: bytes) -> BodyClassification:
     "POST /v1/events",
     "sendEvents",
     Permission.START,
-    {202: "EventsTaken"},
+    statuses=(202,),
     any_body=True,
     problems=CREATE_PROBLEMS,
     classify_body=_classify_events,
 )
-async def send_events(call: Call) -> AnyReply:
+async def send_events(call: Call) -> AcceptedEvents:
     """Send CloudEvents 1.0 in binary or structured mode, or in a batch of up to 100.
 
     Each schedule with a matching `"when": {"event": …}` starts a run. Events with the same `source` and `id` are
@@ -167,7 +174,7 @@ async def send_events(call: Call) -> AnyReply:
     """
     body = await call.any_body()
     events, found = await _parse_and_match_events(call, body)
-    runs_by_event: list[list[dict[str, Any]]] = [[] for _ in events]
+    runs_by_event: list[list[EventOutcome]] = [[] for _ in events]
     batch_size = min(max(START_BATCH_BYTES_MAX // (len(body) or 1), 1), START_BATCH_MAX)
     refusal: ApiError | None = None
     for first in range(0, len(found), batch_size):
@@ -183,16 +190,14 @@ async def send_events(call: Call) -> AnyReply:
                 runs_by_event[each.event].append(outcome)
     if refusal is not None:
         raise refusal
-    items = [
-        {"id": event.id, "source": event.source, "schedules": runs}
-        for event, runs in zip(events, runs_by_event, strict=True)
+    return [
+        AcceptedEvent(event.id, event.source, runs) for event, runs in zip(events, runs_by_event, strict=True)
     ]
-    return Reply(as_json({"events": items}), status=202)
 
 
 async def _start_by_events(
     call: Call, found: list[tuple[EventMatch, CloudEvent]], size: int
-) -> list[dict[str, Any]]:
+) -> list[EventOutcome]:
     """Start a run for each event and return the outcomes.
 
     Raises an error if the sender must retry. The runs that have started are then deduplicated.
@@ -214,11 +219,11 @@ async def _start_by_events(
     for (one, event), result in zip(found, results, strict=True):
         _check_stored(result)
         if isinstance(result, ExecutionView):
-            outcome = {"name": one.name, "execution_id": result.id, "repeated": result.deduplicated}
+            outcome = EventOutcome(one.name, result.id, repeated=result.deduplicated)
         elif _is_duplicate(result):
-            outcome = {"name": one.name, "execution_id": None, "repeated": True}
+            outcome = EventOutcome(one.name, None, repeated=True)
         elif isinstance(result, Conflict):  # The run was skipped and logged.
-            outcome = {"name": one.name, "execution_id": None, "reason": result.message}
+            outcome = EventOutcome(one.name, None, reason=result.message)
         elif isinstance(result, RequestInvalid | NotFound):
             await _record_rejected(call, call.caller.tenant, one.name, result.message, event.as_value)
             if isinstance(result, NotFound):  # The text names no workflow, because the sender may not see it.
@@ -227,7 +232,7 @@ async def _start_by_events(
                     "the workflow of a schedule for this event is missing",
                     what_to_do="Register the workflow or delete the schedule, and then send the event again.",
                 )
-            outcome = {"name": one.name, "execution_id": None, "reason": result.message}
+            outcome = EventOutcome(one.name, None, reason=result.message)
         else:
             raise result
         outcomes.append(outcome)
@@ -294,7 +299,12 @@ _PROBLEMS: Final = (400, 401, 404, 408, 413, 415, 422, 429, 502, 503, 507)
 
 
 @Route(
-    f"POST {_PATH}", "sendToHook", Permission.OPEN, {200: "", 202: "Taken"}, any_body=True, problems=_PROBLEMS
+    f"POST {_PATH}",
+    "sendToHook",
+    Permission.OPEN,
+    {200: "", 202: AcceptedDelivery},
+    any_body=True,
+    problems=_PROBLEMS,
 )
 async def receive_webhook(call: Call) -> AnyReply:
     """Send a delivery to a webhook: JSON, a form, text or a file.
@@ -534,8 +544,7 @@ def _accepted_reply(
 ) -> Reply:
     if slack.is_interactive(incoming.headers):
         return slack.acknowledgement(is_skipped=execution_id is None and not repeated)
-    found = {"delivery": delivery, "execution_id": execution_id, "repeated": repeated}
-    return Reply(as_json(found), status=202)
+    return Reply(as_json(render(AcceptedDelivery(delivery, execution_id, repeated))), status=202)
 
 
 _TEXT: Final = "text/plain; charset=utf-8"

@@ -9,12 +9,11 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from node.api.ids import new_execution_id
-from node.api.openapi.schema import VALIDATED_UPDATE_PROBLEMS
+from node.api.openapi.schema import VALIDATED_UPDATE_PROBLEMS, Json
 from node.api.requests.bodies import ShortText
 from node.api.requests.idempotency import idempotency_key_of
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.render import to_json_data
-from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import CHECKED_ON_LOOKUP, Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
@@ -30,9 +29,10 @@ from node.features.triggers.message_triggers.queries import (
 from node.features.triggers.message_triggers.start_requests import REJECTED_EVENT_INPUT, MessageStartBuilder
 from node.features.triggers.message_triggers.wire import PeekedMessage
 from node.features.triggers.queries import GetSchedule, ManualRunPlan
-from node.features.triggers.render import schedule_object
+from node.features.triggers.responses import ScheduleResponse
 from node.features.triggers.rows import RunClaim
 from node.features.triggers.validation import check_message_triggers_supported, validate_schedule
+from node.json_fields import Doc
 from node.language import codec
 from thaiyyal.contract.triggers import position_bytes_max
 
@@ -66,40 +66,53 @@ class DryRunBody(Struct, frozen=True, forbid_unknown_fields=True):
     count: Annotated[int, Meta(ge=1, le=100)] = 10
 
 
+class DryRunStart(Struct, frozen=True):
+    """An execution that a message, or a batch of messages, would start."""
+
+    partition: str
+    position: str | None
+    event: Annotated[Any, Doc("`schedule.event`")] = None
+    inputs: Json | None = None
+    refused: Annotated[str, Doc("Why it would become a failed execution.")] = ""
+    withheld: Annotated[str, Doc("Why `event` and `inputs` are not shown.")] = ""
+
+
+class TriggerDryRun(Struct, frozen=True):
+    """The executions that a trigger's next messages would start."""
+
+    node: Annotated[str, Doc("Which has read them.")]
+    items: Annotated[list[DryRunStart], Doc("One for each execution.")]
+
+
 @Route(
     "POST /v1/schedules/{name}/begin",
     "beginTriggerElsewhere",
     Permission.OPERATE,
-    {200: "Schedule"},
-    body=BeginBody,
     problems=VALIDATED_UPDATE_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
     row="schedules name",
 )
-async def seek_trigger(call: Call) -> AnyReply:
+async def seek_trigger(call: Call, body: BeginBody) -> ScheduleResponse:
     """Move a trigger to another position, to replay or skip messages."""
-    fields = await call.read(BeginBody)
-    if (fields.at is None) == (fields.position is None):
+    if (body.at is None) == (body.position is None):
         raise invalid_value("at", "give this (earliest, latest, …) or `position`, one of the two")
-    if len((fields.position or "").encode()) > position_bytes_max:
+    if len((body.position or "").encode()) > position_bytes_max:
         raise invalid_value("position", f"has more than {position_bytes_max} bytes")
     key, idempotency_key = (
         (call.caller.tenant, call.parameters["name"]),
-        idempotency_key_of(call, fields.key) or "",
+        idempotency_key_of(call, body.key) or "",
     )
     check_message_triggers_supported(call)
     view = await call.call_leader(
-        SeekTrigger(*key, fields.partition, fields.at or "", fields.position, idempotency_key)
+        SeekTrigger(*key, body.partition, body.at or "", body.position, idempotency_key)
     )
-    return Reply(as_json(schedule_object(view)))
+    return ScheduleResponse.of(view)
 
 
 @Route(
     "POST /v1/schedules/{name}/dry-run",
     "dryRunTrigger",
     Permission.WRITE,
-    {200: "TriggerDryRun"},
-    body=DryRunBody,
     body_optional=True,
     problems=VALIDATED_UPDATE_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
@@ -107,18 +120,18 @@ async def seek_trigger(call: Call) -> AnyReply:
     is_secret=True,
     is_audited=True,
 )
-async def dry_run(call: Call) -> AnyReply:
+async def dry_run(call: Call, body: DryRunBody) -> TriggerDryRun:
     """Preview the executions that a trigger's next messages would start. Nothing is acknowledged or stored."""
-    fields, key = await call.read(DryRunBody), (call.caller.tenant, call.parameters["name"])
-    if fields.definition is not None:
-        if not any("." in name for name in fields.definition.when):
+    key = (call.caller.tenant, call.parameters["name"])
+    if body.definition is not None:
+        if not any("." in name for name in body.definition.when):
             raise invalid_value("when", "names no trigger: only messages can be tried")
-        text, inputs = await validate_schedule(call, key[1], fields.definition)
+        text, inputs = await validate_schedule(call, key[1], body.definition)
     else:
         view = await call.call_leader(GetSchedule(*key))
         text, inputs = view.definition, view.inputs
         check_message_triggers_supported(call)
-    found = await call.call_leader(PeekMessages(*key, text, fields.at or "", fields.count))
+    found = await call.call_leader(PeekMessages(*key, text, body.at or "", body.count))
     definition = definition_of(text)
     builder = MessageStartBuilder(key, definition, inputs)
     builder.set_time(found.now)
@@ -129,34 +142,31 @@ async def dry_run(call: Call) -> AnyReply:
         for at in range(0, len(messages), size):
             item = await _dry_run_item(call, definition, builder, messages[at : at + size])
             if found.is_marked:
-                refused = item["refused"] and "its inputs do not fit"
-                item |= {"event": None, "inputs": None, "refused": refused, "withheld": _CLASSIFIED_REASON}
+                refused = item.refused and "its inputs do not fit"
+                item = DryRunStart(
+                    item.partition, item.position, refused=refused, withheld=_CLASSIFIED_REASON
+                )
             items.append(item)
-    return Reply(as_json({"node": found.node, "items": items}))
+    return TriggerDryRun(found.node, items)
 
 
 async def _dry_run_item(
     call: Call, definition: ScheduleDefinition, builder: MessageStartBuilder, messages: list[PeekedMessage]
-) -> dict[str, Any]:
+) -> DryRunStart:
     last, body = messages[-1], definition.body
-    item: dict[str, Any] = {
-        "partition": last.partition,
-        "position": last.position,
-        "event": None,
-        "inputs": None,
-    }
+    item = DryRunStart(last.partition, last.position)
     if not last.value:
-        return item | {"refused": last.problem, "withheld": last.problem or "it is too big to be tried"}
+        return replace(item, refused=last.problem, withheld=last.problem or "it is too big to be tried")
     event = builder.event_of([codec.decode(each.value) for each in messages])
-    item |= {"event": to_json_data(event), "withheld": ""}
+    item = replace(item, event=to_json_data(event))
     try:
         inputs = builder.request("", event, RunClaim(None, None)).inputs
     except RequestInvalid as error:
-        return item | {"refused": error.message}
+        return replace(item, refused=error.message)
     refused = await call.call_leader(
         ValidateTriggerInputs(call.caller.tenant, body.workflow, body.version, inputs)
     )
-    return item | {"inputs": inputs and to_json_data(codec.decode(inputs)), "refused": refused}
+    return replace(item, inputs=inputs and to_json_data(codec.decode(inputs)), refused=refused)
 
 
 async def build_replay_request(call: Call, plan: ManualRunPlan, execution_id: str) -> StartRequest:

@@ -15,6 +15,7 @@ from node.coordinator.state.state import State
 from node.coordinator.state.tables import Rows, Table
 from node.features.triggers.message_triggers.ledger import PartitionLedger
 from node.features.triggers.rows import SCHEDULE_PROGRESS, Key, PerScheduleRows
+from node.json_fields import Timestamp
 from node.language.packages.descriptions import PackageDescription
 
 TRIGGERS_MAX: Final = 10_000
@@ -50,7 +51,7 @@ class MessageTrigger(Struct, array_like=True, frozen=True, kw_only=True):
 class RejectedMessage(Struct, array_like=True, frozen=True):
     """A rejected message, which is recorded as a failed execution."""
 
-    at: float
+    at: Timestamp
     execution_id: str
     reason: str
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, get_args
+from typing import TYPE_CHECKING, Annotated, Final, get_args
 
 from msgspec import Struct
 
@@ -26,11 +26,18 @@ from node.features.triggers.message_triggers.wire import (
     TriggerStatus,
 )
 from node.features.triggers.rows import Key
+from node.json_fields import After, Count, Doc, schema_name
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 _WORST_FIRST: Final = get_args(TriggerStatus)
+
+
+_Reason = Annotated[str, Doc("What it fails for, or is held back by.")]
+_Rate = Annotated[float, Doc("Messages, in the last ten seconds or so.")]
+_Lag = Annotated[int | None, Doc("Messages that wait, if its server says that.")]
+_MessageCount = Annotated[Count, Doc("Taken so far.")]
 
 
 class PartitionView(Struct, frozen=True, array_like=True):
@@ -39,30 +46,33 @@ class PartitionView(Struct, frozen=True, array_like=True):
     name: str
     node: str | None
     state: TriggerStatus
-    why: str
-    position: str | None
-    behind: int | None
-    rate_per_s: float
-    messages: int
+    why: _Reason
+    position: Annotated[str | None, After("node")]
+    behind: Annotated[_Lag, After("rate_per_s")]
+    rate_per_s: _Rate
+    messages: _MessageCount
 
 
+@schema_name("Trigger")
 class TriggerView(Struct, frozen=True, array_like=True, kw_only=True):
     """The status of a message trigger. The field names are the API's JSON keys."""
 
     type: str
-    package: str
+    package: Annotated[str, Doc("`name==version`")]
     has_positions: bool
     state: TriggerStatus
-    why: str
-    rate_per_s: float
-    behind: int | None
-    messages: int
-    refused: int
-    repeated: int
+    why: _Reason
+    rate_per_s: _Rate
+    behind: _Lag
+    messages: _MessageCount
+    refused: Annotated[Count, Doc("Of these, those that became failed executions at once.")]
+    repeated: Annotated[Count, Doc("Delivered again, and recognised.")]
     last_error: AssignmentFailure | None
-    last_refused: list[RejectedMessage]
-    partitions: list[PartitionView]
-    warnings: tuple[str, ...] = ()
+    last_refused: Annotated[list[RejectedMessage], Doc("Newest first. Empty in lists.")]
+    partitions: Annotated[list[PartitionView], Doc("Empty in lists.")]
+    warnings: Annotated[
+        tuple[str, ...], Doc("Conditions under which the server has lost messages, or can lose them.")
+    ] = ()
 
 
 def trigger_view(leader: Coordinator, key: Key, *, is_detailed: bool) -> TriggerView | None:

@@ -9,6 +9,7 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
+from node.json_fields import Timestamp
 from node.values.fields import Plain
 
 ASSIGN_METHOD: Final = "triggers.hold"
@@ -40,7 +41,7 @@ class AssignmentRequest(Struct, frozen=True, array_like=True):
 class AssignmentFailure(Struct, frozen=True, array_like=True):
     """The error that interrupted an assignment."""
 
-    at: float
+    at: Timestamp
     code: str
     message: str
     node: str

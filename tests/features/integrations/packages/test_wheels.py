@@ -23,7 +23,7 @@ from node.errors import Conflict, RequestInvalid, StorageFull
 from node.features.integrations.packages.folders import PackageFolders
 from node.features.integrations.packages.installation import wheels_for_machines
 from node.features.integrations.packages.machines import ClusterMachines, MachineKind, own_machine
-from node.features.integrations.packages.render import lock_text
+from node.features.integrations.packages.responses import lock_text
 from node.features.integrations.packages.unpack import unpack
 from node.features.integrations.packages.wheel_files import find_package_wheel, read_wheel
 from node.features.integrations.packages.wheel_selection import NoCompatibleBuild, select_wheels
