@@ -151,11 +151,11 @@ async def workers(sizes: Sequence[int]) -> AsyncIterator[tuple[int, Figures]]:
     for size in sizes:
         with tempfile.TemporaryDirectory() as directory:
             async with running(Path(directory), {"plan": plan}, serve=True) as rig:
-                rig.engine.leader.set_capacity("w1", 0)
+                rig.engine.leader.roster.set_capacity("w1", 0)
                 for number in range(size):
                     name = f"worker-{number}"
                     sink = FakeWorkers(rig.engine, rig.workers.behave, id=name)
-                    rig.engine.leader.attach(name, sink, capacity=200, slots=2)
+                    rig.engine.leader.roster.attach(name, sink, capacity=200, slots=2)
                 yield (
                     size,
                     {"total": {}, "one": {"execution of one task, µs": await _cost_of_one(rig, "plan")}},

@@ -242,9 +242,9 @@ class Coordinator:
         ids: builtins.list[str] = []
         for second in range(1 << 62):
             await until_beat(RECHECK_S)
-            self._leader.detect_suspend()
-            if second % 60 == 59 or self._leader.has_many_new_definitions():
-                self._leader.drop_idle_definitions()
+            self._leader.leadership.detect_suspend(self._leader.timers.recheck)
+            if second % 60 == 59 or self._leader.definition_cleaner.has_many_new_definitions():
+                self._leader.definition_cleaner.drop_idle_definitions()
             if not ids:
                 self._without_next_step = self._found_without_next_step
                 self._found_without_next_step = 0
@@ -258,7 +258,7 @@ class Coordinator:
 
         An attempt that is orphaned in two consecutive sweeps indicates a bug. It is counted and recovered.
         """
-        in_transit = self._leader.attempts_in_transit()
+        in_transit = self._leader.recovery.attempts_in_transit()
         for id in ids:
             x = self.replica.state.executions.get(id)
             if x is None:
@@ -273,7 +273,7 @@ class Coordinator:
             if not self._leader.is_leading:
                 continue
             self._leader.dispatcher.metrics.record_status(status_of(x, self._is_running))
-            for ready in self._leader.orphaned_attempts(x, in_transit):
+            for ready in self._leader.recovery.orphaned_attempts(x, in_transit):
                 key = key_of(ready)
                 if key not in self._suspects_before:
                     self._suspects.add(key)
@@ -283,7 +283,7 @@ class Coordinator:
                     "nobody had an attempt that should run; it is taken up again",
                     extra={"event": "coordinator.adrift", "execution_id": id, "attempt": key[3]},
                 )
-                self._leader.rescue(ready)
+                self._leader.recovery.rescue(ready)
 
     async def flush(self) -> None:
         """Bring the stores up to date, so that a restart has nothing to replay."""

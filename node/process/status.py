@@ -9,7 +9,7 @@ from typing import Any
 
 from node import clocks
 from node.build import build
-from node.coordinator.leader.task_metrics import coordinator_metrics
+from node.coordinator.leader.leader_metrics import coordinator_metrics
 from node.interpreter import interpreter_facts
 from node.language.catalogue.custom_steps import describe_module_step
 from node.language.catalogue.steps import describe_builtin_types

@@ -38,7 +38,7 @@ def work(node: Node, date: float) -> None:
     def behave(task: Task) -> SegmentResult:
         return waits(DATE, 0, "until", until=date) if task.resume is None else done(DATE, 0)
 
-    node.coordinator.leader.attach("w1", FakeWorkers(node.coordinator, behave), capacity=9)
+    node.coordinator.leader.roster.attach("w1", FakeWorkers(node.coordinator, behave), capacity=9)
 
 
 async def clock_warning(leader: Node, name: str) -> str:

@@ -108,12 +108,12 @@ class Node:
         assert self.coordinator is not None
         leader = self.coordinator.leader
         if self._worker:
-            leader.forget(self._worker)
+            leader.roster.forget(self._worker)
             self._worker = ""
         if leader_id == self.name:
             self._worker = f"{self.name}{term}"
             workers = FakeWorkers(self.coordinator, behave, id=self._worker)
-            leader.attach(self._worker, workers, capacity=1000)
+            leader.roster.attach(self._worker, workers, capacity=1000)
 
     async def close(self) -> None:
         if self.raft is not None:

@@ -40,7 +40,7 @@ def drain_view(node: Coordinator, region: str) -> RegionDrainView:
     leads = leader.placement.latencies.region == region
     workers = [worker for id, worker in leader.scheduler.workers.items() if id in region_nodes]
     left = sum(len(worker.running) for worker in workers)
-    is_counted = leader.takeover is None or not leader.takeover.awaited & region_nodes
+    is_counted = leader.recovery.takeover is None or not leader.recovery.takeover.awaited & region_nodes
     waiting = leader.placement.waiting_for(region)
     details = [
         "the leader is still there" if leads else "the leader is elsewhere",

@@ -201,7 +201,7 @@ class ScheduleService(BackgroundService):
                     "a schedule cannot be followed by this node; another leader may",
                     extra={"event": "schedules.unreadable", "schedule": key[1]},
                 )
-                coordinator.leader.later(UNREADABLE_RETRY_S, partial(self.enqueue, [key]))
+                coordinator.leader.leadership.later(UNREADABLE_RETRY_S, partial(self.enqueue, [key]))
                 continue
             if isinstance(found, _PendingStart):
                 starts.append(found)
@@ -262,7 +262,7 @@ class ScheduleService(BackgroundService):
         self._counts["refused"] += 1
         self._refused[key] = error.message
         if coordinator.is_leading:
-            coordinator.leader.later(RETRY_S, lambda: self.enqueue([key]))
+            coordinator.leader.leadership.later(RETRY_S, lambda: self.enqueue([key]))
 
     async def _next_action(
         self, coordinator: Coordinator, key: Key

@@ -79,7 +79,7 @@ async def node(directory: Path, **settings):
     engine.attach_log(raft)
     await engine.wait_leading()
     workers = FakeWorkers(engine, behave)
-    engine.leader.attach("w1", workers, capacity=1000)
+    engine.leader.roster.attach("w1", workers, capacity=1000)
     serving = asyncio.create_task(engine.serve())
     try:
         rig = Rig(engine, raft, workers)

@@ -107,7 +107,7 @@ async def test_a_replica_shows_a_step_as_running_that_the_leader_has_handed_out(
     leader = rig["a1"].node.coordinator
     assert leader is not None
     workers = FakeWorkers(leader, lambda task: None)
-    leader.leader.attach("w1", workers, capacity=1)
+    leader.leader.roster.attach("w1", workers, capacity=1)
     id = await start(rig["b2"])
     await until(lambda: bool(workers.running))
     view, is_near = await read(rig["b2"].engine.get(id, steps=True))

@@ -24,6 +24,7 @@ from node.coordinator.leader.leader import Leader
 from node.coordinator.leader.scheduling.dispatcher import Dispatcher
 from node.coordinator.leader.workers.member_recorder import MemberRecorder
 from node.coordinator.leader.workers.outcome_receiver import OutcomeReceiver
+from node.coordinator.leader.workers.recovery import AttemptRecovery
 from node.coordinator.leader.workers.remote_workers import RemoteWorkers
 from node.coordinator.leader.workers.reports import ReportHandler
 from node.coordinator.leader.workers.sessions import RemoteSettings
@@ -142,7 +143,7 @@ def reports_omit_outcomes() -> Patches:
 @mutant()
 def running_tasks_are_not_adopted() -> Patches:
     """Tasks that a worker reports as running are not removed from the queue."""
-    return [(Leader, "_adopt", lambda self, worker_id, key, *, runs: True)]
+    return [(AttemptRecovery, "_adopt", lambda self, worker_id, key, *, runs: True)]
 
 
 # ---- sessions and leases
@@ -292,7 +293,7 @@ def writes_are_handed_out_before_their_grant() -> Patches:
                 if worker is not None and x is not None and attempt is not None and attempt.number == key[3]:
                     program = self._replica.state.definitions[x.plan].program
                     frame = self.frame(
-                        ReadyAttempt(x, scope, attempt, key[3], program), self._leader.cluster_time
+                        ReadyAttempt(x, scope, attempt, key[3], program), self._cluster_clock.now()
                     )
                     worker.sink.submit([frame])
 
@@ -303,11 +304,11 @@ def writes_are_handed_out_before_their_grant() -> Patches:
 def undelivered_tasks_are_forgotten() -> Patches:
     """Tasks that were in flight when a peer connection broke are not dispatched again."""
 
-    def requeue_undelivered(self: Leader, worker_id: str, has: Any) -> None:
-        for key in [key for key in self.scheduler.workers[worker_id].running if key not in has]:
-            self.scheduler.release(worker_id, key)
+    def requeue_undelivered(self: AttemptRecovery, worker_id: str, has: Any) -> None:
+        for key in [key for key in self._scheduler.workers[worker_id].running if key not in has]:
+            self._scheduler.release(worker_id, key)
 
-    return [(Leader, "requeue_undelivered", requeue_undelivered)]
+    return [(AttemptRecovery, "requeue_undelivered", requeue_undelivered)]
 
 
 @mutant()
@@ -328,7 +329,7 @@ def a_lost_hedged_attempt_is_not_retried() -> Patches:
     real = ReportHandler.handle_loss
 
     def handle_loss(self: ReportHandler, key: Any, ready: Any, *args: Any, **more: Any) -> None:
-        if key not in self._leader.hedging.dispatched_at:
+        if key not in self._hedging.dispatched_at:
             real(self, key, ready, *args, **more)
 
     return [(ReportHandler, "handle_loss", handle_loss)]

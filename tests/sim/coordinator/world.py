@@ -175,7 +175,7 @@ class World:
         await engine.wait_leading()
         workers = [self.new_worker(epoch, engine, f"w{number}") for number in range(2)]
         for worker in workers:
-            engine.leader.attach(worker.id, worker, capacity=3)
+            engine.leader.roster.attach(worker.id, worker, capacity=3)
         self.engine = engine
         serving = asyncio.create_task(background())
         crashed = asyncio.create_task(self.crash_wanted.wait())
@@ -472,9 +472,9 @@ class SimWorker:
 
         def lease_ends() -> None:
             if self.world.epoch == self.epoch:
-                self.engine.leader.detach(self.id, "lease ended")
+                self.engine.leader.roster.detach(self.id, "lease ended")
                 fresh = self.world.new_worker(self.epoch, self.engine, self.id + "'")
-                self.engine.leader.attach(fresh.id, fresh, capacity=3)
+                self.engine.leader.roster.attach(fresh.id, fresh, capacity=3)
 
         asyncio.get_running_loop().call_later(2.0, lease_ends)
 

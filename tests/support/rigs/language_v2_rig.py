@@ -142,7 +142,7 @@ async def level2(
         )
         workers = LanguageWorkers(coordinator, registry, services)
         log.open(coordinator)
-        coordinator.leader.attach("w1", workers, capacity=100)
+        coordinator.leader.roster.attach("w1", workers, capacity=100)
         await coordinator.wait_leading()
         if level > 1:
             await raise_level(coordinator, level)

@@ -101,7 +101,7 @@ class Leader:
         begun.watch(self.coordinator)
         self.workers = FakeWorkers(self.coordinator, behave)
         log.open(self.coordinator)
-        self.coordinator.leader.attach("w1", self.workers, capacity=1000)
+        self.coordinator.leader.roster.attach("w1", self.workers, capacity=1000)
 
 
 class Rig:

@@ -202,7 +202,7 @@ async def running(
     )
     workers = FakeWorkers(coordinator, behave or echo({plan.hash: plan for plan in plans.values()}))
     log.open(coordinator)
-    coordinator.leader.attach("w1", workers, capacity=capacity)
+    coordinator.leader.roster.attach("w1", workers, capacity=capacity)
     await coordinator.wait_leading()
     if level > coordinator.cluster_level():
         await raise_level(coordinator, level)

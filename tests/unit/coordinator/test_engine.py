@@ -290,7 +290,7 @@ async def test_cancelling_an_undispatched_execution_is_final_at_once(tmp_path):
         (view,) = await rig.engine.start([rig.request()])
         await rig.engine.cancel(view.id)
         assert (await rig.engine.get(view.id, wait_s=5)).status == "cancelled"
-        rig.engine.leader.set_capacity("w1", 10)
+        rig.engine.leader.roster.set_capacity("w1", 10)
         await settle()
         assert rig.workers.seen == []
 
@@ -319,7 +319,7 @@ async def test_an_orphaned_attempt_is_found_counted_and_rescheduled(tmp_path):
         rig.engine._check_executions([view.id])
         assert rig.engine.stats()["attempts_rescued_total"] == 0
         rig.engine.leader.scheduler.clear()  # simulates a bug: a leader never does this
-        rig.engine.leader.set_capacity("w1", 5)
+        rig.engine.leader.roster.set_capacity("w1", 5)
         await settle()
         assert (await rig.engine.get(view.id)).status == "queued"
         for _ in range(2):
@@ -377,7 +377,7 @@ async def test_higher_priority_goes_first_and_equals_in_order(tmp_path):
     async with running(tmp_path, {"plan": ONE}, capacity=0) as rig:
         for priority in (1, 9, 5, 9, 0):
             await rig.engine.start([rig.request(priority=priority)])
-        rig.engine.leader.set_capacity("w1", 1)
+        rig.engine.leader.roster.set_capacity("w1", 1)
         await settle()
         assert [int(task.execution_id, 16) for task in rig.workers.seen] == [2, 4, 3, 1, 5]
 
@@ -398,8 +398,10 @@ async def test_a_lost_workers_reads_go_to_another_one(tmp_path):
     async with running(tmp_path, {"plan": ONE}, behave=never) as rig:
         (view,) = await rig.engine.start([rig.request()])
         await settle()
-        rig.engine.leader.attach("w2", FakeWorkers(rig.engine, echo({ONE.hash: ONE}), id="w2"), capacity=5)
-        rig.engine.leader.detach("w1", "lease ended")
+        rig.engine.leader.roster.attach(
+            "w2", FakeWorkers(rig.engine, echo({ONE.hash: ONE}), id="w2"), capacity=5
+        )
+        rig.engine.leader.roster.detach("w1", "lease ended")
         assert (await rig.engine.get(view.id, wait_s=5)).status == "completed"
 
 

@@ -32,7 +32,7 @@ async def node(directory, behave, **settings):
     engine.attach_log(raft)
     await engine.wait_leading()
     workers = FakeWorkers(engine, behave)
-    engine.leader.attach("w1", workers, capacity=100)
+    engine.leader.roster.attach("w1", workers, capacity=100)
     serving = asyncio.create_task(engine.serve())
     try:
         yield Rig(engine, raft, workers), raft

@@ -118,7 +118,7 @@ class Cluster:
         return self.rig.engine.leader
 
     def add(self, id: str, offers: ResourceSize | None = None, *, slots: int = 1, **labels: str) -> None:
-        self.leader.attach(id, Node(self, id, slots), capacity=1000, labels=labels, slots=slots)
+        self.leader.roster.attach(id, Node(self, id, slots), capacity=1000, labels=labels, slots=slots)
         self.leader.scheduler.workers[id].offer = offers and ResourceOffer(offers, offers.memory)
 
     async def start(self, name: str, count: int = 1, tenant: str = "default", **more: Any) -> list[str]:
@@ -160,7 +160,7 @@ def play(
         cluster = Cluster(steps)
         more = {"clock": _Clock(), "run_blocking": _at_once, "settings": Settings(**settings)}
         async with running(directory, cluster.plans, level=LEVEL, **more) as cluster.rig:
-            cluster.leader.forget("w1")
+            cluster.leader.roster.forget("w1")
             await scene(cluster)
         return cluster
 

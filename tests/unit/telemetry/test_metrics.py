@@ -8,8 +8,9 @@ from typing import Any
 from prometheus_client.exposition import generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
+from node.coordinator.leader.leader_metrics import queue_ages
 from node.coordinator.leader.scheduling.queue_position import WaitingReason
-from node.coordinator.leader.task_metrics import PAIRS_MAX, TaskMetrics, queue_ages
+from node.coordinator.leader.task_metrics import PAIRS_MAX, TaskMetrics
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import Attempt
 from node.features import metrics

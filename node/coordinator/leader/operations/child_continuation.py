@@ -71,7 +71,7 @@ class ChildContinuation:
             level = logging.DEBUG if isinstance(error, ThaiyyalError) else logging.WARNING
             details = {"event": "coordinator.child_not_continued", "execution_id": child.child_id}
             log.log(level, "a child could not be continued yet", exc_info=True, extra=details)
-            coordinator.leader.later(_RETRY_DELAY_S, lambda: self.add([child]))
+            coordinator.leader.leadership.later(_RETRY_DELAY_S, lambda: self.add([child]))
 
     async def _propose(self, child: EndedChild) -> None:
         coordinator = self._coordinator

@@ -212,7 +212,7 @@ class OperationHandler:
         taken = None
         if attempt.stage == Stage.ACTIVE:
             attempt_key = (x.id, segment, scope.path, attempt.number)
-            taken = leader.set_aside(attempt_key)
+            taken = leader.dispatcher.set_aside(attempt_key)
             if taken is None:
                 worker = leader.scheduler.worker_of(attempt_key)
                 at = f" at worker {worker.id}" if worker is not None else ""
@@ -228,5 +228,5 @@ class OperationHandler:
             return await self._revive(id, operation, key)  # The execution has ended in the meantime.
         finally:
             if taken is not None:
-                leader.put_back(taken)
+                leader.dispatcher.put_back(taken)
         return self._coordinator._view(x)

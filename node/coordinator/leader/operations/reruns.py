@@ -35,7 +35,7 @@ async def definition_to_restore(
     for pin in plan.packages:
         if pin not in coordinator.state.packages:
             raise Conflict(f"execution {x.id} cannot run again: {missing_package_message(pin)}")
-    if coordinator._leader.has_definition(x.plan):
+    if coordinator._leader.definition_cleaner.has_definition(x.plan):
         return None
     return c.PutDefinition(x.plan, await definition_payload(coordinator, x), encode_control(plan))
 

@@ -6,13 +6,16 @@ windows, and uses the next attempt of a half-open breaker as its probe.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
+from node.coordinator.clock import ClusterClock
 from node.coordinator.engine import is_test_run
+from node.coordinator.leader.leadership import Leadership
+from node.coordinator.leader.proposer import Proposer
 from node.coordinator.leader.scheduling.scheduler import key_of
 from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.coordinator.operations import BreakerState, BreakerView
+from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
+from node.coordinator.settings import Settings
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.flow_control.breakers import (
     ANSWERED,
@@ -32,17 +35,35 @@ from node.coordinator.state.flow_control.breakers import (
 from node.coordinator.state.state import AttemptKey, State
 from node.language.messages import SegmentResult
 
-if TYPE_CHECKING:
-    from node.coordinator.leader.leader import Leader
-
 
 class BreakerController:
     """Tracks each breaker's sliding window of calls and its running probes."""
 
-    def __init__(self, leader: Leader, rules: BreakerRules, windows_max: int) -> None:
-        self._leader = leader
-        self._rules = rules
-        self._windows = CallWindows(rules.window_s, windows_max)
+    def __init__(
+        self,
+        *,
+        replica: Replica,
+        settings: Settings,
+        cluster_clock: ClusterClock,
+        leadership: Leadership,
+        proposer: Proposer,
+    ) -> None:
+        self._replica = replica
+        self._cluster_clock = cluster_clock
+        self._leadership = leadership
+        self._submit = proposer.submit
+        self._rules = BreakerRules(
+            window_s=settings.breaker_window_s,
+            calls_min=settings.breaker_calls_min,
+            errors=settings.breaker_errors,
+            slow_s=settings.breaker_slow_s,
+            slow=settings.breaker_slow,
+            open_s=settings.breaker_open_s,
+            open_s_max=settings.breaker_open_s_max,
+            probe_s=settings.breaker_probe_s,
+            probes=settings.breaker_probes,
+        )
+        self._windows = CallWindows(settings.breaker_window_s, settings.breaker_windows_max)
         self._probes: dict[str, dict[AttemptKey, None]] = {}  # Running probes, by breaker.
         self._probe_of: dict[AttemptKey, str] = {}
         # Breakers with a pending transition, and the `since` of the row that it applies to.
@@ -66,7 +87,7 @@ class BreakerController:
 
     @property
     def _state(self) -> State:
-        return self._leader.state
+        return self._replica.state
 
     def name_of(self, ready: ReadyAttempt) -> BreakerName | None:
         """Return the breaker that the attempt's call counts towards, if any."""
@@ -188,7 +209,7 @@ class BreakerController:
         if self._proposed.get(name.id) == since:
             return
         self._proposed[name.id] = since
-        self._leader.proposer.submit(
+        self._submit(
             c.MoveBreaker(name.tenant, name.step_type, name.destination, to, since, for_s, reason),
             size=len(name.destination) + len(name.tenant) + len(reason),
         )
@@ -216,12 +237,12 @@ class BreakerController:
         if row is None or row.state == CLOSED:
             if breakers.count(id) and id not in self._releasing:
                 self._releasing.add(id)
-                self._leader.proposer.submit(c.ReleaseAttempts(id))
+                self._submit(c.ReleaseAttempts(id))
             return
         if row.forced:
             return
         name = BreakerName(row.tenant, row.step_type, row.destination)
-        left = row.until - self._leader.cluster_time
+        left = row.until - self._cluster_clock.now()
         if left <= 0:
             if row.state == HALF_OPEN and not breakers.count(id) and not self._probes.get(id):
                 self._propose_transition(row, name, CLOSED, 0.0, "")  # The destination is no longer used.
@@ -231,10 +252,12 @@ class BreakerController:
         is_idle = not self._probes.get(id) and id not in self._releasing
         if row.state == HALF_OPEN and is_idle and breakers.count(id):
             self._releasing.add(id)
-            self._leader.proposer.submit(c.ReleaseAttempts(id, self._rules.probes))
+            self._submit(c.ReleaseAttempts(id, self._rules.probes))
         if self._armed.get(id) != row.since:
             self._armed[id] = row.since
-            self._leader.later_in_cluster_time(("breaker", id), left, lambda: self._on_timer(id, row.since))
+            self._leadership.later_in_cluster_time(
+                ("breaker", id), left, lambda: self._on_timer(id, row.since)
+            )
 
     def _on_timer(self, id: str, since: float) -> None:
         if self._armed.get(id) == since:
@@ -247,7 +270,7 @@ class BreakerController:
 
     def views(self) -> list[BreakerView]:
         """Return the breakers that have a row in the state or calls in their window."""
-        return breaker_views(self._state, self._windows, self._leader.cluster_time)
+        return breaker_views(self._state, self._windows, self._cluster_clock.now())
 
     def name_for(self, id: str) -> BreakerName | None:
         """Return the name of the breaker that `views` lists under this id, or None."""

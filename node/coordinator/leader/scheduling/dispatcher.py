@@ -6,9 +6,14 @@ import asyncio
 import logging
 import math
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from node.coordinator.clock import ClusterClock
 from node.coordinator.engine import DRAFT_VERSION
+from node.coordinator.leader.admission.controller import AdmissionController
+from node.coordinator.leader.leadership import Leadership
+from node.coordinator.leader.proposer import Proposer
+from node.coordinator.leader.scheduling.breaker_controller import BreakerController
 from node.coordinator.leader.scheduling.lanes import (
     NO_DRILL_LABEL,
     NON_PREEMPTIBLE_LABEL,
@@ -17,12 +22,15 @@ from node.coordinator.leader.scheduling.lanes import (
     LaneClaim,
     with_sandbox_label,
 )
+from node.coordinator.leader.scheduling.queue_demand import DemandTracker
+from node.coordinator.leader.scheduling.region_placement import RegionPlacement
 from node.coordinator.leader.scheduling.sandbox_rules import StepRuleCache
-from node.coordinator.leader.scheduling.scheduler import is_current, key_of, labels_of
+from node.coordinator.leader.scheduling.scheduler import Scheduler, is_current, key_of, labels_of, should_run
 from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.coordinator.leader.security.classification import task_keys_for
 from node.coordinator.leader.task_metrics import TaskMetrics
 from node.coordinator.leader.workers.breakpoints import with_breakpoints
+from node.coordinator.leader.workers.failure_result import failure_result
 from node.coordinator.leader.workers.heartbeats import WAIT_REPORT_TTL_S, HeartbeatMonitor
 from node.coordinator.leader.workers.task_builder import task_for, workflow_for_steps
 from node.coordinator.replica import Replica
@@ -35,9 +43,6 @@ from node.coordinator.state.state import AttemptKey, Stage, size_of
 from node.errors import ThaiyyalError
 from node.language.policies.resources import PREEMPTIBLE
 from node.worker.messages import Effect, TaskFrame, TaskHeartbeat
-
-if TYPE_CHECKING:
-    from node.coordinator.leader.leader import Leader
 
 log = logging.getLogger(__name__)
 
@@ -52,19 +57,40 @@ _SANDBOX_ONLY_LABELS: Final = (with_sandbox_label((), True), ())
 class Dispatcher:
     """Feeds ready attempts to the leader's scheduler, and sends its assignments to the workers."""
 
-    def __init__(self, leader: Leader, replica: Replica, settings: Settings) -> None:
-        self._leader = leader
-        self._submit = leader.proposer.submit
+    def __init__(
+        self,
+        *,
+        replica: Replica,
+        settings: Settings,
+        cluster_clock: ClusterClock,
+        leadership: Leadership,
+        proposer: Proposer,
+        scheduler: Scheduler,
+        placement: RegionPlacement,
+        admission: AdmissionController,
+        demand: DemandTracker,
+        breakers: BreakerController,
+    ) -> None:
         self._replica = replica
-        self._scheduler = leader.scheduler
-        self._placement = leader.placement
         self._settings = settings
+        self._cluster_clock = cluster_clock
+        self._leadership = leadership
+        self._submit = proposer.submit
+        self._scheduler = scheduler
+        self._placement = placement
+        self._admission = admission
+        self._demand = demand
+        self._breakers = breakers
         self._loop = asyncio.get_running_loop()
         self._scheduled = False
         self._scheduler.on_withdrawn = self.schedule
         self.metrics = TaskMetrics()
         self.on_dispatched: Callable[[ReadyAttempt, str, float], None] | None = None
         """Called with (attempt, queue, cluster time) when an attempt of a traced execution is dispatched."""
+        self.on_hedgeable: Callable[[ReadyAttempt], None] = lambda ready: None
+        """Called when an attempt of a step that may be hedged is dispatched."""
+        self.aside: Final[set[AttemptKey]] = set()
+        """The attempts that `set_aside` has taken out of the ready queues."""
         self.heartbeats = HeartbeatMonitor()
         self._start_deadlines: set[AttemptKey] = set()  # Attempts with a `schedule_to_start_s`.
         self._heartbeat_check: asyncio.TimerHandle | None = None
@@ -83,6 +109,7 @@ class Dispatcher:
 
     def clear(self) -> None:
         """Reset the dispatcher after a leadership change."""
+        self.aside.clear()
         self.heartbeats.clear()
         self._start_deadlines.clear()
         self._to_requeue = []
@@ -101,8 +128,35 @@ class Dispatcher:
         self._enqueue(ready, again=again)
         policy = ready.program.policies[ready.attempt.segment]
         if policy is not None and policy.schedule_to_start_s is not None:
-            waited = self._leader.cluster_time - ready.attempt.since
+            waited = self._cluster_clock.now() - ready.attempt.since
             self._set_start_deadline(key_of(ready), max(policy.schedule_to_start_s - waited, 0.0))
+
+    def redispatch(self, ready: ReadyAttempt) -> None:
+        """Requeue an unassigned attempt that certainly did not run, or withdraw it if it should no longer run."""
+        attempt = ready.attempt
+        if should_run(ready):
+            self.push(ready, again=True)
+            self.schedule()
+        elif (
+            attempt.number == ready.number
+            and attempt.stage == Stage.ACTIVE
+            and ready.scope.attempts.get(attempt.segment) is attempt
+        ):
+            self._submit(c.Withdrawn(*key_of(ready)))
+
+    def set_aside(self, key: AttemptKey) -> ReadyAttempt | None:
+        """Take an attempt out of the ready queues until `put_back`; None if it is not there."""
+        ready = self._scheduler.withdraw(key)
+        if ready is not None:
+            self.aside.add(key)
+        return ready
+
+    def put_back(self, ready: ReadyAttempt) -> None:
+        """Requeue an attempt that was set aside and did not run."""
+        key = key_of(ready)
+        if key in self.aside:  # Otherwise the leadership has changed, and the new leader decides.
+            self.aside.remove(key)
+            self.redispatch(ready)
 
     def _enqueue(self, ready: ReadyAttempt, *, again: bool = False, anew: bool = False) -> None:
         program, segment, tenant = ready.program, ready.attempt.segment, ready.execution.tenant
@@ -192,12 +246,12 @@ class Dispatcher:
     def _set_start_deadline(self, key: AttemptKey, within_s: float) -> None:
         """Start the `schedule_to_start_s` timer. It holds only the key, as it may outlive the execution by months."""
         self._start_deadlines.add(key)
-        self._leader.later_in_cluster_time(key, within_s, lambda: self._on_start_deadline(key))
+        self._leadership.later_in_cluster_time(key, within_s, lambda: self._on_start_deadline(key))
 
     def _clear_start_deadline(self, key: AttemptKey) -> None:
         if key in self._start_deadlines:
             self._start_deadlines.remove(key)
-            self._leader.cancel_in_cluster_time(key)
+            self._leadership.cancel_in_cluster_time(key)
 
     def _on_start_deadline(self, key: AttemptKey) -> None:
         """Fail an attempt that has waited longer than its `schedule_to_start_s`. It certainly did not run."""
@@ -208,7 +262,7 @@ class Dispatcher:
         why = self._scheduler.why_not_taken(key)
         self._scheduler.withdraw(key)
         text = f"no worker took the step within its schedule_to_start_s: {why}"
-        self._submit(c.Completed(*key, self._leader.reports.failure_result(key, "schedule_to_start", text)))
+        self._submit(c.Completed(*key, failure_result(self._replica.state, key, "schedule_to_start", text)))
 
     def stop(self, key: AttemptKey) -> None:
         """Withdraw or stop an attempt whose result is no longer needed."""
@@ -226,7 +280,7 @@ class Dispatcher:
         cancelled = self._is_cancelled(key)
         self._scheduler.let_finish(key, cancelled=cancelled)
         if not cancelled:
-            self._leader.later(self._settings.writes_end_s, lambda: self._stop_unless_cancelled(key))
+            self._leadership.later(self._settings.writes_end_s, lambda: self._stop_unless_cancelled(key))
 
     def _stop_unless_cancelled(self, key: AttemptKey) -> None:
         """Interrupt a write after `writes_end_s`, unless its execution was cancelled meanwhile and waits for it."""
@@ -250,7 +304,7 @@ class Dispatcher:
 
     def schedule(self) -> None:
         """Schedule a dispatch pass for the next iteration of the event loop."""
-        if not self._scheduled and self._leader.is_leading:
+        if not self._scheduled and self._leadership.is_leading:
             self._scheduled = True
             self._loop.call_soon(self._dispatch)
 
@@ -260,20 +314,20 @@ class Dispatcher:
             self._requeue_batch()
             self.schedule()
             return
-        if not self._leader.is_leading or not len(self._scheduler):
+        if not self._leadership.is_leading or not len(self._scheduler):
             return
-        now, at = self._leader.cluster_time, self._loop.time()
+        now, at = self._cluster_clock.now(), self._loop.time()
         if self._placement.latencies.is_spread or self._scheduler.multi_region is not None:
             self._placement.refresh(at)
-        count_max = self._leader.admission.dispatch_allowance(self._replica.state)
+        count_max = self._admission.dispatch_allowance(self._replica.state)
         if self._scheduler.has_sized and self._is_turn_of_sized(at):
             batches, grants = self._assign_with_sized(now, count_max, at)
         else:
             batches, grants = self._scheduler.assign(now, count_max, at=at)
         if self._scheduler.multi_region is not None:
             self._placement.after_dispatch(self._scheduler.multi_region)
-            self._leader.demand.count_by_region(batches)
-        batches, refused = self._leader.breakers.filter_batches(batches)
+            self._demand.count_by_region(batches)
+        batches, refused = self._breakers.filter_batches(batches)
         for breaker, keys in refused.items():
             for key in keys:
                 self._scheduler.undo_dispatch(key)
@@ -309,7 +363,7 @@ class Dispatcher:
                         self._clear_start_deadline(key_of(ready))
                     self.watch_heartbeats(ready)
                     if program.hedged[segment]:
-                        self._leader.hedging.on_dispatched(ready)
+                        self.on_hedgeable(ready)
         if grants:
             self._request_grants(grants)
 
@@ -340,7 +394,9 @@ class Dispatcher:
             self._sized_at = at
             return True
         if self._sized_again is None:
-            self._sized_again = self._leader.later(self._sized_at + _SIZED_EVERY_S - at, self._recheck_sized)
+            self._sized_again = self._leadership.later(
+                self._sized_at + _SIZED_EVERY_S - at, self._recheck_sized
+            )
         return False
 
     def _recheck_sized(self) -> None:
@@ -392,8 +448,8 @@ class Dispatcher:
         if at >= self._heartbeat_check_at:
             return
         if self._heartbeat_check is not None:
-            self._leader.cancel_later(self._heartbeat_check)
-        self._heartbeat_check = self._leader.later(at - now, self._check_heartbeats)
+            self._leadership.cancel_later(self._heartbeat_check)
+        self._heartbeat_check = self._leadership.later(at - now, self._check_heartbeats)
         self._heartbeat_check_at = at
 
     def _check_heartbeats(self) -> None:

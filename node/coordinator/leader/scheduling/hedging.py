@@ -15,18 +15,21 @@ import asyncio
 import heapq
 import logging
 from collections import deque
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from node.coordinator.clock import ClusterClock
+from node.coordinator.leader.leadership import Leadership
 from node.coordinator.leader.proposer import CommitReceipt
 from node.coordinator.leader.reads.duration_cache import CachedDurations, DurationKey, duration_key_of
-from node.coordinator.leader.scheduling.scheduler import is_current, key_of
+from node.coordinator.leader.reads.eta import EtaEstimator
+from node.coordinator.leader.scheduling.breaker_controller import BreakerController
+from node.coordinator.leader.scheduling.dispatcher import Dispatcher
+from node.coordinator.leader.scheduling.scheduler import Scheduler, is_current, key_of
+from node.coordinator.replica import Replica
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.state import AttemptKey
 from node.errors import ThaiyyalError
-
-if TYPE_CHECKING:
-    from node.coordinator.leader.leader import Leader
 
 log = logging.getLogger(__name__)
 
@@ -64,9 +67,26 @@ class RecentDurations:
 class HedgeController:
     """Measures the durations of hedged steps, and sends slow attempts to a second worker."""
 
-    def __init__(self, leader: Leader, settings: Settings) -> None:
-        self._leader = leader
+    def __init__(
+        self,
+        *,
+        replica: Replica,
+        settings: Settings,
+        cluster_clock: ClusterClock,
+        leadership: Leadership,
+        scheduler: Scheduler,
+        dispatcher: Dispatcher,
+        breakers: BreakerController,
+        eta: EtaEstimator,
+    ) -> None:
+        self._replica = replica
         self._settings = settings
+        self._cluster_clock = cluster_clock
+        self._leadership = leadership
+        self._scheduler = scheduler
+        self._dispatcher = dispatcher
+        self._breakers = breakers
+        self._eta = eta
         self._loop = asyncio.get_running_loop()
         self._steps: dict[tuple[bytes, int], RecentDurations] = {}
         self.dispatched_at: dict[AttemptKey, float] = {}
@@ -101,8 +121,8 @@ class HedgeController:
         """
         self._watch_untimed(subject, fetch=False)
         if self._untimed and cached.is_partial:
-            wait_s = cached.old_at - self._leader.cluster_time + 2 * _EARLY_S
-            self._leader.later(max(wait_s, 0.0), lambda: self._watch_untimed(subject, fetch=True))
+            wait_s = cached.old_at - self._cluster_clock.now() + 2 * _EARLY_S
+            self._leadership.later(max(wait_s, 0.0), lambda: self._watch_untimed(subject, fetch=True))
 
     def _watch_untimed(self, subject: DurationKey, *, fetch: bool) -> None:
         theirs = [each for each in self._untimed.items() if duration_key_of(each[1].execution) == subject]
@@ -114,7 +134,7 @@ class HedgeController:
         sample_min = self._settings.hedge_sample_min
         p95_s = self._durations(ready).p95_s(sample_min)
         if p95_s is None:
-            times = self._leader.eta.times_of(ready, fetch=fetch, by_size=False)
+            times = self._eta.times_of(ready, fetch=fetch, by_size=False)
             if times is None or times.count < sample_min:
                 self._untimed[key] = ready
                 return
@@ -136,7 +156,7 @@ class HedgeController:
         """Set a timer for the next deadline. A superseded timer still fires, but does nothing."""
         if self._due and self._due[0][0] < self._alarm_at:
             self._alarm_at = self._due[0][0]
-            self._leader.later(max(self._alarm_at - self._loop.time(), 0.0), self._hedge_overdue)
+            self._leadership.later(max(self._alarm_at - self._loop.time(), 0.0), self._hedge_overdue)
 
     def _hedge_overdue(self) -> None:
         """Send each overdue attempt to a second worker."""
@@ -146,7 +166,7 @@ class HedgeController:
         self._alarm_at = float("inf")
         while self._due and self._due[0][0] <= now:
             _, key = heapq.heappop(self._due)
-            worker = self._leader.scheduler.worker_of(key)
+            worker = self._scheduler.worker_of(key)
             if key not in self.dispatched_at or worker is None:
                 continue  # The attempt has ended.
             ready = worker.running[key]
@@ -156,23 +176,22 @@ class HedgeController:
 
     def _hedge(self, ready: ReadyAttempt) -> bool:
         """Try to hedge the attempt, and return whether it was sent. Uses only idle capacity, within `hedge_share`."""
-        leader = self._leader
-        if self._tokens < 1.0 or len(leader.scheduler) or ready.execution.paused is not None:
+        if self._tokens < 1.0 or len(self._scheduler) or ready.execution.paused is not None:
             return False
         program, segment = ready.program, ready.attempt.segment
         queue = program.queues[segment]
-        if queue in leader.state.paused_queues or leader.breakers.has_active_breaker(ready):
+        if queue in self._replica.state.paused_queues or self._breakers.has_active_breaker(ready):
             return False
         key = key_of(ready)
-        required, _ = leader.dispatcher.labels_for(ready)
-        worker = leader.scheduler.hedge_worker_for(key, queue, required)
+        required, _ = self._dispatcher.labels_for(ready)
+        worker = self._scheduler.hedge_worker_for(key, queue, required)
         if worker is None:
             return False
         try:
-            worker.sink.submit([leader.dispatcher.frame(ready, leader.cluster_time)])
+            worker.sink.submit([self._dispatcher.frame(ready, self._cluster_clock.now())])
         except ThaiyyalError:  # The peer connection's buffer is full.
             return False
-        leader.scheduler.assign_hedge(ready, worker)
+        self._scheduler.assign_hedge(ready, worker)
         self._tokens -= 1.0
         self.sent_total += 1
         log.debug(
@@ -206,7 +225,7 @@ class HedgeController:
             receipt.add()
 
         def committed() -> None:
-            self._leader.scheduler.stop(key, gently=True)
+            self._scheduler.stop(key, gently=True)
             if receipt is not None:
                 receipt.settle()
 

@@ -9,11 +9,12 @@ from __future__ import annotations
 import math
 from collections import Counter, defaultdict
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec import Struct
 
+from node.coordinator.leader.scheduling.dispatcher import Dispatcher
 from node.coordinator.leader.scheduling.lanes import (
     NO_DRILL_LABEL,
     NON_PREEMPTIBLE_LABEL,
@@ -21,15 +22,19 @@ from node.coordinator.leader.scheduling.lanes import (
     SANDBOX_LABEL,
     Labels,
 )
-from node.coordinator.leader.scheduling.queue_demand import BACKLOG_CLEAR_S, runners_for_backlog, slots_busy
+from node.coordinator.leader.scheduling.queue_demand import (
+    BACKLOG_CLEAR_S,
+    DemandTracker,
+    runners_for_backlog,
+    slots_busy,
+)
+from node.coordinator.leader.scheduling.scheduler import Scheduler
 from node.coordinator.leader.scheduling.worker_selection import Worker
+from node.coordinator.replica import Replica
 from node.coordinator.state.cluster.members import ClusterMember
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.state import size_of
 from node.language.messages import ResourceSize
-
-if TYPE_CHECKING:
-    from node.coordinator.leader.leader import Leader
 
 needs_max: Final = 1000
 """Maximum number of groups in one response. Those with the most attempts are included."""
@@ -95,16 +100,21 @@ class _Sums:
 class PoolDemandTracker:
     """Computes the `PoolDemand` from the leader's scheduler."""
 
-    def __init__(self, leader: Leader) -> None:
-        self._leader = leader
+    def __init__(
+        self, replica: Replica, scheduler: Scheduler, dispatcher: Dispatcher, demand: DemandTracker
+    ) -> None:
+        self._replica = replica
+        self._scheduler = scheduler
+        self._dispatcher = dispatcher
+        self._demand = demand
         self._mixes: dict[str, Counter[_Requirements]] = {}
         """The last non-empty mix of tasks in each worker's slots. A snapshot rarely catches short tasks running."""
 
     def snapshot(self) -> PoolDemand:
         """Return the current demand and capacities."""
-        scheduler = self._leader.scheduler
+        scheduler = self._scheduler
         # Even if no node is preemptible yet, because one may be started.
-        self._leader.dispatcher.on_preemptible_worker()
+        self._dispatcher.on_preemptible_worker()
         active_workers = [worker for worker in scheduler.workers.values() if worker.capacity]
         sums: defaultdict[_Requirements, _Sums] = defaultdict(_Sums)
         self._mixes = {worker.id: self._count_running(worker, sums) for worker in active_workers}
@@ -117,7 +127,7 @@ class PoolDemandTracker:
         largest = sorted(
             sums, key=lambda requirements: -sums[requirements].running - sums[requirements].waiting
         )[:needs_max]
-        members = sorted(self._leader.membership.members.values(), key=lambda member: member.joined_at)
+        members = sorted(self._replica.state.membership.members.values(), key=lambda member: member.joined_at)
         return PoolDemand(
             [self._work_group(requirements, sums[requirements], active_workers) for requirements in largest],
             [
@@ -148,7 +158,7 @@ class PoolDemandTracker:
         return mix
 
     def _requirements_of(self, ready: ReadyAttempt) -> _Requirements:
-        required, _ = self._leader.dispatcher.labels_for(ready)
+        required, _ = self._dispatcher.labels_for(ready)
         return _Requirements(
             ready.program.queues[ready.attempt.segment],
             tuple(
@@ -177,7 +187,7 @@ class PoolDemandTracker:
                 sums.waiting,
                 busy=sum(map(slots_busy, fitting)),
                 slots=sum(worker.slots for worker in fitting),
-                done_per_s=self._leader.demand.done_per_s(fitting),
+                done_per_s=self._demand.done_per_s(fitting),
             )
         return WorkGroup(
             queue=requirements.queue,

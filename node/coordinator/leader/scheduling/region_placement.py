@@ -145,7 +145,7 @@ class RegionPlacement:
         """Schedule another dispatch pass if this one held attempts back."""
         if spread.has_held_back and not self._is_recheck_scheduled:
             self._is_recheck_scheduled = True
-            self._leader.later(_HOLD_RECHECK_S, self._recheck)
+            self._leader.leadership.later(_HOLD_RECHECK_S, self._recheck)
         spread.has_held_back = False
 
     def _recheck(self) -> None:

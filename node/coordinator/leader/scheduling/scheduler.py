@@ -60,7 +60,7 @@ from node.coordinator.leader.scheduling.worker_selection import PendingGrant, Wo
 from node.coordinator.state.auth.access import Quota
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.executions.enum_constants import STAGE_ACTIVE, STAGE_QUEUED
-from node.coordinator.state.state import AttemptKey, Stage, size_of
+from node.coordinator.state.state import AttemptKey, Stage, is_doomed, size_of
 from node.language.policies.policy import PREFER
 
 SIZED_AT_ONCE: Final = 32
@@ -724,3 +724,11 @@ class Scheduler:
         for worker in self.workers.values():
             for key, ready in worker.running.items():
                 yield worker, key, ready
+
+
+def should_run(ready: ReadyAttempt) -> bool:
+    """Return whether the attempt is still current and no enclosing loop has failed."""
+    if not is_current(ready):
+        return False
+    is_nested = len(ready.scope.path) > 1
+    return not (is_nested and is_doomed(ready.execution, ready.program, ready.scope))

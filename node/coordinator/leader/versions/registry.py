@@ -366,7 +366,7 @@ def definition_to_put(
     The command omits fields that older replicas would drop.
     """
     state, classification = coordinator.state, compiled.control.marks
-    is_stored = not anyway and coordinator._leader.has_definition(compiled.plan)
+    is_stored = not anyway and coordinator._leader.definition_cleaner.has_definition(compiled.plan)
     if is_stored and (
         classification is None
         or state.level < CLASSIFICATION_LEVEL

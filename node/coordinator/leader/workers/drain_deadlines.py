@@ -122,7 +122,7 @@ class DrainDeadlines:
             if not outcome.lost.started:
                 if self._release(worker, key):
                     self._leader.dispatcher.heartbeats.pop(key)
-                    self._leader.redispatch(ready)
+                    self._leader.dispatcher.redispatch(ready)
             elif outcome.lost.code == "pool_closed" and not _writes(ready):
                 closed.append(key)
         self._hand_over(worker, closed, _GONE, receipt)

@@ -125,7 +125,7 @@ class RemoteWorkers:
         self.lost_total = 0
         self.adopted_sessions_total = 0
         port.serve_leader(self)
-        leader.begin_takeover = self._begin_takeover
+        leader.recovery.begin_takeover = self._begin_takeover
         leader.on_leadership_change.append(self._on_leadership_change)
 
     # ---- Leadership ----------------------------------------------------------------------------------------
@@ -161,7 +161,7 @@ class RemoteWorkers:
         self._table.term = 0
         for remote in self._sessions.values():
             if remote.is_attached:
-                self._leader.forget(remote.peer)
+                self._leader.roster.forget(remote.peer)
                 self._departures.deadlines.forget(remote.peer)
         self._sessions.clear()
         self._lost_heard_at.clear()
@@ -213,7 +213,7 @@ class RemoteWorkers:
         if remote is not None and remote.down_at is None:
             remote.down_at = self._loop.time()
             self._table.set_capacity(remote)
-            self._leader.suspend_heartbeats(peer)
+            self._leader.roster.suspend_heartbeats(peer)
 
     def on_message(self, peer: str, message: TaskMessage) -> None:
         """Handle a worker's message, unless it is from another term."""
@@ -257,12 +257,12 @@ class RemoteWorkers:
         self._departures.note_stop(remote, report.left_s, now)
         if remote.is_attached:
             self._leader.scheduler.workers[peer].capabilities = report.info.means
-            self._leader.requeue_undelivered(peer, {*report.running, *report.ended})
+            self._leader.recovery.requeue_undelivered(peer, {*report.running, *report.ended})
             self._adopt(remote)
             self._leader.scheduler.resend_stops(peer)
         elif report.accepted and member is not None and member.up and peer not in self._members.losing:
             self._attach(remote)
-        takeover = self._leader.takeover
+        takeover = self._leader.recovery.takeover
         if takeover is not None:
             takeover.record_report(peer, continuous=report.accepted)
             self._finish_takeover_if_due()
@@ -279,7 +279,7 @@ class RemoteWorkers:
 
     def _attach(self, remote: WorkerSession) -> None:
         info = remote.report.info
-        self._leader.attach(
+        self._leader.roster.attach(
             remote.peer,
             SessionSink(
                 self._port,
@@ -304,7 +304,7 @@ class RemoteWorkers:
 
     def _adopt(self, remote: WorkerSession) -> None:
         """Assign the reported attempts to the worker, and make it stop those that are outdated or run elsewhere."""
-        to_stop = self._leader.adopt(remote.peer, remote.report.running, remote.ended)
+        to_stop = self._leader.recovery.adopt(remote.peer, remote.report.running, remote.ended)
         if to_stop and self._departures.left_s(remote) is not None:  # It may have missed their handover.
             self._departures.give_up(remote.peer, to_stop)
             return
@@ -316,13 +316,13 @@ class RemoteWorkers:
             self._port.send(remote.peer, CancelAttempts(self._table.term, not_hedged))
 
     def _finish_takeover_if_due(self) -> None:
-        takeover = self._leader.takeover
+        takeover = self._leader.recovery.takeover
         if takeover is not None and (
             takeover.can_decide
             or self._loop.time() - self._since >= self._settings.takeover_s + self._table.lease_extension_s
         ):
             receipt = CommitReceipt(self._decided.set)
-            self._leader.decide_takeover(receipt)
+            self._leader.recovery.decide_takeover(receipt)
             receipt.settle()
 
     def _is_current(self, remote: WorkerSession, report: Report) -> bool:
@@ -500,7 +500,7 @@ class RemoteWorkers:
             if self._departures.left_s(remote) is not None:
                 self._departures.deadlines.on_worker_gone(self._leader.scheduler.workers[peer], receipt)
             self._departures.deadlines.forget(peer)
-            self._leader.detach(peer, reason, receipt)
+            self._leader.roster.detach(peer, reason, receipt)
         receipt.settle()
         self._spawn(
             self._members.after_losses(peer, event, settled, reason if is_down else ""), f"lose {peer}"
@@ -565,7 +565,7 @@ class RemoteWorkers:
         """Return the leader's part of /v1/stats: workers, waiting reasons, and attempts undecided since the
         takeover.
         """
-        takeover = self._leader.takeover
+        takeover = self._leader.recovery.takeover
         now = self._loop.time()
         members = self._leader.membership.members
         return {

@@ -4,14 +4,23 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
-from node.coordinator.leader.proposer import CommitReceipt
+from node.coordinator.clock import ClusterClock
+from node.coordinator.leader.admission.controller import AdmissionController
+from node.coordinator.leader.leadership import Leadership
+from node.coordinator.leader.proposer import CommitReceipt, Proposer
+from node.coordinator.leader.scheduling.breaker_controller import BreakerController
+from node.coordinator.leader.scheduling.dispatcher import Dispatcher
+from node.coordinator.leader.scheduling.hedging import HedgeController
 from node.coordinator.leader.scheduling.lanes import LaneEntry
+from node.coordinator.leader.scheduling.region_placement import RegionPlacement
+from node.coordinator.leader.scheduling.scheduler import Scheduler, should_run
 from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.coordinator.leader.workers.breakpoints import BreakpointProblems
+from node.coordinator.leader.workers.failure_result import failure_result
 from node.coordinator.leader.workers.input_hashes import InputHasher
 from node.coordinator.leader.workers.usage_validation import clamp_usage
 from node.coordinator.replica import Replica
@@ -27,22 +36,38 @@ from node.worker.messages import AttemptLoss, TaskOutcome
 from node.worker.task_errors import was_cancelled
 from thaiyyal._backoff import backoff_s
 
-if TYPE_CHECKING:
-    from node.coordinator.leader.leader import Leader
-
 _decode_result: Final = msgspec.msgpack.Decoder(SegmentResult).decode
 
 
 class ReportHandler:
     """Turns task outcomes into commands, and updates the leader's accounting."""
 
-    def __init__(self, leader: Leader, replica: Replica, settings: Settings) -> None:
-        self._leader = leader
-        self._submit = leader.proposer.submit
+    def __init__(
+        self,
+        *,
+        replica: Replica,
+        settings: Settings,
+        cluster_clock: ClusterClock,
+        leadership: Leadership,
+        proposer: Proposer,
+        scheduler: Scheduler,
+        placement: RegionPlacement,
+        admission: AdmissionController,
+        dispatcher: Dispatcher,
+        breakers: BreakerController,
+        hedging: HedgeController,
+    ) -> None:
         self._replica = replica
-        self._scheduler = leader.scheduler
-        self._placement = leader.placement
         self._settings = settings
+        self._cluster_clock = cluster_clock
+        self._leadership = leadership
+        self._submit = proposer.submit
+        self._scheduler = scheduler
+        self._placement = placement
+        self._admission = admission
+        self._dispatcher = dispatcher
+        self._breakers = breakers
+        self._hedging = hedging
         self._loop = asyncio.get_running_loop()
         self.requeues: dict[AttemptKey, int] = {}
         """The number of times that each attempt came back because a worker could not start it."""
@@ -57,8 +82,8 @@ class ReportHandler:
         """Process the attempts that ended at a worker. Duplicates are harmless."""
         worker = self._scheduler.workers.get(worker_id)
         now = self._loop.time()
-        time = self._leader.cluster_time
-        node = worker_id if self._leader.cluster_level >= ANALYTICS_LEVEL else None
+        time = self._cluster_clock.now()
+        node = worker_id if self._replica.state.level >= ANALYTICS_LEVEL else None
         charged = self._scheduler.charged
         for outcome in outcomes:
             key = (outcome.execution_id, outcome.segment, outcome.path, outcome.attempt)
@@ -72,8 +97,8 @@ class ReportHandler:
             details, silent = None, False
             elsewhere = self._scheduler.is_running(key)  # If so, its heartbeats are still monitored.
             if not elsewhere:
-                details, silent = self._leader.dispatcher.heartbeats.pop(key)
-            if not self._leader.is_leading:
+                details, silent = self._dispatcher.heartbeats.pop(key)
+            if not self._leadership.is_leading:
                 continue
             if outcome.result is not None:
                 if self.requeues:
@@ -96,7 +121,7 @@ class ReportHandler:
                 takes_slot = ready is not None and ready.program.resources[key[1]] is None
                 if window is not None and handed is not None and ran_s is not None and takes_slot:
                     dispatched_at = handed[0]
-                    self._leader.dispatcher.metrics.dispatches.observe(now - dispatched_at - ran_s)
+                    self._dispatcher.metrics.dispatches.observe(now - dispatched_at - ran_s)
                     if outcome.is_io:
                         window.on_io_attempt_ended(dispatched_at, in_flight, now)
                     else:
@@ -104,10 +129,10 @@ class ReportHandler:
                             now - dispatched_at - ran_s, ran_s, dispatched_at, in_flight, now
                         )
             elif outcome.lost is not None:
-                self._leader.breakers.release_probe(key)
+                self._breakers.release_probe(key)
                 self.handle_loss(key, ready, outcome.lost, details, receipt, node=node, held_us=lost_us)
         if len(self._scheduler):
-            self._leader.dispatcher.schedule()
+            self._dispatcher.schedule()
 
     def count_lost(self, worker: Worker | None, key: AttemptKey, entry: LaneEntry | None = None) -> int:
         """Account for a lost attempt that is still assigned to the worker, and return the microseconds it occupied.
@@ -116,7 +141,7 @@ class ReportHandler:
         occupies nothing. If `entry` is given, the charge to its flow is corrected.
         """
         ready = worker.running.get(key) if worker is not None else None
-        if worker is None or ready is None or self._leader.cluster_level < COST_LEVEL:
+        if worker is None or ready is None or self._replica.state.level < COST_LEVEL:
             return 0
         size = size_of(ready.program, ready.attempt)
         if ready.program.awaits[key[1]] and size is None:
@@ -138,7 +163,7 @@ class ReportHandler:
         """
         x, attempt = ready.execution, ready.attempt
         is_dropped = x.status or ready.scope.attempts.get(attempt.segment) is not attempt
-        if is_dropped and held_us and self._leader.is_leading:
+        if is_dropped and held_us and self._leadership.is_leading:
             held = AttemptOccupancy(
                 kind_of(worker.labels), held_us, size_of(ready.program, attempt), is_lost=True
             )
@@ -164,16 +189,16 @@ class ReportHandler:
 
         `elapsed_s` is the time since this leader dispatched the attempt. `entry` holds the charge to its flow.
         """
-        self._leader.admission.record_report_size(len(encoded))
+        self._admission.record_report_size(len(encoded))
         if len(encoded) > self._settings.value_bytes_max:
             text = f"result too large: {len(encoded)} bytes (limit: {self._settings.value_bytes_max})"
-            result = self.failure_result(key, "value_too_large", text, retryable=False)
+            result = failure_result(self._replica.state, key, "value_too_large", text, retryable=False)
         else:
             try:
                 result = _decode_result(encoded)
             except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
                 text = f"the worker sent what is no result: {error}"
-                result = self.failure_result(key, "result_invalid", text, retryable=False)
+                result = failure_result(self._replica.state, key, "result_invalid", text, retryable=False)
         if result.problems:
             for problem in self.problems.commands_for(self._replica.state, key[0], result):
                 self._submit(problem, size=len(problem.problem))
@@ -198,9 +223,11 @@ class ReportHandler:
                     receipt=receipt,
                 )
                 return None
-            result = self.failure_result(key, "timeout", "no heartbeat came within heartbeat_s")
+            result = failure_result(
+                self._replica.state, key, "timeout", "no heartbeat came within heartbeat_s"
+            )
         first: CommitReceipt | None = None
-        hedging = self._leader.hedging
+        hedging = self._hedging
         if hedging.dispatched_at and ready is not None:
             if self._scheduler.is_running(key):  # The attempt is hedged.
                 if result.error is not None:
@@ -208,27 +235,27 @@ class ReportHandler:
                 receipt = first = hedging.on_first_result(ready, receipt)
             hedging.on_ended(ready, succeeded=result.error is None)
         if ready is not None:
-            self._leader.breakers.record_result(key, ready, result, time)
+            self._breakers.record_result(key, ready, result, time)
         size = len(encoded)
         heartbeat = None
         if result.error is not None and details is not None:
             heartbeat = details
             size += len(details)
-        if result.retry_after_s and self._leader.cluster_level < EXTENDED_FIELDS_LEVEL:
+        if result.retry_after_s and self._replica.state.level < EXTENDED_FIELDS_LEVEL:
             result = msgspec.structs.replace(result, retry_after_s=0)
         if (
             result.spawn is not None
             and result.spawn.digest
-            and self._leader.cluster_level < EXTENDED_FIELDS_LEVEL
+            and self._replica.state.level < EXTENDED_FIELDS_LEVEL
         ):
             result = msgspec.structs.replace(result, spawn=msgspec.structs.replace(result.spawn, digest=b""))
         if (
             result.error is not None
             and result.error.item
-            and self._leader.cluster_level < EXTENDED_FIELDS_LEVEL
+            and self._replica.state.level < EXTENDED_FIELDS_LEVEL
         ):
             result = msgspec.structs.replace(result, error=msgspec.structs.replace(result.error, item=""))
-        if result.error is not None and self._leader.cluster_level < LEVEL_0_23:
+        if result.error is not None and self._replica.state.level < LEVEL_0_23:
             result = msgspec.structs.replace(
                 result, error=msgspec.structs.replace(result.error, in_doubt=None)
             )
@@ -242,7 +269,7 @@ class ReportHandler:
         if ready is not None:
             took_s = ran_s if ran_s is not None or result.usage is None else result.usage.wall_us / 1e6
             ready.program.record_duration(key[1], took_s if result.error is None else None, is_io=is_io)
-            self._leader.dispatcher.metrics.record_result(ready.program, key[1], result.error, took_s)
+            self._dispatcher.metrics.record_result(ready.program, key[1], result.error, took_s)
         return ran_s
 
     def _account_usage(
@@ -257,7 +284,7 @@ class ReportHandler:
         is_io: bool,
     ) -> tuple[SegmentResult, int]:
         """Return the result with validated usage and the microseconds it occupied, and correct its flow's charge."""
-        usage, has_level = result.usage, self._leader.cluster_level >= COST_LEVEL
+        usage, has_level = result.usage, self._replica.state.level >= COST_LEVEL
         since_s = (
             elapsed_s if elapsed_s is not None else time - ready.attempt.since if ready is not None else 0.0
         )
@@ -269,7 +296,7 @@ class ReportHandler:
                 usage, worker if ready is not None else None, elapsed_us, supports_meters=has_level
             )
             if usage.input_hash:
-                keyed = self.input_hashes.hash_of(usage.input_hash, ready, self._leader.cluster_level)
+                keyed = self.input_hashes.hash_of(usage.input_hash, ready, self._replica.state.level)
                 clamped = msgspec.structs.replace(clamped, input_hash=keyed)
             if clamped is not usage:
                 result = msgspec.structs.replace(result, usage=clamped)
@@ -301,18 +328,6 @@ class ReportHandler:
         policy = program.policies[key[1]]
         return policy is not None and policy.heartbeat_s is not None
 
-    def failure_result(
-        self, key: AttemptKey, code: str, text: str, *, retryable: bool = True
-    ) -> SegmentResult:
-        """Build a failed result for a task, attributed to its effectful step."""
-        x = self._replica.state.executions.get(key[0])
-        node: str | None = None
-        if x is not None:
-            program = self._replica.state.definitions[x.plan].program
-            if 0 <= key[1] < len(program.segments):
-                node = program.last_steps[key[1]]
-        return SegmentResult({}, (), None, {}, StepError(code, text, node, retryable))
-
     def handle_loss(
         self,
         key: AttemptKey,
@@ -328,16 +343,16 @@ class ReportHandler:
         if ready is not None:
             if self._scheduler.is_running(key):
                 return  # It is hedged, and still runs on the other worker.
-            self._leader.hedging.on_ended(ready, succeeded=False)
+            self._hedging.on_ended(ready, succeeded=False)
         if lost.started:
             if ready is not None:
-                self._leader.dispatcher.metrics.record_loss(ready.program, key[1])
+                self._dispatcher.metrics.record_loss(ready.program, key[1])
             self._submit(
                 c.Lost(*key, lost.code, lost.reason, lost.at_fault, details, node, held_us), receipt=receipt
             )
         elif ready is None:
             return  # A duplicate, or its loss is already being committed.
-        elif not self._leader.should_run(ready):
+        elif not should_run(ready):
             self._submit(c.Withdrawn(*key), receipt=receipt)
         else:
             self._requeue_with_backoff(key, ready, lost)
@@ -350,10 +365,10 @@ class ReportHandler:
         if times > self._settings.requeues_max:
             self.requeues.pop(key, None)
             text = f"no worker could start it in {times} tries: {lost.reason}"
-            self._submit(c.Completed(*key, self.failure_result(key, lost.code, text)))
+            self._submit(c.Completed(*key, failure_result(self._replica.state, key, lost.code, text)))
             return
         self.requeues[key] = times
         # Do not prefer the local worker again if it could not start there.
         ready.program.record_duration(key[1], None)
         delay = backoff_s(times - 1, self._settings.requeue_delay_s, self._settings.requeue_delay_s_max)
-        self._leader.later(delay, lambda: self._leader.redispatch(ready))
+        self._leadership.later(delay, lambda: self._dispatcher.redispatch(ready))

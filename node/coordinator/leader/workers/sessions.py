@@ -104,7 +104,7 @@ class SessionTable:
             # With an extended lease, it would otherwise get tasks for seconds after its region has failed.
             and not (self.lease_extension_s and self._loop.time() - remote.heard_at > self._settings.fresh_s)
         )
-        self._leader.set_capacity(remote.peer, remote.capacity if accepts_tasks else 0)
+        self._leader.roster.set_capacity(remote.peer, remote.capacity if accepts_tasks else 0)
 
     def update_lease_extensions(self) -> None:
         leader = self._leader
@@ -125,7 +125,7 @@ class SessionTable:
         silent_s = now - remote.heard_at - self.lease_extension_s
         if silent_s > settings.lease_s:
             return f"the worker was silent for {settings.lease_s + self.lease_extension_s:g} s"
-        stopped = silent_s > settings.write_stop_s or not self._leader.has_writes(remote.peer)
+        stopped = silent_s > settings.write_stop_s or not self._leader.roster.has_writes(remote.peer)
         if remote.down_at is not None and now - remote.down_at > settings.link_grace_s and stopped:
             return f"the link to the worker was lost for {settings.link_grace_s:g} s"
         return ""
@@ -133,6 +133,6 @@ class SessionTable:
     def may_write(self, node_id: str) -> bool:
         """Return whether the node runs a write, or has neither reported to this leader nor been declared down."""
         if node_id in self.sessions:
-            return self._leader.has_writes(node_id)
+            return self._leader.roster.has_writes(node_id)
         member = self._leader.membership.members.get(node_id)
         return member is not None and member.up

@@ -135,7 +135,7 @@ class WorkloadCredentialSigner:
         worker = leader.scheduler.workers.get(caller)
         ready = None if worker is None else worker.running.get(key)
         if ready is None:
-            is_in_takeover = leader.takeover is not None and key in leader.takeover
+            is_in_takeover = leader.recovery.takeover is not None and key in leader.recovery.takeover
             if is_in_takeover or (worker is None and leader.scheduler.waiting(key) is not None):
                 raise Unavailable(f"{caller} has not told this leader yet what it runs")
             raise AttemptElsewhere(f"node {caller} does not run this attempt of execution {key[0][:64]}")

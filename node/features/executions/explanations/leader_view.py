@@ -16,8 +16,8 @@ class LeaderView:
         self.now = coordinator.cluster_clock.now()
         self.scheduler = leader.scheduler
         self.signals = coordinator.signals
-        self.takeover = leader.takeover
-        self.in_transit = leader.attempts_in_transit()
+        self.takeover = leader.recovery.takeover
+        self.in_transit = leader.recovery.attempts_in_transit()
         """The attempts that an unapplied command refers to."""
         self.waits_for = leader.dispatcher.waits_for
         """Returns the worker's description of what an attempt waits for, such as a secret store."""

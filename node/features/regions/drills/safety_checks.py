@@ -78,7 +78,7 @@ def pending_write(node: Coordinator, among: Collection[str] | None = None) -> st
     node/coordinator/leader/workers/takeover.py).
     """
     leader = node.leader
-    if leader.takeover is not None:
+    if leader.recovery.takeover is not None:
         return "the reports of all workers to the new leader"
     for worker, key, ready in leader.scheduler.all_running():
         if ready.program.writes[key[1]] and (among is None or worker.id in among):

@@ -47,10 +47,10 @@ async def test_a_change_that_meets_its_prediction_passes_every_stage_and_stays_l
 
 async def test_an_execution_that_stays_paused_does_not_stall_the_comparison(rig):
     await rig.try_out(1)
-    rig.leader.leader.set_capacity("w1", 0)
+    rig.leader.leader.roster.set_capacity("w1", 0)
     await rig.leader.propose(Pause((await rig.art.start(workflow_id="order")).id, "ann", "", ""))
     await until(lambda: not any(x.active for x in rig.leader.state.executions.values()))
-    rig.leader.leader.set_capacity("w1", 8)
+    rig.leader.leader.roster.set_capacity("w1", 8)
     await rig.to_the_end(a=0.45)
     assert rig.outcomes == [(1, "kept")]
 

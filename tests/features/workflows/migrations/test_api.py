@@ -112,7 +112,7 @@ async def test_a_migration_of_named_executions_can_be_repeated_when_some_have_en
 
 
 async def test_an_undispatched_execution_migrates_without_a_worker(node, client):
-    node.level2.engine.leader.set_capacity("w1", 0)
+    node.level2.engine.leader.roster.set_capacity("w1", 0)
     await client.start(workflow_id="w", version=1)
     assert (await migrated(client, from_version=1, to=2)).moved == 1
 
@@ -148,7 +148,7 @@ async def test_a_release_counts_earlier_failures_against_the_version_in_which_th
 
 async def running_for_ever(node, client, count: int) -> None:
     node.level2.workers.behave = lambda task: None
-    node.level2.engine.leader.set_capacity("w1", count)
+    node.level2.engine.leader.roster.set_capacity("w1", count)
     await client.batch([Start(workflow_id="w", version=1)] * count)
     await until(lambda: len(node.level2.workers.running) == count)
 
@@ -196,7 +196,7 @@ async def test_a_restored_cluster_stops_its_migrations(node, client):
 
 async def test_a_step_suspended_by_a_migration_is_not_reported_as_paused(node, client):
     node.level2.workers.behave = lambda task: None
-    node.level2.engine.leader.set_capacity("w1", 1)
+    node.level2.engine.leader.roster.set_capacity("w1", 1)
     id = (await client.start(workflow_id="w", version=2)).id
     await until(lambda: node.level2.workers.running)
     await client.migrations.start("w", from_version=2, to=1)

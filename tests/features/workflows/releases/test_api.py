@@ -224,7 +224,7 @@ async def test_a_version_whose_executions_wait_for_an_approval_is_not_rolled_bac
     release = (await art.releases.labels("order")).release
     assert (release.status, release.new.slow, release.new.under_way) == ("running", 0, 4)
 
-    leader.leader.set_capacity("w1", 0)
+    leader.leader.roster.set_capacity("w1", 0)
     await art.batch([Start(workflow_id="order")] * 8)
     leader.cluster_clock.not_before(leader.cluster_clock.now() + 3600)
     await check_releases(leader)

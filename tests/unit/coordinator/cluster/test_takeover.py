@@ -114,7 +114,7 @@ async def test_a_takeover_takes_milliseconds_when_everybody_reports(tmp_path):
     async with cluster_of(tmp_path, PLANS, voters=3, workers=("w1",)) as cluster:
         cluster.elect("v3")
         await asyncio.sleep(0.02)
-        assert cluster.coordinator.leader.takeover is None
+        assert cluster.coordinator.leader.recovery.takeover is None
         at = asyncio.get_running_loop().time()
         assert (await cluster.ended(await cluster.start("write"))).status == "completed"
         assert asyncio.get_running_loop().time() - at < 0.1

@@ -55,7 +55,7 @@ async def test_a_paused_execution_is_not_dispatched_while_others_are(tmp_path):
         first, second = await rig.engine.start([rig.request(), rig.request()])
         paused = await operate(rig.engine, first.id, PauseOperation("ann", "why"))
         assert paused.status == "paused"
-        rig.engine.leader.set_capacity("w1", 10)
+        rig.engine.leader.roster.set_capacity("w1", 10)
         assert (await rig.engine.get(second.id, wait_s=5)).status == "completed"
         assert (await rig.engine.get(first.id)).status == "paused"
         assert [task.execution_id for task in rig.workers.seen] == [second.id]
@@ -253,7 +253,7 @@ async def test_a_queued_step_is_skipped_and_a_running_one_is_not(tmp_path):
             rig.engine, view.id, SkipOperation("s0", value=b"\x09", by="ann", reason="why")
         )
         assert skipped.node_results == {"s0": b"\x09"}
-        rig.engine.leader.set_capacity("w1", 1)
+        rig.engine.leader.roster.set_capacity("w1", 1)
         await settle()
         assert [task.segment for task in rig.workers.seen] == [1]
         with pytest.raises(Conflict, check=transcribed("s1", "w1")):

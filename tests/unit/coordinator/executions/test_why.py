@@ -268,7 +268,7 @@ async def test_a_takeover_lists_the_members_that_have_not_reported(tmp_path):
         x = state.executions[id]
         takeover = TakeOver(["n2", "n3"])
         takeover.hold(ReadyAttempt(x, x, x.attempts[0], 1, state.definitions[x.plan].program))
-        rig.engine.leader._takeover = takeover
+        rig.engine.leader.recovery._takeover = takeover
         reason = await only_reason(rig, id)
         assert (reason.code, reason.detail) == ("take_over", {"awaited": ["n2", "n3"]})
         assert reason.text == transcribed("n2, n3")
@@ -287,7 +287,7 @@ async def test_uncommitted_reports_and_grants_are_reported(tmp_path):
         await settle()
         id = await started(rig)
         rig.log.held = True
-        rig.engine.leader.set_capacity("w1", 1)
+        rig.engine.leader.roster.set_capacity("w1", 1)
         await settle()
         assert (await only_reason(rig, id)).code == "grant_under_way"
 

@@ -90,7 +90,7 @@ async def test_a_new_leader_commits_and_dispatches_while_it_waits_for_a_lost_reg
         await cluster.until(lambda: cluster.coordinator.is_leading, within_s=0.1)
         execution = await cluster.start("write")
         await cluster.until(lambda: cluster.where(execution), within_s=0.2)
-        assert cluster.coordinator.leader.takeover is not None
+        assert cluster.coordinator.leader.recovery.takeover is not None
 
 
 @virtual

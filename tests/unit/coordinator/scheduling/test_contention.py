@@ -171,7 +171,7 @@ def test_a_terminated_step_counts_once_also_when_it_is_lost(tmp_path, how):
         await asyncio.sleep(10)
         await cluster.rig.engine.propose(c.Terminate(id, "", "", ""))
         await asyncio.sleep(0.01)
-        cluster.leader.detach("a", "it is gone")
+        cluster.leader.roster.detach("a", "it is gone")
         await asyncio.sleep(1)
         rows = cluster.rig.engine.state.usage.rows.values()
         assert [row.lost[""]["cpu"] for row in rows] == [pytest.approx(40, rel=0.01)]
@@ -275,9 +275,9 @@ def test_random_operations_leak_nothing_and_leave_no_runnable_task_waiting(tmp_p
             offer = rng.choice([NODE, size(4, 8, gpu=1)])
             cluster.add(f"w{number}x", offer, slots=2, preemptible=rng.choice(["true", "no", "no"]))
         elif draw < 0.93:
-            leader.set_capacity(rng.choice(nodes), rng.choice([0, 1000]))
+            leader.roster.set_capacity(rng.choice(nodes), rng.choice([0, 1000]))
         else:
-            leader.detach(rng.choice(nodes), "it is gone")
+            leader.roster.detach(rng.choice(nodes), "it is gone")
 
     async def scene(cluster):
         leader, propose, waits = cluster.leader, cluster.rig.engine.propose, cluster.leader.scheduler
@@ -354,17 +354,17 @@ def test_a_new_leader_grants_no_quota_until_it_knows_the_tenants_usage(tmp_path)
         cluster.add("a", NODE)
         running = [(id, 0, (), 1) for id in await cluster.start("step", 2, "shop")]
         node = leader.scheduler.workers["a"].sink
-        leader.forget("a")
-        leader.begin_takeover = lambda: TakeOver(["a"])
+        leader.roster.forget("a")
+        leader.recovery.begin_takeover = lambda: TakeOver(["a"])
         leader.lead(leader.proposer._log)
         cluster.add("b", NODE)
         await cluster.start("step", 2, "shop")
         await cluster.start("step", 1, "other")
         await asyncio.sleep(1)
-        leader.attach("a", node, capacity=0)
-        leader.adopt("a", running, [])
-        leader.takeover.record_report("a", continuous=True)
-        leader.decide_takeover(CommitReceipt(lambda: None))
+        leader.roster.attach("a", node, capacity=0)
+        leader.recovery.adopt("a", running, [])
+        leader.recovery.takeover.record_report("a", continuous=True)
+        leader.recovery.decide_takeover(CommitReceipt(lambda: None))
         await asyncio.sleep(30)
 
     cluster = play(tmp_path, {"step": Step(10, size(1, 1))}, scene)

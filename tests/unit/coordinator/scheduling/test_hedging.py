@@ -67,7 +67,7 @@ async def two_workers(
         for _ in range(quick):
             await rig.run()
         other = FakeWorkers(rig.engine, lambda task: None, id="w2")
-        rig.engine.leader.attach("w2", other, capacity=5)
+        rig.engine.leader.roster.attach("w2", other, capacity=5)
         yield TwoWorkers(rig, other, plan)
 
 
@@ -135,7 +135,7 @@ async def test_when_one_of_the_two_fails_the_other_one_decides(tmp_path, end):
 async def test_losing_a_worker_does_not_lose_an_attempt_that_another_worker_has(tmp_path):
     async with two_workers(tmp_path) as m:
         run, task = await m.hedged()
-        m.rig.engine.leader.detach("w1", "lease ended")
+        m.rig.engine.leader.roster.detach("w1", "lease ended")
         m.other.finish(task, m.result())
         assert (await run).status == "completed"
         assert len(m.other.seen) == 1
@@ -145,7 +145,7 @@ async def test_an_attempt_is_dispatched_again_when_both_copies_are_lost(tmp_path
     async with two_workers(tmp_path) as m:
         run, task = await m.hedged()
         m.other.behave = lambda task: m.result()
-        m.rig.engine.leader.detach("w1", "lease ended")
+        m.rig.engine.leader.roster.detach("w1", "lease ended")
         m.other.finish(task, AttemptLoss("runner_died", "gone", True, False))
         assert (await run).status == "completed"
         assert m.other.seen[-1].attempt == task.attempt + 1
@@ -156,8 +156,8 @@ async def test_a_worker_that_reports_a_copy_it_was_not_given_is_told_to_stop(tmp
         run, task = await m.hedged()
         leader = m.rig.engine.leader
         key = (task.execution_id, task.segment, task.path, task.attempt)
-        leader.attach("w3", FakeWorkers(m.rig.engine, lambda task: None, id="w3"), capacity=1)
-        assert [leader.adopt(worker, [key], []) for worker in ("w1", "w2", "w3")] == [[], [], [key]]
+        leader.roster.attach("w3", FakeWorkers(m.rig.engine, lambda task: None, id="w3"), capacity=1)
+        assert [leader.recovery.adopt(worker, [key], []) for worker in ("w1", "w2", "w3")] == [[], [], [key]]
         m.first.finish(task, m.result())
         await run
 

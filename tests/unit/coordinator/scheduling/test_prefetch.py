@@ -125,8 +125,8 @@ async def test_a_high_priority_task_overtakes_a_backlog_because_prefetch_is_limi
     plan = chain(1, effect="read")
     settings = Settings()
     async with running(tmp_path, {"plan": plan}, behave=lambda task: None, settings=settings) as rig:
-        rig.engine.leader.detach("w1", "replaced")
-        rig.engine.leader.attach("w1", rig.workers, capacity=640, slots=2)
+        rig.engine.leader.roster.detach("w1", "replaced")
+        rig.engine.leader.roster.attach("w1", rig.workers, capacity=640, slots=2)
         await rig.engine.start([rig.request(priority=0) for _ in range(200)])
         assert len(rig.workers.running) == 2 * START_PER_SLOT
         [high] = await rig.engine.start([rig.request(priority=9)])

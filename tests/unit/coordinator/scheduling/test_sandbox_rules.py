@@ -51,7 +51,7 @@ async def without_sandbox(directory: Path) -> AsyncIterator[Rig]:
 def add(rig: Rig, id: str, *, has_walls: bool = True) -> FakeWorkers:
     """Attach a worker that never finishes its tasks."""
     workers = FakeWorkers(rig.engine, lambda task: None, id=id)
-    rig.engine.leader.attach(id, workers, capacity=50)
+    rig.engine.leader.roster.attach(id, workers, capacity=50)
     rig.engine.leader.scheduler.workers[id].capabilities = WorkerCapabilities(has_sandbox=has_walls)
     return workers
 
@@ -96,10 +96,10 @@ async def test_queued_steps_keep_their_order_when_an_egress_policy_is_added_and_
 ):
     monkeypatch.setattr(dispatcher, "_REQUEUE_BATCH_SIZE", 2)
     async with without_sandbox(tmp_path) as rig:
-        rig.engine.leader.set_capacity("w1", 0)
+        rig.engine.leader.roster.set_capacity("w1", 0)
         ids = [await start(rig) for _ in range(5)]
         await put(rig, CONNECT)
-        rig.engine.leader.set_capacity("w1", 10)
+        rig.engine.leader.roster.set_capacity("w1", 10)
         await settle()
         assert not rig.workers.seen
         await put(rig, "")

@@ -141,7 +141,7 @@ def test_the_time_of_lost_and_terminated_attempts_is_counted(tmp_path):
         await asyncio.sleep(10)
         await cluster.rig.engine.propose(c.Terminate(id, "", "", ""))
         await asyncio.sleep(10)
-        cluster.leader.detach("a", "it is gone")
+        cluster.leader.roster.detach("a", "it is gone")
         await asyncio.sleep(1)
         rows = {key[1]: row for key, row in cluster.rig.engine.state.usage.rows.items()}
         assert rows["ended"].occupied[""] == pytest.approx({"cpu": 20, "memory": 30}, rel=0.01)

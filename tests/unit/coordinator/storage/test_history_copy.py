@@ -813,7 +813,7 @@ class Node:
             listener=self.engine.on_raft_event,
         )
         self.engine.attach_log(self.raft)
-        self.engine.leader.attach(self.id, FakeWorkers(self.engine, behave, id=self.id), capacity=100)
+        self.engine.leader.roster.attach(self.id, FakeWorkers(self.engine, behave, id=self.id), capacity=100)
         self.serving = asyncio.create_task(self.engine.serve())
 
     async def close(self) -> None:

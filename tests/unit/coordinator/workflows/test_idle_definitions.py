@@ -16,14 +16,14 @@ ONE, TWO = chain(1), chain(2)
 async def test_idle_definitions_are_dropped_and_stored_again_when_needed(tmp_path):
     async with running(tmp_path, {"plan": ONE}, settings=Settings(definition_keep_s=0.0)) as rig:
         await rig.run()
-        rig.engine.leader.drop_idle_definitions()
+        rig.engine.leader.definition_cleaner.drop_idle_definitions()
         await asyncio.sleep(0.01)
-        rig.engine.leader.drop_idle_definitions()
+        rig.engine.leader.definition_cleaner.drop_idle_definitions()
         start = asyncio.ensure_future(rig.run())  # while the drop is in flight
         assert (await start).status == "completed"
-        rig.engine.leader.drop_idle_definitions()
+        rig.engine.leader.definition_cleaner.drop_idle_definitions()
         await asyncio.sleep(0.01)
-        rig.engine.leader.drop_idle_definitions()
+        rig.engine.leader.definition_cleaner.drop_idle_definitions()
         await settle()
         assert rig.engine.stats()["definitions"] == 0
         view = await rig.run()
@@ -36,7 +36,7 @@ async def test_the_longest_idle_definitions_are_dropped_first(tmp_path):
     async with running(tmp_path, plans, settings=Settings(definitions_idle_max=2)) as rig:
         for plan in plans:
             await rig.run(plan)
-            rig.engine.leader.drop_idle_definitions()
+            rig.engine.leader.definition_cleaner.drop_idle_definitions()
             await asyncio.sleep(0.01)
         await settle()
         assert set(rig.engine.replica.state.definitions) == {TWO.hash, chain(3).hash}
