@@ -96,7 +96,7 @@ async def _live(directory: Path, size: int) -> Figures:
         }.items():
             cpu = CpuTimer()
             for _ in range(20):
-                await rig.engine.list(limit=50, **filters)  # type: ignore[arg-type]
+                await rig.engine.executions.page(limit=50, **filters)  # type: ignore[arg-type]
             one[f"{name}, µs"] = cpu.us_each(20)
         await _flushed(rig)
         cpu = CpuTimer()

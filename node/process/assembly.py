@@ -248,7 +248,7 @@ class NodeAssembly:
             coordinator.leader.reports.input_hashes.secret = lambda: (
                 links.identity_manager.identity.gossip_keys[0]
             )
-            coordinator.signals.encryption = opening
+            coordinator.signal_cipher.encryption = opening
             if self.tracer is not None:
                 coordinator.on_traced_end = partial(record_execution_span, self.tracer)
                 coordinator.leader.dispatcher.on_dispatched = partial(record_wait_span, self.tracer)

@@ -47,7 +47,7 @@ class ListExecutions(Query[ExecutionPage], frozen=True, kw_only=True):
     until: float | None = None
 
     async def execute(self, leader: Coordinator) -> ExecutionPage:
-        return await leader.list(
+        return await leader.executions.page(
             status=self.status,
             workflow=self.workflow,
             tag=self.tag,

@@ -47,7 +47,9 @@ class GetInputClassification(Query[WorkflowClassification | None], frozen=True, 
                 leader.state, self.tenant, self.workflow_id, self.version, compiled.control
             )
         if classification is not None:
-            await check_classification(leader, self.tenant, classification)
+            await check_classification(
+                leader.state, leader.signal_cipher.encryption, self.tenant, classification
+            )
         return classification
 
 
@@ -68,7 +70,7 @@ class GetValueClassification(Query[InboundEncryption | None], frozen=True, tag=2
         steps = (
             [self.step]
             if self.step
-            else leader.signals.receivers(x, plan, self.signal)
+            else leader.signal_steps.receivers(x, plan, self.signal)
             if self.signal
             else None
         )

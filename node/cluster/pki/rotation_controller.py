@@ -44,7 +44,7 @@ HOLD_S_MAX: Final = 30.0
 
 
 class TrustStateStore(Protocol):
-    """The methods of `node.coordinator.coordinator.Coordinator` that read and write the replicated trust state."""
+    """The methods of `ClusterAdmin` that read and write the replicated trust state."""
 
     def members(self) -> list[ClusterMember]: ...
 

@@ -74,7 +74,7 @@ class TrustManager:
                 identity_manager=identity_manager,
                 signing=self.signing,
                 calls=calls,
-                coordinator=coordinator,
+                coordinator=coordinator.cluster,
                 leads=lambda: coordinator.is_leading,
                 voters=voters,
                 cluster_time=lambda: coordinator.replica.state.now,

@@ -199,7 +199,7 @@ class ChangeDeadLetter(Mutation[ExecutionView], frozen=True, tag=40):
                 program.segments[dead_letter.segment].steps[-1] if self.action == "resolve" else edit_target
             )
             if isinstance(step, int) and step >= 0:
-                value = await leader.signals.prepare_replacement_result(x, program, step, value)
+                value = await leader.replacements.prepare_replacement_result(x, program, step, value)
         if self.action == "redrive" and value is None:
             await leader.propose(c.RedriveDeadLettersCommand([dead_letter.number]))
             return

@@ -113,7 +113,12 @@ class PutClassifiedKvMutation(PutKvMutation, frozen=True, tag=220):
     async def execute(self, leader: Coordinator, in_doubt: bool) -> KvView:
         row = msgspec.msgpack.decode(self.row, type=NewDataKey | None)
         if row is not None:
-            await check_classification(leader, self.tenant, WorkflowClassification(inputs={"*": row.classes}))
+            await check_classification(
+                leader.state,
+                leader.signal_cipher.encryption,
+                self.tenant,
+                WorkflowClassification(inputs={"*": row.classes}),
+            )
         command = state.PutKv(
             self.tenant,
             self.key,
@@ -157,11 +162,12 @@ async def _decrypted_views(
         for index, view in enumerate(views)
         if (key_scope := key_scope_of(view.value)) is not None
     }
-    if not key_scopes or leader.signals.encryption is None:
+    if not key_scopes or leader.signal_cipher.encryption is None:
         return views
     released = await release_keys(leader, tenant, list(key_scopes.values()), ())
     keys = ClassKeys(
-        await leader.signals.encryption.class_key(tenant) if released.parts else b"", parts=released.parts
+        await leader.signal_cipher.encryption.class_key(tenant) if released.parts else b"",
+        parts=released.parts,
     )
     for (index, key_scope), reason in zip(key_scopes.items(), released.whys, strict=True):
         value = (

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from node.analytics_query import BEHIND, GAP_REASONS, AnalyticsResult, Freshness, TenantScope
 from node.coordinator.leader.chunked_scan import scan_in_chunks
-from node.coordinator.leader.versions.callers import is_called
 from node.coordinator.leader.versions.registry import find_registered
 from node.coordinator.state.cost.usage import DAY_S
 from node.coordinator.state.resources.workflows import StoredWorkflow
@@ -173,7 +172,7 @@ class WorkflowAnalysis:
                 *(id, live.version, definition.payload, "", until - HISTORY_DAYS * DAY_S, until),
                 control=definition.plan,
                 others=others,
-                has_callers=await is_called(leader, tenant, id),
+                has_callers=await leader.callers.is_called(tenant, id),
                 offers=offers_of(state, now),
                 takes=await _step_input_usage(leader, definition.payload, live.plan),
                 nodes=nodes_of(state),

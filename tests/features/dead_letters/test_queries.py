@@ -9,6 +9,7 @@ from node.coordinator.settings import Settings
 from node.coordinator.state.executions.deadletters import DeadLetterLimits
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.limits import Limits
+from node.coordinator.state.state import executions_without_next_step
 from node.errors import Conflict, NotFound, RequestInvalid
 from node.features.dead_letters.queries import (
     ChangeDeadLetter,
@@ -96,7 +97,7 @@ async def test_a_dead_letter_is_listed_with_its_details(tmp_path):
         assert view.steps[1].waits_for == transcribed("dl-1")
         assert view.steps[1].error.message == "no stock of 7"
         assert rig.engine.stats()["dead_letters"]["by_queue"] == {"default": 1}
-        assert rig.engine.count_without_next_step() == 0
+        assert executions_without_next_step(rig.engine.state) == 0
 
 
 async def test_a_dead_letter_can_be_fetched_with_the_inputs_of_its_step(tmp_path):

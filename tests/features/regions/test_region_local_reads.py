@@ -93,7 +93,7 @@ async def test_waiting_readers_also_leave_a_lagging_replica(rig: RegionLocalRig)
     waiting = asyncio.gather(status_at(rig["b1"], id, wait_s=20), read(events()))
     replica = rig["b1"].node.coordinator
     assert replica is not None
-    await until(lambda: bool(replica._watchers and replica._followers))
+    await until(lambda: bool(replica.waiters._watchers and replica.waiters._followers))
     rig.starve("b1")
     await rig["a1"].engine.call_leader(CancelExecution(id))
     status, (seen, _) = await waiting

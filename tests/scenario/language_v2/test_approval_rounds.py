@@ -128,7 +128,7 @@ async def test_a_decision_that_is_delayed_after_validation_does_not_reach_the_ne
                 await released.wait()
             return await propose(command, **options)
 
-        monkeypatch.setattr(it.engine, "propose", delayed)
+        monkeypatch.setattr(it.engine.commands, "propose", delayed)
         repetition = send(it, id, NAME, YES, ANN, key="delayed")
         await validated.wait()
         await send(it, id, NAME, YES, ANN)
@@ -148,7 +148,7 @@ async def test_replicas_refuse_a_second_early_decision_from_feature_level_20_on(
 ) -> None:
     async with level2(level=level) as it:
         x = it.engine.state.executions[(await it.start(looped())).id]
-        segments = [each.segment for each in it.engine.signals.awaited(x.plan) if each.step == "boss"]
+        segments = [each.segment for each in it.engine.signal_steps.awaited(x.plan) if each.step == "boss"]
         command = c.Signal(x.id, NAME, codec.encode(YES), segments=segments)
         await asyncio.gather(it.engine.propose(command), it.engine.propose(command), return_exceptions=True)
         assert len(x.signals[NAME]) == buffered

@@ -252,7 +252,7 @@ def halves(items: str, **more: Any) -> dict[str, Any]:
 async def test_the_item_that_failed_is_named():
     async with level2() as node_:
         view = await node_.run(halves("{{ range(1, 200) }}"))
-        (row,) = (await node_.engine.list(limit=1)).items
+        (row,) = (await node_.engine.executions.page(limit=1)).items
     assert view.error is not None
     assert (view.error.path, view.error.place, view.error.item) == ((137,), "share[137]", "138")
     assert (row.error_message or "") == transcribed("share[137] (138)", "expression.expression")

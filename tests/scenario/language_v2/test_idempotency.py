@@ -236,7 +236,7 @@ async def test_a_child_whose_record_has_expired_is_not_replaced(node, service, m
             raise NotFound("expired")
         return await read(id)
 
-    monkeypatch.setattr(node.engine, "_ended", without_child)
+    monkeypatch.setattr(node.engine.executions, "ended", without_child)
     assert (await retry(node, failed.id)).error.code == "cannot_continue"
     assert service.effects == ["/charge"]
 

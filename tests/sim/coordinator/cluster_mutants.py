@@ -18,8 +18,8 @@ from msgspec.structs import replace
 
 from node.cluster.membership.quorum_clock import QuorumClock
 from node.cluster.rpc.engine_server import EngineServer
-from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import ExecutionView
+from node.coordinator.leader.admission.starts import StartHandler
 from node.coordinator.leader.leader import Leader
 from node.coordinator.leader.scheduling.dispatcher import Dispatcher
 from node.coordinator.leader.workers.member_recorder import MemberRecorder
@@ -353,9 +353,9 @@ def a_start_in_doubt_is_not_looked_for() -> Patches:
 @mutant()
 def starts_are_answered_before_they_are_committed() -> Patches:
     """The leader acknowledges a start without waiting for the commit."""
-    real = Coordinator.start
+    real = StartHandler.start
 
-    async def start(self: Coordinator, requests: Any, *, wait_s: float = 0.0) -> Any:
+    async def start(self: StartHandler, requests: Any, *, wait_s: float = 0.0) -> Any:
         work = asyncio.ensure_future(real(self, requests, wait_s=wait_s))
         work.add_done_callback(lambda done: done.cancelled() or done.exception())
         try:
@@ -364,7 +364,7 @@ def starts_are_answered_before_they_are_committed() -> Patches:
         except TimeoutError:
             return [_made_up(request) for request in requests]
 
-    return [(Coordinator, "start", start)]
+    return [(StartHandler, "start", start)]
 
 
 def _made_up(request: Any) -> Any:

@@ -25,6 +25,7 @@ from node.coordinator.engine import TERMINAL, StartRequest
 from node.coordinator.settings import Settings
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.limits import Limits
+from node.coordinator.state.state import executions_without_next_step
 from node.errors import ThaiyyalError
 from node.features import schema
 from node.language import codec
@@ -505,12 +506,12 @@ async def restarted(world: World) -> AsyncIterator[Coordinator]:
 async def check(world: World) -> None:
     """Assert that each acknowledged execution ended exactly once, with the right results."""
     async with restarted(world) as engine:
-        assert engine.count_without_next_step() == 0
+        assert executions_without_next_step(engine.state) == 0
         assert world.rescued == 0, "an attempt was adrift"
         ends: Counter[str] = Counter()
         cursor = None
         while True:
-            page = await engine.list(limit=100, cursor=cursor)
+            page = await engine.executions.page(limit=100, cursor=cursor)
             for item in page.items:
                 ends[item.tags["key"]] += 1
                 assert item.status in TERMINAL, f"{item.id} is {item.status}"

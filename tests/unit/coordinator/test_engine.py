@@ -12,6 +12,7 @@ from node.coordinator.engine import StartRequest
 from node.coordinator.run.commands import BatchPart
 from node.coordinator.settings import Settings
 from node.coordinator.state.limits import Limits
+from node.coordinator.state.state import executions_without_next_step
 from node.errors import (
     Conflict,
     NotFound,
@@ -145,7 +146,7 @@ async def test_an_inline_workflow_shares_a_registered_id_only_if_it_matches_a_ve
             await rig.engine.register_workflow(workflow_id="w", payload=plan.encode())
         own, older, other = [await rig.run(plan) for plan in ("three", "one", "two")]
         assert (own.workflow_id, older.workflow_id, other.workflow_id) == ("w", "w", "w (inline)")
-        listed = await rig.engine.list(workflow="w (inline)")
+        listed = await rig.engine.executions.page(workflow="w (inline)")
         assert [item.id for item in listed.items] == [other.id]
         await rig.engine.delete_workflow("w")
         assert (await rig.run("two")).workflow_id == "w"
@@ -192,20 +193,20 @@ async def test_lists_are_newest_first_with_cursors_over_live_and_history(tmp_pat
         seen: list[int] = []
         cursor = None
         while True:
-            page = await rig.engine.list(limit=2, cursor=cursor)
+            page = await rig.engine.executions.page(limit=2, cursor=cursor)
             seen += [int(item.id, 16) for item in page.items]
             cursor = page.cursor
             if cursor is None:
                 break
         assert seen == [7, 6, 5, 4, 3, 2, 1]
-        running_now = await rig.engine.list(status="running")
+        running_now = await rig.engine.executions.page(status="running")
         assert [int(item.id, 16) for item in running_now.items] == [4, 3]
-        completed = await rig.engine.list(status="completed", tag=("odd", "1"))
+        completed = await rig.engine.executions.page(status="completed", tag=("odd", "1"))
         assert [int(item.id, 16) for item in completed.items] == [7, 5, 1]
-        assert (await rig.engine.list(workflow="other")).items == []
+        assert (await rig.engine.executions.page(workflow="other")).items == []
         for no_cursor in ("x", "", "-1", "²", "١", "9" * 19):
             with pytest.raises(RequestInvalid):
-                await rig.engine.list(cursor=no_cursor)
+                await rig.engine.executions.page(cursor=no_cursor)
 
 
 async def test_reading_a_late_page_of_a_history_yields_to_the_event_loop(tmp_path, monkeypatch):
@@ -316,15 +317,15 @@ async def test_a_step_that_becomes_ready_in_the_final_batch_does_not_delay_the_e
 async def test_an_orphaned_attempt_is_found_counted_and_rescheduled(tmp_path):
     async with running(tmp_path, {"plan": ONE}, capacity=0) as rig:
         (view,) = await rig.engine.start([rig.request()])
-        rig.engine._check_executions([view.id])
+        rig.engine.sweeper.check([view.id])
         assert rig.engine.stats()["attempts_rescued_total"] == 0
         rig.engine.leader.scheduler.clear()  # simulates a bug: a leader never does this
         rig.engine.leader.roster.set_capacity("w1", 5)
         await settle()
         assert (await rig.engine.get(view.id)).status == "queued"
         for _ in range(2):
-            rig.engine._check_executions([view.id])
-            rig.engine._suspects, rig.engine._suspects_before = set(), rig.engine._suspects
+            rig.engine.sweeper.check([view.id])
+            rig.engine.sweeper.begin_round()
         assert (await rig.engine.get(view.id, wait_s=5)).status == "completed"
         assert rig.engine.stats()["attempts_rescued_total"] == 1
 
@@ -338,8 +339,8 @@ async def test_a_report_waiting_for_log_space_is_not_treated_as_lost(tmp_path):
         await settle()
         assert rig.engine.stats()["inbox"] == 1
         for _ in range(3):
-            rig.engine._check_executions([view.id])
-            rig.engine._suspects, rig.engine._suspects_before = set(), rig.engine._suspects
+            rig.engine.sweeper.check([view.id])
+            rig.engine.sweeper.begin_round()
         assert rig.engine.stats()["attempts_rescued_total"] == 0
         rig.log.error = None
         assert (await rig.engine.get(view.id, wait_s=5)).status == "completed"
@@ -698,7 +699,11 @@ async def test_a_full_disk_refuses_starts_serves_reads_and_recovers(tmp_path, mo
         await until(lambda: rig.engine.stores.problem is None)
         third = await rig.run()
         await asyncio.sleep(0.05)
-        assert {item.id for item in (await rig.engine.list()).items} == {first.id, second.id, third.id}
+        assert {item.id for item in (await rig.engine.executions.page()).items} == {
+            first.id,
+            second.id,
+            third.id,
+        }
 
 
 # ---- restart ----
@@ -718,7 +723,7 @@ async def test_a_restart_continues_from_the_end_of_the_log(tmp_path):
     async with running(tmp_path, {"plan": TWO}, log=log) as rig:
         views = [await rig.engine.get(id, wait_s=5) for id in ids]
         assert {view.status for view in views} == {"completed"}
-        assert rig.engine.count_without_next_step() == 0
+        assert executions_without_next_step(rig.engine.state) == 0
 
 
 async def test_after_a_restart_running_writes_are_in_doubt_and_reads_run_again(tmp_path):
@@ -745,7 +750,7 @@ async def test_only_granted_writes_are_in_doubt_after_a_crash(tmp_path):
     async with running(tmp_path, plans, log=log, capacity=2, settings=settings) as rig:
         for number in range(1, 11):
             await rig.engine.get(f"{number:026x}", wait_s=5)
-        statuses = [item.status for item in (await rig.engine.list()).items]
+        statuses = [item.status for item in (await rig.engine.executions.page()).items]
         assert sorted(statuses) == ["completed"] * 8 + ["failed"] * 2
 
 

@@ -8,6 +8,7 @@ import random
 
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.settings import Settings
+from node.coordinator.state.state import executions_without_next_step
 from node.features import schema
 from raft.driver import Raft
 from tests.unit.coordinator.plans import chain, done, waits
@@ -64,7 +65,7 @@ async def test_executions_survive_restarts_with_and_without_a_snapshot(tmp_path)
     async with node(tmp_path, behave) as (rig, _):
         assert (await rig.engine.get(first.id)).status == "completed"
         assert (await rig.engine.get(again.id, wait_s=5)).status == "completed"
-        assert rig.engine.count_without_next_step() == 0
+        assert executions_without_next_step(rig.engine.state) == 0
 
 
 async def test_many_clients_share_entries(tmp_path):

@@ -2,43 +2,64 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec.structs import replace
 
-from node.authorization.evaluator import TENANT
-from node.authorization.permissions import Permission, permits
-from node.caller import Caller
-from node.coordinator.definition_cache import CompiledDefinition
+from node.coordinator.clock import Clock, ClusterClock
+from node.coordinator.definition_cache import CompiledDefinition, DefinitionCache
 from node.coordinator.engine import ExecutionView, StartRequest
 from node.coordinator.idempotency import digest_by_name, plain_key
-from node.coordinator.leader.admission.inline_workflow import inline_workflow_identity
+from node.coordinator.leader.admission.controller import AdmissionController
+from node.coordinator.leader.admission.deferred_starts import DeferredStarts
+from node.coordinator.leader.admission.inline_workflow import InlineWorkflows
+from node.coordinator.leader.admission.waiting_clients import WaitingClients
+from node.coordinator.leader.command_log import CommandLog
+from node.coordinator.leader.leadership import Leadership
+from node.coordinator.leader.operations.signal_cipher import SignalCipher
 from node.coordinator.leader.pending_call import PendingCall, refusal_error
+from node.coordinator.leader.proposer import Proposer
+from node.coordinator.leader.reads.execution_reads import ExecutionReader
+from node.coordinator.leader.reads.result_waiters import ResultWaiters
+from node.coordinator.leader.security.authorizer import Authorizer
 from node.coordinator.leader.security.classification import (
     check_classification,
     check_inputs_encrypted,
     classification_of,
     with_sources,
 )
-from node.coordinator.leader.versions.registry import (
+from node.coordinator.leader.security.token_permission import may_create_tokens
+from node.coordinator.leader.versions.definition_checks import (
     check_analytics_access,
     check_declared_classification,
     check_feature_levels,
-    definition_to_put,
 )
+from node.coordinator.leader.versions.definition_store import DefinitionStore
+from node.coordinator.leader.versions.registry import WorkflowRegistry
+from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.run.lifecycle.classification import classification_for_start
 from node.coordinator.run.lifecycle.idempotency_keys import dedupe_key_of
+from node.coordinator.settings import Settings
 from node.coordinator.state.effects import CommandRefused, StartAccepted
 from node.coordinator.state.executions.program import key_expressions
 from node.coordinator.state.resources.workflows import NO_DRAW, ResolvedVersion, draw_of, resolve
 from node.coordinator.state.state import State
-from node.errors import NotFound, Overloaded, RequestInvalid, ThaiyyalError, without_frames
+from node.coordinator.state.store.stores import Stores
+from node.errors import (
+    NotFound,
+    NotLeader,
+    Overloaded,
+    RequestInvalid,
+    ThaiyyalError,
+    Unavailable,
+    without_frames,
+)
 from node.feature_levels import (
-    APPROVAL_QUORUM_LEVEL,
     EXTENDED_FIELDS_LEVEL,
     IDEMPOTENCY_KEYS_LEVEL,
     LABELS_LEVEL,
@@ -60,280 +81,384 @@ from node.values.policy_keys import (
 )
 from node.values.references import ReferenceInvalid
 
-if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
 
+class StartHandler:
+    """Admits start requests, and turns them into commands."""
 
-async def start(
-    coordinator: Coordinator, requests: Sequence[StartRequest], *, wait_s: float = 0.0
-) -> list[ExecutionView | ThaiyyalError]:
-    """Start executions (see `Engine`). The error of a single request is returned as its result, and is not raised."""
-    try:
-        release_client = coordinator.let_in(requests, wait_s)
-    except Overloaded as refusal:
-        coordinator._counts["refused"] += len(requests)
-        return [without_frames(refusal)] * len(requests)
-    try:
-        return await _start_all(coordinator, requests, wait_s)
-    finally:
-        release_client()
+    def __init__(
+        self,
+        *,
+        replica: Replica,
+        stores: Stores,
+        settings: Settings,
+        clock: Clock,
+        cluster_clock: ClusterClock,
+        leadership: Leadership,
+        proposer: Proposer,
+        admission: AdmissionController,
+        waiting_clients: WaitingClients,
+        commands: CommandLog,
+        waiters: ResultWaiters,
+        executions: ExecutionReader,
+        authorizer: Authorizer,
+        deferred_starts: DeferredStarts,
+        definition_cache: DefinitionCache,
+        definitions: DefinitionStore,
+        workflows: WorkflowRegistry,
+        inline_workflows: InlineWorkflows,
+        signal_cipher: SignalCipher,
+    ) -> None:
+        self._replica = replica
+        self._stores = stores
+        self._settings = settings
+        self._clock = clock
+        self._cluster_clock = cluster_clock
+        self._leadership = leadership
+        self._proposer = proposer
+        self._admission = admission
+        self._waiting_clients = waiting_clients
+        self._commands = commands
+        self._waiters = waiters
+        self._executions = executions
+        self._authorizer = authorizer
+        self._deferred_starts = deferred_starts
+        self._definition_cache = definition_cache
+        self._definitions = definitions
+        self._workflows = workflows
+        self._inline_workflows = inline_workflows
+        self._signal_cipher = signal_cipher
+        self._loop = asyncio.get_running_loop()
+        self.counts = {"accepted": 0, "deduplicated": 0, "refused": 0}
 
+    async def start(
+        self, requests: Sequence[StartRequest], *, wait_s: float = 0.0
+    ) -> list[ExecutionView | ThaiyyalError]:
+        """Start executions (see `Engine`). The error of a single request is returned, and is not raised."""
+        try:
+            release_client = self.admit_waiting_client(requests, wait_s)
+        except Overloaded as refusal:
+            self.counts["refused"] += len(requests)
+            return [without_frames(refusal)] * len(requests)
+        try:
+            return await self._start_all(requests, wait_s)
+        finally:
+            release_client()
 
-def admit_waiting_client(
-    coordinator: Coordinator, requests: Sequence[StartRequest], wait_s: float
-) -> Callable[[], None]:
-    """Admit a client that may wait for its result, and return the function to call when it stops waiting.
+    def refusal(self, tenant: str) -> ThaiyyalError | None:
+        """Return the error that currently rejects a start of this tenant, if any."""
+        if not self._leadership.is_leading:
+            if self._commands.is_closed:
+                return Unavailable("the node is stopping; nothing was accepted")
+            return NotLeader("this node does not lead; nothing was accepted")
+        if self._stores.problem is not None:
+            return self._proposer.disk_full_error(
+                f"the store cannot be written ({self._stores.problem}); free some space"
+            )
+        return self._admission.start_refusal(self._replica.state, tenant, self._stores.unwritten)
 
-    Raises Overloaded if the client would wait behind too much work (see waiting_clients.py).
-    """
-    plan = _known_plan(coordinator, requests[0]) if wait_s > 0 and len(requests) == 1 else None
-    definition = coordinator.replica.state.definitions.get(plan) if plan is not None else None
-    if definition is None:  # No wait, a batch, or a workflow that has not run recently.
-        return _release_nothing
-    now, cluster_time = coordinator.clock.monotonic(), coordinator.cluster_clock.now()
-    return coordinator._leader.waiting_clients.admit(definition.program.queue_names, now, cluster_time)
+    def admit_waiting_client(self, requests: Sequence[StartRequest], wait_s: float) -> Callable[[], None]:
+        """Admit a client that may wait for its result, and return the function to call when it stops waiting.
+
+        Raises Overloaded if the client would wait behind too much work (see waiting_clients.py).
+        """
+        plan = self._known_plan(requests[0]) if wait_s > 0 and len(requests) == 1 else None
+        definition = self._replica.state.definitions.get(plan) if plan is not None else None
+        if definition is None:  # No wait, a batch, or a workflow that has not run recently.
+            return _release_nothing
+        now, cluster_time = self._clock.monotonic(), self._cluster_clock.now()
+        return self._waiting_clients.admit(definition.program.queue_names, now, cluster_time)
+
+    def _known_plan(self, request: StartRequest) -> bytes | None:
+        if request.workflow is not None:
+            compiled = self._definition_cache.cached(request.workflow)
+            return compiled.plan if compiled is not None else None
+        workflow = self._replica.state.workflows.get(key_of(request.tenant, request.workflow_id or ""))
+        return workflow.current.plan if workflow is not None else None
+
+    async def _start_all(
+        self, requests: Sequence[StartRequest], wait_s: float
+    ) -> list[ExecutionView | ThaiyyalError]:
+        call = PendingCall(len(requests), self._loop, waits=wait_s > 0, watch=self._waiters.watch)
+        for slot, request in enumerate(requests):
+            try:
+                refusal = self.refusal(request.tenant)
+                if refusal is not None:
+                    raise refusal
+                await self._submit_start(call, slot, request)
+            except ThaiyyalError as error:
+                call.settle(slot, without_frames(error))
+        await self._waiters.wait(call, wait_s)
+        results = call.results
+        for slot, result in enumerate(results):
+            results[slot] = await self._start_result(requests[slot], result, wait_s)
+        return results
+
+    async def _start_result(
+        self, request: StartRequest, result: Any, wait_s: float
+    ) -> ExecutionView | ThaiyyalError:
+        try:
+            if type(result) is StartAccepted:
+                self.counts["deduplicated" if result.deduplicated else "accepted"] += 1
+                if result.execution is not None:
+                    view = self._executions.view(result.execution)
+                else:
+                    view = await self._executions.ended_view(result.id)
+                if result.deduplicated:
+                    view = _as_deduplicated(view)
+                return view
+            if type(result) is CommandRefused and result.code == "definition_unknown":
+                # The definition was dropped before the start was applied.
+                return await self._start_again(request, wait_s)
+        except ThaiyyalError as error:
+            result = error
+        self.counts["refused"] += 1
+        return refusal_error(result, request.by)
+
+    async def _start_again(self, request: StartRequest, wait_s: float) -> ExecutionView | ThaiyyalError:
+        call = PendingCall(1, self._loop, waits=wait_s > 0, watch=self._waiters.watch)
+        await self._submit_start(call, 0, request, put=True)
+        await self._waiters.wait(call, wait_s)
+        result = call.results[0]
+        if type(result) is StartAccepted and result.execution is not None:
+            self.counts["accepted"] += 1
+            return self._executions.view(result.execution)
+        return refusal_error(result, request.by)
+
+    async def _submit_start(
+        self, call: PendingCall, slot: int, request: StartRequest, *, put: bool = False
+    ) -> None:
+        if request.idempotency_key is not None and request.idempotency_key[:1] == '"':
+            request = replace(
+                request, idempotency_key=self._normalize_key(request.tenant, request.idempotency_key)
+            )
+        key = request.idempotency_key
+        earlier = (
+            None
+            if key is None
+            else self._replica.state.dedupe.get(dedupe_key_of(request.tenant, key, request.starter))
+        )
+        if earlier is not None and request.workflow_id is not None:
+            await self._check_repeated(request, request.workflow_id)
+            digest = earlier.digest if earlier.digest in request.known_as else _digest(request, b"", None)
+            self._submit_repeated(call, slot, request, digest)
+            return
+        label, draw, drawn_by = "", NO_DRAW, ""
+        if request.workflow is not None:
+            compiled = self._definition_cache.cached(request.workflow)
+            if compiled is None:
+                compiled = await self._definition_cache.compiled(request.workflow)
+            workflow_id, version = self._inline_workflows.identity(request, compiled)
+            if compiled.written.paths or compiled.written.problems:
+                check_declared_classification(self._replica.state, request.tenant, workflow_id, compiled)
+            if request.by is not None and request.by.asks:
+                self._authorizer.check_sub_workflows(request.by, "", compiled)
+                check_analytics_access(self._authorizer, request.by, compiled)
+        elif request.workflow_id is not None:
+            if request.starter is not None or request.owner:
+                self._deferred_starts.check_request(request, request.workflow_id)
+            chosen, draw, drawn_by = _choose_version(self._replica.state, request, request.workflow_id)
+            found, label = chosen.version, chosen.label
+            compiled = self._definition_cache.cached(
+                b"", found.plan
+            ) or await self._workflows.compiled_version(found)
+            workflow_id = request.workflow_id
+            version = found.version
+        else:
+            raise RequestInvalid("a start needs a workflow or a workflow_id", status=400)
+        if compiled.needs:
+            check_feature_levels(self._replica.state, compiled)
+        if (
+            compiled.control.marks is not None
+            or request.marks is not None
+            or request.extra_classification is not None
+            or self._replica.state.marks
+            # The release's other version may be classified.
+            or (draw != NO_DRAW and self._replica.state.vault.has_class_keys)
+        ):
+            named = request.workflow_id or request.draft_of or compiled.workflow_id
+            if label:
+                classification = classification_for_start(
+                    self._replica.state, request.tenant, named, label, compiled.control
+                )
+            else:
+                classification = classification_of(
+                    self._replica.state, request.tenant, named, compiled.control
+                )
+            await check_inputs_encrypted(
+                self._replica.state,
+                self._signal_cipher.encryption,
+                request.tenant,
+                merge_classifications(classification, request.extra_classification),
+                request.marks,
+            )
+            if request.extra_classification is not None and request.row is not None:
+                await check_classification(
+                    self._replica.state,
+                    self._signal_cipher.encryption,
+                    request.tenant,
+                    request.extra_classification,
+                )
+                request = replace(
+                    request,
+                    row=with_sources(self._replica.state, request.tenant, request.row, request.sources),
+                )
+        try:
+            inputs, keys = self._bind_inputs(request, compiled, drawn_by)
+        except RequestInvalid as refusal:
+            if draw != NO_DRAW and refusal.detail_code != KEYS_NEEDED:
+                await self._count_refused(request, workflow_id, version, drawn_by)
+            raise
+        size = len(request.claim) + (len(inputs) if inputs is not None else 0)
+        first = self._definitions.command_to_put(compiled, anyway=put)
+        if first is not None:
+            size += len(first.payload) + len(first.control)
+        if size > self._settings.value_bytes_max:
+            raise RequestInvalid(f"the request holds {size} bytes (limit value_bytes_max)", status=400)
+        if request.tags:
+            size += sum([len(name) + len(value) for name, value in request.tags.items()])
+        starter = request.starter
+        if starter is not None and request.slot is not None:
+            starter = replace(starter, key=request.slot)
+        command = c.Start(
+            request.execution_id,
+            compiled.plan,
+            workflow_id,
+            version,
+            inputs,
+            request.priority,
+            request.tags,
+            request.tenant,
+            compiled.control.max_execution_time_s or 0.0,
+            key,
+            _digest(request, _workflow_fingerprint(request, compiled), inputs) if key is not None else b"",
+            keys,
+            request.trace
+            and normalize_trace(request.trace, with_state=self._replica.state.level >= EXTENDED_FIELDS_LEVEL),
+            starter,
+            request.claim,
+            may_create_tokens(self._replica.state, self._authorizer, request.by),
+            request.row,
+            label if self._replica.state.level >= LABELS_LEVEL else "",
+            draw,
+            request.refused,
+            request.passes_budgets,
+        )
+        self._proposer.submit(command, size=size, first=first, waiter=call, slot=slot, caller=request.by)
+
+    def _bind_inputs(
+        self, request: StartRequest, compiled: CompiledDefinition, drawn_by: str
+    ) -> tuple[bytes | None, list[str] | None]:
+        """Return the inputs with their defaults, and the values of the policy keys. Raises RequestInvalid."""
+        inputs = request.inputs
+        if request.refused:  # A start with rejected inputs competes for nothing.
+            return inputs, [""] * len(key_expressions(compiled.control)) or None
+        keys: list[str] | None = None
+        if compiled.bind is not None:
+            try:
+                inputs = bind_opaque_inputs(compiled.bind, inputs)
+            except ReferenceInvalid as error:
+                raise RequestInvalid(f"the inputs are no value: {error}", status=400) from None
+        known = self._replica.state.definitions.get(compiled.plan)
+        expressions = known.program.keys if known is not None else key_expressions(compiled.control)
+        if expressions and request.keys is not None:
+            if request.failed_keys and has_failed_key(
+                expressions, request.failed_keys, request.inputs, inputs
+            ):
+                raise RequestInvalid("a key of the workflow's policies fails", code=KEY_FAILED)
+            requested = (
+                (*expressions, drawn_by) if drawn_by else expressions
+            )  # The sender caches exactly these.
+            keys = require_supplied_keys(requested, request.keys, request.inputs, inputs)[: len(expressions)]
+        elif expressions:
+            try:
+                keys = compute_policy_keys(
+                    expressions, inputs and blank_opaque_values(inputs), request.tenant, request.execution_id
+                )
+            except PolicyKeyInvalid as error:
+                raise RequestInvalid(str(error)) from None
+        return inputs, keys
+
+    async def _count_refused(
+        self, request: StartRequest, workflow_id: str, version: int | None, drawn_by: str
+    ) -> None:
+        """Count a start that only a release's new version rejects, since canary analysis sees no execution for it.
+
+        Inputs that both versions reject are the sender's fault. Raises RequestInvalid to request the old version's keys
+        from the sender of encrypted inputs.
+        """
+        key = key_of(request.tenant, workflow_id)
+        workflow = self._replica.state.workflows.get(key)
+        if (
+            workflow is None
+            or (release := workflow.release_of(request.version)) is None
+            or release.new != version
+        ):
+            return
+        try:
+            self._bind_inputs(
+                request, await self._workflows.compiled_version(workflow[release.old]), drawn_by
+            )
+        except RequestInvalid as refusal:
+            if refusal.detail_code == KEYS_NEEDED:
+                raise
+            return
+        start = hashlib.sha256(ascii(request.idempotency_key or request.execution_id).encode()).hexdigest()[
+            :8
+        ]
+        self._proposer.submit(c.CountRefusedStart(key, release.number, start))
+
+    def _normalize_key(self, tenant: str, key: str) -> str:
+        """Unquote an idempotency key. The quotes stay at feature level 1, and for keys stored with them."""
+        state = self._replica.state
+        return (
+            key if state.level < IDEMPOTENCY_KEYS_LEVEL or (tenant, key) in state.dedupe else plain_key(key)
+        )
+
+    async def _check_repeated(self, request: StartRequest, id: str) -> None:
+        """Reject a repeated start from a node that does not know the workflow's classification yet.
+
+        That node computes a different digest for the same inputs.
+        """
+        state = self._replica.state
+        if request.marks is None:
+            with suppress(NotFound):
+                plan = state.definitions[
+                    self._workflows.version_for_start(request.tenant, id, request.version).plan
+                ].plan
+                await check_inputs_encrypted(
+                    self._replica.state,
+                    self._signal_cipher.encryption,
+                    request.tenant,
+                    classification_for_start(state, request.tenant, id, request.version, plan),
+                    None,
+                )
+
+    def _submit_repeated(self, call: PendingCall, slot: int, request: StartRequest, digest: bytes) -> None:
+        """Propose a start whose idempotency key is known, so that it needs no definition.
+
+        If the key expires before the command is applied, the result is `definition_unknown`, and the start is retried
+        in full.
+        """
+        command = c.Start(
+            request.execution_id,
+            b"",
+            request.workflow_id or "",
+            None,
+            None,
+            request.priority,
+            {},
+            request.tenant,
+            0.0,
+            request.idempotency_key,
+            digest,
+            starter=request.starter,
+            claim=request.claim,
+        )
+        self._proposer.submit(command, waiter=call, slot=slot, caller=request.by)
 
 
 def _release_nothing() -> None:
     """Do nothing. This is the release function of a start that is not counted as a waiting client."""
-
-
-def _known_plan(coordinator: Coordinator, request: StartRequest) -> bytes | None:
-    if request.workflow is not None:
-        compiled = coordinator._definitions.cached(request.workflow)
-        return compiled.plan if compiled is not None else None
-    workflow = coordinator.replica.state.workflows.get(key_of(request.tenant, request.workflow_id or ""))
-    return workflow.current.plan if workflow is not None else None
-
-
-async def _start_all(
-    coordinator: Coordinator, requests: Sequence[StartRequest], wait_s: float
-) -> list[ExecutionView | ThaiyyalError]:
-    call = PendingCall(len(requests), coordinator._loop, waits=wait_s > 0, watch=coordinator._watch)
-    for slot, request in enumerate(requests):
-        try:
-            refusal = coordinator._start_refusal(request.tenant)
-            if refusal is not None:
-                raise refusal
-            await _submit_start(coordinator, call, slot, request)
-        except ThaiyyalError as error:
-            call.settle(slot, without_frames(error))
-    await coordinator._wait(call, wait_s)
-    results = call.results
-    for slot, result in enumerate(results):
-        results[slot] = await _start_result(coordinator, requests[slot], result, wait_s)
-    return results
-
-
-async def _start_result(
-    coordinator: Coordinator, request: StartRequest, result: Any, wait_s: float
-) -> ExecutionView | ThaiyyalError:
-    try:
-        if type(result) is StartAccepted:
-            coordinator._counts["deduplicated" if result.deduplicated else "accepted"] += 1
-            if result.execution is not None:
-                view = coordinator._view(result.execution)
-            else:
-                view = await coordinator._ended_view(result.id)
-            if result.deduplicated:
-                view = _as_deduplicated(view)
-            return view
-        if type(result) is CommandRefused and result.code == "definition_unknown":
-            # The definition was dropped before the start was applied.
-            return await _start_again(coordinator, request, wait_s)
-    except ThaiyyalError as error:
-        result = error
-    coordinator._counts["refused"] += 1
-    return refusal_error(result, request.by)
-
-
-async def _start_again(
-    coordinator: Coordinator, request: StartRequest, wait_s: float
-) -> ExecutionView | ThaiyyalError:
-    call = PendingCall(1, coordinator._loop, waits=wait_s > 0, watch=coordinator._watch)
-    await _submit_start(coordinator, call, 0, request, put=True)
-    await coordinator._wait(call, wait_s)
-    result = call.results[0]
-    if type(result) is StartAccepted and result.execution is not None:
-        coordinator._counts["accepted"] += 1
-        return coordinator._view(result.execution)
-    return refusal_error(result, request.by)
-
-
-async def _submit_start(
-    coordinator: Coordinator, call: PendingCall, slot: int, request: StartRequest, *, put: bool = False
-) -> None:
-    if request.idempotency_key is not None and request.idempotency_key[:1] == '"':
-        request = replace(
-            request, idempotency_key=_normalize_key(coordinator, request.tenant, request.idempotency_key)
-        )
-    key = request.idempotency_key
-    earlier = (
-        None
-        if key is None
-        else coordinator.replica.state.dedupe.get(dedupe_key_of(request.tenant, key, request.starter))
-    )
-    if earlier is not None and request.workflow_id is not None:
-        await _check_repeated(coordinator, request, request.workflow_id)
-        digest = earlier.digest if earlier.digest in request.known_as else _digest(request, b"", None)
-        _submit_repeated(coordinator, call, slot, request, digest)
-        return
-    label, draw, drawn_by = "", NO_DRAW, ""
-    if request.workflow is not None:
-        compiled = coordinator._definitions.cached(request.workflow)
-        if compiled is None:
-            compiled = await coordinator._definitions.compiled(request.workflow)
-        workflow_id, version = inline_workflow_identity(coordinator, request, compiled)
-        if compiled.written.paths or compiled.written.problems:
-            check_declared_classification(coordinator, request.tenant, workflow_id, compiled)
-        if request.by is not None and request.by.asks:
-            coordinator.authorizer.check_sub_workflows(request.by, "", compiled)
-            check_analytics_access(coordinator, request.by, compiled)
-    elif request.workflow_id is not None:
-        if request.starter is not None or request.owner:
-            coordinator.deferred_starts.check_request(request, request.workflow_id)
-        chosen, draw, drawn_by = _choose_version(coordinator.replica.state, request, request.workflow_id)
-        found, label = chosen.version, chosen.label
-        compiled = coordinator._definitions.cached(b"", found.plan) or await coordinator._compiled_version(
-            found
-        )
-        workflow_id = request.workflow_id
-        version = found.version
-    else:
-        raise RequestInvalid("a start needs a workflow or a workflow_id", status=400)
-    if compiled.needs:
-        check_feature_levels(coordinator, compiled)
-    if (
-        compiled.control.marks is not None
-        or request.marks is not None
-        or request.extra_classification is not None
-        or coordinator.replica.state.marks
-        # The release's other version may be classified.
-        or (draw != NO_DRAW and coordinator.replica.state.vault.has_class_keys)
-    ):
-        named = request.workflow_id or request.draft_of or compiled.workflow_id
-        if label:
-            classification = classification_for_start(
-                coordinator.replica.state, request.tenant, named, label, compiled.control
-            )
-        else:
-            classification = classification_of(
-                coordinator.replica.state, request.tenant, named, compiled.control
-            )
-        await check_inputs_encrypted(
-            coordinator,
-            request.tenant,
-            merge_classifications(classification, request.extra_classification),
-            request.marks,
-        )
-        if request.extra_classification is not None and request.row is not None:
-            await check_classification(coordinator, request.tenant, request.extra_classification)
-            request = replace(
-                request,
-                row=with_sources(coordinator.replica.state, request.tenant, request.row, request.sources),
-            )
-    try:
-        inputs, keys = _bind_inputs(coordinator, request, compiled, drawn_by)
-    except RequestInvalid as refusal:
-        if draw != NO_DRAW and refusal.detail_code != KEYS_NEEDED:
-            await _count_refused(coordinator, request, workflow_id, version, drawn_by)
-        raise
-    size = len(request.claim) + (len(inputs) if inputs is not None else 0)
-    first = definition_to_put(coordinator, compiled, anyway=put)
-    if first is not None:
-        size += len(first.payload) + len(first.control)
-    if size > coordinator.settings.value_bytes_max:
-        raise RequestInvalid(f"the request holds {size} bytes (limit value_bytes_max)", status=400)
-    if request.tags:
-        size += sum([len(name) + len(value) for name, value in request.tags.items()])
-    starter = request.starter
-    if starter is not None and request.slot is not None:
-        starter = replace(starter, key=request.slot)
-    command = c.Start(
-        request.execution_id,
-        compiled.plan,
-        workflow_id,
-        version,
-        inputs,
-        request.priority,
-        request.tags,
-        request.tenant,
-        compiled.control.max_execution_time_s or 0.0,
-        key,
-        _digest(request, _workflow_fingerprint(request, compiled), inputs) if key is not None else b"",
-        keys,
-        request.trace
-        and normalize_trace(request.trace, with_state=coordinator.cluster_level() >= EXTENDED_FIELDS_LEVEL),
-        starter,
-        request.claim,
-        may_create_tokens(coordinator, request.by),
-        request.row,
-        label if coordinator.replica.state.level >= LABELS_LEVEL else "",
-        draw,
-        request.refused,
-        request.passes_budgets,
-    )
-    coordinator._leader.proposer.submit(
-        command, size=size, first=first, waiter=call, slot=slot, caller=request.by
-    )
-
-
-def _bind_inputs(
-    coordinator: Coordinator, request: StartRequest, compiled: CompiledDefinition, drawn_by: str
-) -> tuple[bytes | None, list[str] | None]:
-    """Return the inputs with their defaults, and the values of the policy keys. Raises RequestInvalid."""
-    inputs = request.inputs
-    if request.refused:  # A start with rejected inputs competes for nothing.
-        return inputs, [""] * len(key_expressions(compiled.control)) or None
-    keys: list[str] | None = None
-    if compiled.bind is not None:
-        try:
-            inputs = bind_opaque_inputs(compiled.bind, inputs)
-        except ReferenceInvalid as error:
-            raise RequestInvalid(f"the inputs are no value: {error}", status=400) from None
-    known = coordinator.replica.state.definitions.get(compiled.plan)
-    expressions = known.program.keys if known is not None else key_expressions(compiled.control)
-    if expressions and request.keys is not None:
-        if request.failed_keys and has_failed_key(expressions, request.failed_keys, request.inputs, inputs):
-            raise RequestInvalid("a key of the workflow's policies fails", code=KEY_FAILED)
-        requested = (*expressions, drawn_by) if drawn_by else expressions  # The sender caches exactly these.
-        keys = require_supplied_keys(requested, request.keys, request.inputs, inputs)[: len(expressions)]
-    elif expressions:
-        try:
-            keys = compute_policy_keys(
-                expressions, inputs and blank_opaque_values(inputs), request.tenant, request.execution_id
-            )
-        except PolicyKeyInvalid as error:
-            raise RequestInvalid(str(error)) from None
-    return inputs, keys
-
-
-async def _count_refused(
-    coordinator: Coordinator, request: StartRequest, workflow_id: str, version: int | None, drawn_by: str
-) -> None:
-    """Count a start that only a release's new version rejects, since canary analysis sees no execution for it.
-
-    Inputs that both versions reject are the sender's fault. Raises RequestInvalid to request the old version's keys
-    from the sender of encrypted inputs.
-    """
-    key = key_of(request.tenant, workflow_id)
-    workflow = coordinator.state.workflows.get(key)
-    if (
-        workflow is None
-        or (release := workflow.release_of(request.version)) is None
-        or release.new != version
-    ):
-        return
-    try:
-        _bind_inputs(
-            coordinator, request, await coordinator._compiled_version(workflow[release.old]), drawn_by
-        )
-    except RequestInvalid as refusal:
-        if refusal.detail_code == KEYS_NEEDED:
-            raise
-        return
-    start = hashlib.sha256(ascii(request.idempotency_key or request.execution_id).encode()).hexdigest()[:8]
-    coordinator._leader.proposer.submit(c.CountRefusedStart(key, release.number, start))
 
 
 def _choose_version(
@@ -359,72 +484,6 @@ def _choose_version(
     if isinstance(chosen, str):
         raise NotFound(chosen)
     return chosen, draw, drawn_by
-
-
-def may_create_tokens(coordinator: Coordinator, caller: Caller | None) -> bool:
-    """Return whether a role, rule or grant lets the caller create API tokens.
-
-    Such a caller can act under several logins, which matters for approvals (see
-    node/coordinator/run/approvals/approval_quorum.py).
-    """
-    if caller is None or not caller.role or coordinator.cluster_level() < APPROVAL_QUORUM_LEVEL:
-        return False
-    if permits(caller, Permission.ACCESS):
-        return True
-    rights = coordinator.authorizer
-    return (
-        rights.has_rules_or_grants(caller.tenant)
-        and rights.verdict(caller, Permission.ACCESS, TENANT).answer != "no"
-    )
-
-
-def _normalize_key(coordinator: Coordinator, tenant: str, key: str) -> str:
-    """Unquote an idempotency key. The quotes stay at feature level 1, and for keys that were stored with them."""
-    state = coordinator.replica.state
-    return key if state.level < IDEMPOTENCY_KEYS_LEVEL or (tenant, key) in state.dedupe else plain_key(key)
-
-
-async def _check_repeated(coordinator: Coordinator, request: StartRequest, id: str) -> None:
-    """Reject a repeated start from a node that does not know the workflow's classification yet.
-
-    That node computes a different digest for the same inputs.
-    """
-    state = coordinator.replica.state
-    if request.marks is None:
-        with suppress(NotFound):
-            plan = state.definitions[coordinator._version(request.tenant, id, request.version).plan].plan
-            await check_inputs_encrypted(
-                coordinator,
-                request.tenant,
-                classification_for_start(state, request.tenant, id, request.version, plan),
-                None,
-            )
-
-
-def _submit_repeated(
-    coordinator: Coordinator, call: PendingCall, slot: int, request: StartRequest, digest: bytes
-) -> None:
-    """Propose a start whose idempotency key is known, so that it needs no definition.
-
-    If the key expires before the command is applied, the result is `definition_unknown`, and the start is retried in
-    full.
-    """
-    command = c.Start(
-        request.execution_id,
-        b"",
-        request.workflow_id or "",
-        None,
-        None,
-        request.priority,
-        {},
-        request.tenant,
-        0.0,
-        request.idempotency_key,
-        digest,
-        starter=request.starter,
-        claim=request.claim,
-    )
-    coordinator._leader.proposer.submit(command, waiter=call, slot=slot, caller=request.by)
 
 
 def _workflow_fingerprint(request: StartRequest, compiled: CompiledDefinition) -> bytes:

@@ -7,9 +7,9 @@ a loop or `sub_workflow` that may reach one, at any depth and in any version of 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING
 
 from node.coordinator.definition_cache import CompiledDefinition
+from node.coordinator.leader.operations.replacement_checks import ReplacementChecks
 from node.coordinator.leader.versions.child_workflows import ChildWorkflow, child_workflows_of
 from node.coordinator.run.approvals.decisions import APPROVAL
 from node.coordinator.run.interventions.operation_rules import cannot_supply_result
@@ -18,9 +18,6 @@ from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import Execution, Stage, State, StoredDefinition, scope_at, scopes_of
 from node.errors import Conflict
 from node.tenants import key_of, name_of
-
-if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
 
 
 def check_skip(
@@ -77,18 +74,19 @@ def check_no_downstream_approval(state: State, x: Execution, step: int) -> None:
         below = each
 
 
-async def check_edit(leader: Coordinator, x: Execution, step: int, path: tuple[int, ...]) -> None:
+async def check_edit(
+    state: State, replacements: ReplacementChecks, x: Execution, step: int, path: tuple[int, ...]
+) -> None:
     """Raise Conflict if editing the step's input could bypass or invalidate an approval.
 
     In addition to `check_no_downstream_approval`, this looks for a decided approval outside loops or in an iteration
     that encloses the step, in this execution and its live ancestors. The approver decided on the basis of the original
     inputs.
     """
-    state = leader.state
     check_no_downstream_approval(state, x, step)
     id = state.definitions[x.plan].plan.step_ids[step]
     for each, at in _with_ancestors(state, x, path):
-        if decided := await _decided_approval_in_scope(leader, each, at):
+        if decided := await _decided_approval_in_scope(state, replacements, each, at):
             raise Conflict(
                 f"the input of step {id} cannot be edited: "
                 f"step {decided}{_execution_suffix(each, x)} was decided, and not for an "
@@ -173,15 +171,17 @@ def _plans_of(state: State, tenant: str, child: ChildWorkflow) -> set[bytes]:
     return {version.plan for each in found if each is not None for version in each.versions}
 
 
-async def _decided_approval_in_scope(leader: Coordinator, x: Execution, path: tuple[int, ...]) -> str:
+async def _decided_approval_in_scope(
+    state: State, replacements: ReplacementChecks, x: Execution, path: tuple[int, ...]
+) -> str:
     """Return a step in the enclosing scopes that is or contains a decided approval, or ""."""
-    program = leader.state.definitions[x.plan].program
+    program = state.definitions[x.plan].program
     ids = program.plan.step_ids
     for approval in x.closed or ():  # Includes approvals whose task has not reported yet.
         if approval.status == DECIDED and approval.path == path[: len(approval.path)]:
             return ids[program.segments[approval.segment].steps[0]]
     enclosing = [scope for scope in scopes_of(x) if scope.path == path[: len(scope.path)]]
     for step, value in [each for scope in enclosing for each in scope.outputs.items()]:
-        if await leader.signals.was_decided(x, program, step, value):
+        if await replacements.was_decided(x, program, step, value):
             return ids[step]
     return ""

@@ -12,7 +12,8 @@ from msgspec import Struct
 
 from node.authorization.permissions import Permission
 from node.caller import RECOVERY, Caller, acting_as, current_caller, resolve_actor
-from node.coordinator.leader.operations.signals import StepLocation, approvers_for_callers
+from node.coordinator.leader.operations.signal_cipher import approvers_for_callers
+from node.coordinator.leader.operations.signals import StepLocation
 from node.coordinator.leader.security.authorizer import workflow_of
 from node.coordinator.run import commands as c
 from node.coordinator.run.approvals.approval_quorum import encode_votes
@@ -127,7 +128,7 @@ async def _find(
     leader: Coordinator, x: Execution, program: Program, step: str, path: tuple[int, ...]
 ) -> _FoundApproval:
     awaited = (
-        leader.signals.awaited(x.plan) or signal_steps_in(program, await leader.fetch_plan(x.plan)) or ()
+        leader.signal_steps.awaited(x.plan) or signal_steps_in(program, await leader.fetch_plan(x.plan)) or ()
     )
     each = next((each for each in awaited if each.step == step and each.type == APPROVAL), None)
     if each is None:
@@ -189,7 +190,7 @@ async def _view(leader: Coordinator, found: _FoundApproval, caller: Caller | Non
         may_reply=attempt is not None and caller is not None and may_reply(leader, caller, x, request),
     )
     why_not = view.why_not if attempt is None else await _why_cannot_decide(leader, caller, x, each, attempt)
-    approvers = await leader.signals.decrypt_approvers(x, view.approvers)
+    approvers = await leader.signal_cipher.decrypt_approvers(x, view.approvers)
     payloads = tuple(
         one.hash.hex() for value in (view.text, *view.values, view.outcome) for one in find_references(value)
     )
@@ -202,7 +203,7 @@ async def _why_cannot_decide(
     if caller is not None and not may_eventually(leader, caller, Permission.OPERATE, x):
         return f"{caller.subject} may not send signals to this execution ({Permission.OPERATE})"
     try:
-        await leader.signals.check_approver(x, each, attempt, is_placed=True)
+        await leader.approvers.check_approver(x, each, attempt, is_placed=True)
     except (Conflict, RequestInvalid) as error:
         return error.message
     return ""
@@ -259,7 +260,7 @@ async def post_approval_message(
         raise Conflict(f"the question of step {step} is not open any more")
     waits, by = waiting_attempt_key(*place), resolve_actor()[0]
     if kind != REPLIED:
-        await leader.signals.check_approver(x, each, place[1], is_placed=False)
+        await leader.approvers.check_approver(x, each, place[1], is_placed=False)
     elif not _is_initiator(x, current_caller()):
         message = f"{by} has not started execution {id}: whoever has, replies"
         raise RequestInvalid(message, code="not_an_approver", status=403)
@@ -297,7 +298,7 @@ async def _check_delegate(
     elif has_several and (why := votes.why_cannot_delegate(resolve_actor()[0], to)):
         problem = why
     elif has_several and not votes.is_involved(to):
-        approvers = await leader.signals.decrypt_approvers(x, leader.signals.approvers(x, attempt))
+        approvers = await leader.signal_cipher.decrypt_approvers(x, leader.signal_steps.approvers(x, attempt))
         problem = "is asked already, and has one vote" if any(map(is_delegate, approvers)) else ""
     if problem:
         message = f"it cannot be handed on: {to} {problem}"

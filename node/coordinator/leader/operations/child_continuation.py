@@ -7,17 +7,21 @@ import contextvars
 import logging
 from collections import deque
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from node.coordinator.leader.operations.reruns import definition_to_restore
+from node.coordinator.leader.admission.deferred_starts import DeferredStarts
+from node.coordinator.leader.command_log import CommandLog
+from node.coordinator.leader.leadership import Leadership
+from node.coordinator.leader.operations.handler import OperationHandler
+from node.coordinator.leader.reads.execution_reads import ExecutionReader
+from node.coordinator.leader.versions.definition_store import DefinitionStore
+from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.run.commands.children import waiting_step
+from node.coordinator.settings import Settings
 from node.coordinator.state.effects import EndedChild
 from node.coordinator.state.state import encode_execution
 from node.errors import Conflict, NotFound, ThaiyyalError
-
-if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
 
 log = logging.getLogger(__name__)
 
@@ -28,8 +32,26 @@ _RETRY_DELAY_S: Final = 0.5
 class ChildContinuation:
     """Works through the ended children while this node leads. A new leader finds them again in the state."""
 
-    def __init__(self, coordinator: Coordinator) -> None:
-        self._coordinator = coordinator
+    def __init__(
+        self,
+        *,
+        replica: Replica,
+        settings: Settings,
+        leadership: Leadership,
+        commands: CommandLog,
+        executions: ExecutionReader,
+        definitions: DefinitionStore,
+        operations: OperationHandler,
+        deferred_starts: DeferredStarts,
+    ) -> None:
+        self._replica = replica
+        self._settings = settings
+        self._leadership = leadership
+        self._commands = commands
+        self._executions = executions
+        self._definitions = definitions
+        self._operations = operations
+        self._deferred_starts = deferred_starts
         self._queue: deque[EndedChild] = deque()
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -39,7 +61,7 @@ class ChildContinuation:
         for task in self._tasks:
             task.cancel()
         if is_leading:
-            state = self._coordinator.state
+            state = self._replica.state
             self.add(
                 EndedChild(x.id, link.step, link.path, link.execution_id)
                 for x in state.executions.values()
@@ -49,7 +71,7 @@ class ChildContinuation:
 
     def add(self, children: Iterable[EndedChild]) -> None:
         """Queue those of the children that a step still waits for."""
-        self._queue.extend(each for each in children if waiting_step(self._coordinator.state, each))
+        self._queue.extend(each for each in children if waiting_step(self._replica.state, each))
         while self._queue and len(self._tasks) < _AT_ONCE_MAX:
             # The empty context makes this the cluster's own work, whichever caller's command led to it.
             work = self._continue(self._queue.popleft())
@@ -62,38 +84,36 @@ class ChildContinuation:
         self.add(())
 
     async def _continue(self, child: EndedChild) -> None:
-        coordinator = self._coordinator
         try:
             # Nobody may retry the child between the read and the command, or the record would be outdated.
-            with coordinator._operations.holding_record(child.child_id):
+            with self._operations.holding_record(child.child_id):
                 await self._propose(child)
         except Exception as error:
             level = logging.DEBUG if isinstance(error, ThaiyyalError) else logging.WARNING
             details = {"event": "coordinator.child_not_continued", "execution_id": child.child_id}
             log.log(level, "a child could not be continued yet", exc_info=True, extra=details)
-            coordinator.leader.leadership.later(_RETRY_DELAY_S, lambda: self.add([child]))
+            self._leadership.later(_RETRY_DELAY_S, lambda: self.add([child]))
 
     async def _propose(self, child: EndedChild) -> None:
-        coordinator = self._coordinator
         command, definition = c.ContinueChild(child), None
-        if child.child_id not in coordinator.state.executions:
+        if child.child_id not in self._replica.state.executions:
             try:
-                ended, plan = await coordinator._ended(child.child_id)
-                definition = await definition_to_restore(coordinator, ended, plan)
+                ended, plan = await self._executions.ended(child.child_id)
+                definition = await self._definitions.command_to_restore(ended, plan)
                 command = c.ContinueChild(child, encode_execution(ended))
-                parent = coordinator.state.executions.get(child.parent_id)
+                parent = self._replica.state.executions.get(child.parent_id)
                 # The step's request was authorized, but it may have named another workflow than the child's.
                 if (
                     parent is not None
                     and ended.status != "completed"
-                    and (problem := coordinator.deferred_starts.why_no_child(parent, ended.workflow_id))
+                    and (problem := self._deferred_starts.why_no_child(parent, ended.workflow_id))
                 ):
                     command = c.ContinueChild(child, problem=problem)
             except NotFound:
                 command = c.ContinueChild(child, problem="its record is no longer stored")
             except Conflict as error:
                 command = c.ContinueChild(child, problem=error.message)
-        if len(command.record) > coordinator.settings.value_bytes_max:
+        if len(command.record) > self._settings.value_bytes_max:
             command = c.ContinueChild(child, problem="its record is too large (limit value_bytes_max)")
         size = len(command.record) + (len(definition.payload) + len(definition.control) if definition else 0)
-        await coordinator.propose(command, size=size, first=definition)
+        await self._commands.propose(command, size=size, first=definition)

@@ -1,22 +1,27 @@
-"""Turns operator requests (pause, resume, terminate, retry, skip) into commands.
-
-This module is part of the coordinator and uses its private members.
-"""
+"""Turns operator requests (cancel, pause, resume, terminate, retry, skip) into commands."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec.structs import replace
 
 from node.caller import current_caller
 from node.coordinator.engine import ExecutionView
-from node.coordinator.leader.admission.starts import may_create_tokens
+from node.coordinator.leader.admission.starts import StartHandler
+from node.coordinator.leader.command_log import CommandLog
 from node.coordinator.leader.operations.approval_bypass import check_skip
-from node.coordinator.leader.operations.reruns import check_not_refused, definition_to_restore
+from node.coordinator.leader.operations.replacement_checks import ReplacementChecks
+from node.coordinator.leader.operations.reruns import check_not_refused
+from node.coordinator.leader.reads.execution_reads import ExecutionReader
 from node.coordinator.leader.reads.views import nobody_runs, view_of
+from node.coordinator.leader.scheduling.dispatcher import Dispatcher
+from node.coordinator.leader.scheduling.scheduler import Scheduler
+from node.coordinator.leader.security.authorizer import Authorizer
+from node.coordinator.leader.security.token_permission import may_create_tokens
+from node.coordinator.leader.versions.definition_store import DefinitionStore
 from node.coordinator.operations import (
     InPlaceOperation,
     PauseOperation,
@@ -25,6 +30,7 @@ from node.coordinator.operations import (
     SkipOperation,
     TerminateOperation,
 )
+from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.run.commands.interventions import as_intervention
 from node.coordinator.run.interventions.operation_rules import (
@@ -35,13 +41,11 @@ from node.coordinator.run.interventions.operation_rules import (
 )
 from node.coordinator.run.retries.retry_tracking import belongs_to
 from node.coordinator.run.retries.revival import why_writes_would_repeat
+from node.coordinator.settings import Settings
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import Execution, Stage, encode_execution, scope_at, times_migrated
 from node.errors import Conflict, NotFound, TooLarge
 from node.language.messages import ControlPlan
-
-if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
 
 
 class OperationHandler:
@@ -49,13 +53,50 @@ class OperationHandler:
     the state.
     """
 
-    def __init__(self, coordinator: Coordinator) -> None:
-        self._coordinator = coordinator
+    def __init__(
+        self,
+        *,
+        replica: Replica,
+        settings: Settings,
+        scheduler: Scheduler,
+        dispatcher: Dispatcher,
+        commands: CommandLog,
+        authorizer: Authorizer,
+        executions: ExecutionReader,
+        definitions: DefinitionStore,
+        starts: StartHandler,
+        replacements: ReplacementChecks,
+    ) -> None:
+        self._replica = replica
+        self._settings = settings
+        self._scheduler = scheduler
+        self._dispatcher = dispatcher
+        self._commands = commands
+        self._authorizer = authorizer
+        self._executions = executions
+        self._definitions = definitions
+        self._starts = starts
+        self._replacements = replacements
         self._reviving: set[str] = set()
 
-    async def execute(self, id: str, operation: InPlaceOperation, key: str) -> ExecutionView:
-        """Execute the operation, and return the execution's view. See `Coordinator.operate`."""
-        (by, claimed_by), reason = self._coordinator.caller_names(operation.by), operation.reason
+    async def cancel(self, execution_id: str, *, reason: str = "") -> ExecutionView:
+        """Cancel an execution, durably on return. Raises NotFound, or Conflict if it has already ended."""
+        self._executions.live(execution_id)
+        try:
+            x = await self._commands.propose(c.Cancel(execution_id, reason[:1000]), size=len(reason))
+        except NotFound:
+            ended, _ = await self._executions.ended(execution_id)
+            raise Conflict(f"execution {execution_id} is {ended.status} already") from None
+        return self._executions.view(x)
+
+    async def execute(self, id: str, operation: InPlaceOperation, *, key: str = "") -> ExecutionView:
+        """Apply an operation, durably on return. Repeating it with the same key has no effect.
+
+        Raises NotFound, Overloaded, or Conflict with a suggestion of what would work.
+        """
+        if self._executions.live(id) is None:
+            await self._executions.ended(id)  # Raises NotFound unless the caller can see it.
+        (by, claimed_by), reason = self._commands.caller_names(operation.by), operation.reason
         command: c.Command
         match operation:
             case PauseOperation():
@@ -69,15 +110,13 @@ class OperationHandler:
             case SkipOperation():
                 return await self._skip(id, operation, key)
         try:
-            x: Execution = await self._coordinator.propose(
-                command, size=len(by) + len(claimed_by) + len(reason)
-            )
+            x: Execution = await self._commands.propose(command, size=len(by) + len(claimed_by) + len(reason))
         except NotFound:
-            ended, plan = await self._coordinator._ended(id)
+            ended, plan = await self._executions.ended(id)
             if is_repetition(ended, key):
                 return view_of(ended, plan, nobody_runs)
             raise Conflict(f"execution {id} is {ended.status} already") from None
-        return self._coordinator._view(x)
+        return self._executions.view(x)
 
     # ---- Retry ---------------------------------------------------------------------------------------------
 
@@ -102,13 +141,13 @@ class OperationHandler:
     async def _revive_locked(
         self, id: str, operation: RetryOperation | SkipOperation, key: str
     ) -> ExecutionView:
-        x = self._coordinator.replica.state.executions.get(id)
+        x = self._replica.state.executions.get(id)
         if x is not None:
             if is_repetition(x, key):
-                return self._coordinator._view(x)
+                return self._executions.view(x)
             state = "ending" if x.ending else "live"
             raise Conflict(f"execution {id} is {state}; only a failed one is retried")
-        ended, plan = await self._coordinator._ended(id)
+        ended, plan = await self._executions.ended(id)
         if is_repetition(ended, key):
             return view_of(ended, plan, nobody_runs)
         if ended.status != "failed":
@@ -116,32 +155,34 @@ class OperationHandler:
                 f"execution {id} is {ended.status}; only a failed one is retried (fork it instead)"
             )
         check_not_refused(ended)
-        if len(ended.journal) > self._coordinator.settings.limits.journal_max:
+        if len(ended.journal) > self._settings.limits.journal_max:
             raise Conflict(f"the history of execution {id} is too long to go on (limit journal_max); fork it")
         step, value = -1, b""
         if isinstance(operation, SkipOperation):
             step, value = self._step_index(plan, operation.step), operation.value
             self._check_failed(ended, plan, step, operation.path)
-            value = await self._coordinator.signals.prepare_replacement_result(
-                ended, Program(plan), step, value
-            )
+            value = await self._replacements.prepare_replacement_result(ended, Program(plan), step, value)
         program = Program(plan)
         is_skipped = belongs_to(program, segment_of(program, step), ()) if step >= 0 else lambda _: False
         if problem := why_writes_would_repeat(
-            self._coordinator.state, ended, program, lambda each: not is_skipped(each)
+            self._replica.state, ended, program, lambda each: not is_skipped(each)
         ):
             raise Conflict(f"execution {id} was not retried: {problem}")
         self._check_admission(ended)
         if isinstance(operation, SkipOperation):
-            self._coordinator.authorizer.check_intervention(ended.workflow_id)
-        by, claimed_by = self._coordinator.caller_names(operation.by)
+            self._authorizer.check_intervention(ended.workflow_id)
+        by, claimed_by = self._commands.caller_names(operation.by)
         record = encode_execution(
-            replace(ended, by_admin=ended.by_admin or may_create_tokens(self._coordinator, current_caller()))
+            replace(
+                ended,
+                by_admin=ended.by_admin
+                or may_create_tokens(self._replica.state, self._authorizer, current_caller()),
+            )
         )
         revive = c.Revive(id, record, by, operation.reason, key, step, value, claimed_by)
         command = self._as_skip(revive, operation) if isinstance(operation, SkipOperation) else revive
         x = await self._propose(command, ended, plan, len(record) + len(value))
-        return self._coordinator._view(x)
+        return self._executions.view(x)
 
     def _check_failed(self, x: Execution, plan: ControlPlan, step: int, path: tuple[int, ...]) -> None:
         """Raises Conflict when this step of a failed execution cannot be skipped."""
@@ -159,18 +200,18 @@ class OperationHandler:
             raise Conflict(refusal)
 
     def _check_admission(self, x: Execution) -> None:
-        refusal = self._coordinator._start_refusal(x.tenant)
+        refusal = self._starts.refusal(x.tenant)
         if refusal is not None:
             raise refusal
 
     async def _propose(self, command: c.Command, source: Execution, plan: ControlPlan, size: int) -> Any:
         """Propose the command, preceded by the definition of `source` if that is not in the state."""
-        if size > self._coordinator.settings.value_bytes_max:
+        if size > self._settings.value_bytes_max:
             raise TooLarge(f"execution {source.id} holds {size} bytes (limit value_bytes_max)")
-        first = await definition_to_restore(self._coordinator, source, plan)
+        first = await self._definitions.command_to_restore(source, plan)
         if first is not None:
             size += len(first.payload) + len(first.control)
-        return await self._coordinator.propose(command, size=size, first=first)
+        return await self._commands.propose(command, size=size, first=first)
 
     @staticmethod
     def _step_index(plan: ControlPlan, name: str) -> int:
@@ -181,52 +222,51 @@ class OperationHandler:
     # ---- Skip ----------------------------------------------------------------------------------------------
 
     def _as_skip(self, command: c.SkipStep | c.Revive, operation: SkipOperation) -> c.Command:
-        return as_intervention(command, f"step {operation.step}", self._coordinator.cluster_level())
+        return as_intervention(command, f"step {operation.step}", self._replica.state.level)
 
     async def _skip(self, id: str, operation: SkipOperation, key: str) -> ExecutionView:
         """Skip a step that is not running. It is first removed from the ready queues, so that it cannot start."""
-        x = self._coordinator.replica.state.executions.get(id)
+        x = self._replica.state.executions.get(id)
         if x is None:
             return await self._revive(id, operation, key)
         if is_repetition(x, key):
-            return self._coordinator._view(x)
-        program = self._coordinator.replica.state.definitions[x.plan].program
+            return self._executions.view(x)
+        program = self._replica.state.definitions[x.plan].program
         step = self._step_index(program.plan, operation.step)
-        value = await self._coordinator.signals.prepare_replacement_result(
+        value = await self._replacements.prepare_replacement_result(
             x, program, step, operation.value, operation.path
         )
         if x.plan != program.plan.hash:
             raise Conflict(f"execution {id} has migrated meanwhile: ask again")
         caller = current_caller()
         by_admin = caller is None or caller.role == "admin"
-        check_skip(self._coordinator.replica.state, x, step, operation.path, by_admin=by_admin)
+        check_skip(self._replica.state, x, step, operation.path, by_admin=by_admin)
         refusal = cannot_skip(x, program, step, operation.path)
         if refusal is not None:
             raise Conflict(refusal)
-        self._coordinator.authorizer.check_intervention(x.workflow_id)
+        self._authorizer.check_intervention(x.workflow_id)
         segment = segment_of(program, step)
         scope = scope_at(x, program, segment, operation.path)
         assert scope is not None, "it can be skipped"
         attempt = scope.attempts[segment]
-        leader = self._coordinator._leader
         taken = None
         if attempt.stage == Stage.ACTIVE:
             attempt_key = (x.id, segment, scope.path, attempt.number)
-            taken = leader.dispatcher.set_aside(attempt_key)
+            taken = self._dispatcher.set_aside(attempt_key)
             if taken is None:
-                worker = leader.scheduler.worker_of(attempt_key)
+                worker = self._scheduler.worker_of(attempt_key)
                 at = f" at worker {worker.id}" if worker is not None else ""
                 raise Conflict(
                     f"step {operation.step} runs{at}; only a step that waits or has failed is skipped"
                 )
-        (by, claimed_by), reason = self._coordinator.caller_names(operation.by), operation.reason
+        (by, claimed_by), reason = self._commands.caller_names(operation.by), operation.reason
         skip = c.SkipStep(id, step, operation.path, value, by, reason, key, claimed_by, times_migrated(x))
         command = self._as_skip(skip, operation)
         try:
-            x = await self._coordinator.propose(command, size=len(value) + len(by) + len(reason))
+            x = await self._commands.propose(command, size=len(value) + len(by) + len(reason))
         except NotFound:
             return await self._revive(id, operation, key)  # The execution has ended in the meantime.
         finally:
             if taken is not None:
-                leader.dispatcher.put_back(taken)
-        return self._coordinator._view(x)
+                self._dispatcher.put_back(taken)
+        return self._executions.view(x)

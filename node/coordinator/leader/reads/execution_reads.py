@@ -7,15 +7,20 @@ from bisect import bisect_left
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextvars import ContextVar
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec.structs import replace
 
 from node.authorization.permissions import Permission
 from node.caller import RECOVERY, acting_as, current_caller
+from node.coordinator.clock import ClusterClock
 from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionPage, ExecutionSummary, ExecutionView
+from node.coordinator.leader.command_log import CommandLog
+from node.coordinator.leader.leadership import Leadership
 from node.coordinator.leader.pending_call import PendingCall
-from node.coordinator.leader.reads.eta import FETCH_AGE_MIN_S, EtaRange
+from node.coordinator.leader.reads.eta import FETCH_AGE_MIN_S
+from node.coordinator.leader.reads.history_transfer import HistoryTransfer
+from node.coordinator.leader.reads.result_waiters import ResultWaiters
 from node.coordinator.leader.reads.views import (
     IsRunning,
     nobody_runs,
@@ -24,17 +29,19 @@ from node.coordinator.leader.reads.views import (
     summary_of,
     view_of,
 )
+from node.coordinator.leader.scheduling.scheduler import Scheduler
+from node.coordinator.leader.security.authorizer import Authorizer
+from node.coordinator.replica import Replica
+from node.coordinator.settings import Settings
 from node.coordinator.state.effects import StartAccepted
 from node.coordinator.state.executions.journal import JournalExpander
-from node.coordinator.state.state import Execution, decode_control, decode_execution
+from node.coordinator.state.state import AttemptKey, Execution, decode_control, decode_execution
 from node.coordinator.state.store.history import HistoryFilter
 from node.coordinator.state.store.history_copy import decode_record
+from node.coordinator.state.store.stores import Stores
 from node.errors import NotFound, OutcomeUnknown, RequestInvalid, ThaiyyalError
 from node.language.messages import ControlPlan
 from node.tenants import visible_tenant
-
-if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
 
 _NO_NUMBER: Final = 1 << 62
 _EVENTS_AT_ONCE: Final = 2000  # History events expanded per event loop iteration.
@@ -44,267 +51,358 @@ running_per_leader: Final[ContextVar[IsRunning | None]] = ContextVar("thaiyyal_s
 """The attempts that are at workers according to the leader. It is set for reads on a follower."""
 
 
-def view(coordinator: Coordinator, x: Execution, *, steps: bool = False) -> ExecutionView:
-    """Return the view of an execution that is live, or has ended and is still in memory."""
-    definition = coordinator.replica.state.definitions.get(x.plan)
-    if definition is not None:
-        plan = definition.plan
-    else:
-        ended = coordinator.stores.ended_in_memory(x.id)
-        if ended is None:  # A snapshot has removed the execution and its definition.
-            raise OutcomeUnknown(f"this node was brought up to date; ask again for execution {x.id}")
-        plan = ended.definition.plan
-    return view_of(x, plan, nobody_runs if x.status else coordinator._is_running, steps=steps)
+class ExecutionReader:
+    """Reads this replica's executions, and checks that the caller may see them."""
 
+    def __init__(
+        self,
+        *,
+        replica: Replica,
+        stores: Stores,
+        settings: Settings,
+        cluster_clock: ClusterClock,
+        leadership: Leadership,
+        scheduler: Scheduler,
+        commands: CommandLog,
+        authorizer: Authorizer,
+        waiters: ResultWaiters,
+        history_transfer: HistoryTransfer,
+        expected_end: Callable[[Execution], tuple[float, float] | None],
+    ) -> None:
+        self._replica = replica
+        self._stores = stores
+        self._settings = settings
+        self._cluster_clock = cluster_clock
+        self._leadership = leadership
+        self._scheduler = scheduler
+        self._commands = commands
+        self._authorizer = authorizer
+        self._waiters = waiters
+        self._history_transfer = history_transfer
+        self._expected_end = expected_end
+        self._loop = asyncio.get_running_loop()
 
-def live_execution(coordinator: Coordinator, execution_id: str) -> Execution | None:
-    """Return the execution, or None if it is not live. Raises NotFound if it belongs to another tenant."""
-    x = coordinator.replica.state.executions.get(execution_id)
-    if x is not None:
-        _check_access(coordinator, x)
-    return x
+    def is_running(self, key: AttemptKey) -> bool:
+        """Return whether the attempt is at a worker, as far as this node knows."""
+        if self._leadership.is_leading:
+            return self._scheduler.is_running(key)
+        is_running = running_per_leader.get()
+        return is_running is not None and is_running(key)
 
+    def view(self, x: Execution, *, steps: bool = False) -> ExecutionView:
+        """Return the view of an execution that is live, or has ended and is still in memory."""
+        definition = self._replica.state.definitions.get(x.plan)
+        if definition is not None:
+            plan = definition.plan
+        else:
+            ended = self._stores.ended_in_memory(x.id)
+            if ended is None:  # A snapshot has removed the execution and its definition.
+                raise OutcomeUnknown(f"this node was brought up to date; ask again for execution {x.id}")
+            plan = ended.definition.plan
+        return view_of(x, plan, nobody_runs if x.status else self.is_running, steps=steps)
 
-def _check_access(coordinator: Coordinator, x: Execution) -> None:
-    """Raise NotFound if the execution is hidden from the caller, or Forbidden if the action is not allowed."""
-    caller = current_caller()
-    if caller is None:
-        return
-    if caller.tenant != x.tenant:
-        raise _not_found(x.id)
-    if not caller.asks:  # The tenant has no access rules.
-        return
-    try:
-        coordinator.authorizer.check_workflow(x.workflow_id)
-    except NotFound:
-        raise _not_found(x.id) from None
+    def live(self, execution_id: str) -> Execution | None:
+        """Return the execution, or None if it is not live. Raises NotFound if it belongs to another tenant."""
+        x = self._replica.state.executions.get(execution_id)
+        if x is not None:
+            self._check_access(x)
+        return x
 
-
-def _recheck_access(coordinator: Coordinator, x: Execution) -> None:
-    """Authorize a stream again, because rules and roles may have changed or been added since it started."""
-    caller = current_caller()
-    if (
-        caller is not None
-        and caller.method != RECOVERY
-        and coordinator.authorizer.has_rules_or_grants(caller.tenant)
-    ):
-        caller = replace(caller, asks=Permission.READ.value)
-    with acting_as(caller):
-        _check_access(coordinator, x)
-
-
-def _not_found(execution_id: str) -> NotFound:
-    return NotFound(f"no execution {execution_id!r} is known")
-
-
-async def any_view(coordinator: Coordinator, execution_id: str) -> ExecutionView:
-    """Return this replica's view of a live or ended execution."""
-    x = live_execution(coordinator, execution_id)
-    return coordinator._view(x) if x is not None else await coordinator._ended_view(execution_id)
-
-
-async def any_execution(coordinator: Coordinator, execution_id: str) -> Execution:
-    """Return a live or ended execution."""
-    return (await coordinator.live_or_ended(execution_id))[0]
-
-
-async def ended_view(coordinator: Coordinator, execution_id: str, *, steps: bool = False) -> ExecutionView:
-    """Return the view of an ended execution. Raises NotFound."""
-    x, plan = await coordinator._ended(execution_id)
-    return view_of(x, plan, nobody_runs, steps=steps)
-
-
-async def read_ended(coordinator: Coordinator, execution_id: str) -> tuple[Execution, ControlPlan]:
-    """Return an ended execution and its plan. Raises NotFound."""
-    ended = coordinator.stores.ended_in_memory(execution_id)
-    if ended is not None:
-        _check_access(coordinator, ended.execution)
-        return ended.execution, ended.definition.plan
-    record = await coordinator.stores.read_history(lambda history: history.record(execution_id))
-    if record is None and not coordinator.history_complete and coordinator.fetch_record is not None:
-        found = await coordinator.fetch_record(execution_id)
-        record = decode_record(found) if found else None
-    return _from_record(coordinator, execution_id, record)
-
-
-def _from_record(
-    coordinator: Coordinator, execution_id: str, record: tuple[bytes, bytes] | None
-) -> tuple[Execution, ControlPlan]:
-    x = decode_execution(record[0]) if record is not None else None
-    if record is None or x is None:
-        raise _not_found(execution_id)
-    _check_access(coordinator, x)
-    return x, decode_control(record[1])
-
-
-async def get(
-    coordinator: Coordinator,
-    execution_id: str,
-    *,
-    steps: bool = False,
-    wait_s: float = 0.0,
-    stale: bool = False,
-    expects: bool = True,
-) -> ExecutionView:
-    """Return an execution's view. See `Engine`.
-
-    With `stale`, this replica responds without contacting the leader. With `expects`, the view includes an ETA, unless
-    the caller waits for the end or the execution has only just started.
-    """
-    await coordinator.read_barrier(stale=stale)
-    x = live_execution(coordinator, execution_id)
-    if x is None:
-        return await coordinator._ended_view(execution_id, steps=steps)
-    if wait_s > 0:
-        call = PendingCall(1, coordinator._loop, waits=True, watch=coordinator._watch)
-        call.answer(0, StartAccepted(execution_id, x))
-        await coordinator._wait(call, wait_s)
-        if isinstance(call.results[0], ThaiyyalError):
-            raise call.results[0]
-        if not x.status:  # The wait timed out, or a snapshot replaced the state.
-            live = live_execution(coordinator, execution_id)
-            if live is None:
-                return await coordinator._ended_view(execution_id, steps=steps)
-            x = live
-    found = coordinator._view(x, steps=steps)
-    if (
-        not expects
-        or wait_s > 0
-        or x.status
-        or coordinator.cluster_clock.now() - x.created_at < FETCH_AGE_MIN_S
-    ):
-        return found
-    end = expected_end(coordinator, x)
-    return found if end is None else replace(found, expected_end=end)
-
-
-def expected_end(coordinator: Coordinator, x: Execution) -> EtaRange | None:
-    """Return the execution's ETA, without checking access. See `EtaEstimator.end_of`."""
-    return coordinator.leader.eta.end_of(x, coordinator.consensus_wall_time())
-
-
-async def get_many(
-    coordinator: Coordinator, requests: Sequence[tuple[str, bool]]
-) -> list[ExecutionView | ThaiyyalError]:
-    """Return this replica's view or an error for each (id, include steps), with a single read of history.db."""
-
-    def is_in_memory(id: str) -> bool:
-        return (
-            id in coordinator.replica.state.executions or coordinator.stores.ended_in_memory(id) is not None
-        )
-
-    ids = [id for id, _ in requests if not is_in_memory(id)]
-    records = {}
-    if ids:
-        records = await coordinator.stores.read_history(
-            lambda history: {id: history.record(id) for id in ids}
-        )
-    views: list[ExecutionView | ThaiyyalError] = []
-    for id, steps in requests:
+    def _check_access(self, x: Execution) -> None:
+        """Raise NotFound if the execution is hidden from the caller, or Forbidden if the action is not allowed."""
+        caller = current_caller()
+        if caller is None:
+            return
+        if caller.tenant != x.tenant:
+            raise _not_found(x.id)
+        if not caller.asks:  # The tenant has no access rules.
+            return
         try:
-            if records.get(id) is None or is_in_memory(id):
-                views.append(await get(coordinator, id, steps=steps, stale=True))
-            else:
-                views.append(view_of(*_from_record(coordinator, id, records[id]), nobody_runs, steps=steps))
-        except ThaiyyalError as error:
-            views.append(error)
-    return views
+            self._authorizer.check_workflow(x.workflow_id)
+        except NotFound:
+            raise _not_found(x.id) from None
 
+    def _recheck_access(self, x: Execution) -> None:
+        """Authorize a stream again, because rules and roles may have changed or been added since it started."""
+        caller = current_caller()
+        if (
+            caller is not None
+            and caller.method != RECOVERY
+            and self._authorizer.has_rules_or_grants(caller.tenant)
+        ):
+            caller = replace(caller, asks=Permission.READ.value)
+        with acting_as(caller):
+            self._check_access(x)
 
-async def list_executions(
-    coordinator: Coordinator,
-    *,
-    status: str | None = None,
-    workflow: str | None = None,
-    tag: tuple[str, str] | None = None,
-    text: str | None = None,
-    since: float | None = None,
-    until: float | None = None,
-    limit: int = 50,
-    cursor: str | None = None,
-) -> ExecutionPage:
-    """Return a page of executions, newest first.
+    async def view_by_id(self, execution_id: str) -> ExecutionView:
+        """Return this replica's view of a live or ended execution."""
+        x = self.live(execution_id)
+        return self.view(x) if x is not None else await self.ended_view(execution_id)
 
-    The cursor is an acceptance number, and the next page starts below it. While this node's history is incomplete, some
-    ended executions may be missing.
-    """
-    limit = max(1, min(limit, coordinator.settings.list_limit_max))
-    below = _cursor_number(cursor)
-    criteria = HistoryFilter(
-        status,
-        workflow,
-        tag,
-        text,
-        since,
-        until,
-        visible_tenant(),
-        coordinator.authorizer.visibility_filter(),
-    )
-    found: dict[int, ExecutionSummary] = {}
-    if status not in TERMINAL:
-        state = coordinator.replica.state
-        found = await _scan(
-            coordinator,
-            state.executions,
-            lambda x: state.definitions[x.plan].plan if not x.status else None,
+    async def find(self, execution_id: str) -> Execution:
+        """Return a live or ended execution."""
+        return (await self.live_or_ended(execution_id))[0]
+
+    async def ended_view(self, execution_id: str, *, steps: bool = False) -> ExecutionView:
+        """Return the view of an ended execution. Raises NotFound."""
+        x, plan = await self.ended(execution_id)
+        return view_of(x, plan, nobody_runs, steps=steps)
+
+    async def ended(self, execution_id: str) -> tuple[Execution, ControlPlan]:
+        """Return an ended execution and its plan. Raises NotFound."""
+        ended = self._stores.ended_in_memory(execution_id)
+        if ended is not None:
+            self._check_access(ended.execution)
+            return ended.execution, ended.definition.plan
+        record = await self._stores.read_history(lambda history: history.record(execution_id))
+        if (
+            record is None
+            and not self._stores.is_complete
+            and self._history_transfer.fetch_record is not None
+        ):
+            found = await self._history_transfer.fetch_record(execution_id)
+            record = decode_record(found) if found else None
+        return self._from_record(execution_id, record)
+
+    def _from_record(
+        self, execution_id: str, record: tuple[bytes, bytes] | None
+    ) -> tuple[Execution, ControlPlan]:
+        x = decode_execution(record[0]) if record is not None else None
+        if record is None or x is None:
+            raise _not_found(execution_id)
+        self._check_access(x)
+        return x, decode_control(record[1])
+
+    async def get(
+        self,
+        execution_id: str,
+        *,
+        steps: bool = False,
+        wait_s: float = 0.0,
+        stale: bool = False,
+        expects: bool = True,
+    ) -> ExecutionView:
+        """Return an execution's view. See `Engine`.
+
+        With `stale`, this replica responds without contacting the leader. With `expects`, the view includes an ETA,
+        unless the caller waits for the end or the execution has only just started.
+        """
+        await self._commands.read_barrier(stale=stale)
+        x = self.live(execution_id)
+        if x is None:
+            return await self.ended_view(execution_id, steps=steps)
+        if wait_s > 0:
+            call = PendingCall(1, self._loop, waits=True, watch=self._waiters.watch)
+            call.answer(0, StartAccepted(execution_id, x))
+            await self._waiters.wait(call, wait_s)
+            if isinstance(call.results[0], ThaiyyalError):
+                raise call.results[0]
+            if not x.status:  # The wait timed out, or a snapshot replaced the state.
+                live = self.live(execution_id)
+                if live is None:
+                    return await self.ended_view(execution_id, steps=steps)
+                x = live
+        found = self.view(x, steps=steps)
+        if (
+            not expects
+            or wait_s > 0
+            or x.status
+            or self._cluster_clock.now() - x.created_at < FETCH_AGE_MIN_S
+        ):
+            return found
+        end = self._expected_end(x)
+        return found if end is None else replace(found, expected_end=end)
+
+    async def get_many(self, requests: Sequence[tuple[str, bool]]) -> list[ExecutionView | ThaiyyalError]:
+        """Return this replica's view or an error for each (id, include steps), with a single read of history.db."""
+
+        def is_in_memory(id: str) -> bool:
+            return id in self._replica.state.executions or self._stores.ended_in_memory(id) is not None
+
+        ids = [id for id, _ in requests if not is_in_memory(id)]
+        records = {}
+        if ids:
+            records = await self._stores.read_history(lambda history: {id: history.record(id) for id in ids})
+        views: list[ExecutionView | ThaiyyalError] = []
+        for id, steps in requests:
+            try:
+                if records.get(id) is None or is_in_memory(id):
+                    views.append(await self.get(id, steps=steps, stale=True))
+                else:
+                    views.append(view_of(*self._from_record(id, records[id]), nobody_runs, steps=steps))
+            except ThaiyyalError as error:
+                views.append(error)
+        return views
+
+    async def page(
+        self,
+        *,
+        status: str | None = None,
+        workflow: str | None = None,
+        tag: tuple[str, str] | None = None,
+        text: str | None = None,
+        since: float | None = None,
+        until: float | None = None,
+        limit: int = 50,
+        cursor: str | None = None,
+    ) -> ExecutionPage:
+        """Return a page of executions, newest first.
+
+        The cursor is an acceptance number, and the next page starts below it. While this node's history is incomplete,
+        some ended executions may be missing.
+        """
+        limit = max(1, min(limit, self._settings.list_limit_max))
+        below = _cursor_number(cursor)
+        criteria = HistoryFilter(
+            status,
+            workflow,
+            tag,
+            text,
+            since,
+            until,
+            visible_tenant(),
+            self._authorizer.visibility_filter(),
+        )
+        found: dict[int, ExecutionSummary] = {}
+        if status not in TERMINAL:
+            state = self._replica.state
+            found = await self._scan(
+                state.executions,
+                lambda x: state.definitions[x.plan].plan if not x.status else None,
+                criteria,
+                below=below,
+                limit=limit,
+            )
+        # Read these second, so that an execution that ended during the live scan replaces its outdated summary.
+        ended = {e.execution.id: e for e in self._stores.all_ended_in_memory()}
+        in_order = sorted((e.execution for e in ended.values()), key=lambda x: x.number)
+        found |= await self._scan(
+            {x.id: x for x in in_order},
+            lambda x: ended[x.id].definition.plan,
             criteria,
             below=below,
             limit=limit,
         )
-    # Read these second, so that an execution that ended during the live scan replaces its outdated summary.
-    ended = {e.execution.id: e for e in coordinator.stores.all_ended_in_memory()}
-    in_order = sorted((e.execution for e in ended.values()), key=lambda x: x.number)
-    found |= await _scan(
-        coordinator,
-        {x.id: x for x in in_order},
-        lambda x: ended[x.id].definition.plan,
-        criteria,
-        below=below,
-        limit=limit,
-    )
-    full, scanned_down_to = False, 0
-    if status is None or status in TERMINAL:
-        rows, scanned_down_to = await coordinator.stores.read_history(
-            lambda history: history.search(criteria, below=below, limit=limit + 1)
+        full, scanned_down_to = False, 0
+        if status is None or status in TERMINAL:
+            rows, scanned_down_to = await self._stores.read_history(
+                lambda history: history.search(criteria, below=below, limit=limit + 1)
+            )
+            full = len(rows) > limit
+            for row in rows:
+                if row[1] not in self._replica.state.executions:  # Otherwise it was retried.
+                    found[row[0]] = summary_from_history(row)  # More recent, if it has just ended.
+        ids: set[str] = set()
+        numbers = []
+        for number in sorted(found, reverse=True):  # A retried execution is listed under its newest number.
+            if number >= scanned_down_to and found[number].id not in ids:
+                ids.add(found[number].id)
+                numbers.append(number)
+        more = len(numbers) > limit or full
+        numbers = numbers[:limit]
+        next_below = numbers[-1] if more and numbers else scanned_down_to
+        return ExecutionPage(
+            items=[found[number] for number in numbers], cursor=str(next_below) if next_below else None
         )
-        full = len(rows) > limit
-        for row in rows:
-            if row[1] not in coordinator.replica.state.executions:  # Otherwise it was retried.
-                found[row[0]] = summary_from_history(row)  # More recent, if it has just ended.
-    ids: set[str] = set()
-    numbers = []
-    for number in sorted(found, reverse=True):  # A retried execution is listed under its newest number.
-        if number >= scanned_down_to and found[number].id not in ids:
-            ids.add(found[number].id)
-            numbers.append(number)
-    more = len(numbers) > limit or full
-    numbers = numbers[:limit]
-    next_below = numbers[-1] if more and numbers else scanned_down_to
-    return ExecutionPage(
-        items=[found[number] for number in numbers], cursor=str(next_below) if next_below else None
-    )
+
+    async def _scan(
+        self,
+        executions: dict[str, Execution],
+        plan_of: Callable[[Execution], ControlPlan | None],
+        criteria: HistoryFilter,
+        *,
+        below: int,
+        limit: int,
+    ) -> dict[int, ExecutionSummary]:
+        """Return the newest `limit` + 1 matches by number. Those without a plan are left to another source."""
+        found: dict[int, ExecutionSummary] = {}
+        for part in _newest_first(executions, below):
+            for x in part:
+                if len(found) > limit:
+                    return found
+                if self._matches(x, criteria) and (plan := plan_of(x)) is not None:
+                    is_running = nobody_runs if x.status else self.is_running
+                    found[x.number] = summary_of(x, plan, is_running)
+            await asyncio.sleep(0)  # Do not block the event loop during a long scan.
+        return found
+
+    def _matches(self, x: Execution, criteria: HistoryFilter) -> bool:
+        if criteria.tenant not in (None, x.tenant):
+            return False
+        if criteria.workflow_id is not None and x.workflow_id != criteria.workflow_id:
+            return False
+        if criteria.is_visible is not None and not criteria.is_visible(x.workflow_id):
+            return False
+        if criteria.tag is not None and x.tags.get(criteria.tag[0]) != criteria.tag[1]:
+            return False
+        if criteria.since is not None and x.created_at < criteria.since:
+            return False
+        if criteria.until is not None and x.created_at >= criteria.until:
+            return False
+        if criteria.text is not None:
+            error = x.error.message if x.error is not None else ""
+            words = "\n".join((x.id, x.workflow_id, error, *x.tags, *x.tags.values()))
+            if criteria.text.lower() not in words.lower():
+                return False
+        return criteria.status is None or status_of(x, self.is_running) == criteria.status
+
+    async def history(self, execution_id: str, *, after: int = 0, limit: int = 1000) -> list[ExecutionEvent]:
+        """Return the events with `seq > after`. Raises NotFound."""
+        x, plan = await self.live_or_ended(execution_id)
+        events: list[ExecutionEvent] = []
+        for event in JournalExpander(plan).feed(list(x.journal)):
+            if event.seq % _EVENTS_AT_ONCE == 0:
+                await asyncio.sleep(0)  # Blocking on a long history could cost the leadership.
+            if event.seq > after:
+                events.append(event)
+                if len(events) >= limit:
+                    break
+        return events
+
+    async def live_or_ended(self, execution_id: str) -> tuple[Execution, ControlPlan]:
+        """Return a live or ended execution and its plan. Raises NotFound."""
+        x = self.live(execution_id)
+        if x is not None:
+            return x, self._replica.state.definitions[x.plan].plan
+        return await self.ended(execution_id)
+
+    async def events(
+        self, execution_id: str, *, after: int = 0, stale: bool = False
+    ) -> AsyncIterator[ExecutionEvent]:
+        """Stream an execution's events (see `Engine`). With `stale`, this replica does not contact the leader first."""
+        await self._commands.read_barrier(stale=stale)
+        x, plan = await self.live_or_ended(execution_id)
+        expansion = JournalExpander(plan)
+        restores = self._waiters.restores
+        wake = asyncio.Event()
+        if not x.status:
+            self._waiters.follow(execution_id, wake)
+        try:
+            while True:
+                wake.clear()
+                self._recheck_access(x)
+                while x.plan != plan.hash:
+                    x, plan = await self.live_or_ended(execution_id)
+                    expansion.switch_plan(plan)
+                journal = x.journal
+                for event in expansion.feed(journal):
+                    if event.seq > after:
+                        yield event
+                if journal is not x.journal:
+                    continue  # The execution was migrated in the meantime.
+                if x.status or self._commands.is_closed:
+                    return
+                if expansion.entries_read == len(x.journal):
+                    await wake.wait()
+                if restores != self._waiters.restores:
+                    restores = self._waiters.restores
+                    x, _ = await self.live_or_ended(execution_id)
+        finally:
+            self._waiters.unfollow(execution_id, wake)
 
 
-async def _scan(
-    coordinator: Coordinator,
-    executions: dict[str, Execution],
-    plan_of: Callable[[Execution], ControlPlan | None],
-    criteria: HistoryFilter,
-    *,
-    below: int,
-    limit: int,
-) -> dict[int, ExecutionSummary]:
-    """Return the newest `limit` + 1 matches by number. Those without a plan are left to another source."""
-    found: dict[int, ExecutionSummary] = {}
-    for part in _newest_first(executions, below):
-        for x in part:
-            if len(found) > limit:
-                return found
-            if _matches(coordinator, x, criteria) and (plan := plan_of(x)) is not None:
-                is_running = nobody_runs if x.status else coordinator._is_running
-                found[x.number] = summary_of(x, plan, is_running)
-        await asyncio.sleep(0)  # Do not block the event loop during a long scan.
-    return found
+def _not_found(execution_id: str) -> NotFound:
+    return NotFound(f"no execution {execution_id!r} is known")
 
 
 def _newest_first(executions: dict[str, Execution], below: int) -> Iterator[list[Execution]]:
@@ -321,89 +419,6 @@ def _newest_first(executions: dict[str, Execution], below: int) -> Iterator[list
     end = bisect_left(others, min(below, newest[-1].number), key=lambda x: x.number)
     for place in range(end, 0, -_LIST_SLICE):
         yield others[max(place - _LIST_SLICE, 0) : place][::-1]
-
-
-def _matches(coordinator: Coordinator, x: Execution, criteria: HistoryFilter) -> bool:
-    if criteria.tenant not in (None, x.tenant):
-        return False
-    if criteria.workflow_id is not None and x.workflow_id != criteria.workflow_id:
-        return False
-    if criteria.is_visible is not None and not criteria.is_visible(x.workflow_id):
-        return False
-    if criteria.tag is not None and x.tags.get(criteria.tag[0]) != criteria.tag[1]:
-        return False
-    if criteria.since is not None and x.created_at < criteria.since:
-        return False
-    if criteria.until is not None and x.created_at >= criteria.until:
-        return False
-    if criteria.text is not None:
-        error = x.error.message if x.error is not None else ""
-        words = "\n".join((x.id, x.workflow_id, error, *x.tags, *x.tags.values()))
-        if criteria.text.lower() not in words.lower():
-            return False
-    return criteria.status is None or status_of(x, coordinator._is_running) == criteria.status
-
-
-async def history(
-    coordinator: Coordinator, execution_id: str, *, after: int = 0, limit: int = 1000
-) -> list[ExecutionEvent]:
-    """Return the events with `seq > after`. Raises NotFound."""
-    x, plan = await coordinator.live_or_ended(execution_id)
-    events: list[ExecutionEvent] = []
-    for event in JournalExpander(plan).feed(list(x.journal)):
-        if event.seq % _EVENTS_AT_ONCE == 0:
-            await asyncio.sleep(0)  # Blocking on a long history could cost the leadership.
-        if event.seq > after:
-            events.append(event)
-            if len(events) >= limit:
-                break
-    return events
-
-
-async def live_or_ended(coordinator: Coordinator, execution_id: str) -> tuple[Execution, ControlPlan]:
-    x = live_execution(coordinator, execution_id)
-    if x is not None:
-        return x, coordinator.replica.state.definitions[x.plan].plan
-    return await coordinator._ended(execution_id)
-
-
-async def events(
-    coordinator: Coordinator, execution_id: str, *, after: int = 0, stale: bool = False
-) -> AsyncIterator[ExecutionEvent]:
-    """Stream an execution's events (see `Engine`). With `stale`, this replica does not contact the leader first."""
-    await coordinator.read_barrier(stale=stale)
-    x, plan = await coordinator.live_or_ended(execution_id)
-    expansion = JournalExpander(plan)
-    restores = coordinator._restores
-    wake = asyncio.Event()
-    if not x.status:
-        coordinator._followers.setdefault(execution_id, []).append(wake)
-    try:
-        while True:
-            wake.clear()
-            _recheck_access(coordinator, x)
-            while x.plan != plan.hash:
-                x, plan = await coordinator.live_or_ended(execution_id)
-                expansion.switch_plan(plan)
-            journal = x.journal
-            for event in expansion.feed(journal):
-                if event.seq > after:
-                    yield event
-            if journal is not x.journal:
-                continue  # The execution was migrated in the meantime.
-            if x.status or coordinator._closing:
-                return
-            if expansion.entries_read == len(x.journal):
-                await wake.wait()
-            if restores != coordinator._restores:
-                restores = coordinator._restores
-                x, _ = await coordinator.live_or_ended(execution_id)
-    finally:
-        followers = coordinator._followers.get(execution_id, [])
-        if wake in followers:
-            followers.remove(wake)
-            if not followers:
-                del coordinator._followers[execution_id]
 
 
 def _cursor_number(cursor: str | None) -> int:

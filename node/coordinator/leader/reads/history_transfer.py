@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator
-from typing import TYPE_CHECKING
 
 import msgspec
 
+from node.coordinator.clock import ClusterClock
+from node.coordinator.replica import Replica
+from node.coordinator.settings import Settings
 from node.coordinator.state.state import encode_execution
 from node.coordinator.state.store.history_copy import (
     FetchPage,
@@ -19,83 +21,86 @@ from node.coordinator.state.store.history_copy import (
     requested_log_index,
     serve_page,
 )
+from node.coordinator.state.store.stores import Stores
 from node.coordinator.state.tables import encode as encode_control
 from node.errors import RequestInvalid, Unavailable
-
-if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
 
 log = logging.getLogger(__name__)
 
 
-def set_history_sources(coordinator: Coordinator, fetch_page: FetchPage, fetch_record: FetchRecord) -> None:
-    """Set the sources of missing history. Call this before `serve()`.
+class HistoryTransfer:
+    """Exchanges the records of ended executions with other nodes."""
 
-    `fetch_page` calls `history_page` on a node with a complete history. `fetch_record` calls `history_record` on any
-    node that has the record, and returns None if none does.
-    """
-    coordinator._copier = HistoryCopier(
-        coordinator.stores,
-        fetch_page,
-        coordinator.settings,
-        now=coordinator.cluster_clock.now,
-        sleep=asyncio.sleep,
-    )
-    coordinator.fetch_record = fetch_record
+    def __init__(
+        self, replica: Replica, stores: Stores, settings: Settings, cluster_clock: ClusterClock
+    ) -> None:
+        self._replica = replica
+        self._stores = stores
+        self._settings = settings
+        self._cluster_clock = cluster_clock
+        self.copier: HistoryCopier | None = None
+        self.fetch_record: FetchRecord | None = None
 
+    def set_sources(self, fetch_page: FetchPage, fetch_record: FetchRecord) -> None:
+        """Set the sources of missing history. Call this before `Coordinator.serve()`.
 
-async def history_page(coordinator: Coordinator, request: bytes) -> bytes:
-    """Return a page of history for another node. Raises Unavailable or RequestInvalid."""
-    try:
-        index = requested_log_index(request)
-        await wait_history(coordinator, index)
-        return await serve_page(request, coordinator.stores, coordinator.settings)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise RequestInvalid(f"not a request for a page of history: {error}", status=400) from error
+        `fetch_page` calls `page` on a node with a complete history. `fetch_record` calls `record` on any
+        node that has the record, and returns None if none does.
+        """
+        self.copier = HistoryCopier(
+            self._stores,
+            fetch_page,
+            self._settings,
+            now=self._cluster_clock.now,
+            sleep=asyncio.sleep,
+        )
+        self.fetch_record = fetch_record
 
+    async def page(self, request: bytes) -> bytes:
+        """Return a page of history for another node. Raises Unavailable or RequestInvalid."""
+        try:
+            index = requested_log_index(request)
+            await self.wait_stored(index)
+            return await serve_page(request, self._stores, self._settings)
+        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
+            raise RequestInvalid(f"not a request for a page of history: {error}", status=400) from error
 
-async def wait_history(coordinator: Coordinator, index: int) -> None:
-    """Wait until history.db has all executions that ended up to log entry `index`. Raises Unavailable."""
-    if coordinator.stores.history_index >= index:
-        return
-    if coordinator.replica.applied_index < index:
-        text = f"this node has applied entry {coordinator.replica.applied_index}, {index} is asked for"
-        raise Unavailable(text)
-    try:
-        async with asyncio.timeout(coordinator.settings.history_source_wait_s):
-            while coordinator.stores.history_index < index:
-                if coordinator.stores.is_flushing:
-                    await coordinator.stores.wait_flushed()
-                else:
-                    await coordinator.replica.flush()
-    except TimeoutError:
-        raise Unavailable("the store of this node is behind; ask again") from None
+    async def wait_stored(self, index: int) -> None:
+        """Wait until history.db has all executions that ended up to log entry `index`. Raises Unavailable."""
+        if self._stores.history_index >= index:
+            return
+        if self._replica.applied_index < index:
+            text = f"this node has applied entry {self._replica.applied_index}, {index} is asked for"
+            raise Unavailable(text)
+        try:
+            async with asyncio.timeout(self._settings.history_source_wait_s):
+                while self._stores.history_index < index:
+                    if self._stores.is_flushing:
+                        await self._stores.wait_flushed()
+                    else:
+                        await self._replica.flush()
+        except TimeoutError:
+            raise Unavailable("the store of this node is behind; ask again") from None
 
+    async def record(self, execution_id: str) -> bytes | None:
+        """Return the record of an ended execution for another node, or None if this node does not have it."""
+        ended = self._stores.ended_in_memory(execution_id)
+        if ended is not None:
+            return encode_record(encode_execution(ended.execution), encode_control(ended.definition.plan))
+        record = await self._stores.read_history(lambda history: history.record(execution_id))
+        return encode_record(*record) if record is not None else None
 
-async def history_record(coordinator: Coordinator, execution_id: str) -> bytes | None:
-    """Return the record of an ended execution for another node, or None if this node does not have it."""
-    ended = coordinator.stores.ended_in_memory(execution_id)
-    if ended is not None:
-        return encode_record(encode_execution(ended.execution), encode_control(ended.definition.plan))
-    record = await coordinator.stores.read_history(lambda history: history.record(execution_id))
-    return encode_record(*record) if record is not None else None
+    async def stream_page(self, caller: str, request: bytes) -> AsyncIterator[bytes]:
+        """Stream `page` in frame-sized chunks. This is a handler for node.peers.rpc."""
+        for chunk in chunks_of(await self.page(request)):
+            yield chunk
 
+    async def stream_record(self, caller: str, execution_id: bytes) -> AsyncIterator[bytes]:
+        """Stream `record` in chunks. The stream is empty if there is no record."""
+        for chunk in chunks_of(await self.record(execution_id.decode("utf-8", "replace")) or b""):
+            yield chunk
 
-async def stream_history_page(coordinator: Coordinator, caller: str, request: bytes) -> AsyncIterator[bytes]:
-    """Stream `history_page` in frame-sized chunks. This is a handler for node.peers.rpc."""
-    for chunk in chunks_of(await coordinator.history_page(request)):
-        yield chunk
-
-
-async def stream_history_record(
-    coordinator: Coordinator, caller: str, execution_id: bytes
-) -> AsyncIterator[bytes]:
-    """Stream `history_record` in chunks. The stream is empty if there is no record."""
-    for chunk in chunks_of(await coordinator.history_record(execution_id.decode("utf-8", "replace")) or b""):
-        yield chunk
-
-
-async def give_up_missing_history(coordinator: Coordinator) -> None:
-    """Treat the history as complete despite its gap. An operator does this when no node has the missing part."""
-    log.warning("missing history is given up", extra={"event": "coordinator.history_given_up"})
-    await coordinator.stores.close_gap()
+    async def give_up_missing(self) -> None:
+        """Treat the history as complete despite its gap. An operator does this when no node has the missing part."""
+        log.warning("missing history is given up", extra={"event": "coordinator.history_given_up"})
+        await self._stores.close_gap()

@@ -28,7 +28,7 @@ from node.values.references import REFERENCE_MARKER, fields_of, text_of_element
 from node.worker.messages import TaskKeys
 
 if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.leader.operations.signal_cipher import SignalEncryption
 
 __all__ = [
     "InboundEncryption",
@@ -66,19 +66,18 @@ class InboundEncryption(Struct, frozen=True, array_like=True):
 
 
 async def check_classification(
-    coordinator: Coordinator, tenant: str, classification: WorkflowClassification
+    state: State, encryption: SignalEncryption | None, tenant: str, classification: WorkflowClassification
 ) -> None:
     """Raise RequestInvalid if a data class is unknown or there is no master key, so that the workflow could
     not run.
     """
     for name in classes_in(classification):
-        if coordinator.state.classes.named(tenant, name) is None:
+        if state.classes.named(tenant, name) is None:
             raise RequestInvalid(
                 f"there is no class {name!r}: take personal, payment or health, or make it by `thaiyyal-node data "
                 f"class put {name}`",
                 code="class_unknown",
             )
-    encryption = coordinator.signals.encryption
     if encryption is None:
         text = "what has a `class` or a `subject` is sealed: run it on a node with a master key"
         raise RequestInvalid(text, code="master_key_needed", status=409)
@@ -86,7 +85,8 @@ async def check_classification(
 
 
 async def check_inputs_encrypted(
-    coordinator: Coordinator,
+    state: State,
+    encryption: SignalEncryption | None,
     tenant: str,
     classification: WorkflowClassification | None,
     by: WorkflowClassification | None,
@@ -94,7 +94,7 @@ async def check_inputs_encrypted(
     """Raise RequestInvalid unless `by`, the classification used to encrypt the inputs, is the current one."""
     if classification != by:
         if classification is not None:
-            await check_classification(coordinator, tenant, classification)
+            await check_classification(state, encryption, tenant, classification)
         raise _classification_changed()
 
 

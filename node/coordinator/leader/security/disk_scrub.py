@@ -26,8 +26,8 @@ async def scrub(coordinator: Coordinator, *, wait_s: float = _WAIT_S) -> None:
     """
     replica = coordinator.replica
     async with coordinator._scrubbing:
-        journal = coordinator._log
-        if journal is None or coordinator._closing:
+        journal = coordinator.commands.raft
+        if journal is None or coordinator.commands.is_closed:
             raise Unavailable("the engine is starting or stopping")
         index = replica.applied_index
         await replica.wait_durable(wait_s)

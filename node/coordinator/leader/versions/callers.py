@@ -7,11 +7,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Mapping
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from node.authorization.evaluator import PolicyResource
+from node.coordinator.definition_cache import DefinitionCache
 from node.coordinator.engine import BrokenCaller, Compatibility
 from node.coordinator.leader.chunked_scan import scan_in_chunks
+from node.coordinator.leader.security.authorizer import Authorizer
+from node.coordinator.replica import Replica
 from node.coordinator.state.state import Execution, State, StoredDefinition
 from node.errors import Problem, RequestInvalid
 from node.language.versions.calls import (
@@ -25,10 +28,6 @@ from node.language.versions.fingerprint import parse_definition_json
 from node.tenants import key_of, name_of
 from thaiyyal.api.workflows.names import LIVE
 
-if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
-
-
 callers_named_max: Final = 100
 """Maximum number of broken callers that a response lists. The rest are only counted."""
 
@@ -41,41 +40,133 @@ class WorkflowCaller(NamedTuple):
     call: SubWorkflowCall
 
 
-async def assess_compatibility(
-    leader: Coordinator, tenant: str, workflow_id: str, label: str, *, before: bytes, after: bytes
-) -> Compatibility:
-    """Return how the callers of a label are affected if its definition changes from `before` to `after`."""
-    changes = await leader._definitions.offload(
-        len(before) + len(after),
-        lambda: input_changes(parse_definition_json(before), parse_definition_json(after)),
-    )
-    if not changes.required and not changes.gone:
-        return Compatibility()
-    broken = [
-        BrokenCaller(each.who, each.workflow_id, each.call.step, why, surely_fails(each.call, changes))
-        for each in await callers_of(leader, tenant, workflow_id, label)
-        if each.workflow_id != workflow_id and (why := describe_breakage(each.call, changes))
-    ]
-    return visible_compatibility(leader, broken, changes.required, changes.gone)
+class CallerFinder:
+    """Searches the stored definitions and table rows for calls to a workflow."""
 
+    def __init__(self, replica: Replica, authorizer: Authorizer, definition_cache: DefinitionCache) -> None:
+        self._replica = replica
+        self._authorizer = authorizer
+        self._definition_cache = definition_cache
 
-def visible_compatibility(
-    leader: Coordinator,
-    broken: list[BrokenCaller],
-    required: tuple[str, ...] = (),
-    gone: tuple[str, ...] = (),
-) -> Compatibility:
-    """Build the compatibility report. Workflows that the user may not read are counted but not named."""
-    visible = [
-        each
-        for each in broken
-        if not each.workflow_id or leader.authorizer.may_read(PolicyResource("Workflow", each.workflow_id))
-    ]
-    named = sorted(visible, key=lambda each: (not each.is_certain, each.caller, each.step))[
-        :callers_named_max
-    ]
-    unnamed = sum(each.is_certain for each in broken) - sum(each.is_certain for each in named)
-    return Compatibility(required, gone, tuple(named), unnamed)
+    async def assess_compatibility(
+        self, tenant: str, workflow_id: str, label: str, *, before: bytes, after: bytes
+    ) -> Compatibility:
+        """Return how the callers of a label are affected if its definition changes from `before` to `after`."""
+        changes = await self._definition_cache.offload(
+            len(before) + len(after),
+            lambda: input_changes(parse_definition_json(before), parse_definition_json(after)),
+        )
+        if not changes.required and not changes.gone:
+            return Compatibility()
+        broken = [
+            BrokenCaller(each.who, each.workflow_id, each.call.step, why, surely_fails(each.call, changes))
+            for each in await self.callers_of(tenant, workflow_id, label)
+            if each.workflow_id != workflow_id and (why := describe_breakage(each.call, changes))
+        ]
+        return self.visible_compatibility(broken, changes.required, changes.gone)
+
+    def visible_compatibility(
+        self, broken: list[BrokenCaller], required: tuple[str, ...] = (), gone: tuple[str, ...] = ()
+    ) -> Compatibility:
+        """Build the compatibility report. Workflows that the user may not read are counted but not named."""
+        visible = [
+            each
+            for each in broken
+            if not each.workflow_id or self._authorizer.may_read(PolicyResource("Workflow", each.workflow_id))
+        ]
+        named = sorted(visible, key=lambda each: (not each.is_certain, each.caller, each.step))[
+            :callers_named_max
+        ]
+        unnamed = sum(each.is_certain for each in broken) - sum(each.is_certain for each in named)
+        return Compatibility(required, gone, tuple(named), unnamed)
+
+    async def callers_of(self, tenant: str, workflow_id: str, label: str) -> list[WorkflowCaller]:
+        """Return the rows and labelled versions that start the workflow by this label."""
+        found = await self._all_callers(tenant, workflow_id)
+        return [each for each in found if (each.call.pin or LIVE) == label]
+
+    async def is_called(self, tenant: str, workflow_id: str) -> bool:
+        """Return whether a step of any labelled version starts the workflow, by any label or version number."""
+        return any(each.workflow_id for each in await self._all_callers(tenant, workflow_id))
+
+    async def _all_callers(self, tenant: str, workflow_id: str) -> list[WorkflowCaller]:
+        state = self._replica.state
+        found = _row_callers(state, tenant, workflow_id)
+        async for key, workflow in scan_in_chunks(state.workflows.items()):
+            owner, id = name_of(key)
+            if owner != tenant or state.workflows.get(key) is not workflow:
+                continue
+            started = [
+                (number, state.definitions[workflow[number].plan]) for number in workflow.labelled_versions()
+            ]
+            for number, definition in started:
+                found += [
+                    WorkflowCaller(f"{id}@{number}", id, call)
+                    for call in await self._calls(definition, workflow_id)
+                ]
+        return found
+
+    async def versions_in_use(self, tenant: str, workflow_id: str) -> set[int]:
+        """Return the versions that are running, or that a row, a version or a live execution starts by number."""
+        state = self._replica.state
+        calls = [each.call for each in _row_callers(state, tenant, workflow_id)]
+        used, plans = set(), set()
+        async for x in scan_in_chunks(state.executions.values()):
+            if x.tenant == tenant:
+                plans.add(x.plan)
+                if x.workflow_id == workflow_id and x.workflow_version:
+                    used.add(x.workflow_version)
+        async for key, workflow in scan_in_chunks(state.workflows.items()):
+            if name_of(key)[0] == tenant:
+                plans.update([version.plan for version in workflow.versions])
+        async for plan in scan_in_chunks(plans):
+            if (definition := state.definitions.get(plan)) is not None:
+                calls += await self._calls(definition, workflow_id)
+        return used | {call.pin for call in calls if isinstance(call.pin, int)}
+
+    async def callers_by_number(
+        self, removed: Mapping[str, Collection[int]]
+    ) -> list[tuple[str, WorkflowCaller]]:
+        """Return the rows, live executions and other versions that start a version in `removed`, with their tenants.
+
+        `removed` maps workflow keys to version numbers.
+        """
+        state, tenants = self._replica.state, {name_of(key)[0] for key in removed}
+        plans: dict[tuple[str, bytes], tuple[str, str]] = {}
+        async for x in scan_in_chunks(state.executions.values()):
+            plans[x.tenant, x.plan] = f"execution {x.id}", x.workflow_id
+        async for key, workflow in scan_in_chunks(state.workflows.items()):
+            tenant, id = name_of(key)
+            for each in workflow.versions:
+                if each.version not in removed.get(key, ()):
+                    plans[tenant, each.plan] = f"workflow {id}@{each.version}", id
+        found = [
+            (tenant, WorkflowCaller(who, "", call))
+            for tenant in sorted(tenants)
+            for rows in (*state.more.values(), state.budgets)
+            for who, call in rows.calls(tenant)
+        ]
+        async for (tenant, plan), (who, id) in scan_in_chunks(plans.items()):
+            if tenant in tenants and (definition := state.definitions.get(plan)) is not None:
+                found += [
+                    (tenant, WorkflowCaller(who, id, call)) for call in await self._calls(definition, "")
+                ]
+        return [
+            (tenant, each)
+            for tenant, each in found
+            if each.call.pin in removed.get(key_of(tenant, each.call.workflow_id), ())
+        ]
+
+    async def _calls(self, definition: StoredDefinition, workflow_id: str) -> list[SubWorkflowCall]:
+        """Return the definition's calls to the workflow, or all of its calls if `workflow_id` is ""."""
+        payload = definition.payload
+        if "sub_workflow" not in definition.plan.step_types or workflow_id.encode() not in payload:
+            return []
+        await asyncio.sleep(0)
+        calls = await self._definition_cache.offload(
+            len(payload), lambda: find_sub_workflow_calls(parse_definition_json(payload))
+        )
+        return [call for call in calls if workflow_id in ("", call.workflow_id)]
 
 
 def check_no_broken_callers(found: Compatibility) -> None:
@@ -95,88 +186,6 @@ def check_no_broken_callers(found: Compatibility) -> None:
         raise RequestInvalid(text, code="callers_break", status=409, problems=problems)
 
 
-async def callers_of(leader: Coordinator, tenant: str, workflow_id: str, label: str) -> list[WorkflowCaller]:
-    """Return the rows and labelled versions that start the workflow by this label."""
-    found = await _all_callers(leader, tenant, workflow_id)
-    return [each for each in found if (each.call.pin or LIVE) == label]
-
-
-async def is_called(leader: Coordinator, tenant: str, workflow_id: str) -> bool:
-    """Return whether a step of any labelled version starts the workflow, by any label or version number."""
-    return any(each.workflow_id for each in await _all_callers(leader, tenant, workflow_id))
-
-
-async def _all_callers(leader: Coordinator, tenant: str, workflow_id: str) -> list[WorkflowCaller]:
-    state = leader.state
-    found = _row_callers(state, tenant, workflow_id)
-    async for key, workflow in scan_in_chunks(state.workflows.items()):
-        owner, id = name_of(key)
-        if owner != tenant or state.workflows.get(key) is not workflow:
-            continue
-        started = [
-            (number, state.definitions[workflow[number].plan]) for number in workflow.labelled_versions()
-        ]
-        for number, definition in started:
-            found += [
-                WorkflowCaller(f"{id}@{number}", id, call)
-                for call in await _calls(leader, definition, workflow_id)
-            ]
-    return found
-
-
-async def versions_in_use(leader: Coordinator, tenant: str, workflow_id: str) -> set[int]:
-    """Return the versions that are running, or that a row, a version or a live execution starts by number."""
-    state = leader.state
-    calls = [each.call for each in _row_callers(state, tenant, workflow_id)]
-    used, plans = set(), set()
-    async for x in scan_in_chunks(state.executions.values()):
-        if x.tenant == tenant:
-            plans.add(x.plan)
-            if x.workflow_id == workflow_id and x.workflow_version:
-                used.add(x.workflow_version)
-    async for key, workflow in scan_in_chunks(state.workflows.items()):
-        if name_of(key)[0] == tenant:
-            plans.update([version.plan for version in workflow.versions])
-    async for plan in scan_in_chunks(plans):
-        if (definition := state.definitions.get(plan)) is not None:
-            calls += await _calls(leader, definition, workflow_id)
-    return used | {call.pin for call in calls if isinstance(call.pin, int)}
-
-
-async def callers_by_number(
-    leader: Coordinator, removed: Mapping[str, Collection[int]]
-) -> list[tuple[str, WorkflowCaller]]:
-    """Return the rows, live executions and other versions that start a version in `removed`, with their tenants.
-
-    `removed` maps workflow keys to version numbers.
-    """
-    state, tenants = leader.state, {name_of(key)[0] for key in removed}
-    plans: dict[tuple[str, bytes], tuple[str, str]] = {}
-    async for x in scan_in_chunks(state.executions.values()):
-        plans[x.tenant, x.plan] = f"execution {x.id}", x.workflow_id
-    async for key, workflow in scan_in_chunks(state.workflows.items()):
-        tenant, id = name_of(key)
-        for each in workflow.versions:
-            if each.version not in removed.get(key, ()):
-                plans[tenant, each.plan] = f"workflow {id}@{each.version}", id
-    found = [
-        (tenant, WorkflowCaller(who, "", call))
-        for tenant in sorted(tenants)
-        for rows in (*state.more.values(), state.budgets)
-        for who, call in rows.calls(tenant)
-    ]
-    async for (tenant, plan), (who, id) in scan_in_chunks(plans.items()):
-        if tenant in tenants and (definition := state.definitions.get(plan)) is not None:
-            found += [
-                (tenant, WorkflowCaller(who, id, call)) for call in await _calls(leader, definition, "")
-            ]
-    return [
-        (tenant, each)
-        for tenant, each in found
-        if each.call.pin in removed.get(key_of(tenant, each.call.workflow_id), ())
-    ]
-
-
 async def live_executions_of(state: State, tenant: str, workflow_id: str) -> list[Execution]:
     """Return the live executions of the workflow's registered versions, oldest first."""
     return [
@@ -189,17 +198,3 @@ async def live_executions_of(state: State, tenant: str, workflow_id: str) -> lis
 def _row_callers(state: State, tenant: str, workflow_id: str) -> list[WorkflowCaller]:
     calls = [each for rows in (*state.more.values(), state.budgets) for each in rows.calls(tenant)]
     return [WorkflowCaller(who, "", call) for who, call in calls if call.workflow_id == workflow_id]
-
-
-async def _calls(
-    leader: Coordinator, definition: StoredDefinition, workflow_id: str
-) -> list[SubWorkflowCall]:
-    """Return the definition's calls to the workflow, or all of its calls if `workflow_id` is ""."""
-    payload = definition.payload
-    if "sub_workflow" not in definition.plan.step_types or workflow_id.encode() not in payload:
-        return []
-    await asyncio.sleep(0)
-    calls = await leader._definitions.offload(
-        len(payload), lambda: find_sub_workflow_calls(parse_definition_json(payload))
-    )
-    return [call for call in calls if workflow_id in ("", call.workflow_id)]

@@ -11,10 +11,7 @@ from node.caller import DRY_RUN, acting_as, current_caller
 from node.coordinator.engine import BrokenCaller, Compatibility
 from node.coordinator.leader.pending_call import refusal_error
 from node.coordinator.leader.versions.callers import (
-    assess_compatibility,
-    callers_of,
     check_no_broken_callers,
-    visible_compatibility,
 )
 from node.coordinator.leader.versions.node_requirements import check_nodes_available
 from node.coordinator.leader.versions.registry import displayed_version, find_registered
@@ -89,11 +86,12 @@ class LabelMove:
             return Compatibility()
         if self.to:
             before, after = version_payload(leader, id, command.seen_at), version_payload(leader, id, self.to)
-            found = await assess_compatibility(leader, own_tenant(), id, label, before=before, after=after)
+            found = await leader.callers.assess_compatibility(
+                own_tenant(), id, label, before=before, after=after
+            )
         else:
-            callers = await callers_of(leader, own_tenant(), id, label)
-            found = visible_compatibility(
-                leader,
+            callers = await leader.callers.callers_of(own_tenant(), id, label)
+            found = leader.callers.visible_compatibility(
                 [BrokenCaller(who, own, call.step, f"starts {id}@{label}") for who, own, call in callers],
             )
         if not force:

@@ -4,28 +4,31 @@ from __future__ import annotations
 
 import dataclasses
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from node.authorization.evaluator import INLINE_WORKFLOW
-from node.authorization.permissions import Permission
-from node.caller import Caller, acting_as, current_caller
-from node.coordinator.compiler import HAS_ANALYTICS_STEP
-from node.coordinator.definition_cache import CompiledDefinition, FeatureRequirement
+from node.caller import acting_as, current_caller
+from node.coordinator.definition_cache import CompiledDefinition, DefinitionCache
 from node.coordinator.engine import Compatibility, RegistrationOptions, VersionStatus, WorkflowView
-from node.coordinator.leader.security.authorizer import workflow_of
+from node.coordinator.leader.command_log import CommandLog
+from node.coordinator.leader.operations.signal_cipher import SignalCipher
+from node.coordinator.leader.security.authorizer import Authorizer, workflow_of
 from node.coordinator.leader.security.classification import check_classification, classification_of
 from node.coordinator.leader.versions.callers import (
-    assess_compatibility,
+    CallerFinder,
     check_no_broken_callers,
-    versions_in_use,
 )
-from node.coordinator.leader.versions.remote_python_steps import fit_to_target_nodes
+from node.coordinator.leader.versions.definition_checks import (
+    check_analytics_access,
+    check_declared_classification,
+    check_feature_levels,
+)
+from node.coordinator.leader.versions.definition_store import DefinitionStore
 from node.coordinator.oversized_steps import find_oversized_steps, member_resources_of, warnings_max
+from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.run.commands.workflows import RegistrationDetails
-from node.coordinator.run.lifecycle.classification import predates_classification
+from node.coordinator.settings import Settings
 from node.coordinator.shared_keys import shared_key_warnings
 from node.coordinator.state.resources.releases import SHARE_SCALE
 from node.coordinator.state.resources.workflows import (
@@ -37,10 +40,9 @@ from node.coordinator.state.resources.workflows import (
 )
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import encode
-from node.errors import Conflict, Forbidden, NotFound, Problem, RequestInvalid, ThaiyyalError, Unavailable
+from node.errors import Conflict, NotFound, Problem, RequestInvalid, ThaiyyalError
 from node.feature_levels import (
     CLASSIFICATION_LEVEL,
-    CONNECTIONS_LEVEL,
     DRAFTS_LEVEL,
     LABELS_LEVEL,
     LEVEL_0_23,
@@ -58,107 +60,255 @@ from node.values.classified_inputs import classes_in
 from node.values.input_binding import bind_opaque_inputs
 from thaiyyal.api.workflows.names import LIVE, VersionPin
 
-if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
-
 _PACKAGES_MAX = 200  # The most packages that a cluster can have.
 
 
-async def register_workflow(
-    coordinator: Coordinator,
-    *,
-    workflow_id: str,
-    payload: bytes,
-    name: str = "",
-    description: str = "",
-    if_version: int | None = None,
-    if_hash: str | None = None,
-    signers: tuple[str, ...] = (),
-    options: RegistrationOptions | None = None,
-    key: str = "",
-) -> WorkflowView:
-    """Register a workflow. An equivalent definition does not create a new version.
+class WorkflowRegistry:
+    """Manages the registered workflows of the caller's tenant."""
 
-    `signers` are those whose signatures over the id and payload the leader has verified. Signers that the caller merely
-    claims are ignored.
-    """
-    caller = current_caller()
-    with acting_as(caller and replace(caller, signers=signers)):
-        coordinator.authorizer.check_workflow(workflow_id)
-    options = options or RegistrationOptions()
-    if options.hold or options.from_file:
-        coordinator.check_level(LABELS_LEVEL)
-    if signers:
-        coordinator.check_level(SIGNED_WORKFLOWS_LEVEL)
-    compiled = await coordinator._definitions.compiled(payload)
-    check_feature_levels(coordinator, compiled)
-    if (
-        coordinator.state.level >= PACKAGES_LEVEL
-        and compiled.control.level == 1
-        and b'"packages"' in compiled.payload
-    ):
-        for pin in await coordinator._definitions.offload(len(payload), lambda: _required_packages(compiled)):
-            if pin not in coordinator.state.packages:
-                raise Conflict(missing_package_message(pin))
-    written = _without_stored_facts(coordinator.state, workflow_id, compiled)
-    check_declared_classification(
-        coordinator,
-        own_tenant(),
-        workflow_id if coordinator.state.level < CLASSIFICATION_LEVEL else "",
-        written,
-    )
-    if (
-        classification := classification_of(coordinator.state, own_tenant(), "", compiled.control)
-    ) is not None:
-        await check_classification(coordinator, own_tenant(), classification)
-        _check_class_count(coordinator.state, workflow_id, compiled.plan, classification)
-    if caller is not None and caller.asks:
-        coordinator.authorizer.check_sub_workflows(caller, workflow_id, compiled)
-        check_analytics_access(coordinator, caller, compiled)
-    row = key_of(own_tenant(), workflow_id)
-    details = (
-        await _registration_details(coordinator, row, compiled, options, key)
-        if coordinator.state.level >= LABELS_LEVEL
-        else None
-    )
-    command = c.RegisterWorkflow(row, compiled.plan, name, description, if_version, if_hash, signers, details)
-    if why := command.conflict_reason(coordinator.state.workflows.get(row)):
-        raise Conflict(why)
-    found = await _compatibility_with_live(coordinator, command, compiled, options)
-    if coordinator.cluster_level() < DRAFTS_LEVEL:  # Older replicas cannot read these fields.
-        command = replace(command, if_version=None, if_hash=None)
-    first = definition_to_put(coordinator, compiled)
-    size = 0 if first is None else len(first.payload) + len(first.control)
-    try:
-        version: StoredVersion = await coordinator.propose(
-            command, size=size + len(encode(command)), first=first
-        )
-    except ThaiyyalError:
-        for pin in compiled.control.packages:
-            if pin not in coordinator.state.packages:  # It was removed in the meantime.
-                raise Conflict(missing_package_message(pin)) from None
-        raise
-    # The same log entry may have deleted it.
-    workflow = coordinator.state.workflows.get(row) or StoredWorkflow([version], {})
-    view = _view(coordinator.state, workflow_id, workflow, version, payload=True)
-    if len(workflow.versions) > versions_max and details is not None:
-        await _drop_oldest(coordinator, row, workflow, version)
-    # Includes the effects that other nodes declare.
-    stored = coordinator.state.definitions.get(compiled.plan)
-    capacities = member_resources_of(coordinator.state.membership.members.values())
-    warnings = [
-        text for _, _, text in find_oversized_steps(stored.plan if stored else compiled.control, capacities)
-    ]
-    if coordinator.state.level >= LEVEL_0_23:  # the advice is to add `scope`, which needs this level
-        warnings += shared_key_warnings(
-            coordinator.state,
+    def __init__(
+        self,
+        *,
+        replica: Replica,
+        settings: Settings,
+        commands: CommandLog,
+        authorizer: Authorizer,
+        definition_cache: DefinitionCache,
+        definitions: DefinitionStore,
+        callers: CallerFinder,
+        signal_cipher: SignalCipher,
+    ) -> None:
+        self._replica = replica
+        self._settings = settings
+        self._commands = commands
+        self._authorizer = authorizer
+        self._definition_cache = definition_cache
+        self._definitions = definitions
+        self._callers = callers
+        self._signal_cipher = signal_cipher
+
+    async def register(
+        self,
+        *,
+        workflow_id: str,
+        payload: bytes,
+        name: str = "",
+        description: str = "",
+        if_version: int | None = None,
+        if_hash: str | None = None,
+        signers: tuple[str, ...] = (),
+        options: RegistrationOptions | None = None,
+        key: str = "",
+    ) -> WorkflowView:
+        """Register a workflow. An equivalent definition does not create a new version.
+
+        `signers` are those whose signatures over the id and payload the leader has verified. Signers that the caller
+        merely claims are ignored.
+        """
+        caller = current_caller()
+        with acting_as(caller and replace(caller, signers=signers)):
+            self._authorizer.check_workflow(workflow_id)
+        options = options or RegistrationOptions()
+        if options.hold or options.from_file:
+            self._commands.check_level(LABELS_LEVEL)
+        if signers:
+            self._commands.check_level(SIGNED_WORKFLOWS_LEVEL)
+        compiled = await self._definition_cache.compiled(payload)
+        check_feature_levels(self._replica.state, compiled)
+        if (
+            self._replica.state.level >= PACKAGES_LEVEL
+            and compiled.control.level == 1
+            and b'"packages"' in compiled.payload
+        ):
+            for pin in await self._definition_cache.offload(
+                len(payload), lambda: _required_packages(compiled)
+            ):
+                if pin not in self._replica.state.packages:
+                    raise Conflict(missing_package_message(pin))
+        written = _without_stored_facts(self._replica.state, workflow_id, compiled)
+        check_declared_classification(
+            self._replica.state,
             own_tenant(),
-            workflow_id,
-            compiled.control,
-            lambda id: coordinator.authorizer.may_read(workflow_of(id)),
+            workflow_id if self._replica.state.level < CLASSIFICATION_LEVEL else "",
+            written,
         )
-    warnings += await coordinator._definitions.offload(len(payload), lambda: _type_warnings(compiled))
-    return replace(view, compatibility=found, warnings=tuple(warnings))
+        if (
+            classification := classification_of(self._replica.state, own_tenant(), "", compiled.control)
+        ) is not None:
+            await check_classification(
+                self._replica.state, self._signal_cipher.encryption, own_tenant(), classification
+            )
+            _check_class_count(self._replica.state, workflow_id, compiled.plan, classification)
+        if caller is not None and caller.asks:
+            self._authorizer.check_sub_workflows(caller, workflow_id, compiled)
+            check_analytics_access(self._authorizer, caller, compiled)
+        row = key_of(own_tenant(), workflow_id)
+        details = (
+            await self._registration_details(row, compiled, options, key)
+            if self._replica.state.level >= LABELS_LEVEL
+            else None
+        )
+        command = c.RegisterWorkflow(
+            row, compiled.plan, name, description, if_version, if_hash, signers, details
+        )
+        if why := command.conflict_reason(self._replica.state.workflows.get(row)):
+            raise Conflict(why)
+        found = await self._compatibility_with_live(command, compiled, options)
+        if self._replica.state.level < DRAFTS_LEVEL:  # Older replicas cannot read these fields.
+            command = replace(command, if_version=None, if_hash=None)
+        first = self._definitions.command_to_put(compiled)
+        size = 0 if first is None else len(first.payload) + len(first.control)
+        try:
+            version: StoredVersion = await self._commands.propose(
+                command, size=size + len(encode(command)), first=first
+            )
+        except ThaiyyalError:
+            for pin in compiled.control.packages:
+                if pin not in self._replica.state.packages:  # It was removed in the meantime.
+                    raise Conflict(missing_package_message(pin)) from None
+            raise
+        # The same log entry may have deleted it.
+        workflow = self._replica.state.workflows.get(row) or StoredWorkflow([version], {})
+        view = _view(self._replica.state, workflow_id, workflow, version, payload=True)
+        if len(workflow.versions) > versions_max and details is not None:
+            await self._drop_oldest(row, workflow, version)
+        # Includes the effects that other nodes declare.
+        stored = self._replica.state.definitions.get(compiled.plan)
+        capacities = member_resources_of(self._replica.state.membership.members.values())
+        warnings = [
+            text
+            for _, _, text in find_oversized_steps(stored.plan if stored else compiled.control, capacities)
+        ]
+        if self._replica.state.level >= LEVEL_0_23:  # the advice is to add `scope`, which needs this level
+            warnings += shared_key_warnings(
+                self._replica.state,
+                own_tenant(),
+                workflow_id,
+                compiled.control,
+                lambda id: self._authorizer.may_read(workflow_of(id)),
+            )
+        warnings += await self._definition_cache.offload(len(payload), lambda: _type_warnings(compiled))
+        return replace(view, compatibility=found, warnings=tuple(warnings))
+
+    async def _registration_details(
+        self, row: str, compiled: CompiledDefinition, options: RegistrationOptions, key: str
+    ) -> RegistrationDetails:
+        state, workflow = self._replica.state, self._replica.state.workflows.get(row)
+        versions = workflow.versions if workflow is not None else []
+        older = {each.plan: state.definitions[each.plan].payload for each in versions if not each.meaning}
+        meaning, meanings = await self._definition_cache.offload(
+            len(compiled.payload) + sum(map(len, older.values())),
+            lambda: (
+                definition_fingerprint(compiled.payload),
+                {plan: definition_fingerprint(payload) for plan, payload in older.items()},
+            ),
+        )
+        return RegistrationDetails(
+            meaning,
+            meanings,
+            options.hold,
+            options.from_file,
+            MoveAuthor(self._commands.caller_names("")[0], options.reason, key),
+        )
+
+    async def _compatibility_with_live(
+        self, command: c.RegisterWorkflow, compiled: CompiledDefinition, options: RegistrationOptions
+    ) -> Compatibility:
+        """Compare the definition with `live`. With `check_callers`, raise RequestInvalid if a caller would break."""
+        workflow = self._replica.state.workflows.get(command.workflow_id)
+        known = command.matching_version(workflow)
+        if workflow is None or LIVE not in workflow.effective_labels or known is workflow.current:
+            return Compatibility()
+        before = self._replica.state.definitions[workflow.current.plan].payload
+        found = await self._callers.assess_compatibility(
+            *name_of(command.workflow_id), LIVE, before=before, after=compiled.payload
+        )
+        if options.check_callers and not options.hold and not (known is not None and known.is_rolled_back):
+            check_no_broken_callers(found)
+        return found
+
+    async def _drop_oldest(self, row: str, workflow: StoredWorkflow, registered: StoredVersion) -> None:
+        needed = (
+            await self._callers.versions_in_use(*name_of(row))
+            | workflow.required_versions()
+            | {registered.version}
+        )
+        free = [each.version for each in workflow.versions if each.version not in needed]
+        if dropped := free[: max(len(workflow.versions) - versions_max, 0)]:
+            # The registration has succeeded, and the next one retries this.
+            with (
+                acting_as(None),
+                suppress(ThaiyyalError),
+            ):
+                await self._commands.propose(c.DropVersions(row, dropped), size=9 * len(dropped))
+
+    def get(self, workflow_id: str, version: VersionPin = None, *, or_lower: bool = False) -> WorkflowView:
+        """Return a version of a workflow, by default the current one. Raises NotFound.
+
+        A label with a running release resolves to its old version. With `or_lower`, a deleted version number resolves
+        to the next lower one.
+        """
+        self._authorizer.check_workflow(workflow_id)
+        workflow = find_registered(self._replica.state, own_tenant(), workflow_id)
+        if or_lower and isinstance(version, int):
+            version = max(
+                (each.version for each in workflow.versions if each.version <= version), default=version
+            )
+        return _view(
+            self._replica.state,
+            workflow_id,
+            workflow,
+            displayed_version(workflow, workflow_id, version),
+            payload=True,
+        )
+
+    def page(self, *, limit: int = 100, cursor: str | None = None) -> tuple[list[WorkflowView], str | None]:
+        """Return a page of workflows at their current version, sorted by id, and the next cursor."""
+        state = self._replica.state
+        limit = max(1, min(limit, self._settings.list_limit_max))
+        own = own_tenant()
+        stored = ((key, *name_of(key)) for key in state.workflows)
+        names = sorted(
+            name for _, tenant, name in stored if tenant == own and (cursor is None or name > cursor)
+        )
+        sees = self._authorizer.visibility_filter()
+        if sees is not None:
+            names = [name for name in names if sees(name)]
+        page = names[:limit]
+        views = []
+        for name in page:
+            workflow = state.workflows[key_of(own, name)]
+            views.append(_view(state, name, workflow, workflow.current, payload=False))
+        return views, page[-1] if len(names) > limit else None
+
+    async def delete(self, workflow_id: str) -> None:
+        """Delete a workflow. Its executions continue to run. Raises NotFound."""
+        self._authorizer.check_workflow(workflow_id)
+        await self._commands.propose(c.DeleteWorkflow(key_of(own_tenant(), workflow_id)))
+
+    def version_for_start(self, tenant: str, workflow_id: str, version: VersionPin) -> StoredVersion:
+        """Return the version that a start would run. Raises NotFound.
+
+        During a release, this is the old version for as long as that gets any starts.
+        """
+        return _resolve_version(
+            find_registered(self._replica.state, tenant, workflow_id), workflow_id, version, SHARE_SCALE - 1
+        )
+
+    async def check_inputs(
+        self, tenant: str, workflow_id: str, number: VersionPin, inputs: bytes | None
+    ) -> None:
+        """Raise NotFound or RequestInvalid if a start with these inputs would, on either version of a release."""
+        sides = find_registered(self._replica.state, tenant, workflow_id).versions_for(number)
+        for side in sides or [self.version_for_start(tenant, workflow_id, number)]:
+            compiled = await self.compiled_version(side)
+            if compiled.bind is not None:
+                bind_opaque_inputs(compiled.bind, inputs)
+
+    async def compiled_version(self, version: StoredVersion) -> CompiledDefinition:
+        """Return the version's compiled definition."""
+        payload = self._replica.state.definitions[version.plan].payload
+        return await self._definition_cache.compiled(payload, version.plan)
 
 
 def _type_warnings(compiled: CompiledDefinition) -> list[str]:
@@ -180,66 +330,6 @@ def _required_packages(compiled: CompiledDefinition) -> list[str]:
     names = {each.partition(".")[0].replace("_", "-") for each in unknown}
     pins = declared_pins_in(compiled.payload)[:_PACKAGES_MAX] if names else []
     return [pin for pin in pins if any(name in pin for name in names)]
-
-
-async def _registration_details(
-    coordinator: Coordinator, row: str, compiled: CompiledDefinition, options: RegistrationOptions, key: str
-) -> RegistrationDetails:
-    state, workflow = coordinator.state, coordinator.state.workflows.get(row)
-    versions = workflow.versions if workflow is not None else []
-    older = {each.plan: state.definitions[each.plan].payload for each in versions if not each.meaning}
-    meaning, meanings = await coordinator._definitions.offload(
-        len(compiled.payload) + sum(map(len, older.values())),
-        lambda: (
-            definition_fingerprint(compiled.payload),
-            {plan: definition_fingerprint(payload) for plan, payload in older.items()},
-        ),
-    )
-    return RegistrationDetails(
-        meaning,
-        meanings,
-        options.hold,
-        options.from_file,
-        MoveAuthor(coordinator.caller_names("")[0], options.reason, key),
-    )
-
-
-async def _compatibility_with_live(
-    coordinator: Coordinator,
-    command: c.RegisterWorkflow,
-    compiled: CompiledDefinition,
-    options: RegistrationOptions,
-) -> Compatibility:
-    """Compare the definition with `live`. With `check_callers`, raise RequestInvalid if moving `live` breaks any."""
-    workflow = coordinator.state.workflows.get(command.workflow_id)
-    known = command.matching_version(workflow)
-    if workflow is None or LIVE not in workflow.effective_labels or known is workflow.current:
-        return Compatibility()
-    before = coordinator.state.definitions[workflow.current.plan].payload
-    found = await assess_compatibility(
-        coordinator, *name_of(command.workflow_id), LIVE, before=before, after=compiled.payload
-    )
-    if options.check_callers and not options.hold and not (known is not None and known.is_rolled_back):
-        check_no_broken_callers(found)
-    return found
-
-
-async def _drop_oldest(
-    coordinator: Coordinator, row: str, workflow: StoredWorkflow, registered: StoredVersion
-) -> None:
-    needed = (
-        await versions_in_use(coordinator, *name_of(row))
-        | workflow.required_versions()
-        | {registered.version}
-    )
-    free = [each.version for each in workflow.versions if each.version not in needed]
-    if dropped := free[: max(len(workflow.versions) - versions_max, 0)]:
-        # The registration has succeeded, and the next one retries this.
-        with (
-            acting_as(None),
-            suppress(ThaiyyalError),
-        ):
-            await coordinator.propose(c.DropVersions(row, dropped), size=9 * len(dropped))
 
 
 def _view(
@@ -286,43 +376,6 @@ def _check_class_count(state: State, workflow_id: str, plan: bytes, own: Workflo
         raise RequestInvalid(text, code="workflow_invalid", status=422, problems=[Problem("", text)])
 
 
-def check_feature_levels(coordinator: Coordinator, compiled: CompiledDefinition) -> None:
-    """Raise Conflict or Unavailable if a member on an older release would reject or misread the definition."""
-    for need in compiled.needs:
-        _check_feature_level(coordinator, need)
-
-
-def _check_feature_level(coordinator: Coordinator, need: FeatureRequirement) -> None:
-    try:
-        coordinator.check_level(need.level)
-    except (Conflict, Unavailable) as error:
-        raise type(error)(f"{need.what}; {error.message}") from None
-
-
-def check_declared_classification(
-    coordinator: Coordinator, tenant: str, workflow_id: str, compiled: CompiledDefinition
-) -> None:
-    """Validate the definition's classification tags, unless it is a version that predates classification.
-
-    Raises RequestInvalid for invalid tags, and Conflict or Unavailable if the cluster does not support `subject` yet.
-    """
-    written, state = compiled.written, coordinator.state
-    if not (written.problems or written.subjects or written.item_subjects):
-        return
-    if state.level >= CLASSIFICATION_LEVEL and not written.problems:
-        return
-    if predates_classification(state, tenant, workflow_id, compiled.plan):
-        return
-    if state.level >= CLASSIFICATION_LEVEL:
-        problems = [Problem(each.path, each.message) for each in written.problems]
-        text = f"{problems[0].path}: {problems[0].message}"
-        raise RequestInvalid(text, code="workflow_invalid", status=422, problems=problems)
-    if written.subjects or written.item_subjects:
-        _check_feature_level(
-            coordinator, FeatureRequirement(CLASSIFICATION_LEVEL, "subject", "it has `subject`")
-        )
-
-
 def _without_stored_facts(state: State, workflow_id: str, compiled: CompiledDefinition) -> CompiledDefinition:
     """Ignore invalid `facts` in a version that an older release accepted, so that it can be registered again."""
     workflow = state.workflows.get(key_of(own_tenant(), workflow_id))
@@ -334,75 +387,6 @@ def _without_stored_facts(state: State, workflow_id: str, compiled: CompiledDefi
         return compiled
     wrong = tuple(each for each in compiled.written.problems if each.path.partition(".")[0] != facts.KEY)
     return dataclasses.replace(compiled, written=dataclasses.replace(compiled.written, problems=wrong))
-
-
-def may_read_all(coordinator: Coordinator, caller: Caller) -> bool:
-    """Return whether the caller may read the executions of every workflow in their tenant."""
-    authorization = coordinator.authorizer.context_for(caller)
-    things = (*authorization.workflows(Permission.READ), INLINE_WORKFLOW)
-    return all(authorization.verdict(Permission.READ, thing).answer == "yes" for thing in things)
-
-
-def check_analytics_access(coordinator: Coordinator, caller: Caller, compiled: CompiledDefinition) -> None:
-    """Raise Forbidden if the definition has an `analytics` step and its author may not read all executions.
-
-    The error does not name any hidden workflow.
-    """
-    need = next((each for each in compiled.needs if each.what == HAS_ANALYTICS_STEP), None)
-    if need is None:
-        return
-    if not may_read_all(coordinator, caller):
-        raise Forbidden(
-            f"{need.path}: an analytics step reads the executions of all workflows, and {caller.subject} may not "
-            f"({Permission.READ}); somebody who may has to register it"
-        )
-
-
-def definition_to_put(
-    coordinator: Coordinator, compiled: CompiledDefinition, *, anyway: bool = False
-) -> c.PutDefinition | None:
-    """Return the command that stores the definition, or None if the state has it with its classification.
-
-    The command omits fields that older replicas would drop.
-    """
-    state, classification = coordinator.state, compiled.control.marks
-    is_stored = not anyway and coordinator._leader.definition_cleaner.has_definition(compiled.plan)
-    if is_stored and (
-        classification is None
-        or state.level < CLASSIFICATION_LEVEL
-        or state.definitions[compiled.plan].plan.marks
-    ):
-        return None
-    compiled = fit_to_target_nodes(coordinator, compiled)
-    control = compiled.control_bytes
-    if state.level < CONNECTIONS_LEVEL:
-        segments = tuple(replace(each, repeatable=False) for each in compiled.control.segments)
-        classification = classification if state.level >= CLASSIFICATION_LEVEL else None
-        control = encode(replace(compiled.control, segments=segments, connections=(), marks=classification))
-    return c.PutDefinition(compiled.plan, compiled.payload, control)
-
-
-def get_workflow(
-    coordinator: Coordinator, workflow_id: str, version: VersionPin = None, *, or_lower: bool = False
-) -> WorkflowView:
-    """Return a version of a workflow, by default the current one. Raises NotFound.
-
-    A label with a running release resolves to its old version. With `or_lower`, a deleted version number resolves to
-    the next lower one.
-    """
-    coordinator.authorizer.check_workflow(workflow_id)
-    workflow = find_registered(coordinator.state, own_tenant(), workflow_id)
-    if or_lower and isinstance(version, int):
-        version = max(
-            (each.version for each in workflow.versions if each.version <= version), default=version
-        )
-    return _view(
-        coordinator.state,
-        workflow_id,
-        workflow,
-        displayed_version(workflow, workflow_id, version),
-        payload=True,
-    )
 
 
 def find_registered(state: State, tenant: str, workflow_id: str) -> StoredWorkflow:
@@ -423,58 +407,3 @@ def _resolve_version(workflow: StoredWorkflow, workflow_id: str, pin: VersionPin
     if isinstance(found, str):
         raise NotFound(found)
     return found.version
-
-
-def list_workflows(
-    coordinator: Coordinator, *, limit: int = 100, cursor: str | None = None
-) -> tuple[list[WorkflowView], str | None]:
-    """Return a page of workflows at their current version, sorted by id, and the next cursor."""
-    state = coordinator.replica.state
-    limit = max(1, min(limit, coordinator.settings.list_limit_max))
-    own = own_tenant()
-    stored = ((key, *name_of(key)) for key in state.workflows)
-    names = sorted(name for _, tenant, name in stored if tenant == own and (cursor is None or name > cursor))
-    sees = coordinator.authorizer.visibility_filter()
-    if sees is not None:
-        names = [name for name in names if sees(name)]
-    page = names[:limit]
-    views = []
-    for name in page:
-        workflow = state.workflows[key_of(own, name)]
-        views.append(_view(state, name, workflow, workflow.current, payload=False))
-    return views, page[-1] if len(names) > limit else None
-
-
-async def delete_workflow(coordinator: Coordinator, workflow_id: str) -> None:
-    """Delete a workflow. Its executions continue to run. Raises NotFound."""
-    coordinator.authorizer.check_workflow(workflow_id)
-    await coordinator.propose(c.DeleteWorkflow(key_of(own_tenant(), workflow_id)))
-
-
-def version_for_start(
-    coordinator: Coordinator, tenant: str, workflow_id: str, version: VersionPin
-) -> StoredVersion:
-    """Return the version that a start would run. Raises NotFound.
-
-    During a release, this is the old version for as long as that gets any starts.
-    """
-    return _resolve_version(
-        find_registered(coordinator.state, tenant, workflow_id), workflow_id, version, SHARE_SCALE - 1
-    )
-
-
-async def check_inputs(
-    coordinator: Coordinator, tenant: str, workflow_id: str, number: VersionPin, inputs: bytes | None
-) -> None:
-    """Raise NotFound or RequestInvalid if a start with these inputs would, on either version of a release."""
-    sides = find_registered(coordinator.state, tenant, workflow_id).versions_for(number)
-    for side in sides or [version_for_start(coordinator, tenant, workflow_id, number)]:
-        compiled = await compiled_version(coordinator, side)
-        if compiled.bind is not None:
-            bind_opaque_inputs(compiled.bind, inputs)
-
-
-async def compiled_version(coordinator: Coordinator, version: StoredVersion) -> CompiledDefinition:
-    """Return the version's compiled definition."""
-    payload = coordinator.replica.state.definitions[version.plan].payload
-    return await coordinator._definitions.compiled(payload, version.plan)

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from node.caller import current_caller, resolve_actor
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.leader.versions.registry import may_read_all
+from node.coordinator.leader.versions.definition_checks import may_read_all
 from node.coordinator.state.commands import Command
 from node.errors import Forbidden, NotFound
 from node.features.analytics.saved_queries import state
@@ -104,7 +104,7 @@ class PutSavedQueryMutation(Mutation[SavedQuery], frozen=True, tag=362):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> SavedQuery:
         caller = current_caller()
-        if caller is not None and not may_read_all(leader, caller):
+        if caller is not None and not may_read_all(leader.authorizer, caller):
             raise Forbidden(
                 f"an analytics step runs a saved query on the executions of all workflows, and {caller.subject} may "
                 "not read all of them; put the SQL into the panel of a dashboard, or ask somebody who may"

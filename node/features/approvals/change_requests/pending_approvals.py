@@ -73,7 +73,7 @@ async def _view_if_pending_for(
     leader: Coordinator, caller: Caller, x: Execution, scope: Scope, attempt: Attempt
 ) -> PendingApprovalView | None:
     """Return the view of an approval if it needs the caller's decision or reply. A delegated one needs no decision."""
-    each = leader.signals.awaited_by(x, attempt)
+    each = leader.signal_steps.awaited_by(x, attempt)
     if each is None or x.status or attempt.stage != Stage.SIGNAL:
         return None
     approval = approval_request_of(scope, attempt)
@@ -82,7 +82,7 @@ async def _view_if_pending_for(
     )
     try:
         if can_decide:
-            await leader.signals.check_approver(x, each, attempt, is_placed=False)
+            await leader.approvers.check_approver(x, each, attempt, is_placed=False)
     except (Conflict, RequestInvalid):
         can_decide = False
     can_reply = may_reply(leader, caller, x, approval)

@@ -13,9 +13,9 @@ from node.authorization.evaluator import CLUSTER
 from node.authorization.permissions import Permission
 from node.caller import Caller
 from node.cluster.rpc.queries import Mutation, OnceDigest, Query
-from node.coordinator.leader.admission.starts import may_create_tokens
 from node.coordinator.leader.security.classification import with_sources
 from node.coordinator.leader.security.login_cache import LoginClaims
+from node.coordinator.leader.security.token_permission import may_create_tokens
 from node.coordinator.run import commands as c
 from node.coordinator.run.lifecycle.classification import why_keys_unusable
 from node.coordinator.state.auth.change_requests import AGREED, WAITING, ChangeRequest, RequiredApproval
@@ -92,7 +92,7 @@ class SubmitChangeRequest(Mutation[ChangeRequestView], frozen=True, tag=154):
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ChangeRequestView:
         caller = require_caller()
         required = _required_approvals(leader, caller.tenant, self.rules)
-        if not self.outside and may_create_tokens(leader, caller):
+        if not self.outside and may_create_tokens(leader.state, leader.authorizer, caller):
             raise RequestInvalid(
                 f"nobody could agree to this: {caller.subject} may make API tokens, and so could be two people. Only "
                 "logins from outside the cluster count then, and this node knows none (--oidc-issuer, --api-client-ca)",

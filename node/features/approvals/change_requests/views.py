@@ -12,7 +12,7 @@ from node.authorization.evaluator import CLUSTER, TENANT, PolicyResource
 from node.authorization.permissions import Permission, permits
 from node.authorization.policies import GRANTS_RULE
 from node.caller import Caller, current_caller
-from node.coordinator.leader.admission.starts import may_create_tokens
+from node.coordinator.leader.security.token_permission import may_create_tokens
 from node.coordinator.run.approvals.decisions import names_of, names_of_login
 from node.coordinator.state.auth.change_requests import (
     AGREED,
@@ -160,7 +160,14 @@ def approval_by(leader: Coordinator, caller: Caller) -> ChangeApproval:
         caller.method not in _EXTERNAL_LOGIN_METHODS,
     )
     return ChangeApproval(
-        caller.subject, names, (), 0.0, "", is_inside, may_create_tokens(leader, caller), login=caller
+        caller.subject,
+        names,
+        (),
+        0.0,
+        "",
+        is_inside,
+        may_create_tokens(leader.state, leader.authorizer, caller),
+        login=caller,
     )
 
 
@@ -193,7 +200,9 @@ def _why_cannot_approve(leader: Coordinator, caller: Caller, request: ChangeRequ
             )
     if not rules_approvable_by(leader, caller, request.thing, request.missing()):
         return f"this is for {' and '.join(dict.fromkeys(required.who for required in request.missing()))}"
-    if caller.method not in _EXTERNAL_LOGIN_METHODS and may_create_tokens(leader, request.caller):
+    if caller.method not in _EXTERNAL_LOGIN_METHODS and may_create_tokens(
+        leader.state, leader.authorizer, request.caller
+    ):
         return (
             f"{request.caller.subject} may make API tokens, and so could be two people: only logins from outside the "
             "cluster count (OpenID Connect, client certificates)"

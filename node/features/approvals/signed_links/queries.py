@@ -62,7 +62,7 @@ class GetApprovalLinkTarget(Query[SignedLinkTarget], frozen=True):
 
     async def execute(self, leader: Coordinator) -> SignedLinkTarget:
         x, _ = await leader.live_or_ended(self.execution_id)
-        each = next((one for one in leader.signals.awaited(x.plan) or () if one.step == self.step), None)
+        each = next((one for one in leader.signal_steps.awaited(x.plan) or () if one.step == self.step), None)
         if x.status or x.ending or each is None:
             return SignedLinkTarget(x.tenant, "nothing", bool(x.key_rows))
         program = leader.state.definitions[x.plan].program
@@ -80,7 +80,7 @@ def _accepted_input(
     Computed approvers are unknown until the approval opens. Until then, the link accepts a decision.
     """
     program = leader.state.definitions[x.plan].program
-    awaited = leader.signals.awaited(x.plan) or ()
+    awaited = leader.signal_steps.awaited(x.plan) or ()
     form_segments = {each.segment for each in awaited if each.asks is not None}  # these have their own links
     found: list[bool | None] = []  # for each step, whether it needs a login; None if it is not an approval
 
@@ -102,7 +102,7 @@ def _accepted_input(
         is_approval = program.plan.step_types[step] == APPROVAL
         is_plain = step not in program.plan.deciders and attempt.segment not in form_segments
         takes_login = (
-            not is_plain or needs_path(attempt.segment) or bool(leader.signals.approvers(x, attempt))
+            not is_plain or needs_path(attempt.segment) or bool(leader.signal_steps.approvers(x, attempt))
         )
         found.append(takes_login if is_approval else None)
     if not found:

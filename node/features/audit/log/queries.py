@@ -271,10 +271,10 @@ async def _check_no_gaps(leader: Coordinator, after: int, up_to: int) -> None:
 
 async def _compare_with_other_voter(leader: Coordinator, x: Execution) -> None:
     """Raise an error if another voter has a different history. If none is reachable, trust the local copy."""
-    if leader.fetch_record is None:
+    if leader.history_transfer.fetch_record is None:
         return
     try:
-        found = await leader.fetch_record(x.id)
+        found = await leader.history_transfer.fetch_record(x.id)
     except ThaiyyalError:
         return
     other = decode_execution(decode_record(found)[0]) if found else x

@@ -6,7 +6,6 @@ import asyncio
 from bisect import bisect_left
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from node.coordinator.leader.reads.history_transfer import wait_history
 from node.coordinator.state.audit.audit_chain import digest, extend_chain, link
 from node.coordinator.state.audit.audit_records import record_of
 from node.coordinator.state.audit.audit_segments import SEGMENTS, AuditSegment, AuditSegments
@@ -64,7 +63,7 @@ class AuditLog:
         head = ChainPosition(chain.number, chain.hash)
         while True:
             try:
-                await wait_history(coordinator, index)
+                await coordinator.history_transfer.wait_stored(index)
             except Unavailable:
                 if not is_patient or coordinator.storage_problem or coordinator.replica.applied_index < index:
                     raise

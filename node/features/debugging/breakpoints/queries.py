@@ -243,13 +243,15 @@ class ContinueExecutionMutation(Mutation[ExecutionView], frozen=True, tag=410):
         except Refusal as refusal:
             raise Conflict(refusal.message) from None
         number = program.plan.step_ids.index(step)
-        await check_edit(leader, x, number, scope.path)
+        await check_edit(leader.state, leader.replacements, x, number, scope.path)
         leader.authorizer.check_intervention(x.workflow_id)
         place = program.breakpoint_input_source(number)
         if isinstance(place, int) and place >= 0:
-            value = await leader.signals.prepare_replacement_result(x, program, place, self.input, scope.path)
+            value = await leader.replacements.prepare_replacement_result(
+                x, program, place, self.input, scope.path
+            )
         else:
-            value = await leader.signals.encrypt_classified(x, program.plan, None, self.input)
+            value = await leader.signal_cipher.encrypt_classified(x, program.plan, None, self.input)
         # pin the step that the edit was authorized for
         return replace(command, step=step, path=scope.path, input=value)
 

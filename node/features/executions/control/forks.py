@@ -16,12 +16,8 @@ from node.authorization.permissions import Permission
 from node.caller import current_caller
 from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.engine import DRAFT_SUFFIX, ExecutionView, StartRequest
-from node.coordinator.leader.admission.inline_workflow import inline_workflow_identity
-from node.coordinator.leader.admission.starts import may_create_tokens
 from node.coordinator.leader.operations.reruns import (
     check_not_refused,
-    definition_payload,
-    definition_to_restore,
 )
 from node.coordinator.leader.reads.views import nobody_runs, view_of
 from node.coordinator.leader.security.classification import (
@@ -31,11 +27,11 @@ from node.coordinator.leader.security.classification import (
     forked_key,
 )
 from node.coordinator.leader.security.key_release import first_forbidden_class
-from node.coordinator.leader.versions.registry import (
+from node.coordinator.leader.security.token_permission import may_create_tokens
+from node.coordinator.leader.versions.definition_checks import (
     check_analytics_access,
     check_declared_classification,
     check_feature_levels,
-    definition_to_put,
 )
 from node.coordinator.operations import ForkOperation, ForkPreview
 from node.coordinator.run import commands as c
@@ -125,9 +121,9 @@ async def fork(coordinator: Coordinator, id: str, operation: ForkOperation, key:
         command = replace(command, at=at, kept=reused, given=given, inherited=inherited)
         size += len(made.inherited)
     if compiled is None:
-        first = await definition_to_restore(coordinator, origin, plan)
+        first = await coordinator.definitions.command_to_restore(origin, plan)
     else:
-        first = definition_to_put(coordinator, compiled)
+        first = coordinator.definitions.command_to_put(compiled)
     size += len(first.payload) + len(first.control) if first is not None else 0
     if made is not None and (existing := await _existing_fork(coordinator, operation.id)) is not None:
         return existing  # A retry of this request created it in the meantime.
@@ -159,7 +155,7 @@ async def forecast(coordinator: Coordinator, id: str, operation: ForkOperation) 
     origin, own_plan = await _origin(coordinator, id, operation)
     x, plan, _, made, compiled = await _prepare(coordinator, origin, own_plan, operation)
     if compiled is None:
-        await definition_to_restore(coordinator, origin, plan)
+        await coordinator.definitions.command_to_restore(origin, plan)
     if made is not None:
         found = made.forecast
     else:
@@ -223,11 +219,11 @@ async def _prepare(
         if target.compiled is not None:
             x.timeout_s = program.plan.max_execution_time_s or 0.0
     else:
-        await coordinator.signals.check_fork(origin, x, own, results)
+        await coordinator.replacements.check_fork(origin, x, own, results)
     x.trace = normalize_trace(
         operation.trace, with_state=coordinator.cluster_level() >= EXTENDED_FIELDS_LEVEL
     )
-    x.by_admin = x.by_admin or may_create_tokens(coordinator, current_caller())
+    x.by_admin = x.by_admin or may_create_tokens(coordinator.state, coordinator.authorizer, current_caller())
     x.keys = _policy_keys(origin, own, x, program, operation)
     given = msgspec.msgpack.decode(operation.row, type=NewDataKey) if operation.row else None
     if operation.inputs is not None or operation.results:
@@ -253,11 +249,11 @@ async def _target(
         request = StartRequest(
             execution_id=operation.id, workflow=operation.workflow, tenant=tenant, by=caller
         )
-        workflow_id, version = inline_workflow_identity(coordinator, request, compiled)
-        check_declared_classification(coordinator, tenant, workflow_id, compiled)
+        workflow_id, version = coordinator.inline_workflows.identity(request, compiled)
+        check_declared_classification(coordinator.state, tenant, workflow_id, compiled)
         if caller is not None and caller.asks:
             coordinator.authorizer.check_sub_workflows(caller, "", compiled)
-            check_analytics_access(coordinator, caller, compiled)
+            check_analytics_access(coordinator.authorizer, caller, compiled)
         if closed := first_forbidden_class(coordinator, origin.key_rows or ()):
             raise Forbidden(
                 f"execution {origin.id} holds data of the class {closed}, which you may not see, and a definition of "
@@ -272,8 +268,11 @@ async def _target(
         compiled = await coordinator._compiled_version(coordinator._version(tenant, workflow_id, version))
     else:
         return _Target(own, origin.workflow_id, origin.workflow_version)
-    check_feature_levels(coordinator, compiled)
-    stored, put = state.definitions.get(compiled.plan), definition_to_put(coordinator, compiled, anyway=True)
+    check_feature_levels(coordinator.state, compiled)
+    stored, put = (
+        state.definitions.get(compiled.plan),
+        coordinator.definitions.command_to_put(compiled, anyway=True),
+    )
     assert put is not None
     program = Program(stored.plan if stored is not None else decode_control(put.control))
     await _check_classification(
@@ -290,7 +289,9 @@ async def _check_classification(
     A fork inherits encrypted values unchanged, and its key row follows that of the original execution.
     """
     if new is not None:
-        await check_classification(coordinator, origin.tenant, new)
+        await check_classification(
+            coordinator.state, coordinator.signal_cipher.encryption, origin.tenant, new
+        )
     old = (
         classification_of(coordinator.replica.state, origin.tenant, origin.workflow_id, plan)
         or WorkflowClassification()
@@ -316,7 +317,7 @@ async def _bind_inputs(
         if given is None and not (program.level > 1 and any(each.shared_state for each in program.segments)):
             return None, ()
         compiled = await coordinator._definitions.compiled(
-            await definition_payload(coordinator, origin), origin.plan
+            await coordinator.definitions.payload_of(origin), origin.plan
         )
     try:
         if given is not None and compiled.bind is not None:
@@ -350,15 +351,15 @@ async def _replacement_results(
     coordinator: Coordinator, origin: Execution, target: _Target, results: dict[str, bytes]
 ) -> dict[str, bytes]:
     """Validate and complete the supplied step results. Unknown step names are checked when the record is built."""
-    program, signalling, found = target.program, coordinator.signals, dict(results)
+    program, found = target.program, dict(results)
     ids = program.plan.step_ids
     if target.compiled is not None and results:
-        signalling.cache_awaited(program, target.compiled.payload)
+        coordinator.signal_steps.cache_awaited(program, target.compiled.payload)
         origin = replace(origin, plan=program.plan.hash, attempts={}, scopes=None)
     for name, value in results.items():
         id, path = parse_step_in_round(name, ids)
         if id in ids:
-            found[name] = await signalling.prepare_replacement_result(
+            found[name] = await coordinator.replacements.prepare_replacement_result(
                 origin, program, ids.index(id), value, path
             )
     return found
@@ -385,7 +386,9 @@ async def _fork_from_recording(
         raise Conflict(f"{refusal}, or say in which round, with `path`")
     job = PrepareForkJob(
         origin.id,
-        await definition_payload(coordinator, origin) if target.compiled is None else target.compiled.payload,
+        await coordinator.definitions.payload_of(origin)
+        if target.compiled is None
+        else target.compiled.payload,
         encode_control(program.plan),
         origin.context if inputs is None else inputs,
         operation.at,
@@ -425,7 +428,7 @@ async def _check_decisions(
     for each in made.decidable:
         is_known = not each.is_whole and each.step in own.plan.step_ids
         x, program = (origin, own) if is_known else (bare, target.program)
-        if await coordinator.signals.was_decided(
+        if await coordinator.replacements.was_decided(
             x, program, program.plan.step_ids.index(each.step), each.value
         ):
             name = each.step + "".join([f"[{index}]" for index in each.path])

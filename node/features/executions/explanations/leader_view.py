@@ -15,7 +15,7 @@ class LeaderView:
         leader = coordinator.leader
         self.now = coordinator.cluster_clock.now()
         self.scheduler = leader.scheduler
-        self.signals = coordinator.signals
+        self.signal_steps = coordinator.signal_steps
         self.takeover = leader.recovery.takeover
         self.in_transit = leader.recovery.attempts_in_transit()
         """The attempts that an unapplied command refers to."""

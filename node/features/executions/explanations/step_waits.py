@@ -144,8 +144,8 @@ def _explain_signal(
     detail: dict[str, object] = {"signal": attempt.name}
     payload, who, target = "JSON", "", ""
     if program.plan.step_types[program.segments[attempt.segment].steps[0]] == APPROVAL:
-        approvers = detail["approvers"] = view.signals.approvers(x, attempt)
-        each = view.signals.awaited_by(x, attempt)
+        approvers = detail["approvers"] = view.signal_steps.approvers(x, attempt)
+        each = view.signal_steps.awaited_by(x, attempt)
         payload = shlex.quote(example_response(each.asks) if each and each.asks else '{"approved": true}')
         if scope.path:
             step = program.plan.step_ids[program.segments[attempt.segment].steps[0]]

@@ -15,7 +15,6 @@ from node.caller import current_caller
 from node.cluster.package_cache import package_not_found
 from node.cluster.rpc.queries import Mutation, Query
 from node.coordinator.leader.scheduling.worker_selection import NOT_REPORTED, UNPACKING
-from node.coordinator.leader.versions.callers import callers_by_number
 from node.coordinator.state.resources.packages import StoredPackage
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotFound
@@ -120,7 +119,7 @@ class RemovePackageMutation(Mutation[None], frozen=True, tag=331):
 async def _drop_versions(leader: Coordinator, pin: str) -> None:
     """Drop the old workflow versions that use the package. Raises `Conflict` if anything else needs it."""
     to_drop = versions_with(leader.state, pin)
-    callers = await callers_by_number(leader, to_drop)
+    callers = await leader.callers.callers_by_number(to_drop)
     if pin in leader.state.packages and (why := describe_dependents(leader.state, pin, drops_versions=True)):
         raise Conflict(why)
     for tenant, each in callers:

@@ -58,7 +58,7 @@ async def _executions(leader: Coordinator, tenant: str, hold: LegalHold) -> Asyn
     while True:
         # otherwise this lists the default tenant's workflow
         with acting_as(Caller(NODE_SUBJECT, tenant, "", "")):
-            page = await leader.list(workflow=hold.workflow, limit=500, cursor=cursor)
+            page = await leader.executions.page(workflow=hold.workflow, limit=500, cursor=cursor)
         for item in page.items:
             yield item.id
         if (cursor := page.cursor) is None:

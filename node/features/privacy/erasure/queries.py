@@ -186,7 +186,7 @@ class PutLegalHoldMutation(Mutation[ViewObject], frozen=True, tag=183):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ViewObject:
         if self.workflow and key_of(self.tenant, self.workflow) not in leader.state.workflows:
-            page = await leader.list(workflow=self.workflow, limit=1)
+            page = await leader.executions.page(workflow=self.workflow, limit=1)
             if not page.items and page.cursor is None:
                 raise NotFound(f"there is no workflow {self.workflow!r}, nor an execution of one")
         rows = await self._rows(leader) if self.execution else ()

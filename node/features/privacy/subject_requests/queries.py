@@ -162,7 +162,7 @@ class ListExecutionIds(Query[tuple[list[tuple[str, str]], str | None]], frozen=T
         require_complete_history(leader)
         caller = current_caller()
         with acting_as(caller and replace(caller, asks="")):
-            page = await leader.list(workflow=self.workflow, cursor=self.cursor, limit=self.limit)
+            page = await leader.executions.page(workflow=self.workflow, cursor=self.cursor, limit=self.limit)
         return [(each.id, each.workflow_id) for each in page.items], page.cursor
 
 

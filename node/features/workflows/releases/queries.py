@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from node.cluster.rpc.queries import Mutation, OnceKey, Query
 from node.coordinator.engine import Compatibility
-from node.coordinator.leader.versions.callers import assess_compatibility
 from node.coordinator.leader.versions.canary import verdict_to_propose
 from node.coordinator.leader.versions.label_moves import LabelMove, version_payload
 from node.coordinator.leader.versions.label_moves import LabelMoveRequest as LabelMoveRequest
@@ -96,8 +95,8 @@ class GetCompatibility(Query[Compatibility], frozen=True, tag=3):
         leader.authorizer.check_workflow(id)
         label = self.against if isinstance(self.against, str) else LIVE
         after = self.payload or version_payload(leader, id, self.version)
-        return await assess_compatibility(
-            leader, own_tenant(), id, label, before=version_payload(leader, id, self.against), after=after
+        return await leader.callers.assess_compatibility(
+            own_tenant(), id, label, before=version_payload(leader, id, self.against), after=after
         )
 
 

@@ -9,7 +9,6 @@ import random
 import statistics
 import tempfile
 
-from node.coordinator.leader.reads.execution_reads import read_ended
 from node.features.analytics.row_builders.rows import add_rows
 from node.features.analytics.row_builders.timeline import PlanLookup
 from node.features.analytics.schema import RowBatch
@@ -124,7 +123,7 @@ async def really_run(engine, payload, inputs):
     rows = RowBatch()
     for view in [await engine.start(json.loads(payload), each) for each in inputs]:
         await engine.end(view.id)
-        x, plan = await read_ended(engine.engine, view.id)
+        x, plan = await engine.engine.executions.ended(view.id)
         add_rows(rows, x, PlanLookup(plan))
     for row in (*rows.executions, *rows.steps, *rows.waits):
         row.workflow, row.version = "order", 1

@@ -88,7 +88,7 @@ async def test_lists_and_statistics_include_only_the_callers_tenant(acme: tuple[
     for tenant, there in (("acme", [id]), ("umbrella", []), ("default", [])):
         with acting_as(admin_of(tenant)):
             for narrowed in ({}, {"tag": ("team", "blue")}, {"text": "blue"}):
-                page = await rig.engine.list(**narrowed)  # type: ignore[arg-type]
+                page = await rig.engine.executions.page(**narrowed)  # type: ignore[arg-type]
                 assert [item.id for item in page.items] == there, (tenant, narrowed)
             statistics = await GetStatistics(3600, 1).execute(rig.engine)
             assert sum(statistics.accepted) == len(there)

@@ -16,6 +16,7 @@ from node.coordinator.operations import (
     SkipOperation,
     TerminateOperation,
 )
+from node.coordinator.state.state import executions_without_next_step
 from node.coordinator.state.store.history import (
     HistoryPage,
     HistoryPlan,
@@ -61,10 +62,10 @@ async def test_a_paused_execution_is_not_dispatched_while_others_are(tmp_path):
         assert [task.execution_id for task in rig.workers.seen] == [second.id]
         steps = (await rig.engine.get(first.id, steps=True)).steps
         assert [(step.status, step.waits_for) for step in steps] == [("waiting", "resume")]
-        assert [item.id for item in (await rig.engine.list(status="paused")).items] == [first.id]
+        assert [item.id for item in (await rig.engine.executions.page(status="paused")).items] == [first.id]
         await operate(rig.engine, first.id, ResumeOperation())
         assert (await rig.engine.get(first.id, wait_s=5)).status == "completed"
-        assert rig.engine.count_without_next_step() == 0
+        assert executions_without_next_step(rig.engine.state) == 0
 
 
 async def test_a_result_of_a_step_that_ran_at_the_pause_counts(tmp_path):
@@ -130,7 +131,9 @@ async def test_terminate_stops_a_running_attempt_and_drops_its_late_result(tmp_p
         assert rig.engine.stats()["reports_dropped_total"] == 1
         await rig.engine.flush()
         assert (await rig.engine.get(view.id)).status == "terminated"
-        assert [item.id for item in (await rig.engine.list(status="terminated")).items] == [view.id]
+        assert [item.id for item in (await rig.engine.executions.page(status="terminated")).items] == [
+            view.id
+        ]
 
 
 async def test_operations_on_ended_or_unknown_executions_are_rejected(tmp_path):
@@ -184,15 +187,15 @@ async def test_a_failed_execution_is_retried_from_history(tmp_path, flushed):
         assert [(task.segment, task.idempotency_key.rpartition(":")[2]) for task in rig.workers.seen] == [
             (0, "s0"), (1, "s1"), (1, "g1"), (2, "g1"),
         ]  # fmt: skip
-        assert [item.status for item in (await rig.engine.list()).items] == ["completed"]
+        assert [item.status for item in (await rig.engine.executions.page()).items] == ["completed"]
         await rig.engine.flush()
-        assert [item.status for item in (await rig.engine.list()).items] == ["completed"]
-        assert (await rig.engine.list(status="failed")).items == []
+        assert [item.status for item in (await rig.engine.executions.page()).items] == ["completed"]
+        assert (await rig.engine.executions.page(status="failed")).items == []
         with pytest.raises(Conflict, check=transcribed("completed")):
             await operate(rig.engine, view.id, RetryOperation())
         with pytest.raises(NotFound):
             await operate(rig.engine, "0" * 26, RetryOperation())
-        assert rig.engine.count_without_next_step() == 0
+        assert executions_without_next_step(rig.engine.state) == 0
 
 
 async def test_a_retried_execution_is_listed_once_and_survives_a_restart(tmp_path):
@@ -205,8 +208,8 @@ async def test_a_retried_execution_is_listed_once_and_survives_a_restart(tmp_pat
         rig.workers.behave = never
         await operate(rig.engine, view.id, RetryOperation(), key="k")
         await settle()
-        assert [item.status for item in (await rig.engine.list()).items] == ["running"]
-        assert (await rig.engine.list(status="failed")).items == []
+        assert [item.status for item in (await rig.engine.executions.page()).items] == ["running"]
+        assert (await rig.engine.executions.page(status="failed")).items == []
         with pytest.raises(Conflict, check=transcribed()):
             await operate(rig.engine, view.id, RetryOperation(), key="other")
         assert (await operate(rig.engine, view.id, RetryOperation(), key="k")).status == "running"
@@ -214,7 +217,7 @@ async def test_a_retried_execution_is_listed_once_and_survives_a_restart(tmp_pat
     async with running(tmp_path, {"plan": THREE}, behave=behave, log=log) as rig:
         assert (await rig.engine.get(view.id, wait_s=5)).status in ("completed", "failed")
         await rig.engine.flush()
-        assert len((await rig.engine.list()).items) == 1
+        assert len((await rig.engine.executions.page()).items) == 1
         types = [event.type for event in await rig.engine.history(view.id)]
         assert types.count("execution_retried") == 1
 

@@ -65,7 +65,7 @@ async def test_an_execution_that_ends_during_a_scan_is_listed_once(tmp_path, mon
                 await rig.engine.operate(views[0].id, TerminateOperation())
 
         monkeypatch.setattr(reading, "asyncio", SimpleNamespace(sleep=sleep))
-        page = await rig.engine.list()
+        page = await rig.engine.executions.page()
         assert [(item.id, item.status) for item in page.items] == [
             (views[2].id, "running"),
             (views[1].id, "running"),

@@ -104,7 +104,7 @@ async def test_the_host_of_a_lost_attempt_is_recorded_from_the_stored_classifica
     raw = json.dumps(flow(step("pay", "http", method="POST", url="https://bank.example/{{ inputs.a }}")))
     classification = WorkflowClassification(inputs={"a": ("payment",)}, hosts={"pay": "bank.example"})
     async with cluster(tmp_path, 8) as rig:
-        rig.engine.signals.encryption = WithMasterKey()
+        rig.engine.signal_cipher.encryption = WithMasterKey()
         await rig.engine.register_workflow(workflow_id="w", payload=raw.encode())
         await rig.engine.propose(PutClassification("default", "w", classification))
         row = NewDataKey((1).to_bytes(13, "big"), bytes(16))
@@ -124,7 +124,7 @@ async def test_classification_applies_only_to_the_workflow_that_is_registered_ag
         await rig.engine.operate(f"{1:026x}", TerminateOperation())
         await rig.engine.flush()
         await raise_level(rig.engine, 8)
-        rig.engine.signals.encryption = WithMasterKey()
+        rig.engine.signal_cipher.encryption = WithMasterKey()
         again = await rig.engine.register_workflow(workflow_id="w", payload=raw)
         assert (again.version, stored_classification(rig, "w").steps) == (1, {"s0": ("health",)})
         assert stored_classification(rig, "other") is None

@@ -35,7 +35,7 @@ from node.coordinator.state.flow_control.breakers import (
 )
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.state import Stage
+from node.coordinator.state.state import Stage, executions_without_next_step
 from node.errors import NotFound
 from node.feature_levels import BREAKPOINTS_LEVEL
 from node.features.debugging.breakpoints.state import AddBreakpoint
@@ -272,7 +272,7 @@ async def test_a_failing_service_opens_the_breaker_and_later_attempts_are_parked
         assert (attempt.stage, attempt.failures, attempt.lost) == (Stage.BREAKER, 0, 0)
         assert state.granted == {}, "what is held takes no place in the window of writes"
         check_invariants(state)
-        assert rig.engine.count_without_next_step() == 0
+        assert executions_without_next_step(rig.engine.state) == 0
         (reason,) = (await explain_execution(rig.engine, late.id)).reasons
         assert reason.code == "breaker"
         assert re.sub(r"\b\d+ (?!s\b)", "<n> ", reason.text) == transcribed("api.example:443", "1m0s")

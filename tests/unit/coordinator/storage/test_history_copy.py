@@ -697,12 +697,12 @@ async def test_a_follower_serves_stale_reads_streams_events_flushes_and_checks_f
             async for event in engine.events(waiting.id):
                 seen.append(event.type)
 
-        engine._log = rig.log  # type: ignore[assignment]  # barriers pass
+        engine.commands.raft = rig.log  # type: ignore[assignment]  # barriers pass
         events = asyncio.create_task(follow_events())
         patient = asyncio.create_task(engine.get(waiting.id, wait_s=30, stale=True))
         await until(lambda: "step_waiting" in seen)
-        engine._check_executions([waiting.id])
-        assert engine._suspects == set(), "only who leads rescues"
+        engine.sweeper.check([waiting.id])
+        assert engine.sweeper._suspects == set(), "only who leads rescues"
         await rig.engine.cancel(waiting.id)
         follow(rig, engine)
         await until(events.done)
@@ -723,7 +723,7 @@ async def test_waiting_readers_reload_when_a_snapshot_replaces_the_state(tmp_pat
             return await rig.engine.history_record(execution_id)
 
         async with follower(tmp_path / "2", lambda e: e.set_history_sources(page, record)) as engine:
-            engine._log = rig.log  # type: ignore[assignment]
+            engine.commands.raft = rig.log  # type: ignore[assignment]
             (first,) = await rig.engine.start([rig.request("wait")])
             (second,) = await rig.engine.start([rig.request("wait")])
             follow(rig, engine)
@@ -735,7 +735,7 @@ async def test_waiting_readers_reload_when_a_snapshot_replaces_the_state(tmp_pat
 
             events = [asyncio.create_task(follow_events(id)) for id in seen]
             patient = [asyncio.create_task(engine.get(id, wait_s=30, stale=True)) for id in seen]
-            await until(lambda: all(seen.values()) and engine._waiting_clients == 2)
+            await until(lambda: all(seen.values()) and engine.waiters.count == 2)
             await rig.engine.cancel(first.id)
             await give_snapshot(rig, engine)  # its end is not in the log that the follower sees
             assert [(await one).status for one in patient] == ["cancelled", "waiting"]
@@ -863,7 +863,7 @@ async def test_a_learner_restored_from_a_snapshot_and_killed_twice_catches_up_an
         await until(lambda: b.engine.is_leading)
         for view in before + between + after:
             assert await b.engine.get(view.id) == view
-        assert len((await b.engine.list(limit=50)).items) == 10
+        assert len((await b.engine.executions.page(limit=50)).items) == 10
     finally:
         await b.close()
         await a.close()

@@ -175,7 +175,7 @@ async def test_a_replay_writes_the_same_history_again_without_harm(tmp_path):
     async with running(tmp_path, {"plan": plan}, log=log) as rig:
         await rig.engine.flush()
         assert (await rig.engine.get(first.id)).status == "completed"
-        assert len((await rig.engine.list()).items) == 1
+        assert len((await rig.engine.executions.page()).items) == 1
 
 
 async def test_a_big_entry_in_parts_is_never_split_by_a_flush(tmp_path):

@@ -1,0 +1,91 @@
+"""Proposes the commands of requests, and makes reads wait for the commands that were acknowledged."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any, Protocol
+
+from node.caller import Caller, current_caller, resolve_actor
+from node.coordinator.leader.pending_call import PendingCall, refusal_error
+from node.coordinator.leader.proposer import ProposalLog, Proposer, to_client_error
+from node.coordinator.replica import Replica
+from node.coordinator.run import commands as c
+from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.feature_levels import level_not_reached_error
+from node.coordinator.state.state import State
+from node.errors import ThaiyyalError, Unavailable
+from node.feature_levels import EXTENDED_FIELDS_LEVEL
+from raft.errors import RaftError
+
+
+class RaftLog(ProposalLog, Protocol):
+    """The part of `raft.Raft` that the coordinator uses."""
+
+    async def read_barrier(self) -> int:
+        """Wait until this node has applied everything that was acknowledged before the call."""
+        ...
+
+    async def scrub(self, make_durable: Callable[[], Awaitable[None]], *, wait_s: float) -> None:
+        """Drop all applied entries and all earlier snapshots."""
+        ...
+
+
+class CommandLog:
+    """Gives requests access to the Raft log, and reports its failures as errors for clients."""
+
+    def __init__(self, replica: Replica, proposer: Proposer) -> None:
+        self._replica = replica
+        self._proposer = proposer
+        self._loop = asyncio.get_running_loop()
+        self.raft: RaftLog | None = None
+        """The log that drives the replica, once it is attached."""
+        self.is_closed = False
+        """Whether the node is stopping."""
+
+    async def propose(
+        self,
+        command: c.Command,
+        *,
+        size: int = 0,
+        first: c.Command | None = None,
+        caller: Caller | None = None,
+    ) -> Any:
+        """Propose one command and return its result. A rejection is raised as an error.
+
+        `caller` defaults to the caller of the current task.
+        """
+        check_level(self._replica.state, command.feature_level)
+        call = PendingCall(1, self._loop, waits=False, watch=None)
+        self._proposer.submit(command, size=size, first=first, waiter=call, caller=caller or current_caller())
+        await call.future
+        answer = call.results[0]
+        if isinstance(answer, ThaiyyalError | CommandRefused):
+            raise refusal_error(answer, current_caller())
+        return answer
+
+    def check_level(self, required: int) -> None:
+        """Raise Conflict or Unavailable if, as far as this node knows, the cluster is below this feature level."""
+        check_level(self._replica.state, required)
+
+    def caller_names(self, claimed: str) -> tuple[str, str]:
+        """Return a command's (`by`, `claimed_by`): the caller's login, and the name that they claim."""
+        by, claimed = resolve_actor(claimed)
+        return by, claimed if self._replica.state.level >= EXTENDED_FIELDS_LEVEL else ""
+
+    async def read_barrier(self, *, stale: bool = False) -> None:
+        """Wait until reads reflect all acknowledged writes, unless `stale` is set. Raises NotLeader or Unavailable."""
+        if stale:
+            return
+        if self.raft is None or self.is_closed:
+            raise Unavailable("the engine is starting or stopping")
+        try:
+            await self.raft.read_barrier()
+        except RaftError as error:
+            raise to_client_error(error) from error
+
+
+def check_level(state: State, required: int) -> None:
+    """Raise Conflict or Unavailable if the state is below this cluster feature level."""
+    if required > state.level:
+        raise level_not_reached_error(required, state.membership.members.values())

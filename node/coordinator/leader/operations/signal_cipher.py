@@ -1,0 +1,122 @@
+"""Decrypts signals and decisions so that the leader can validate them, and encrypts them for the log."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Protocol
+
+from node.caller import acting_as
+from node.coordinator.leader.security.classification import inbound_encryption_for
+from node.coordinator.replica import Replica
+from node.coordinator.run.approvals.approval_quorum import PLAINTEXT_FIELDS
+from node.coordinator.state.state import Execution
+from node.language.messages import ControlPlan
+from node.values.classified_format import mask_classified_text, may_contain_classified
+from node.values.references import fields_of, object_of
+
+
+class SignalEncryptor(Protocol):
+    """Encrypts a value. See node.values.encryption."""
+
+    def encrypt(self, value: bytes) -> bytes: ...
+
+
+class SignalEncryption(Protocol):
+    """The part of `ValueCrypto` that is needed to read the decisions of tenants with encrypted values."""
+
+    async def encryptor_for_new(self, tenant: str | None = None) -> SignalEncryptor | None: ...
+
+    async def class_key(self, tenant: str) -> bytes: ...
+
+    async def values(self, values: Sequence[bytes], tenant: str | None = None) -> list[bytes]: ...
+
+    async def texts(self, found: list[str], tenant: str | None = None) -> list[str]: ...
+
+
+class ClassifiedName(str):
+    """An approver's name that was computed from classified values. Callers get only `encrypted`, or its mask."""
+
+    __slots__ = ("encrypted",)
+    encrypted: str
+
+    @classmethod
+    def of(cls, name: str, encrypted: str) -> ClassifiedName:
+        found = cls(name)
+        found.encrypted = encrypted
+        return found
+
+
+def approvers_for_callers(approvers: Sequence[str]) -> list[str]:
+    """Return the distinct approvers, with classified names in their encrypted form."""
+    return [name.encrypted if isinstance(name, ClassifiedName) else name for name in dict.fromkeys(approvers)]
+
+
+class SignalCipher:
+    """Encrypts and decrypts the values that callers send to an execution."""
+
+    def __init__(self, replica: Replica) -> None:
+        self._replica = replica
+        self.encryption: SignalEncryption | None = None
+        """Access to the encryption keys, or None if this node encrypts nothing."""
+
+    async def decrypt(self, x: Execution, value: bytes) -> bytes:
+        """Return a value's plaintext, for use within the node only."""
+        with acting_as(None):  # The plaintext is never returned to the caller.
+            return value if self.encryption is None else (await self.encryption.values([value], x.tenant))[0]
+
+    async def decrypt_approvers(self, x: Execution, approvers: list[str]) -> list[str]:
+        """Decrypt the approvers' names, for comparison within the node only."""
+        with acting_as(None):
+            decrypted = (
+                approvers if self.encryption is None else await self.encryption.texts(approvers, x.tenant)
+            )
+        if not x.key_rows:
+            return decrypted
+        pairs = zip(decrypted, approvers, strict=True)
+        return [
+            ClassifiedName.of(name, stored) if mask_classified_text(stored) != stored else name
+            for name, stored in pairs
+        ]
+
+    async def encrypt(self, x: Execution, value: bytes) -> bytes:
+        """Encrypt a value with the tenant's key, if the tenant has one."""
+        encryptor = None if self.encryption is None else await self.encryption.encryptor_for_new(x.tenant)
+        return value if encryptor is None else encryptor.encrypt(value)
+
+    async def encrypt_fields(self, x: Execution, decision: bytes, encryptor: SignalEncryptor | None) -> bytes:
+        """Encrypt each field of a decision, except those that the replicas must read."""
+        if encryptor is None and self.encryption is not None:
+            encryptor = await self.encryption.encryptor_for_new(x.tenant)
+        fields = fields_of(decision)
+        if encryptor is None or fields is None:
+            return decision
+        return object_of(
+            [
+                (field, value if field in PLAINTEXT_FIELDS else encryptor.encrypt(value))
+                for field, value in fields
+            ]
+        )
+
+    async def encrypt_classified(
+        self, x: Execution, plan: ControlPlan, steps: Sequence[str] | None, value: bytes
+    ) -> bytes:
+        """Encrypt a value with the data classes of these steps, unless that was done (see `inbound_encryption_for`).
+
+        The node that received the request normally encrypts it, but may not have known yet that the tenant classifies
+        data.
+        """
+        encryptor = (
+            await self.class_encryptor(x, plan, steps)
+            if x.key_rows and not may_contain_classified(value)
+            else None
+        )
+        return value if encryptor is None else encryptor.encrypt(await self.decrypt(x, value))
+
+    async def class_encryptor(
+        self, x: Execution, plan: ControlPlan, steps: Sequence[str] | None
+    ) -> SignalEncryptor | None:
+        """Return the encryptor for the data classes of these steps, or None if they have none."""
+        entry = inbound_encryption_for(self._replica.state, x, plan, steps)
+        if entry is None or self.encryption is None:
+            return None
+        return entry.encryptor(await self.encryption.class_key(x.tenant))
