@@ -131,7 +131,10 @@ def schema_name(name: str, **keywords: Any) -> Callable[[type[T]], type[T]]:
     return register
 
 
-def from_fields(kind: type[S], source: object, /, **given: Any) -> S:
-    """Build a struct from the given fields, and from the attributes of `source` that have the other fields' names."""
-    names = [name for name in kind.__struct_fields__ if name not in given and hasattr(source, name)]
-    return kind(**{name: getattr(source, name) for name in names}, **given)
+def from_fields(kind: type[S], /, *sources: object, **given: Any) -> S:
+    """Build a struct. A field that is not given is copied from the first source with an attribute of that name."""
+    for source in sources:
+        for name in kind.__struct_fields__:
+            if name not in given and hasattr(source, name):
+                given[name] = getattr(source, name)
+    return kind(**given)

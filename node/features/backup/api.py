@@ -5,9 +5,8 @@ from __future__ import annotations
 import logging
 from collections.abc import AsyncIterator
 from io import BytesIO
-from typing import Final
+from typing import Annotated, Final
 
-from node.api.openapi.schema import query
 from node.api.responses.replies import AnyReply, Reply, StreamReply
 from node.api.router import Route
 from node.api.server import Call
@@ -15,6 +14,7 @@ from node.authorization.permissions import Permission
 from node.errors import Overloaded, ThaiyyalError
 from node.feature_levels import AUDIT_LOG_LEVEL, LEVEL_0_23
 from node.features.backup.format import BACKUP_MAGIC, BackupDecoder
+from node.json_fields import Doc
 from thaiyyal.api.backup import KEYS_HEADER
 
 TAG: Final = "cluster"
@@ -33,27 +33,27 @@ class _ActiveBackups:
     "getBackup",
     Permission.CLUSTER_ADMIN,
     {200: ""},
-    parameters=(
-        query("keys", {"enum": ["0", "1"]}, "1: the key file of marked data comes first, if there is any."),
-        query("audit", {"enum": ["0", "1"]}, "1: with the segments of the audit log that the leader has."),
-        query("logs", {"enum": ["0", "1"]}, "1: include the step logs."),
-    ),
     problems=(400, 409, 429, 503),
     content="application/octet-stream",
     is_audited=True,
 )
-async def backup(call: Call) -> AnyReply:
+async def backup(
+    call: Call,
+    *,
+    keys: Annotated[bool, Doc("1: the key file of marked data comes first, if there is any.")] = False,
+    audit: Annotated[bool, Doc("1: with the segments of the audit log that the leader has.")] = False,
+    logs: Annotated[bool, Doc("1: include the step logs.")] = False,
+) -> AnyReply:
     """Download a consistent backup of the running cluster.
 
     If the backup fails midway, the download is aborted and has no checksum. Classified data in a backup can be
     decrypted only with a key file. If there is one and it was not requested, the response has
     `X-Thaiyyal-Keys: left-out`.
     """
-    with_keys, with_audit, with_logs = map(call.query().flag, ("keys", "audit", "logs"))
-    if with_logs:
+    if logs:
         call.check_level(LEVEL_0_23, "backups with step logs")
     # Below this feature level there are no audit segments, and the leader may not know the option.
-    with_audit = with_audit and call.node.level() >= AUDIT_LOG_LEVEL
+    with_audit = audit and call.node.level() >= AUDIT_LOG_LEVEL
     if call.request.method == "HEAD":
         return Reply(b"", content_type="application/octet-stream")
     backups = call.server.singleton(_ActiveBackups)
@@ -64,7 +64,7 @@ async def backup(call: Call) -> AnyReply:
             retry_after_s=10.0,
         )
     backups.count += 1
-    parts = call.node.admin.backup(with_keys=with_keys, with_audit=with_audit, with_logs=with_logs)
+    parts = call.node.admin.backup(with_keys=keys, with_audit=with_audit, with_logs=logs)
     try:
         first = await anext(parts, b"")  # a failure to start gives an error status, not a truncated stream
     except BaseException:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 
-from node.api.openapi.schema import ANY, TEXT, Json, object_of, query
+from node.api.openapi.schema import ANY, Json, object_of
 from node.api.requests.bodies import check_depth
 from node.api.responses.negotiation import parse_accept_header
 from node.api.responses.problems import ApiError, invalid_query
@@ -16,7 +16,6 @@ from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.features.graphql.dispatch import GraphqlBody, dispatch_request
 from node.features.graphql.documents import (
-    DOCUMENT_SCHEMAS,
     delete_document,
     get_document,
     list_documents,
@@ -26,6 +25,7 @@ from node.features.graphql.resolver.messages import GraphqlResult
 from node.features.graphql.responses import encode_response
 from node.features.graphql.sockets import socket_for
 from node.features.graphql.sse import EVENT_STREAM, stream_of
+from node.json_fields import Doc, JsonName
 
 # re-exported so that route discovery finds them
 __all__ = [
@@ -73,30 +73,33 @@ async def _open_socket(call: Call) -> AnyReply:
     "getGraphql",
     Permission.LOOK,
     {200: "GraphqlAnswer"},
-    parameters=(
-        query("query", TEXT, "The document."),
-        query("documentId", TEXT, "That of a trusted document, in its place."),
-        query("operationName", TEXT, "Which of several is meant."),
-        query("variables", TEXT, "An object, as JSON."),
-        query("extensions", TEXT, "An object, as JSON."),
-    ),
     problems=(400, 405, 429, 503),
     content=_CONTENT,
     is_envelope=True,
     socket=Route("GET /v1/graphql", "getGraphql", Permission.OPEN, {}, is_envelope=True)(_open_socket),
 )
-async def get(call: Call) -> AnyReply:
+async def get(
+    call: Call,
+    *,
+    query: Annotated[str | None, Doc("The document.")] = None,
+    document_id: Annotated[
+        str | None, JsonName("documentId"), Doc("That of a trusted document, in its place.")
+    ] = None,
+    operation_name: Annotated[
+        str | None, JsonName("operationName"), Doc("Which of several is meant.")
+    ] = None,
+    variables: Annotated[str, Doc("An object, as JSON.")] = "",
+    extensions: Annotated[str, Doc("An object, as JSON.")] = "",
+) -> AnyReply:
     """Run a GraphQL query or subscription, or open a WebSocket that uses the graphql-transport-ws protocol."""
-    given = call.query()
-    objects = [await _json_of(call, name, given.get(name) or "null") for name in ("variables", "extensions")]
-    body = GraphqlBody(given.get("query"), given.get("documentId"), given.get("operationName"), *objects)
-    return await _respond(call, body)
+    objects = await _json_of(call, "variables", variables), await _json_of(call, "extensions", extensions)
+    return await _respond(call, GraphqlBody(query, document_id, operation_name, *objects))
 
 
 async def _json_of(call: Call, name: str, text: str) -> msgspec.Raw:
     await check_depth(text.encode(), call.node.settings.json_depth_max)
     try:
-        return msgspec.json.decode(text, type=msgspec.Raw)
+        return msgspec.json.decode(text or "null", type=msgspec.Raw)
     except msgspec.DecodeError as error:
         raise invalid_query(name, f"is not JSON: {error}") from None
 
@@ -124,7 +127,6 @@ async def _respond(call: Call, body: GraphqlBody) -> AnyReply:
 
 
 SCHEMAS: Final[dict[str, Json]] = {
-    **DOCUMENT_SCHEMAS,
     "GraphqlAnswer": object_of(
         {
             "data": {**ANY, "description": "Absent where nothing has run."},

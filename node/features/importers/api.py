@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Annotated, Final
 
-from node.api.openapi.schema import TEXT, Json, object_of, query
+from node.api.openapi.schema import TEXT, Json, object_of
 from node.api.responses.problems import invalid_query
 from node.api.responses.replies import AnyReply, Reply
 from node.api.router import Route
@@ -15,6 +15,7 @@ from node.features.importers.background import ImportService
 from node.features.importers.converters.engines import ENGINES
 from node.features.importers.converters.report import SOURCE_BYTES_MAX
 from node.features.importers.messages import ImportJob
+from node.json_fields import Doc, JsonName, Schema
 
 TAG: Final = "workflows"
 
@@ -72,27 +73,31 @@ SCHEMAS: Final[dict[str, Json]] = {
     Permission.WORKFLOWS,
     {200: "Imported"},
     any_body=True,
-    parameters=(
-        query("name", TEXT, "Of the file. A workflow that has none of its own is named after it."),
-        query("from", _ENGINE, "The engine that the file is of, where it does not tell."),
-    ),
     problems=(400, 408, 413, 415, 422, 429, 503),
 )
-async def import_workflow(call: Call) -> AnyReply:
+async def import_workflow(
+    call: Call,
+    *,
+    name: Annotated[str, Doc("Of the file. A workflow that has none of its own is named after it.")] = "",
+    engine: Annotated[
+        str,
+        Schema(**_ENGINE),
+        JsonName("from"),
+        Doc("The engine that the file is of, where it does not tell."),
+    ] = "",
+) -> AnyReply:
     """Convert another engine's file to workflows, with an import report.
 
     The request body is the unmodified file, up to 10 MiB. It is neither run nor stored.
     """
-    parameters = call.query()
-    engine = parameters.get("from") or None
-    if engine is not None and engine not in ENGINES:
+    if engine and engine not in ENGINES:
         raise invalid_query("from", f"must be one of {', '.join(ENGINES)}, got {engine[:50]!r}")
     content = await call.any_body()
     if len(content) > SOURCE_BYTES_MAX:
         raise TooLarge(
             f"a file to import has at most {SOURCE_BYTES_MAX >> 20} MiB: export fewer workflows at once"
         )
-    job = ImportJob(content, parameters.get("name", ""), engine)
+    job = ImportJob(content, name, engine or None)
     response = await call.node.service(ImportService).import_file(
         job, who=f"{call.caller.tenant} {call.caller.subject}"
     )

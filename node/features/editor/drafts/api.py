@@ -4,26 +4,16 @@ from __future__ import annotations
 
 import re
 import secrets
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 
 from msgspec import Meta, Raw, Struct, field
-from msgspec import json as msgspec_json
 
 from node.api.openapi.schema import (
-    COUNT,
     CREATE_PROBLEMS,
-    TEXT,
-    TEXT_OR_NULL,
-    TIME,
-    Json,
-    object_of,
-    query,
-    ref,
 )
 from node.api.requests.bodies import AnyValue, WorkflowId, WorkflowObject
-from node.api.responses.problems import invalid_query, invalid_value
-from node.api.responses.render import time_text
-from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.requests.query_parameters import Parse
+from node.api.responses.problems import invalid_value
 from node.api.router import CHECKED_ON_LOOKUP, Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
@@ -37,6 +27,7 @@ from node.features.editor.drafts.queries import (
     ListDrafts,
     PutDraftMutation,
 )
+from node.json_fields import Count, Doc, NullIfEmpty, OmitIfNone, Timestamp, from_fields, schema_name
 
 TAG: Final = "drafts"
 TAG_ABOUT: Final = "Drawings that are not saved yet"
@@ -67,34 +58,73 @@ class DraftBody(Struct, frozen=True, forbid_unknown_fields=True):
     replaces: Annotated[list[Revision], Meta(max_length=revisions_max)] | None = None
 
 
+@schema_name("Draft")
+class Draft(Struct, frozen=True, kw_only=True):
+    """A draft as one caller sees it."""
+
+    id: str
+    by: Annotated[str, Doc("Whose it is: `person` of `GET /v1/whoami`.")]
+    mine: bool
+    workflow_id: NullIfEmpty[str]
+    version: Annotated[NullIfEmpty[int], Doc("The one that it was begun from.")]
+    name: str
+    steps_total: Count
+    bytes: Count
+    revision: str
+    changed_at: Timestamp
+    until: Timestamp
+    workflow: Annotated[OmitIfNone[Raw], Doc("The drawing; only in the answer to `GET` of one draft.")] = None
+    history: Annotated[OmitIfNone[Raw], Doc("As it was sent; likewise.")] = None
+
+    @classmethod
+    def of(cls, view: DraftView, person: str, **content: Raw) -> Draft:
+        """Convert the leader's view for the caller `person`."""
+        return from_fields(
+            cls,
+            view.about,
+            view,
+            by=view.person,
+            mine=view.person == person,
+            bytes=view.about.size,
+            **content,
+        )
+
+
+class Drafts(Struct, frozen=True, kw_only=True):
+    """Drafts, most recently changed first."""
+
+    drafts: list[Draft]
+    discarded: Annotated[list[str], Doc("Ids of the caller's drafts that were saved or discarded lately.")]
+
+
 @Route(
     "GET /v1/drafts",
     "listDrafts",
     Permission.WRITE,
-    {200: "Drafts"},
-    parameters=(query("workflow", TEXT, "Everybody's drafts of this workflow, instead of one's own."),),
     problems=(400, 404, 503),
     resource=CHECKED_ON_LOOKUP,
     is_dry_run=True,
 )
-async def list_drafts(call: Call) -> AnyReply:
+async def list_drafts(
+    call: Call,
+    *,
+    workflow: Annotated[str, Doc("Everybody's drafts of this workflow, instead of one's own.")] = "",
+) -> Drafts:
     """List the caller's drafts, most recently changed first."""
     person = person_of(call.caller.subject)
-    found = await call.call_leader(ListDrafts(call.caller.tenant, person, call.query().get("workflow", "")))
-    drafts = [_draft_object(view, person) for view in found.drafts]
-    return Reply(as_json({"drafts": drafts, "discarded": found.discarded}))
+    found = await call.call_leader(ListDrafts(call.caller.tenant, person, workflow))
+    return Drafts(drafts=[Draft.of(view, person) for view in found.drafts], discarded=found.discarded)
 
 
 @Route(
     "GET /v1/drafts/{id}",
     "getDraft",
     Permission.WRITE,
-    {200: "Draft"},
     problems=(400, 404, 503),
     resource=CHECKED_ON_LOOKUP,
     is_dry_run=True,
 )
-async def get_draft(call: Call) -> AnyReply:
+async def get_draft(call: Call) -> Draft:
     """Get a draft with its workflow. Another user's draft omits pinned values and history."""
     call.query()
     person = person_of(call.caller.subject)
@@ -105,26 +135,23 @@ async def get_draft(call: Call) -> AnyReply:
         return content if found.view.person == person else content.without_private_data()
 
     content = await call.server.decode(found.view.about.size, read)
-    head = msgspec_json.encode(_draft_object(found.view, person))[:-1]
-    return Reply(b'%b,"workflow":%b,"history":%b}\n' % (head, content.workflow, content.history))
+    return Draft.of(found.view, person, workflow=Raw(content.workflow), history=Raw(content.history))
 
 
 @Route(
     "PUT /v1/drafts/{id}",
     "putDraft",
     Permission.WRITE,
-    {200: "Draft"},
-    body=DraftBody,
     problems=CREATE_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
     is_dry_run=True,
 )
-async def put_draft(call: Call) -> AnyReply:
+async def put_draft(call: Call, body: DraftBody) -> Draft:
     """Save a draft of up to 1 MiB. It is retained for 30 days after its last change."""
-    id, fields = _draft_id(call), await call.read(DraftBody)
-    if (fields.workflow_id is None) != (fields.version is None):
+    id = _draft_id(call)
+    if (body.workflow_id is None) != (body.version is None):
         raise invalid_value("version", "goes with `workflow_id`: give both, or neither for a new workflow")
-    content = DraftContent(bytes(fields.workflow), bytes(fields.history))
+    content = DraftContent(bytes(body.workflow), bytes(body.history))
     if content.size > draft_bytes_max:
         raise TooLarge(
             f"the draft has {content.size} bytes and may have {draft_bytes_max} (limit: draft_bytes_max); "
@@ -132,87 +159,45 @@ async def put_draft(call: Call) -> AnyReply:
         )
     about, value = await call.server.decode(
         content.size,
-        lambda: (content.summarize(fields.workflow_id or "", fields.version or 0), content.pack()),
+        lambda: (content.summarize(body.workflow_id or "", body.version or 0), content.pack()),
     )
-    person, revision = person_of(call.caller.subject), fields.revision or secrets.token_hex(8)
+    person, revision = person_of(call.caller.subject), body.revision or secrets.token_hex(8)
     view = await call.call_leader(
-        PutDraftMutation(call.caller.tenant, person, id, revision, fields.replaces, about, value)
+        PutDraftMutation(call.caller.tenant, person, id, revision, body.replaces, about, value)
     )
-    return Reply(as_json(_draft_object(view, person)))
+    return Draft.of(view, person)
+
+
+def _parse_revisions(text: str) -> list[str]:
+    if not re.fullmatch(rf"{_WORD}(,{_WORD}){{0,{revisions_max - 1}}}", text):
+        raise ValueError(f"takes 1 to {revisions_max} revisions, each of {_WORD_TEXT}")
+    return text.split(",")
 
 
 @Route(
     "DELETE /v1/drafts/{id}",
     "discardDraft",
     Permission.WRITE,
-    {204: None},
-    parameters=(query("revisions", TEXT, "Only while it has one of these, with commas between them."),),
     problems=(400, 404, 409, 429, 503, 507),
     resource=CHECKED_ON_LOOKUP,
     is_dry_run=True,
 )
-async def discard_draft(call: Call) -> AnyReply:
+async def discard_draft(
+    call: Call,
+    *,
+    revisions: Annotated[
+        list[str] | None,
+        Parse(_parse_revisions),
+        Doc("Only while it has one of these, with commas between them."),
+    ] = None,
+) -> None:
     """Discard one of the caller's own drafts."""
-    text = call.query().get("revisions")
-    if text is not None and not re.fullmatch(rf"{_WORD}(,{_WORD}){{0,{revisions_max - 1}}}", text):
-        raise invalid_query("revisions", f"takes 1 to {revisions_max} revisions, each of {_WORD_TEXT}")
-    revisions = None if text is None else text.split(",")
     await call.call_leader(
         DiscardDraftMutation(call.caller.tenant, person_of(call.caller.subject), _draft_id(call), revisions)
     )
-    return Reply(b"", status=204, content_type="")
 
 
 def _draft_id(call: Call) -> str:
     if not re.fullmatch(_WORD, call.parameters["id"]):
         raise invalid_value("id", f"the id of a draft has {_WORD_TEXT}")
     return call.parameters["id"]
-
-
-def _draft_object(view: DraftView, person: str) -> dict[str, Any]:
-    about = view.about
-    return {
-        "id": view.id,
-        "by": view.person,
-        "mine": view.person == person,
-        "workflow_id": about.workflow_id or None,
-        "version": about.version or None,
-        "name": about.name,
-        "steps_total": about.steps_total,
-        "bytes": about.size,
-        "revision": view.revision,
-        "changed_at": time_text(view.changed_at),
-        "until": time_text(view.until),
-    }
-
-
-SCHEMAS: Final[dict[str, Json]] = {
-    "Draft": object_of(
-        {
-            "id": TEXT,
-            "by": {"type": "string", "description": "Whose it is: `person` of `GET /v1/whoami`."},
-            "mine": {"type": "boolean"},
-            "workflow_id": TEXT_OR_NULL,
-            "version": {"type": ["integer", "null"], "description": "The one that it was begun from."},
-            "name": TEXT,
-            "steps_total": COUNT,
-            "bytes": COUNT,
-            "revision": TEXT,
-            "changed_at": TIME,
-            "until": TIME,
-            "workflow": {"description": "The drawing; only in the answer to `GET` of one draft."},
-            "history": {"description": "As it was sent; likewise."},
-        },
-        optional=("workflow", "history"),
-    ),
-    "Drafts": object_of(
-        {
-            "drafts": {"type": "array", "items": ref("Draft")},
-            "discarded": {
-                "type": "array",
-                "items": TEXT,
-                "description": "Ids of the caller's drafts that were saved or discarded lately.",
-            },
-        }
-    ),
-}

@@ -17,7 +17,7 @@ from node.api.change_requests.body_classification import (
     decode_if_classifiable,
 )
 from node.api.ids import new_execution_id
-from node.api.openapi.schema import CREATE_PROBLEMS, query
+from node.api.openapi.schema import CREATE_PROBLEMS
 from node.api.requests.bodies import InputsObject, ShortText, WorkflowId, WorkflowObject
 from node.api.requests.idempotency import key_as_sent
 from node.api.requests.short_ids import execution_id_of, resolve_execution_id
@@ -51,6 +51,7 @@ from node.features.editor.test_runs.sample_runs.cluster_run import (
     wait_for_verdict,
     with_read_permission,
 )
+from node.json_fields import Doc
 from node.language.loading.loader import steps_max
 from node.language.messages import WorkflowClassification
 from node.language.v2.plan import LOOP_DEPTH_MAX
@@ -68,9 +69,7 @@ text_chars_max: Final = 100_000
 wait_s_max: Final = 300.0
 
 _PLACE: Final = re.compile(r"\b(?:nodes|edges)\[\d+\]")
-_WAIT: Final = query(
-    "wait_s", {"type": "number", "minimum": 0, "maximum": wait_s_max}, "Wait so long for its end."
-)
+WaitSeconds = Annotated[float, Meta(ge=0, le=wait_s_max), Doc("Wait so long for its end.")]
 _PREVIEW_PROBLEMS: Final = (400, 404, 408, 413, 415, 422, 429, 503)
 
 ExecutionId = Annotated[str, Meta(min_length=1, max_length=100)]
@@ -262,13 +261,11 @@ async def start_test_run(call: Call) -> AnyReply:
     "getTrial",
     Permission.READ,
     {200: "Trial"},
-    parameters=(_WAIT,),
     problems=(400, 404, 503),
     resource=CHECKED_ON_LOOKUP,
 )
-async def get_test_run(call: Call) -> AnyReply:
+async def get_test_run(call: Call, *, wait_s: WaitSeconds = 0.0) -> AnyReply:
     """Get the step results of a test run. Steps in loops report the result for the selected item."""
-    wait_s = call.query().number("wait_s")
     view = await call.node.engine.get(await execution_id_of(call), steps=True, wait_s=wait_s)
     if TEST_RUN_TAG not in view.tags:
         raise NotFound(f"execution {view.id} is no trial; GET /v1/executions/{view.id} has its results")
@@ -303,13 +300,11 @@ async def start_on_sample(call: Call) -> AnyReply:
     "getSampleVerdict",
     Permission.READ,
     {200: "SampleVerdict", 202: "SampleVerdict"},
-    parameters=(_WAIT,),
     problems=(400, 404, 409, 429, 503),
     resource=CHECKED_ON_LOOKUP,
 )
-async def get_verdict(call: Call) -> AnyReply:
+async def get_verdict(call: Call, *, wait_s: WaitSeconds = 0.0) -> AnyReply:
     """Get the verdict of a sample run: step values, the path taken, and differences from the expectation."""
-    wait_s = call.query().number("wait_s")
     return verdict_reply(await wait_for_verdict(call, await execution_id_of(call), wait_s=wait_s))
 
 
