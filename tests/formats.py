@@ -28,7 +28,7 @@ from msgspec.inspect import StructType, Type, type_info
 
 from gossip import messages as gossip
 from gossip.meta import NodeMeta
-from node.cluster import admin, control, vault_rows
+from node.cluster import admin, classified_data, control, vault_rows
 from node.cluster.membership import facts
 from node.cluster.payloads import wire as payload_wire
 from node.cluster.pki import certificate_signer, trust_wire
@@ -40,7 +40,6 @@ from node.coordinator import engine as views
 from node.coordinator.leader.operations import approvals
 from node.coordinator.leader.reads.duration_cache import DurationStats
 from node.coordinator.leader.scheduling import pool_demand
-from node.coordinator.leader.security import classification, key_release
 from node.coordinator.leader.versions.node_requirements import WorkflowNodeUsage
 from node.coordinator.run import commands
 from node.coordinator.run.commands.releases import LabelCommand
@@ -53,7 +52,7 @@ from node.coordinator.state.cost.budgets import Budget
 from node.coordinator.state.executions import deadletters, journal
 from node.coordinator.state.flow_control import breakers, keyed_state
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.privacy import data_classes, key_rows
+from node.coordinator.state.privacy import data_classes
 from node.coordinator.state.resources import payloads, vault, workflows
 from node.coordinator.state.resources.connections import StoredConnection
 from node.coordinator.state.resources.packages import StoredPackage
@@ -105,6 +104,7 @@ from node.features.kv import queries as values
 from node.features.kv import state as kv
 from node.features.optimizer.estimates import analytics_queries as expecting
 from node.features.privacy.classification import candidates, payload_cleanup, recipes
+from node.features.privacy.protection import key_release
 from node.features.regions.drills import protocol
 from node.features.regions.local_reads import wire as near
 from node.features.templates import storage as catalogues
@@ -121,6 +121,7 @@ from node.identity import join_messages
 from node.language import messages as workflow
 from node.pages import Page
 from node.peers import hello, rpc_messages
+from node.values import key_row_format
 from node.worker import task_protocol
 from raft import messages as raft
 from raft import storage_api, transport
@@ -236,7 +237,7 @@ FAMILIES: Final[dict[str, Family]] = {
             payloads.PayloadRow,
             usage.UsageRow,
             vault.VaultRow,
-            key_rows.KeyRow,
+            key_row_format.KeyRow,
             data_classes.DataClass,
             kv.KvEntry,
             trust.Trust,
@@ -291,7 +292,7 @@ FAMILIES: Final[dict[str, Family]] = {
     ),
     "marked": Family(
         (ASKED["engine.marked"],),
-        (classification.InboundEncryption, key_release.ReleasedKeys, key_release.ClassifiedDataRead),
+        (classified_data.InboundEncryption, classified_data.ReleasedKeys, key_release.ClassifiedDataRead),
     ),
     "resealing": Family(
         (),

@@ -107,8 +107,9 @@ class NodeAssembly:
             encrypts=settings.encrypt_payloads,
             is_witness=cluster.site.is_witness,
         )
-        self.opening = opening = ValueCrypto(self.vault, self.cluster_level)
+        self.opening = opening = ValueCrypto(self.vault, schema().extensions, self.cluster_level)
         self.engine = PayloadEngine(
+            extensions=schema().extensions,
             payloads=self.payloads,
             opening=opening,
             node_id=links.node_id,

@@ -3,5 +3,5 @@
 Start with `service.py`, which stores and replicates them, and `engine.py`, which moves values between API requests and
 payloads. `pool.py` does the same for tasks.
 
-`value_crypto.py`, `input_classifier.py` and `masking.py` encrypt, decrypt and mask values on the API node.
+`value_crypto.py`, `value_transform.py` and `masking.py` encrypt, decrypt and mask values on the API node.
 """

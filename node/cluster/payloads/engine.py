@@ -16,16 +16,17 @@ from typing import Any, Final
 import msgspec
 
 from node.caller import NODE_SUBJECT, Caller, acting_as, current_caller
-from node.cluster.payloads.input_classifier import InputClassifier
 from node.cluster.payloads.masking import recorded_reads
 from node.cluster.payloads.offload import offload_if_large
 from node.cluster.payloads.service import PayloadService
 from node.cluster.payloads.value_crypto import ValueCrypto, callers_tenant
+from node.cluster.payloads.value_transform import ValueTransform
 from node.cluster.rpc.forwarding import ClusterEngine
 from node.cluster.rpc.queries import A, Mutation, Query, once_key_of, response_type_of
 from node.coordinator.engine import ExecutionEvent, ExecutionView, StartRequest
 from node.coordinator.idempotency import digest_by_name
 from node.coordinator.operations import ForkOperation
+from node.coordinator.state.extensions import Extensions
 from node.errors import Conflict, NotFound, OutcomeUnknown, RequestInvalid, ThaiyyalError, TooLarge
 from node.language import codec
 from node.language.messages import WorkflowClassification
@@ -81,12 +82,16 @@ _KEYED_MAX: Final = 10_000  # workflows whose key expressions are remembered
 class PayloadEngine(ClusterEngine):
     """A `ClusterEngine` that accepts and returns values of any size, and handles their encryption."""
 
-    def __init__(self, *, payloads: PayloadService, opening: ValueCrypto, **parts: Any) -> None:
+    def __init__(
+        self, *, payloads: PayloadService, opening: ValueCrypto, extensions: Extensions, **parts: Any
+    ) -> None:
         super().__init__(**parts)
         self._payloads = payloads
         self._crypto = opening
         opening.call_leader = super().call_leader
-        self._classifier = InputClassifier(opening.call_leader, opening, payloads)
+        self._transform = extensions.only(ValueTransform).input_transform(
+            opening.call_leader, opening, payloads
+        )
         self._key_expressions: dict[bytes | str, tuple[str, ...]] = {}
         """The key expressions that the leader has requested, by workflow."""
 
@@ -147,7 +152,7 @@ class PayloadEngine(ClusterEngine):
             others = [request for request in requests if request.tenant not in refused]
             started = iter(await self.start(others, wait_s=wait_s) if others else [])
             return [refused.get(request.tenant) or next(started) for request in requests]
-        if self._crypto.can_classify and any(
+        if self._crypto.checks_classification and any(
             classification := [await self._classification_for(request) for request in requests]
         ):
             views = await self._start_classified(requests, classification, wait_s, encryptors)
@@ -186,7 +191,7 @@ class PayloadEngine(ClusterEngine):
         if encryptors[tenant] is not None or not self._crypto.may_have_marks(tenant):
             return None
         try:
-            hasher = await self._classifier.hasher(tenant)
+            hasher = await self._transform.hasher(tenant)
         except ThaiyyalError as error:
             return error
         known_as = digest_by_name(request, inputs), digest_by_name(request, hasher.digest(inputs))
@@ -218,9 +223,7 @@ class PayloadEngine(ClusterEngine):
         is_big = not _is_plain(request.inputs) or len(request.inputs or b"") > VALUE_INLINE_MAX // 2
         try:
             return merge_classifications(
-                await self._classifier.classification_for(
-                    request, is_big=is_big, force_refresh=force_refresh
-                ),
+                await self._transform.classification_for(request, is_big=is_big, force_refresh=force_refresh),
                 request.extra_classification,
             )
         except ThaiyyalError as error:
@@ -337,11 +340,11 @@ class PayloadEngine(ClusterEngine):
             )
             inputs = given if inputs is None else inputs
             if request.marks is not None:
-                inputs, row = await self._classifier.encrypt_inputs(
+                inputs, row = await self._transform.encrypt_inputs(
                     inputs, request.marks, request.tenant, request.execution_id
                 )
                 request = msgspec.structs.replace(request, row=row)
-            hasher = encryptor or (request.marks and await self._classifier.hasher(request.tenant))
+            hasher = encryptor or (request.marks and await self._transform.hasher(request.tenant))
             if hasher:
                 request = msgspec.structs.replace(
                     request,
@@ -404,7 +407,7 @@ class PayloadEngine(ClusterEngine):
             known: dict[bytes, PayloadReference] = {}
             for name in names:
                 known[name] = (await self._payloads.look(name, tenant)).view.reference
-                await self._classifier.check_upload(name, tenant)
+                await self._transform.check_upload(name, tenant)
             return resolve_json_references(value, known)
         except NotFound as error:
             raise RequestInvalid(error.message, code="payload_unknown") from None
@@ -456,9 +459,9 @@ class PayloadEngine(ClusterEngine):
             value = await self._resolve_uploads(value, tenant)
         # files from a signed link's form arrive encrypted
         if class_encryptor is not None and REFERENCE_MARKER in value and may_name:
-            async with self._classifier.reserve_memory(value):
+            async with self._transform.reserve_memory(value):
                 return await self._encrypt_and_offload(
-                    await self._classifier.inline_uploads(value, tenant), class_encryptor, tenant
+                    await self._transform.inline_uploads(value, tenant), class_encryptor, tenant
                 )
         return await self._encrypt_and_offload(value, encryptor, tenant)
 
@@ -481,22 +484,22 @@ class PayloadEngine(ClusterEngine):
         inputs, results = fork.inputs, fork.results
         encryptor = await self._crypto.encryptor_for_new(tenant)
         fork_content = msgspec.msgpack.encode([inputs, sorted(results.items())])
-        entry = await self._classifier.entry_for(request, tenant, is_big=True)
+        entry = await self._transform.entry_for(request, tenant, is_big=True)
         class_encryptor = entry.encryptor(await self._crypto.class_key(tenant)) if entry is not None else None
-        hasher = encryptor or (await self._classifier.hasher(tenant) if entry is not None else None)
+        hasher = encryptor or (await self._transform.hasher(tenant) if entry is not None else None)
         digest = hasher.digest(fork_content) if hasher is not None else b""
         stored_results = {
             step: await self._prepare_value(value, tenant, class_encryptor=class_encryptor)
             for step, value in results.items()
         }
         if isinstance(request, Mutation):  # else it is a dry run
-            await self._classifier.register_values(entry, list(results.values()))
+            await self._transform.register_values(entry, list(results.values()))
         fork = msgspec.structs.replace(fork, results=stored_results, digest=digest)
         given = None if inputs is None else self._crypto.for_members(inputs)
         inputs = None if given is None else await self._resolve_uploads(given, tenant)
         if entry is not None:
             classification = WorkflowClassification() if inputs is None else entry.classification
-            inputs, row = await self._classifier.encrypt_inputs(inputs, classification, tenant, fork.id)
+            inputs, row = await self._transform.encrypt_inputs(inputs, classification, tenant, fork.id)
             fork = msgspec.structs.replace(fork, row=msgspec.msgpack.encode(row))
         if inputs is None:
             return await super().call_leader(_with_fork(request, fork))
@@ -543,7 +546,7 @@ class PayloadEngine(ClusterEngine):
         if mapper is None or not given:
             return request
         has_big = not all(_is_plain(value) and len(value) <= VALUE_INLINE_MAX // 2 for value, _ in given)
-        entry = await self._classifier.entry_for(request, tenant, is_big=has_big)
+        entry = await self._transform.entry_for(request, tenant, is_big=has_big)
         class_encryptor = entry.encryptor(await self._crypto.class_key(tenant)) if entry is not None else None
         stored = iter(
             [
@@ -551,7 +554,7 @@ class PayloadEngine(ClusterEngine):
                 for value, is_big in given
             ]
         )
-        await self._classifier.register_values(entry, [value for value, _ in given])
+        await self._transform.register_values(entry, [value for value, _ in given])
         request = mapper(request, lambda *_: next(stored))
         encryptor = await self._crypto.encryptor_for_new(tenant)
         key, is_digest = once_key_of(request.__class__) or ("", False)

@@ -1,4 +1,4 @@
-"""Gets a reader's keys for classified values from the leader. Values without a key are masked."""
+"""The extension point that decides which classified values a reader sees, and which are masked."""
 
 from __future__ import annotations
 
@@ -6,14 +6,11 @@ from collections.abc import Collection
 from contextvars import ContextVar
 from typing import Final
 
-from node.caller import current_caller
-from node.cluster.payloads.queries import GetReaderKeys
+from node.cluster.classified_data import NO_KEY
 from node.cluster.rpc.queries import LeaderCaller
-from node.coordinator.leader.security.key_release import NO_KEY
+from node.coordinator.state.extensions import Extension
 from node.values.class_keys import ClassKeys, MaskFunction
-from node.values.classified_format import ROW_BYTES, KeyScope, mask
-
-_LOCKS_MAX: Final = 5_000  # per query, about 0.1 s of the leader's time
+from node.values.classified_format import KeyScope, mask
 
 recorded_reads: Final[ContextVar[set[tuple[bytes, str]] | None]] = ContextVar(
     "thaiyyal_on_record", default=None
@@ -23,38 +20,23 @@ request.
 """
 
 
-async def keys_for_reader(
-    call_leader: LeaderCaller,
-    tenant: str,
-    tenant_key: bytes,
-    locks: Collection[KeyScope],
-    *,
-    is_own: bool = False,
-) -> tuple[ClassKeys, MaskFunction]:
-    """Return the keys that the caller may use, and a function that masks all other values.
+class ReaderKeys(Extension):
+    """Gets the keys for a response. Without a feature, this class masks every value."""
 
-    `is_own` means that the values belong to an execution that the caller has just started, which is already recorded.
-    Raises `Unavailable`.
-    """
-    known = recorded_reads.get() if current_caller() is not None else None
-    wanted = sorted([lock for lock in locks if lock.classes])
-    parts: dict[bytes, dict[str, bytes]] = {}
-    reasons: dict[KeyScope, str] = {}
-    for at in range(0, len(wanted), _LOCKS_MAX):
-        some = wanted[at : at + _LOCKS_MAX]
-        recorded = some if is_own else [lock for lock in some if known and _read_entries(lock) <= known]
-        response = await call_leader(GetReaderKeys(tenant, some, recorded), stale=is_own)
-        if is_own and NO_KEY in response.whys:  # this node's replica is behind
-            response = await call_leader(GetReaderKeys(tenant, some, recorded))
-        for row, found in response.parts.items():
-            parts.setdefault(row, {}).update(found)
-        for lock, why in zip(some, response.whys, strict=True):
-            if why is not None:
-                reasons[lock] = why
-            elif known is not None and not is_own:
-                known |= _read_entries(lock)
-    return ClassKeys(tenant_key, parts=parts), lambda lock: mask(lock.classes, reasons.get(lock, ""))
+    is_exclusive = True
 
+    async def keys_for_reader(
+        self,
+        call_leader: LeaderCaller,
+        tenant: str,
+        tenant_key: bytes,
+        locks: Collection[KeyScope],
+        *,
+        is_own: bool = False,
+    ) -> tuple[ClassKeys, MaskFunction]:
+        """Return the keys that the caller may use, and a function that masks all other values.
 
-def _read_entries(lock: KeyScope) -> set[tuple[bytes, str]]:
-    return {(lock.row[:ROW_BYTES], name) for name in lock.classes}
+        `is_own` means that the values belong to an execution that the caller has just started, which is already
+        recorded. Raises `Unavailable`.
+        """
+        return ClassKeys(tenant_key), lambda lock: mask(lock.classes, NO_KEY)

@@ -1,21 +1,15 @@
-"""The leader requests that a node needs to encrypt and decrypt classified values. They require feature level 8."""
+"""The leader requests with which a node learns how to encrypt incoming values. They require feature level 8.
+
+A node without the privacy feature also sends them, so that it refuses a classified value before storing it.
+"""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.leader.security.classification import (
-    InboundEncryption,
-    check_classification,
-    classification_of,
-    inbound_encryption_for,
-)
-from node.coordinator.leader.security.key_release import ReleasedKeys, release_keys
-from node.coordinator.run import commands
-from node.coordinator.run.lifecycle.classification import classification_for_start
+from node.cluster.classified_data import InboundEncryption, classified_data
+from node.cluster.rpc.queries import Query
 from node.language.messages import WorkflowClassification
-from node.values.classified_format import KeyScope
 from node.values.fields import Plain
 from thaiyyal.api.workflows.names import VersionPin
 
@@ -36,20 +30,18 @@ class GetInputClassification(Query[WorkflowClassification | None], frozen=True, 
     async def execute(self, leader: Coordinator) -> WorkflowClassification | None:
         if self.workflow is not None:
             compiled = await leader._definitions.compiled(self.workflow)
-            classification = classification_of(
+            classification = classified_data(leader.state).classification_of(
                 leader.state, self.tenant, self.workflow_id or compiled.workflow_id, compiled.control
             )
         else:
             compiled = await leader._compiled_version(
                 leader._version(self.tenant, self.workflow_id, self.version)
             )
-            classification = classification_for_start(
+            classification = classified_data(leader.state).classification_for_start(
                 leader.state, self.tenant, self.workflow_id, self.version, compiled.control
             )
         if classification is not None:
-            await check_classification(
-                leader.state, leader.signal_cipher.encryption, self.tenant, classification
-            )
+            await classified_data(leader.state).check_classification(leader, self.tenant, classification)
         return classification
 
 
@@ -74,31 +66,4 @@ class GetValueClassification(Query[InboundEncryption | None], frozen=True, tag=2
             if self.signal
             else None
         )
-        return inbound_encryption_for(leader.state, x, plan, steps)
-
-
-class GetReaderKeys(Query[ReleasedKeys], frozen=True, tag=3):
-    """Returns the keys that the caller may use. Each request is recorded, including retries."""
-
-    method = "engine.marked"
-    allowed_callers = "any node"
-    is_near = True
-    tenant: str
-    locks: list[KeyScope]
-    recorded: list[KeyScope]
-
-    async def execute(self, leader: Coordinator) -> ReleasedKeys:
-        return await release_keys(leader, self.tenant, self.locks, set(self.recorded))
-
-
-class RegisterUploads(Mutation[None], frozen=True, tag=221):
-    """Links uploads to an execution's key row, so that they are erased with it."""
-
-    allowed_callers = "any node"
-    row: Plain
-    names: list[Plain]
-
-    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
-        await leader.propose(
-            commands.TrackClassifiedUploads(self.row, self.names), size=sum(map(len, self.names))
-        )
+        return classified_data(leader.state).inbound_encryption(leader.state, x, plan, steps)

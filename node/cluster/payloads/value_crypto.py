@@ -13,13 +13,15 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.caller import DEFAULT_TENANT, current_caller
-from node.cluster.payloads.masking import keys_for_reader
+from node.cluster.payloads.masking import ReaderKeys
 from node.cluster.payloads.offload import offload_if_large
 from node.cluster.rpc.queries import LeaderCaller
 from node.cluster.vault_manager import VaultManager
 from node.coordinator.engine import StepView
+from node.coordinator.run.value_protection import UNSUPPORTED
+from node.coordinator.state.extensions import Extensions
 from node.coordinator.state.feature_levels import LEVEL
-from node.errors import Forbidden, RequestInvalid, Unavailable
+from node.errors import Conflict, Forbidden, RequestInvalid, Unavailable
 from node.feature_levels import CLASSIFICATION_LEVEL, EXTENDED_VALUES_LEVEL
 from node.language.codec import CodecError, to_legacy_encoding
 from node.values.classified_format import (
@@ -55,13 +57,18 @@ def callers_tenant() -> str:
 class ValueCrypto:
     """Encrypts incoming values and decrypts outgoing ones on the node that serves an API request."""
 
-    def __init__(self, vault: VaultManager, level: Callable[[], int] = lambda: LEVEL) -> None:
+    def __init__(
+        self, vault: VaultManager, extensions: Extensions, level: Callable[[], int] = lambda: LEVEL
+    ) -> None:
         """Create the instance. `level` returns the cluster feature level that this node knows."""
         self._vault = vault
         self._level = level
         self.call_leader: LeaderCaller | None = None
         """Calls the leader. It is set when the engine is created."""
-        self.can_classify: Final = vault.has_masters
+        self._reader_keys = extensions.only(ReaderKeys)
+        self._refuses_classified = type(self._reader_keys) is ReaderKeys
+        self.checks_classification: Final = vault.has_masters or self._refuses_classified
+        """Whether this node looks up the classification of incoming values, to encrypt or to refuse them."""
 
     @property
     def has_older_members(self) -> bool:
@@ -88,12 +95,14 @@ class ValueCrypto:
 
         With `or_unheard`, allow for a first classification that this node has not seen yet.
         """
-        return self.can_classify and (
+        return self.checks_classification and (
             self._vault.has_class_key(tenant) or (or_unheard and self._level() >= CLASSIFICATION_LEVEL)
         )
 
     async def class_key(self, tenant: str) -> bytes:
-        """See `VaultManager.ready_class_key`."""
+        """See `VaultManager.ready_class_key`. Raises `Conflict` if no feature protects classified values."""
+        if self._refuses_classified:
+            raise Conflict(UNSUPPORTED)
         return self._vault.class_key(tenant) or await self._vault.ready_class_key(tenant)
 
     async def values(self, values: Sequence[bytes], tenant: str | None = None) -> list[bytes]:
@@ -115,7 +124,7 @@ class ValueCrypto:
     ) -> tuple[T, list[bytes]]:
         """Decrypt both the texts in `found` and the `values`, recording a single read.
 
-        See `keys_for_reader` for `is_own`. With `is_whole`, raise `Forbidden` instead of masking a value.
+        See `ReaderKeys` for `is_own`. With `is_whole`, raise `Forbidden` instead of masking a value.
         """
         tenant = callers_tenant() if tenant is None else tenant
         found, locks = (found, set()) if found is None else await self._decrypt_texts(found, tenant)
@@ -133,7 +142,9 @@ class ValueCrypto:
             tenant_key = self._vault.class_key(tenant)
         if tenant_key is None or self.call_leader is None:  # nothing is classified, even if it looks so
             return found, decrypted
-        keys, masked = await keys_for_reader(self.call_leader, tenant, tenant_key, locks, is_own=is_own)
+        keys, masked = await self._reader_keys.keys_for_reader(
+            self.call_leader, tenant, tenant_key, locks, is_own=is_own
+        )
         if is_whole and (denied := [lock for lock in locks if not keys.can_decrypt(lock)]):
             raise Forbidden(f"this needs a value of which you see only the mask, {masked(min(denied))}")
         try:

@@ -15,7 +15,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.state.privacy.key_rows import KEY_ROWS, SUBJECTS, KeyRow, decode_row, encode_row
 from node.coordinator.state.state import State
 from node.coordinator.state.store.copies import Frame
 from node.coordinator.state.tables import encode
@@ -23,6 +22,7 @@ from node.features.backup.format import KEY_FILE_MAGIC, BackupDecoder, BackupHea
 from node.values.class_keys import derive_key_part
 from node.values.classified_format import ROW_BYTES, encode_classes, merge_classes
 from node.values.data_subjects import DIGEST_BYTES, split_digests
+from node.values.key_row_format import KEY_ROWS_TABLE, SUBJECTS_TABLE, KeyRow, decode_row, encode_row
 
 BARE_ROWS: Final = "bare_key_rows"
 """The name of the table in FILE. Its rows are (id, the row without keys and subjects, whether it had any)."""
@@ -90,9 +90,9 @@ class KeyRowMerger:
                 yield table, rows
                 continue
             whole = [(id, self._row(id, decode_row(bare), had_secrets)) for id, bare, had_secrets in rows]
-            yield KEY_ROWS.name, [(id, encode_row(row)) for id, row in whole]
+            yield KEY_ROWS_TABLE, [(id, encode_row(row)) for id, row in whole]
             yield (
-                SUBJECTS.name,
+                SUBJECTS_TABLE,
                 [
                     (each, id)
                     for id, row in whole

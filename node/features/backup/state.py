@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
+from node.cluster.classified_data import classified_data
 from node.coordinator.run.interventions.operator_actions import terminate
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import InternalCommand
@@ -27,7 +28,7 @@ class ResumeAfterRestore(InternalCommand, frozen=True, tag=132):
         t.state.regions.reset_after_recovery(t.now)
         classified = [x for x in t.state.executions.values() if x.key_rows]  # none below feature level 8
         for x in sorted(classified, key=lambda x: x.number):
-            keys = map(t.state.key_rows.get, x.key_rows or ())
+            keys = (classified_data(t.state).key_row(t.state, id) for id in x.key_rows or ())
             if not x.status and not all(row is not None and row.seed for row in keys):
                 _terminate_without_keys(t, x)
 

@@ -21,7 +21,6 @@ from weakref import WeakSet
 
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.run.commands import CountNodeTime
-from node.coordinator.state.privacy.key_rows import KEY_ROWS, SUBJECTS, decode_row
 from node.coordinator.state.store.copies import HISTORY_FORMAT, LIVE_FORMAT, Frame, StoreCopy
 from node.errors import Overloaded, StorageFull, ThaiyyalError, Unavailable
 from node.features.audit.storage.reader import AuditLog
@@ -36,6 +35,7 @@ from node.features.backup.format import (
 )
 from node.features.backup.keys import BARE_ROWS, bare_rows, lineage_of
 from node.features.backup.payloads import OBJECTS_TABLE, BackupPayloads
+from node.values.key_row_format import KEY_ROWS_TABLE, SUBJECTS_TABLE, decode_row
 from thaiyyal.api.backup import key_file_prefix
 
 _SPOOL_MEMORY_BYTES: Final = 4 << 20  # live tables up to this size are spooled in memory
@@ -175,13 +175,13 @@ def _pieces(
         for table, rows in copy.live_frames():
             if table == "payloads":
                 payloads.add(rows)
-            elif table == KEY_ROWS.name:
+            elif table == KEY_ROWS_TABLE:
                 decoded = [(id, decode_row(encoded)) for id, encoded in rows]
                 payloads.exclude([name for _, row in decoded for name in row.uploads])
                 _put(live, encoder, BARE_ROWS, bare_rows(decoded))
                 if with_keys:
                     _put(keys, key_encoder, table, rows)
-            elif table != SUBJECTS.name:
+            elif table != SUBJECTS_TABLE:
                 if table == "executions":  # the last table
                     payloads.include_used_by(rows)
                 _put(live, encoder, table, rows)

@@ -25,6 +25,7 @@ from node.coordinator.run.retries.retry_tracking import belongs_to
 from node.coordinator.run.retries.revival import why_writes_would_repeat
 from node.coordinator.state.executions.deadletters import DeadLetter, letter_id, number_of
 from node.coordinator.state.executions.journal import EntryKind
+from node.coordinator.state.retention_rules import is_retained
 from node.errors import Conflict, NotFound, RequestInvalid
 from node.features.dead_letters.views import (
     SHOWN_CHARS_MAX,
@@ -266,9 +267,7 @@ class ChangeDeadLetterChunk(Mutation[DeadLetterChunkResult], frozen=True, tag=41
                     continue
                 self._check_rights(leader, dead_letter.workflow_id)
             state = leader.state
-            if self.action == "purge" and state.holds.of_execution(
-                state.executions[dead_letter.execution_id]
-            ):
+            if self.action == "purge" and is_retained(state, state.executions[dead_letter.execution_id]):
                 continue
             chosen.append(dead_letter.number)
             if len(chosen) >= min(self.count_max, CHUNK_SIZE):

@@ -12,9 +12,8 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.cluster.classified_data import classified_data
 from node.cluster.rpc.queries import Mutation, OnceDigest, Query
-from node.coordinator.leader.security.classification import check_classification
-from node.coordinator.leader.security.key_release import release_keys
 from node.errors import NotFound
 from node.feature_levels import CLASSIFICATION_LEVEL
 from node.features.kv import state
@@ -113,9 +112,8 @@ class PutClassifiedKvMutation(PutKvMutation, frozen=True, tag=220):
     async def execute(self, leader: Coordinator, in_doubt: bool) -> KvView:
         row = msgspec.msgpack.decode(self.row, type=NewDataKey | None)
         if row is not None:
-            await check_classification(
-                leader.state,
-                leader.signal_cipher.encryption,
+            await classified_data(leader.state).check_classification(
+                leader,
                 self.tenant,
                 WorkflowClassification(inputs={"*": row.classes}),
             )
@@ -164,7 +162,7 @@ async def _decrypted_views(
     }
     if not key_scopes or leader.signal_cipher.encryption is None:
         return views
-    released = await release_keys(leader, tenant, list(key_scopes.values()), ())
+    released = await classified_data(leader.state).release_keys(leader, tenant, list(key_scopes.values()), ())
     keys = ClassKeys(
         await leader.signal_cipher.encryption.class_key(tenant) if released.parts else b"",
         parts=released.parts,

@@ -15,14 +15,15 @@ from typing import Final
 
 from msgspec import Struct
 
+from node.cluster.classified_data import classified_data
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command
-from node.coordinator.state.privacy.key_rows import KeyRow
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import Rows, Table
 from node.language.messages import NewDataKey
 from node.values.classified_format import encode_classes, key_scope_of
+from node.values.key_row_format import KeyRow
 
 KvName = tuple[str, str]  # (tenant, key)
 
@@ -190,9 +191,11 @@ class PutKv(Command, frozen=True, tag=90, omit_defaults=True):
             text = f"all values would have {size} bytes; delete some"
             raise Refusal("overloaded", text, limit="bytes_per_tenant_max")
         before = _row_to_forget(context.state, self.key, known)
-        self._apply_classification(context, context.state.key_rows.get(before) if before else None)
+        self._apply_classification(
+            context, classified_data(context.state).key_row(context.state, before) if before else None
+        )
         if before:
-            context.state.key_rows.forget(before)
+            classified_data(context.state).forget_key_row(context.state, before)
         entry = values[name] = KvEntry(
             self.value, changes.add(self.operation, context.now, limits.operations_kept), context.now
         )
@@ -220,10 +223,10 @@ class PutKv(Command, frozen=True, tag=90, omit_defaults=True):
                 f"{self.key!r} is about somebody, and no erasure would find the new value: give its `subject` "
                 "again, or an empty list of them",
             )
-        if context.state.key_rows.get(new.id) is not None:
+        if classified_data(context.state).key_row(context.state, new.id) is not None:
             raise Refusal("conflict", f"this value was kept under {self.key!r} already")
         row = KeyRow(self.tenant, encode_classes(new.classes), new.seed, new.subjects, users=1, kept=self.key)
-        context.state.key_rows.add(new.id, row)
+        classified_data(context.state).add_key_row(context.state, new.id, row)
 
 
 class DeleteKv(Command, frozen=True, tag=91):
@@ -243,7 +246,7 @@ class DeleteKv(Command, frozen=True, tag=91):
             raise Refusal("not_found", f"there is no value under {self.key!r}")
         _check_revision(self.key, known, self.if_revision)
         if row := _row_to_forget(context.state, self.key, known):
-            context.state.key_rows.forget(row)
+            classified_data(context.state).forget_key_row(context.state, row)
         changes.add(self.operation, context.now, context.state.limits.kv.operations_kept)
         del values[self.tenant, self.key]
 
@@ -264,10 +267,10 @@ def _row_to_forget(state: State, key: str, known: KvEntry | None) -> bytes:
     Raises `Refusal` if the value is under legal hold.
     """
     key_scope = key_scope_of(known.value) if known is not None else None
-    row = state.key_rows.get(key_scope.row) if key_scope is not None else None
+    row = classified_data(state).key_row(state, key_scope.row) if key_scope is not None else None
     if key_scope is None or row is None or row.kept != key:
         return b""
-    if state.holds.of_row(key_scope.row, row):
+    if classified_data(state).is_under_legal_hold(state, key_scope.row, row):
         raise Refusal(
             "conflict", f"{key!r} is held, and stays as it is until the hold ends: take another key"
         )

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import json as msgspec_json
 
-from node.coordinator.run.lifecycle.classification import classification_of
+from node.cluster.classified_data import classified_data
 from node.coordinator.state.state import State
 from node.features.triggers.definition import ScheduleDefinition, definition_of
 from node.features.triggers.planner import Timetable
@@ -53,7 +53,10 @@ def is_workflow_classified(leader: Coordinator, tenant: str, workflow_id: str, v
     state = leader.state
     workflow = state.workflows.get(key_of(tenant, workflow_id))
     return workflow is not None and any(
-        classification_of(state, tenant, workflow_id, state.definitions[each.plan].plan) is not None
+        classified_data(state).classification_of(
+            state, tenant, workflow_id, state.definitions[each.plan].plan
+        )
+        is not None
         for each in workflow.versions_for(version) or [workflow.current]
     )
 

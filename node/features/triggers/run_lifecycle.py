@@ -15,10 +15,10 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from node.cluster.classified_data import classified_data
 from node.coordinator.run.commands.executions import MESSAGE_REFUSED
 from node.coordinator.run.lifecycle.activation import accept
 from node.coordinator.run.lifecycle.admission import begin, check_dependencies, unavailable_slots
-from node.coordinator.run.lifecycle.classification import classification_of
 from node.coordinator.run.lifecycle.termination import end_execution
 from node.coordinator.run.lifecycle.triggers import (
     PausedTrigger,
@@ -717,7 +717,10 @@ def start_failure_handler(
     )
     enrol_in_release(t, x, chosen.label, draw)
     begin(t, x, definition.program)
-    if not x.status and classification_of(state, tenant, workflow_id, definition.plan) is not None:
+    if (
+        not x.status
+        and classified_data(state).classification_of(state, tenant, workflow_id, definition.plan) is not None
+    ):
         # An encryption key cannot be created inside `apply`.
         error = StepError("workflow_invalid", CLASSIFIED_HANDLER_ERROR, None, retryable=False)
         end_execution(t, x, definition.program, "failed", error)

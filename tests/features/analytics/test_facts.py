@@ -193,7 +193,7 @@ async def test_invalid_facts_are_rejected_on_submission_but_a_stored_version_sti
             await node.register("old", payload)
         with monkeypatch.context() as earlier_release:
             earlier_release.setattr(
-                "node.coordinator.leader.versions.definition_checks.check_declared_classification",
+                "node.features.privacy.protection.guard.ClassificationGuard.check_definition",
                 lambda *_: None,
             )
             await node.register("old", payload)

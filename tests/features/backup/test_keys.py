@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.state.privacy.key_rows import KeyRow
 from node.coordinator.state.tables import encode
 from node.features.backup.format import BACKUP_MAGIC, BackupDecoder, BackupInvalid, verify_backup, verify_keys
 from node.features.backup.keys import KeyCoverage, find_newer_key_file, key_file_path
 from node.features.backup.restore import check_backup, restore_backup
 from node.features.backup.writer import write_backup
 from node.values.class_keys import derive_key_part
+from node.values.key_row_format import KeyRow
 from tests.features.backup.test_backup import node
 from tests.features.masking import mask_numbers
 from tests.transcripts import transcribed

@@ -11,9 +11,9 @@ import pytest
 from click.testing import CliRunner
 
 from cli.backup.commands import restore as restoring
-from node.coordinator.state.privacy.key_rows import KeyRow, decode_row
 from node.coordinator.state.store.sqlite import open_reader
 from node.features.backup.format import BACKUP_MAGIC, KEY_FILE_MAGIC, BackupDecoder
+from node.values.key_row_format import KeyRow, decode_row
 from raft.journal_format import end_of_content
 from tests.features.backup.test_keys import unpacked
 from tests.support.nodes.cluster_process import running_cluster

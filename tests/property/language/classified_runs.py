@@ -13,19 +13,17 @@ from typing import Any, NamedTuple
 from node.coordinator.compiler import language_compiler
 from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.leader.scheduling.scheduler import is_current, key_of
-from node.coordinator.leader.security.classification import (
-    classification_of,
-    inbound_encryption_for,
-    task_keys_for,
-)
+from node.coordinator.leader.security.value_guard import ValueGuard
 from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
+from node.coordinator.run.lifecycle.classification import classification_of
 from node.coordinator.state.effects import Effects, ReadyAttempt, StartAccepted
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.state import Execution, Stage, encode_execution
 from node.coordinator.state.timers import TimerSet
 from node.features import schema
+from node.features.privacy.protection.inbound import inbound_encryption_for
 from node.features.privacy.protection.task_classifier import TaskClassifier
 from node.language import codec
 from node.language.messages import SegmentResult, WorkflowClassification
@@ -147,7 +145,7 @@ class Run:
         x, task, access = ready.execution, task_for(ready, None, self.state.level), NO_ACCESS
         loaded = self._loaded[task.plan_hash]
         if x.key_rows is not None:
-            keys = task_keys_for(self.state, x, ready.attempt)
+            keys = self.state.extensions.only(ValueGuard).task_keys(self.state, x, ready.attempt)
             access = TaskAccess(
                 None, None, transform=TaskClassifier(TENANT_KEY, keys, loaded.plan, loaded.flows, None)
             )

@@ -11,12 +11,12 @@ from cryptography.hazmat.primitives.kdf.concatkdf import ConcatKDFHash
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.coordinator.state.privacy.key_rows import KeyRow, decode_row, encode_row
 from node.language import codec
 from node.values.class_keys import ClassKeys, DataErased, derive_key_part, hash_subjects
 from node.values.classified_format import CLASSIFIED_VALUE_MARKER, KeyScope, key_scopes_in, mask
 from node.values.data_subjects import DIGEST_BYTES, SubjectInvalid, count_people, evaluate_subjects
 from node.values.encryption import DataKey, DecryptionFailed, TenantEncryptor
+from node.values.key_row_format import KeyRow, decode_row, encode_row
 from node.values.references import array_of
 from tests.transcripts import transcribed
 

@@ -26,23 +26,16 @@ from node.coordinator.leader.proposer import Proposer
 from node.coordinator.leader.reads.execution_reads import ExecutionReader
 from node.coordinator.leader.reads.result_waiters import ResultWaiters
 from node.coordinator.leader.security.authorizer import Authorizer
-from node.coordinator.leader.security.classification import (
-    check_classification,
-    check_inputs_encrypted,
-    classification_of,
-    with_sources,
-)
 from node.coordinator.leader.security.token_permission import may_create_tokens
+from node.coordinator.leader.security.value_guard import ValueGuard
 from node.coordinator.leader.versions.definition_checks import (
     check_analytics_access,
-    check_declared_classification,
     check_feature_levels,
 )
 from node.coordinator.leader.versions.definition_store import DefinitionStore
 from node.coordinator.leader.versions.registry import WorkflowRegistry
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
-from node.coordinator.run.lifecycle.classification import classification_for_start
 from node.coordinator.run.lifecycle.idempotency_keys import dedupe_key_of
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import CommandRefused, StartAccepted
@@ -66,7 +59,6 @@ from node.feature_levels import (
 )
 from node.telemetry.trace_ids import normalize_trace
 from node.tenants import key_of
-from node.values.classified_inputs import merge_classifications
 from node.values.encrypted_format import blank_opaque_values
 from node.values.input_binding import bind_opaque_inputs
 from node.values.policy_keys import (
@@ -109,6 +101,7 @@ class StartHandler:
         signal_cipher: SignalCipher,
     ) -> None:
         self._replica = replica
+        self._guard = replica.state.extensions.only(ValueGuard)
         self._stores = stores
         self._settings = settings
         self._clock = clock
@@ -249,7 +242,7 @@ class StartHandler:
                 compiled = await self._definition_cache.compiled(request.workflow)
             workflow_id, version = self._inline_workflows.identity(request, compiled)
             if compiled.written.paths or compiled.written.problems:
-                check_declared_classification(self._replica.state, request.tenant, workflow_id, compiled)
+                self._guard.check_definition(self._replica.state, request.tenant, workflow_id, compiled)
             if request.by is not None and request.by.asks:
                 self._authorizer.check_sub_workflows(request.by, "", compiled)
                 check_analytics_access(self._authorizer, request.by, compiled)
@@ -267,41 +260,10 @@ class StartHandler:
             raise RequestInvalid("a start needs a workflow or a workflow_id", status=400)
         if compiled.needs:
             check_feature_levels(self._replica.state, compiled)
-        if (
-            compiled.control.marks is not None
-            or request.marks is not None
-            or request.extra_classification is not None
-            or self._replica.state.marks
-            # The release's other version may be classified.
-            or (draw != NO_DRAW and self._replica.state.vault.has_class_keys)
-        ):
-            named = request.workflow_id or request.draft_of or compiled.workflow_id
-            if label:
-                classification = classification_for_start(
-                    self._replica.state, request.tenant, named, label, compiled.control
-                )
-            else:
-                classification = classification_of(
-                    self._replica.state, request.tenant, named, compiled.control
-                )
-            await check_inputs_encrypted(
-                self._replica.state,
-                self._signal_cipher.encryption,
-                request.tenant,
-                merge_classifications(classification, request.extra_classification),
-                request.marks,
+        if self._guard.concerns_start(self._replica.state, request, compiled.control, draw != NO_DRAW):
+            request = await self._guard.prepare_start(
+                self._replica.state, self._signal_cipher.encryption, request, compiled, label
             )
-            if request.extra_classification is not None and request.row is not None:
-                await check_classification(
-                    self._replica.state,
-                    self._signal_cipher.encryption,
-                    request.tenant,
-                    request.extra_classification,
-                )
-                request = replace(
-                    request,
-                    row=with_sources(self._replica.state, request.tenant, request.row, request.sources),
-                )
         try:
             inputs, keys = self._bind_inputs(request, compiled, drawn_by)
         except RequestInvalid as refusal:
@@ -415,7 +377,7 @@ class StartHandler:
         )
 
     async def _check_repeated(self, request: StartRequest, id: str) -> None:
-        """Reject a repeated start from a node that does not know the workflow's classification yet.
+        """Reject a repeated start from a node that does not know yet how to encrypt the workflow's inputs.
 
         That node computes a different digest for the same inputs.
         """
@@ -425,12 +387,8 @@ class StartHandler:
                 plan = state.definitions[
                     self._workflows.version_for_start(request.tenant, id, request.version).plan
                 ].plan
-                await check_inputs_encrypted(
-                    self._replica.state,
-                    self._signal_cipher.encryption,
-                    request.tenant,
-                    classification_for_start(state, request.tenant, id, request.version, plan),
-                    None,
+                await self._guard.check_repeated_start(
+                    state, self._signal_cipher.encryption, request, id, plan
                 )
 
     def _submit_repeated(self, call: PendingCall, slot: int, request: StartRequest, digest: bytes) -> None:

@@ -64,7 +64,7 @@ class ReplacementChecks:
             segment = program.segment_of(step)
             if step == program.segments[segment].steps[0]:
                 await self._check_nested_approvals(x, program, segment, path)
-            return await self._signal_cipher.encrypt_classified(x, program.plan, None, value)
+            return await self._signal_cipher.encrypt_for_steps(x, program.plan, None, value)
         awaited = (
             self._signal_steps.awaited(x.plan)
             or signal_steps_in(program, await self._definitions.fetch_plan(x.plan))
@@ -90,7 +90,7 @@ class ReplacementChecks:
             raise RequestInvalid(text)
         result = with_decider(to_approval_result(approval, plain), resolve_actor()[0])
         return await self._signal_cipher.encrypt(
-            x, await self._signal_cipher.encrypt_classified(x, program.plan, None, result)
+            x, await self._signal_cipher.encrypt_for_steps(x, program.plan, None, result)
         )
 
     async def _check_nested_approvals(

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Protocol
 
 from node.caller import acting_as
-from node.coordinator.leader.security.classification import inbound_encryption_for
+from node.coordinator.leader.security.value_guard import SignalEncryption, SignalEncryptor, ValueGuard
 from node.coordinator.replica import Replica
 from node.coordinator.run.approvals.approval_quorum import PLAINTEXT_FIELDS
 from node.coordinator.state.state import Execution
@@ -15,40 +14,22 @@ from node.values.classified_format import mask_classified_text, may_contain_clas
 from node.values.references import fields_of, object_of
 
 
-class SignalEncryptor(Protocol):
-    """Encrypts a value. See node.values.encryption."""
-
-    def encrypt(self, value: bytes) -> bytes: ...
-
-
-class SignalEncryption(Protocol):
-    """The part of `ValueCrypto` that is needed to read the decisions of tenants with encrypted values."""
-
-    async def encryptor_for_new(self, tenant: str | None = None) -> SignalEncryptor | None: ...
-
-    async def class_key(self, tenant: str) -> bytes: ...
-
-    async def values(self, values: Sequence[bytes], tenant: str | None = None) -> list[bytes]: ...
-
-    async def texts(self, found: list[str], tenant: str | None = None) -> list[str]: ...
-
-
-class ClassifiedName(str):
-    """An approver's name that was computed from classified values. Callers get only `encrypted`, or its mask."""
+class DecryptedName(str):
+    """An approver's name that is stored under the execution's keys. Callers get only `encrypted`, or its mask."""
 
     __slots__ = ("encrypted",)
     encrypted: str
 
     @classmethod
-    def of(cls, name: str, encrypted: str) -> ClassifiedName:
+    def of(cls, name: str, encrypted: str) -> DecryptedName:
         found = cls(name)
         found.encrypted = encrypted
         return found
 
 
 def approvers_for_callers(approvers: Sequence[str]) -> list[str]:
-    """Return the distinct approvers, with classified names in their encrypted form."""
-    return [name.encrypted if isinstance(name, ClassifiedName) else name for name in dict.fromkeys(approvers)]
+    """Return the distinct approvers, with each `DecryptedName` in its encrypted form."""
+    return [name.encrypted if isinstance(name, DecryptedName) else name for name in dict.fromkeys(approvers)]
 
 
 class SignalCipher:
@@ -74,7 +55,7 @@ class SignalCipher:
             return decrypted
         pairs = zip(decrypted, approvers, strict=True)
         return [
-            ClassifiedName.of(name, stored) if mask_classified_text(stored) != stored else name
+            DecryptedName.of(name, stored) if mask_classified_text(stored) != stored else name
             for name, stored in pairs
         ]
 
@@ -97,26 +78,24 @@ class SignalCipher:
             ]
         )
 
-    async def encrypt_classified(
+    async def encrypt_for_steps(
         self, x: Execution, plan: ControlPlan, steps: Sequence[str] | None, value: bytes
     ) -> bytes:
-        """Encrypt a value with the data classes of these steps, unless that was done (see `inbound_encryption_for`).
+        """Encrypt a value for these steps with the execution's keys, unless that was done.
 
-        The node that received the request normally encrypts it, but may not have known yet that the tenant classifies
-        data.
+        The node that received the request normally encrypts it, but may not have known yet that the tenant uses
+        such keys.
         """
         encryptor = (
-            await self.class_encryptor(x, plan, steps)
+            await self.step_encryptor(x, plan, steps)
             if x.key_rows and not may_contain_classified(value)
             else None
         )
         return value if encryptor is None else encryptor.encrypt(await self.decrypt(x, value))
 
-    async def class_encryptor(
+    async def step_encryptor(
         self, x: Execution, plan: ControlPlan, steps: Sequence[str] | None
     ) -> SignalEncryptor | None:
-        """Return the encryptor for the data classes of these steps, or None if they have none."""
-        entry = inbound_encryption_for(self._replica.state, x, plan, steps)
-        if entry is None or self.encryption is None:
-            return None
-        return entry.encryptor(await self.encryption.class_key(x.tenant))
+        """See `ValueGuard.encryptor_for`."""
+        state = self._replica.state
+        return await state.extensions.only(ValueGuard).encryptor_for(state, self.encryption, x, plan, steps)

@@ -187,7 +187,7 @@ class SignalHandler:
             raise Conflict(f"execution {x.id} is ending ({x.ending}), and takes no more signals")
         if x.key_rows:
             receivers = self._signal_steps.receivers(x, program.plan, name) if at is None else [at[0]]
-            payload = await self._signal_cipher.encrypt_classified(x, program.plan, receivers, payload)
+            payload = await self._signal_cipher.encrypt_for_steps(x, program.plan, receivers, payload)
             _check_not_migrated(x, program)
         awaited = self._signal_steps.awaited(x.plan)
         if awaited is None:
@@ -277,15 +277,15 @@ class SignalHandler:
         The login stays unencrypted if the replicas need it to count votes.
         """
         plan = self._replica.state.definitions[x.plan].plan
-        class_encryptor = await self._signal_cipher.class_encryptor(x, plan, [each.step for each in steps])
+        step_encryptor = await self._signal_cipher.step_encryptor(x, plan, [each.step for each in steps])
         plain = await self._signal_cipher.decrypt(x, payload)
         for each in steps:
             is_via_signed_link(each, name)  # Check first, so that errors do not reveal the form.
             check_decision(each, name, plain)
         decision, in_part = with_decider(plain, resolve_actor()[0]), any(each.deciders for each in steps)
         return await (
-            self._signal_cipher.encrypt_fields(x, decision, class_encryptor)
-            if in_part or class_encryptor
+            self._signal_cipher.encrypt_fields(x, decision, step_encryptor)
+            if in_part or step_encryptor
             else self._signal_cipher.encrypt(x, decision)
         )
 

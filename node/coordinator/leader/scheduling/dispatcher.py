@@ -27,7 +27,7 @@ from node.coordinator.leader.scheduling.region_placement import RegionPlacement
 from node.coordinator.leader.scheduling.sandbox_rules import StepRuleCache
 from node.coordinator.leader.scheduling.scheduler import Scheduler, is_current, key_of, labels_of, should_run
 from node.coordinator.leader.scheduling.worker_selection import Worker
-from node.coordinator.leader.security.classification import task_keys_for
+from node.coordinator.leader.security.value_guard import ValueGuard
 from node.coordinator.leader.task_metrics import TaskMetrics
 from node.coordinator.leader.workers.breakpoints import with_breakpoints
 from node.coordinator.leader.workers.failure_result import failure_result
@@ -473,7 +473,11 @@ class Dispatcher:
         if x.workflow_version == DRAFT_VERSION:
             workflow = workflow_for_steps(x)
         state = self._replica.state
-        keys = None if x.key_rows is None else task_keys_for(state, x, ready.attempt)
+        keys = (
+            None
+            if x.key_rows is None
+            else state.extensions.only(ValueGuard).task_keys(state, x, ready.attempt)
+        )
         size = None if program.resources[segment] is None else size_of(program, ready.attempt)
         task = task_for(ready, deadline, state.level)
         if state.breakpoints:

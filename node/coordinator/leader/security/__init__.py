@@ -1,4 +1,4 @@
-"""Authorization of callers, and protection of classified data.
+"""Authorization of callers, and the extension point that guards encrypted values.
 
-Start with authorizer.py for access rules, or classification.py and key_release.py for encrypted values.
+Start with authorizer.py for access rules, or value_guard.py for encrypted values.
 """

@@ -9,45 +9,22 @@ from node.coordinator.compiler import HAS_ANALYTICS_STEP
 from node.coordinator.definition_cache import CompiledDefinition, FeatureRequirement
 from node.coordinator.leader.command_log import check_level
 from node.coordinator.leader.security.authorizer import Authorizer
-from node.coordinator.run.lifecycle.classification import predates_classification
 from node.coordinator.state.state import State
-from node.errors import Conflict, Forbidden, Problem, RequestInvalid, Unavailable
-from node.feature_levels import CLASSIFICATION_LEVEL
+from node.errors import Conflict, Forbidden, Unavailable
 
 
 def check_feature_levels(state: State, compiled: CompiledDefinition) -> None:
     """Raise Conflict or Unavailable if a member on an older release would reject or misread the definition."""
     for need in compiled.needs:
-        _check_feature_level(state, need)
+        check_requirement(state, need)
 
 
-def _check_feature_level(state: State, need: FeatureRequirement) -> None:
+def check_requirement(state: State, need: FeatureRequirement) -> None:
+    """Raise Conflict or Unavailable if the cluster feature level is too low for one part of a definition."""
     try:
         check_level(state, need.level)
     except (Conflict, Unavailable) as error:
         raise type(error)(f"{need.what}; {error.message}") from None
-
-
-def check_declared_classification(
-    state: State, tenant: str, workflow_id: str, compiled: CompiledDefinition
-) -> None:
-    """Validate the definition's classification tags, unless it is a version that predates classification.
-
-    Raises RequestInvalid for invalid tags, and Conflict or Unavailable if the cluster does not support `subject` yet.
-    """
-    written = compiled.written
-    if not (written.problems or written.subjects or written.item_subjects):
-        return
-    if state.level >= CLASSIFICATION_LEVEL and not written.problems:
-        return
-    if predates_classification(state, tenant, workflow_id, compiled.plan):
-        return
-    if state.level >= CLASSIFICATION_LEVEL:
-        problems = [Problem(each.path, each.message) for each in written.problems]
-        text = f"{problems[0].path}: {problems[0].message}"
-        raise RequestInvalid(text, code="workflow_invalid", status=422, problems=problems)
-    if written.subjects or written.item_subjects:
-        _check_feature_level(state, FeatureRequirement(CLASSIFICATION_LEVEL, "subject", "it has `subject`"))
 
 
 def may_read_all(authorizer: Authorizer, caller: Caller) -> bool:

@@ -13,14 +13,13 @@ from node.coordinator.engine import Compatibility, RegistrationOptions, VersionS
 from node.coordinator.leader.command_log import CommandLog
 from node.coordinator.leader.operations.signal_cipher import SignalCipher
 from node.coordinator.leader.security.authorizer import Authorizer, workflow_of
-from node.coordinator.leader.security.classification import check_classification, classification_of
+from node.coordinator.leader.security.value_guard import ValueGuard
 from node.coordinator.leader.versions.callers import (
     CallerFinder,
     check_no_broken_callers,
 )
 from node.coordinator.leader.versions.definition_checks import (
     check_analytics_access,
-    check_declared_classification,
     check_feature_levels,
 )
 from node.coordinator.leader.versions.definition_store import DefinitionStore
@@ -40,23 +39,19 @@ from node.coordinator.state.resources.workflows import (
 )
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import encode
-from node.errors import Conflict, NotFound, Problem, RequestInvalid, ThaiyyalError
+from node.errors import Conflict, NotFound, ThaiyyalError
 from node.feature_levels import (
-    CLASSIFICATION_LEVEL,
     DRAFTS_LEVEL,
     LABELS_LEVEL,
     LEVEL_0_23,
     PACKAGES_LEVEL,
     SIGNED_WORKFLOWS_LEVEL,
 )
-from node.language.classification.declarations import workflow_classes_max
-from node.language.messages import WorkflowClassification
 from node.language.packages.pins import declared_pins_in, missing_package_message
 from node.language.v2 import facts
 from node.language.v2.lint.type_checks import strings_used_as_numbers
 from node.language.versions.fingerprint import definition_fingerprint
 from node.tenants import key_of, name_of, own_tenant
-from node.values.classified_inputs import classes_in
 from node.values.input_binding import bind_opaque_inputs
 from thaiyyal.api.workflows.names import LIVE, VersionPin
 
@@ -126,19 +121,9 @@ class WorkflowRegistry:
                 if pin not in self._replica.state.packages:
                     raise Conflict(missing_package_message(pin))
         written = _without_stored_facts(self._replica.state, workflow_id, compiled)
-        check_declared_classification(
-            self._replica.state,
-            own_tenant(),
-            workflow_id if self._replica.state.level < CLASSIFICATION_LEVEL else "",
-            written,
+        await self._replica.state.extensions.only(ValueGuard).check_registration(
+            self._replica.state, self._signal_cipher.encryption, workflow_id, written
         )
-        if (
-            classification := classification_of(self._replica.state, own_tenant(), "", compiled.control)
-        ) is not None:
-            await check_classification(
-                self._replica.state, self._signal_cipher.encryption, own_tenant(), classification
-            )
-            _check_class_count(self._replica.state, workflow_id, compiled.plan, classification)
         if caller is not None and caller.asks:
             self._authorizer.check_sub_workflows(caller, workflow_id, compiled)
             check_analytics_access(self._authorizer, caller, compiled)
@@ -360,20 +345,6 @@ def _view(
             workflow.applied,
         ),
     )
-
-
-def _check_class_count(state: State, workflow_id: str, plan: bytes, own: WorkflowClassification) -> None:
-    """Raise RequestInvalid if a new version has too many data classes. An existing version is exempt."""
-    workflow = state.workflows.get(key_of(own_tenant(), workflow_id))
-    if workflow is not None and any(each.plan == plan for each in workflow.versions):
-        return
-    count = len(classes_in(own, state.marks.get((own_tenant(), workflow_id))))
-    if count > workflow_classes_max:
-        text = (
-            f"with its kept marks the workflow has {count} classes (limit: {workflow_classes_max}); let some values "
-            f"share one, or change the marks: thaiyyal-node data mark {workflow_id}"
-        )
-        raise RequestInvalid(text, code="workflow_invalid", status=422, problems=[Problem("", text)])
 
 
 def _without_stored_facts(state: State, workflow_id: str, compiled: CompiledDefinition) -> CompiledDefinition:

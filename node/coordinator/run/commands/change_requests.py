@@ -24,11 +24,11 @@ from node.coordinator.state.auth.rbac import TemporaryGrant
 from node.coordinator.state.auth.target_versions import void_reason
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.effects import CommandRefused, CommandResponse
-from node.coordinator.state.privacy.key_rows import KeyRow
 from node.coordinator.state.refusal import Refusal
 from node.feature_levels import CHANGE_REQUESTS_LEVEL, DATA_SUBJECTS_LEVEL
 from node.language.messages import NewDataKey
 from node.values.classified_format import encode_classes, key_scope_of
+from node.values.key_row_format import KeyRow
 
 
 class StoreChangeRequest(Command, frozen=True, tag=150):

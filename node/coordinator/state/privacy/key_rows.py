@@ -10,57 +10,18 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import TYPE_CHECKING, Final, Protocol
 
-import msgspec
-from msgspec import Struct
-from msgspec.structs import astuple, replace
+from msgspec.structs import replace
 
-from node.caller import DEFAULT_TENANT
-from node.coordinator.state.tables import Columns, Rows, Table, encode
+from node.coordinator.state.tables import Columns, Rows, Table
 from node.values.class_keys import derive_item_key_part, derive_key_part
-from node.values.classified_format import ITEM_BYTES, ROW_BYTES, DataClasses, decode_classes, encode_classes
-from node.values.data_subjects import DIGEST_BYTES, count_people, merge_digests, split_digests
+from node.values.classified_format import ITEM_BYTES, ROW_BYTES, encode_classes
+from node.values.data_subjects import DIGEST_BYTES, merge_digests, split_digests
+from node.values.key_row_format import KEY_ROWS_TABLE, SUBJECTS_TABLE, KeyRow, decode_row, encode_row
 
 if TYPE_CHECKING:
     from node.coordinator.state.state import State
 
 _INNER_MAX: Final = 5  # one more than the kinds of subjects, which proves that there are several people
-
-
-class KeyRow(Struct, array_like=True, frozen=True, gc=False):
-    """The keys of one execution, of its loop items about one data subject, or of one stored value.
-
-    The row belongs to the slice of that execution or key. An item's keys are derived from its execution's keys for as
-    long as those exist. Its data classes, workflow, hosts and times also come from the execution (`KeyRows.owner`).
-    """
-
-    tenant: str
-    names: str = ""  # see `classes`
-    seed: bytes = b""  # empty once any data class is erased; `parts` then has the others
-    subjects: bytes = b""  # digests, joined (node/values/data_subjects.py)
-    workflow: str = ""
-    ended: int = 0  # cluster time at which its last user ended
-    users: int = 0  # live executions that need it, including forks; 1 while a stored value exists
-    hosts: tuple[str, ...] = ()  # hosts that classified values were sent to
-    execution: str = ""  # set only if it differs from the row id; see `execution_of`
-    feeds: tuple[bytes, ...] = ()  # rows whose values may reveal this row's; erased with it
-    inner: bytes = b""  # some subjects of the rows that feed it
-    uploads: tuple[bytes, ...] = ()  # payloads that the classified values were uploaded as
-    steps: dict[str, DataClasses] = {}  # data classes of steps, from classifications outside the definition
-    kept: str = ""  # name of the stored value that the row belongs to
-    parts: dict[str, bytes] = {}
-    erased: dict[str, int] = {}  # data class -> time of erasure
-    is_barred: bool = False  # a legal hold blocks its erasure; decrypting requires `data:held`
-    follows: bytes = b""  # the row of a parent or a fork's origin, which feeds this one but cannot list it
-
-    @property
-    def classes(self) -> DataClasses:
-        """The data classes that values were encrypted with and that can still be decrypted."""
-        return decode_classes(self.names)
-
-    @property
-    def is_shared(self) -> bool:
-        """Whether the row concerns more than one person."""
-        return count_people(self.subjects + self.inner) > 1
 
 
 def execution_of(id: bytes, owner: KeyRow) -> str:
@@ -85,25 +46,6 @@ class KeyRowReader(Protocol):
 
 
 LAST: Final = b"\xff" * (ROW_BYTES + ITEM_BYTES)
-
-_decode: Final = msgspec.msgpack.Decoder(KeyRow).decode
-_IDLE_FIELD_COUNT: Final = KeyRow.__struct_fields__.index("users")
-_COMMON_FIELD_COUNT: Final = KeyRow.__struct_fields__.index("hosts") + 1
-_UNUSED: Final = astuple(KeyRow(""))
-
-
-def encode_row(row: KeyRow) -> bytes:
-    """Encode a row compactly, omitting the default tenant's name and unused trailing fields."""
-    fields = astuple(row)
-    if fields[_COMMON_FIELD_COUNT:] == _UNUSED[_COMMON_FIELD_COUNT:]:
-        fields = fields[: _COMMON_FIELD_COUNT if row.users or row.hosts else _IDLE_FIELD_COUNT]
-    return encode(("", *fields[1:]) if row.tenant == DEFAULT_TENANT else fields)
-
-
-def decode_row(encoded: bytes) -> KeyRow:
-    """Decode a row. Raises `msgspec.DecodeError` if it is malformed."""
-    row = _decode(encoded)
-    return row if row.tenant else replace(row, tenant=DEFAULT_TENANT)
 
 
 class KeyRows:
@@ -334,8 +276,8 @@ class _SubjectTable(Table[Rows[tuple[bytes, bytes], None]]):
 
 
 KEY_ROWS: Final = _KeyRowTable(
-    "key_rows", "id BLOB, row BLOB", Rows[bytes, KeyRow], home="slice", at="key_rows.none"
+    KEY_ROWS_TABLE, "id BLOB, row BLOB", Rows[bytes, KeyRow], home="slice", at="key_rows.none"
 )
 SUBJECTS: Final = _SubjectTable(
-    "key_subjects", "subject BLOB, id BLOB", Rows[tuple[bytes, bytes], None], home="slice", at="key_rows.none"
+    SUBJECTS_TABLE, "subject BLOB, id BLOB", Rows[tuple[bytes, bytes], None], home="slice", at="key_rows.none"
 )

@@ -15,10 +15,11 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
-from node.coordinator.state.privacy.key_rows import KeyRow, KeyRows, execution_of
+from node.coordinator.state.privacy.key_rows import KeyRows, execution_of
 from node.coordinator.state.tables import Rows, Table
 from node.values.classified_format import ROW_BYTES
 from node.values.data_subjects import split_digests
+from node.values.key_row_format import KeyRow
 
 if TYPE_CHECKING:
     from node.coordinator.state.state import Execution

@@ -12,12 +12,12 @@ from msgspec.structs import replace
 from node.authorization.evaluator import CLUSTER
 from node.authorization.permissions import Permission
 from node.caller import Caller
+from node.cluster.classified_data import classified_data
 from node.cluster.rpc.queries import Mutation, OnceDigest, Query
-from node.coordinator.leader.security.classification import with_sources
 from node.coordinator.leader.security.login_cache import LoginClaims
 from node.coordinator.leader.security.token_permission import may_create_tokens
 from node.coordinator.run import commands as c
-from node.coordinator.run.lifecycle.classification import why_keys_unusable
+from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.auth.change_requests import AGREED, WAITING, ChangeRequest, RequiredApproval
 from node.coordinator.state.auth.target_versions import moves_since, version_of, void_reason
 from node.errors import Conflict, Forbidden, NotFound, Overloaded, RequestInvalid, TooLarge
@@ -123,7 +123,7 @@ class SubmitChangeRequest(Mutation[ChangeRequestView], frozen=True, tag=154):
         key = None
         if self.keys:
             key, sources = msgspec.msgpack.decode(self.keys, type=tuple[NewDataKey, list[bytes]])
-            key = with_sources(leader.state, caller.tenant, key, sources)
+            key = classified_data(leader.state).with_sources(leader.state, caller.tenant, key, sources)
         size = len(self.body) + len(self.encrypted_body) + len(self.target) + len(repr(self.headers)) + 1000
         number: int = await leader.propose(c.StoreChangeRequest(caller.tenant, request, key), size=size)
         return view_of(leader, number, leader.state.requests[caller.tenant, number])
@@ -313,9 +313,9 @@ class GetApprovedChangeRequest(Query[ChangeRequestView], frozen=True, tag=3):
             raise Conflict(f"rq-{self.number} is not to be carried out")
         if reason := void_reason(leader.state, self.tenant, request):
             raise Conflict(reason)
-        if (key_scope := key_scope_of(request.encrypted_body)) is not None and why_keys_unusable(
-            leader.state, [key_scope.row]
-        ):
+        if (key_scope := key_scope_of(request.encrypted_body)) is not None and leader.state.extensions.only(
+            ValueProtection
+        ).why_unusable(leader.state, [key_scope.row]):
             raise Conflict("marked data in it is erased, or is to be")
         for required in request.asked:
             now = leader.authorizer.approval_requirement(self.tenant, required.rule)

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from node.authorization.permissions import PERMISSION_REQUIREMENTS, Permission
 from node.authorization.policies import load_policies
+from node.cluster.classified_data import classified_data
 from node.coordinator.leader.chunked_scan import scan_in_chunks
-from node.coordinator.run.lifecycle.classification import classification_of
 from node.coordinator.state.audit.audit_records import clean
 from node.coordinator.state.resources.releases import SHARE_SCALE
 from node.coordinator.state.resources.workflows import StoredVersion, StoredWorkflow
@@ -148,7 +148,7 @@ class ProcessingRecordBuilder:
 
     def _classification(self, key: _Key, version: StoredVersion) -> WorkflowClassification | None:
         state = self._leader.state
-        return classification_of(state, *key, state.definitions[version.plan].plan)
+        return classified_data(state).classification_of(state, *key, state.definitions[version.plan].plan)
 
     def _propagate_to_children(self, tenant: str, flow: ClassifiedDataFlow) -> None:
         """Queue the child workflows that receive classified data, assuming that it may be in any of their inputs."""
@@ -163,8 +163,8 @@ class ProcessingRecordBuilder:
                 self.waiting[tenant, each.to] = None
 
     def _retention_s(self, tenant: str, name: str) -> float | None:
-        row = self._leader.state.classes.named(tenant, name)
-        return row.keep_s if row is not None else None
+        state = self._leader.state
+        return classified_data(state).class_retention_s(state, tenant, name)
 
     def _describe_retention(self, tenant: str, workflow: str, name: str) -> str:
         own = self._retention_s(tenant, name)

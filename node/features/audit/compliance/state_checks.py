@@ -16,6 +16,7 @@ from node.authorization.evaluator import ANY, PolicyEvaluator, PolicyResource
 from node.authorization.permissions import Permission
 from node.authorization.policies import load_policies
 from node.caller import Caller
+from node.cluster.classified_data import classified_data
 from node.coordinator.leader.chunked_scan import scan_in_chunks
 from node.coordinator.state.audit.audit_records import CLUSTER, clean
 from node.coordinator.state.auth.rbac import ALL
@@ -151,12 +152,14 @@ class ClusterStateChecker:
                     f"from {format_day(to_milliseconds(grant.made_at))}"
                 )
                 self.record_result("admins-briefly", what if is_long else "", tenant, ("grantRole", id))
-        async for (tenant, name), hold in scan_in_chunks(sorted(self._state.holds.items())):
-            if self._is_in_scope(tenant, hold.at):
-                what = f"hold {name} has been there since {format_day(to_milliseconds(hold.at))}"
+        async for (tenant, name), placed_at in scan_in_chunks(
+            sorted(classified_data(self._state).legal_hold_times(self._state).items())
+        ):
+            if self._is_in_scope(tenant, placed_at):
+                what = f"hold {name} has been there since {format_day(to_milliseconds(placed_at))}"
                 self.record_result(
                     "holds-end",
-                    what if self.at - to_milliseconds(hold.at) > _YEAR_MS else "",
+                    what if self.at - to_milliseconds(placed_at) > _YEAR_MS else "",
                     tenant,
                     ("putHold", name),
                 )

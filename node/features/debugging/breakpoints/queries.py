@@ -13,12 +13,12 @@ from msgspec.structs import replace
 
 from node.authorization.permissions import Permission
 from node.caller import masked_reads
+from node.cluster.classified_data import classified_data
 from node.cluster.rpc.queries import LeaderCaller, Mutation, OnceKey, Query
 from node.coordinator.engine import ExecutionView
 from node.coordinator.leader.operations.approval_bypass import check_edit
 from node.coordinator.leader.operations.replacement_values import check_replacement_value
 from node.coordinator.leader.security.authorizer import workflow_of
-from node.coordinator.leader.security.key_release import readable_classes
 from node.coordinator.run import commands as c
 from node.coordinator.run.interventions.breakpoints import timer_of
 from node.coordinator.run.interventions.operation_rules import is_repetition
@@ -128,7 +128,7 @@ class AddBreakpointMutation(Mutation[BreakpointView], frozen=True, tag=412):
                 when=self.when,
                 results=tuple(sorted(condition.nodes)),
                 reads_state=not _SHARED_STATE_NAMES.isdisjoint(condition.names | condition.unfilled),
-                classes=readable_classes(leader, self.tenant),
+                classes=classified_data(leader.state).readable_classes(leader, self.tenant),
             )
         command = state.AddBreakpoint(self.tenant, self.id, row, self.for_s)
         view: BreakpointView = await leader.propose(command, size=len(self.when))
@@ -159,7 +159,10 @@ class ExtendBreakpointMutation(Mutation[BreakpointView], frozen=True, tag=413):
         _require_breakpoint(leader, self.tenant, self.id)
         _check_time(self.for_s)
         command = state.ExtendBreakpoint(
-            self.tenant, self.id, self.for_s, readable_classes(leader, self.tenant)
+            self.tenant,
+            self.id,
+            self.for_s,
+            classified_data(leader.state).readable_classes(leader, self.tenant),
         )
         view: BreakpointView = await leader.propose(command)
         return view
@@ -251,7 +254,7 @@ class ContinueExecutionMutation(Mutation[ExecutionView], frozen=True, tag=410):
                 x, program, place, self.input, scope.path
             )
         else:
-            value = await leader.signal_cipher.encrypt_classified(x, program.plan, None, self.input)
+            value = await leader.signal_cipher.encrypt_for_steps(x, program.plan, None, self.input)
         # pin the step that the edit was authorized for
         return replace(command, step=step, path=scope.path, input=value)
 

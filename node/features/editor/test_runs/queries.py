@@ -11,10 +11,10 @@ from msgspec.structs import replace
 from node.authorization.evaluator import INLINE_WORKFLOW
 from node.authorization.permissions import Permission
 from node.caller import current_caller
+from node.cluster.classified_data import classified_data
 from node.cluster.rpc.queries import Query
 from node.coordinator.engine import TEST_RUN_TAG
 from node.coordinator.leader.security.authorizer import workflow_of
-from node.coordinator.leader.security.classification import classes_of_inputs, classification_of
 from node.coordinator.state.state import Execution, State
 from node.features.editor.test_runs.sample_runs.queries import GetVerdict as GetVerdict  # for discovery
 from node.language.messages import ControlPlan, WorkflowClassification
@@ -73,12 +73,10 @@ class GetSourceExecutionValues(Query[SourceExecutionValues], frozen=True):
 def _classification_of(
     state: State, x: Execution, plan: ControlPlan
 ) -> tuple[WorkflowClassification | None, bytes]:
-    row = state.key_rows.get(x.key_rows[0]) if x.key_rows else None
+    row = classified_data(state).key_row(state, x.key_rows[0]) if x.key_rows else None
     if not x.key_rows or row is None or not row.classes:
         return None, b""
-    inputs = classes_of_inputs(
-        classification_of(state, x.tenant, x.workflow_id, plan) or WorkflowClassification(), x, row.classes
-    )
+    inputs = classified_data(state).input_classes(state, x, plan, row)
     # neither a test run's definition nor a payload reference shows the data classes
     if TEST_RUN_TAG in x.tags:
         big = [name for name, value in fields_of(x.context or b"\x80") or () if REFERENCE_MARKER in value]

@@ -14,23 +14,17 @@ from msgspec.structs import replace
 
 from node.authorization.permissions import Permission
 from node.caller import current_caller
+from node.cluster.classified_data import classified_data
 from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.engine import DRAFT_SUFFIX, ExecutionView, StartRequest
 from node.coordinator.leader.operations.reruns import (
     check_not_refused,
 )
 from node.coordinator.leader.reads.views import nobody_runs, view_of
-from node.coordinator.leader.security.classification import (
-    check_classification,
-    check_fork_values,
-    classification_of,
-    forked_key,
-)
-from node.coordinator.leader.security.key_release import first_forbidden_class
 from node.coordinator.leader.security.token_permission import may_create_tokens
+from node.coordinator.leader.security.value_guard import ValueGuard
 from node.coordinator.leader.versions.definition_checks import (
     check_analytics_access,
-    check_declared_classification,
     check_feature_levels,
 )
 from node.coordinator.operations import ForkOperation, ForkPreview
@@ -42,14 +36,14 @@ from node.coordinator.state.effects import StartAccepted
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import Execution, decode_control, decode_execution, encode_execution
 from node.coordinator.state.tables import encode as encode_control
-from node.errors import Conflict, Forbidden, NotFound, NotRecorded, RequestInvalid, TooLarge
+from node.errors import Conflict, NotFound, NotRecorded, RequestInvalid, TooLarge
 from node.feature_levels import EXTENDED_FIELDS_LEVEL, RECORDING_LEVEL
 from node.features.debugging.recordings.forks.graph import parse_step_in_round
 from node.features.debugging.recordings.forks.job import ForecastForkJob, PreparedFork, PrepareForkJob
 from node.features.debugging.recordings.process.pool import RecordingJobPool
 from node.features.executions.explanations.write_report import report_writes, with_steps_in_doubt
 from node.language.analysis.state_uses import StateUse
-from node.language.messages import ControlPlan, NewDataKey, WorkflowClassification
+from node.language.messages import ControlPlan, NewDataKey
 from node.telemetry.trace_ids import normalize_trace
 from node.values.encrypted_format import is_opaque
 from node.values.input_binding import bind_opaque_inputs
@@ -225,10 +219,8 @@ async def _prepare(
     )
     x.by_admin = x.by_admin or may_create_tokens(coordinator.state, coordinator.authorizer, current_caller())
     x.keys = _policy_keys(origin, own, x, program, operation)
-    given = msgspec.msgpack.decode(operation.row, type=NewDataKey) if operation.row else None
-    if operation.inputs is not None or operation.results:
-        check_fork_values(state, origin, plan, given, has_results=bool(operation.results))
-    return _Prepared(x, program.plan, forked_key(state, origin, x, given), made, target.compiled)
+    key = classified_data(state).fork_key(state, origin, plan, x, operation)
+    return _Prepared(x, program.plan, key, made, target.compiled)
 
 
 # ---- The definition ----------------------------------------------------------------------------------------
@@ -250,15 +242,11 @@ async def _target(
             execution_id=operation.id, workflow=operation.workflow, tenant=tenant, by=caller
         )
         workflow_id, version = coordinator.inline_workflows.identity(request, compiled)
-        check_declared_classification(coordinator.state, tenant, workflow_id, compiled)
+        state.extensions.only(ValueGuard).check_definition(coordinator.state, tenant, workflow_id, compiled)
         if caller is not None and caller.asks:
             coordinator.authorizer.check_sub_workflows(caller, "", compiled)
             check_analytics_access(coordinator.authorizer, caller, compiled)
-        if closed := first_forbidden_class(coordinator, origin.key_rows or ()):
-            raise Forbidden(
-                f"execution {origin.id} holds data of the class {closed}, which you may not see, and a definition of "
-                "your own could send it anywhere: register it, and fork with its `version`"
-            )
+        classified_data(state).check_inline_fork(coordinator, origin)
     elif operation.version is not None:
         if not origin.workflow_version or origin.workflow_id.endswith(DRAFT_SUFFIX):
             raise Conflict(
@@ -275,35 +263,13 @@ async def _target(
     )
     assert put is not None
     program = Program(stored.plan if stored is not None else decode_control(put.control))
-    await _check_classification(
-        coordinator, origin, own.plan, classification_of(state, tenant, workflow_id, compiled.control)
+    await classified_data(state).check_fork_classification(
+        coordinator,
+        origin,
+        own.plan,
+        classified_data(state).classification_of(state, tenant, workflow_id, compiled.control),
     )
     return _Target(program, workflow_id, version, compiled)
-
-
-async def _check_classification(
-    coordinator: Coordinator, origin: Execution, plan: ControlPlan, new: WorkflowClassification | None
-) -> None:
-    """Raise Conflict if the new definition classifies its data differently.
-
-    A fork inherits encrypted values unchanged, and its key row follows that of the original execution.
-    """
-    if new is not None:
-        await check_classification(
-            coordinator.state, coordinator.signal_cipher.encryption, origin.tenant, new
-        )
-    old = (
-        classification_of(coordinator.replica.state, origin.tenant, origin.workflow_id, plan)
-        or WorkflowClassification()
-    )
-    declared = new or WorkflowClassification()
-    if (old.subjects, old.inputs) != (declared.subjects, declared.inputs) or (
-        new is not None and not origin.key_rows
-    ):
-        raise Conflict(
-            f"this definition marks its data otherwise than that of execution {origin.id} (`class`, `subject`), and a "
-            "fork seals and unseals nothing: start it anew"
-        )
 
 
 async def _bind_inputs(

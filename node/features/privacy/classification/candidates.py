@@ -15,7 +15,6 @@ from msgspec.structs import replace
 
 from node.caller import acting_as
 from node.coordinator.engine import DRAFT_SUFFIX, INLINE_SUFFIX
-from node.coordinator.state.privacy.key_rows import KeyRow
 from node.coordinator.state.state import Execution, decode_execution, encode_execution
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotFound, Unavailable
@@ -26,6 +25,7 @@ from node.features.privacy.classification.state import ReencryptExecution
 from node.values.classified_format import ROW_BYTES, key_scopes_in, merge_classes
 from node.values.classified_inputs import classes_of_input
 from node.values.fields import Plain
+from node.values.key_row_format import KeyRow
 from node.values.references import REFERENCE_MARKER
 
 if TYPE_CHECKING:

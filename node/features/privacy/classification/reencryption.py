@@ -17,7 +17,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.api.server import Call
-from node.coordinator.state.privacy.key_rows import KeyRow
 from node.coordinator.state.state import Execution, decode_execution, encode_execution, values_of
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotFound, RequestInvalid, TooLarge
@@ -46,6 +45,7 @@ from node.values.class_keys import ClassKeys, new_seed
 from node.values.classified_format import DataClasses, encode_classes, merge_classes
 from node.values.data_subjects import merge_digests
 from node.values.encryption import DecryptionFailed
+from node.values.key_row_format import KeyRow
 from node.values.references import REFERENCE_MARKER, ReferenceInvalid, find_references
 
 _BATCH_SIZE: Final = 25  # their commands share one log entry

@@ -16,7 +16,7 @@ from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.effects import FinishedExecution
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.privacy.key_rows import KeyRow, KeyRows
+from node.coordinator.state.privacy.key_rows import KeyRows
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import (
     Execution,
@@ -31,6 +31,7 @@ from node.language.messages import WorkflowClassification
 from node.values.classified_format import key_scope_of
 from node.values.classified_inputs import classes_in
 from node.values.data_subjects import merge_digests
+from node.values.key_row_format import KeyRow
 
 marks_per_tenant_max: Final = 2_000
 """The maximum number of a tenant's stored classifications, which every voter holds in memory.

@@ -11,10 +11,11 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.state.privacy.key_rows import LAST, KeyRow, KeyRows
+from node.coordinator.state.privacy.key_rows import LAST, KeyRows
 from node.coordinator.state.privacy.legal_holds import has_keys
 from node.values.classified_format import ROW_BYTES
 from node.values.data_subjects import DIGEST_BYTES
+from node.values.key_row_format import KeyRow
 
 ROWS_PER_BATCH: Final = 200
 """The rows handled in one command or one event loop iteration, which takes a few milliseconds."""

@@ -9,9 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from node.coordinator.state.privacy.key_rows import KeyRow, execution_of
+from node.coordinator.state.privacy.key_rows import execution_of
 from node.coordinator.state.state import State
 from node.values.classified_format import ROW_BYTES
+from node.values.key_row_format import KeyRow
 
 _FAN_OUT_THRESHOLD: Final = 16
 """The obstacles of a row that feeds more rows than this are cached.

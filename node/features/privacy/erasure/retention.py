@@ -10,13 +10,13 @@ import asyncio
 import math
 from typing import TYPE_CHECKING, Final
 
-from node.coordinator.state.privacy.key_rows import KeyRow
 from node.coordinator.state.privacy.legal_holds import has_keys
 from node.features.privacy.erasure.item_rows import ITEM_LOOKUP_COST, ROWS_PER_BATCH
 from node.features.privacy.erasure.obstacles import ObstacleFinder, retention_s_of
 from node.features.privacy.erasure.state import ExpireKeyRows
 from node.features.privacy.erasure.survey import resolve_legal_holds
 from node.values.classified_format import ROW_BYTES
+from node.values.key_row_format import KeyRow
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator

@@ -15,12 +15,12 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.state.privacy.key_rows import KeyRow
 from node.coordinator.state.privacy.legal_holds import has_keys
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import Rows, Table
 from node.values.classified_format import ROW_BYTES, merge_classes
+from node.values.key_row_format import KeyRow
 
 OPEN, SCRUBBING, DONE, WITHDRAWN = "open", "scrubbing", "done", "withdrawn"
 hosts_max: Final = 500

@@ -20,7 +20,7 @@ from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.privacy.data_classes import DataClass
-from node.coordinator.state.privacy.key_rows import LAST, KeyRow
+from node.coordinator.state.privacy.key_rows import LAST
 from node.coordinator.state.privacy.legal_holds import LegalHold, has_keys
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
@@ -50,6 +50,7 @@ from node.language.messages import BUILT_IN_CLASSES, StepError
 from node.tenants import name_of
 from node.values.classified_format import ROW_BYTES, merge_classes
 from node.values.classified_inputs import classes_in
+from node.values.key_row_format import KeyRow
 
 # ---- data classes ------------------------------------------------------------------------------------------
 

@@ -9,13 +9,14 @@ import asyncio
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
-from node.coordinator.state.privacy.key_rows import KeyRow, execution_of
+from node.coordinator.state.privacy.key_rows import execution_of
 from node.coordinator.state.privacy.legal_holds import has_keys
 from node.coordinator.state.state import Execution, State
 from node.features.privacy.erasure.item_rows import ROWS_PER_BATCH
 from node.features.privacy.erasure.obstacles import ErasureObstacles, ObstacleFinder
 from node.features.privacy.erasure.rows import ErasureCounts
 from node.values.classified_format import ROW_BYTES
+from node.values.key_row_format import KeyRow
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator

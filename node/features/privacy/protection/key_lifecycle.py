@@ -23,7 +23,7 @@ from node.coordinator.run.lifecycle.classification import (
 from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.privacy.key_rows import KeyRow, execution_of
+from node.coordinator.state.privacy.key_rows import execution_of
 from node.coordinator.state.state import Execution, Scope, State, scope_at
 from node.feature_levels import CLASSIFICATION_LEVEL
 from node.language.messages import (
@@ -43,6 +43,7 @@ from node.values.classified_format import (
 )
 from node.values.classified_inputs import CLASSIFICATION_NEEDED
 from node.values.data_subjects import DIGEST_BYTES, merge_digests, subjects_max
+from node.values.key_row_format import KeyRow
 from thaiyyal.api.workflows.names import VersionPin
 
 sent_hosts_max: Final = 64

@@ -11,7 +11,7 @@ from node.authorization.evaluator import TENANT
 from node.authorization.permissions import Permission
 from node.coordinator.leader.security.authorizer import workflow_of
 from node.coordinator.state.auth.change_requests import ChangeRequest
-from node.coordinator.state.privacy.key_rows import LAST, KeyRow, KeyRows, execution_of
+from node.coordinator.state.privacy.key_rows import LAST, KeyRows, execution_of
 from node.coordinator.state.state import State
 from node.errors import Unavailable
 from node.features.privacy.subject_requests.execution_values import has_item_subjects, kv_table
@@ -19,6 +19,7 @@ from node.tenants import key_of
 from node.values.classified_format import ROW_BYTES, key_scope_of
 from node.values.data_subjects import split_digests
 from node.values.fields import Plain
+from node.values.key_row_format import KeyRow
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator

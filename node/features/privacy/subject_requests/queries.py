@@ -14,12 +14,13 @@ from node.authorization.permissions import Permission
 from node.caller import acting_as, current_caller, person_of
 from node.cluster.payloads.value_crypto import callers_tenant
 from node.cluster.rpc.queries import Query
-from node.coordinator.leader.security.key_release import ClassifiedDataRead, recorded_reads_of
 from node.coordinator.run.approvals.decisions import names_of_login
+from node.coordinator.run.commands.reads import ClassifiedDataRead
 from node.coordinator.state.audit.audit_records import record_of
 from node.errors import Forbidden, NotFound, RequestInvalid
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.record_filter import AuditRecordFilter
+from node.features.privacy.protection.key_release import recorded_reads_of
 from node.features.privacy.subject_requests.execution_values import (
     ExecutionValues,
     LocatedValue,

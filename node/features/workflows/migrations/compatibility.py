@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from node.cluster.classified_data import classified_data
 from node.coordinator.run.approvals.decisions import APPROVAL
-from node.coordinator.run.lifecycle.classification import declared_classification
 from node.coordinator.run.retries.in_doubt_writes import leaves_doubt
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import (
@@ -248,13 +248,17 @@ class MigrationFit:
         """
         state, x = self._state, self._x
         old, new = [
-            declared_classification(state, x.tenant, x.workflow_id, plan.hash, plan.marks)
+            classified_data(state).declared_classification(state, x.tenant, x.workflow_id, plan)
             or WorkflowClassification()
             for plan in (self._old.program.plan, self._new.program.plan)
         ]
         if (old.subjects, old.inputs) != (new.subjects, new.inputs):
             raise CannotMigrate("marks", "", "inputs or subject")
-        row = state.key_rows.get(x.key_rows[0]) if x.key_rows and old.steps != new.steps else None
+        row = (
+            classified_data(state).key_row(state, x.key_rows[0])
+            if x.key_rows and old.steps != new.steps
+            else None
+        )
         for step, id in enumerate(self._new.ids if old.steps != new.steps else ()):
             before, after = set(old.steps.get(id, ())), set(new.steps.get(id, ()))
             is_pending = not (self._is_over(step) or step in self._started or x.signals)

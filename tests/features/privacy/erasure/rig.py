@@ -11,7 +11,6 @@ from node.coordinator.run import commands as core
 from node.coordinator.settings import Settings
 from node.coordinator.state.cluster.members import ClusterMember
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.privacy.key_rows import KeyRow
 from node.coordinator.state.privacy.legal_holds import LegalHold
 from node.feature_levels import DATA_SUBJECTS_LEVEL
 from node.features.privacy.erasure import queries as q
@@ -22,6 +21,7 @@ from node.features.privacy.erasure.rows import SCRUBS
 from node.language.messages import NewDataKey, RetryPolicy, StepPolicy
 from node.values.class_keys import hash_subjects, new_seed
 from node.values.classified_format import encode_classes
+from node.values.key_row_format import KeyRow
 from tests.unit.coordinator import plans
 from tests.unit.coordinator.rig import running
 

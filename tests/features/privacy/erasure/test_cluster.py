@@ -15,9 +15,9 @@ from pathlib import Path
 
 import pytest
 
-from node.coordinator.state.privacy.key_rows import decode_row
 from node.features.audit.log.verification.export_verifier import read_authorities
 from node.features.privacy.erasure.receipts import verify_receipt
+from node.values.key_row_format import decode_row
 from tests.support.nodes.cluster_process import running_cluster
 from tests.support.rigs.classified_data import Person, flow, node_options, step
 from tests.waiting import eventually

@@ -25,6 +25,7 @@ from node.cluster.rpc.forwarding import ClusterEngine
 from node.cluster.vault_manager import KeyMissing
 from node.coordinator.engine import ExecutionView
 from node.errors import NotFound, OutcomeUnknown, Overloaded, StorageFull, TooLarge, Unavailable
+from node.features import schema
 from node.features.dead_letters.queries import GetDeadLetter
 from node.features.dead_letters.views import DeadLetterView
 from node.features.executions.control.queries import CancelExecution
@@ -453,7 +454,7 @@ ONE = chain(1)
 class Unreadable:
     """A fake payload service and key store that cannot read or decrypt anything."""
 
-    has_older_members = can_classify = False
+    has_older_members = checks_classification = False
 
     def for_members(self, value: bytes) -> bytes:
         return value
@@ -491,6 +492,7 @@ async def edge(directory: Path, output: bytes) -> AsyncIterator[tuple[Rig, Paylo
         yield (
             rig,
             PayloadEngine(
+                extensions=schema().extensions,
                 payloads=parts,
                 opening=parts,
                 node_id="n1",

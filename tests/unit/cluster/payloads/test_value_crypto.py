@@ -12,6 +12,7 @@ import pytest
 
 from node.cluster.payloads.value_crypto import ValueCrypto
 from node.errors import RequestInvalid, Unavailable
+from node.features import schema
 from node.features.kv.queries import ListKv, PutKvMutation
 from node.features.kv.state import CHANGES, VALUES
 from node.language import codec
@@ -35,7 +36,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
 async def test_text_that_only_looks_encrypted_does_not_block_other_reads(
     cluster: Cluster, forged: str
 ) -> None:
-    crypto = ValueCrypto(cluster.leader)
+    crypto = ValueCrypto(cluster.leader, schema().extensions)
     assert await crypto.texts([forged, "plain"], "open") == [forged, "plain"]
     cipher = await cluster.leader.encryptor_for_new("shop")
     assert cipher is not None
@@ -44,7 +45,7 @@ async def test_text_that_only_looks_encrypted_does_not_block_other_reads(
 
 
 async def test_a_value_that_only_looks_encrypted_can_be_read(cluster: Cluster) -> None:
-    crypto = ValueCrypto(cluster.leader)
+    crypto = ValueCrypto(cluster.leader, schema().extensions)
     plain = [codec.encode({"said": text, "mark": "\x7fTNS"}) for text in FORGED]
     assert await crypto.values(plain, "open") == plain
     cipher = await cluster.leader.encryptor_for_new("shop")
@@ -57,7 +58,7 @@ async def test_a_value_that_only_looks_encrypted_can_be_read(cluster: Cluster) -
 
 async def test_new_values_are_readable_by_members_of_the_previous_release(cluster: Cluster) -> None:
     level = 1
-    crypto = ValueCrypto(cluster.leader, lambda: level)
+    crypto = ValueCrypto(cluster.leader, schema().extensions, lambda: level)
     file = codec.encode({"file": Bytes(b"a", "text/plain"), "n": 2**70})
     assert codec.decode(crypto.for_members(file)) == {
         "file": {"$bytes": "YQ==", "type": "text/plain"},
@@ -71,7 +72,12 @@ async def test_new_values_are_readable_by_members_of_the_previous_release(cluste
 
 async def test_a_kv_value_is_encrypted_and_its_operation_id_does_not_reveal_it(cluster: Cluster) -> None:
     leader = cluster.coordinator
-    ask = engine_of(leader, payloads=None, opening=ValueCrypto(cluster.leader)).call_leader
+    ask = engine_of(
+        leader,
+        payloads=None,
+        extensions=schema().extensions,
+        opening=ValueCrypto(cluster.leader, schema().extensions),
+    ).call_leader
     secret = codec.encode("a secret")
     for operation in ("k/hash of a", "k/hash of a", "k/hash of b", ""):
         assert (await ask(PutKvMutation("shop", "flag", secret, operation=operation))).value == secret

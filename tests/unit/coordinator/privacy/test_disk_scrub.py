@@ -16,11 +16,11 @@ from pathlib import Path
 
 import pytest
 
-from node.coordinator.state.privacy.key_rows import KeyRow
 from node.coordinator.state.store import scrubber as store_scrubbing
 from node.coordinator.state.store.sqlite import open_database, open_reader
 from node.coordinator.state.store.vacuum import rebuild
 from node.errors import StorageFull, Unavailable
+from node.values.key_row_format import KeyRow
 from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import Rig
 from tests.unit.coordinator.test_on_raft import behave, node

@@ -7,11 +7,12 @@ from contextlib import closing
 
 import pytest
 
-from node.coordinator.state.privacy.key_rows import KeyRow, KeyRows
+from node.coordinator.state.privacy.key_rows import KeyRows
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
 from node.features import schema
 from node.values.classified_format import encode_classes
+from node.values.key_row_format import KeyRow
 
 CLASSES = ("payment", "personal")
 SUBJECTS = [b"m" + bytes([number]) * 10 for number in range(1, 7)]

@@ -10,7 +10,7 @@ from zlib import crc32
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.leader.security.key_release import ReleasedKeys, release_keys
+from node.cluster.classified_data import ReleasedKeys, classified_data
 from node.coordinator.state.state import Execution, encode_execution
 from node.coordinator.state.tables import encode
 from node.errors import NotFound, TooLarge
@@ -118,7 +118,7 @@ class JobDataProvider:
 
     async def _unlocked(self, locks: list[KeyScope], tenant: str) -> ReleasedKeys:
         reads = {lock: {(lock.row[:ROW_BYTES], name) for name in lock.classes} for lock in locks}
-        unlocked = await release_keys(
+        unlocked = await classified_data(self._c.state).release_keys(
             self._c, tenant, locks, {lock for lock in locks if reads[lock] <= self.audited_reads}
         )
         for lock, why in zip(locks, unlocked.whys, strict=True):

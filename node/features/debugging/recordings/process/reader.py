@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
-from node.coordinator.leader.security.key_release import ReleasedKeys
+from node.cluster.classified_data import ReleasedKeys
 from node.coordinator.state.executions.recordings import RecordingPart
 from node.errors import NotFound, Unavailable
 from node.failure import SerializedError, deserialize_error

@@ -7,49 +7,24 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 
 import msgspec
-from msgspec import Struct
 from msgspec.structs import replace
 
 from node.authorization.evaluator import TENANT, PolicyResource
 from node.authorization.permissions import Permission, permits
 from node.caller import LINK, RECOVERY, Caller, current_caller
+from node.cluster.classified_data import NO_KEY, ReleasedKeys
 from node.coordinator.run.commands.reads import READ_LOG_PREFIX, ClassifiedDataRead, RecordRead
 from node.coordinator.state.privacy.key_rows import execution_of
 from node.coordinator.state.store.history import NUMBER_MAX
 from node.errors import Overloaded, StorageFull, Unavailable
 from node.language.messages import BUILT_IN_CLASSES
 from node.values.classified_format import ROW_BYTES, DataClasses, KeyScope, merge_classes
-from node.values.fields import Plain
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
-__all__ = [
-    "NO_KEY",
-    "ClassifiedDataRead",
-    "ReleasedKeys",
-    "first_forbidden_class",
-    "readable_classes",
-    "recorded_reads_of",
-    "release_keys",
-]
 
-NO_KEY: Final = "no key"
 _decode_read: Final = msgspec.msgpack.Decoder(ClassifiedDataRead).decode
-
-
-class ReleasedKeys(Struct, frozen=True, array_like=True):
-    """The result of a key request.
-
-    `whys` has one item per lock: None if the keys in `parts` decrypt it, or else the reason that its mask shows next to
-    the data classes.
-    """
-
-    whys: list[str | None]
-    parts: dict[Plain, dict[str, Plain]]
-
-    def __repr__(self) -> str:
-        return f"ReleasedKeys({self.whys})"
 
 
 async def release_keys(

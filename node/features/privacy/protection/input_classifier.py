@@ -6,19 +6,19 @@ import asyncio
 import hashlib
 from contextlib import AbstractAsyncContextManager, aclosing, nullcontext
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
 from node.caller import acting_as, current_caller
+from node.cluster.classified_data import InboundEncryption
 from node.cluster.payloads.offload import offload_if_large
-from node.cluster.payloads.queries import GetInputClassification, GetValueClassification, RegisterUploads
-from node.cluster.payloads.service import PayloadService
-from node.cluster.payloads.value_crypto import ValueCrypto
+from node.cluster.payloads.queries import GetInputClassification
+from node.cluster.payloads.value_transform import InputTransform, ValueTransform
 from node.cluster.rpc.queries import LeaderCaller
 from node.coordinator.engine import StartRequest
-from node.coordinator.leader.security.classification import InboundEncryption
 from node.errors import NotFound, RequestInvalid, TooLarge
+from node.features.privacy.protection.queries import RegisterUploads
 from node.language.codec import BYTES, extension_type_of
 from node.language.messages import NewDataKey, WorkflowClassification
 from node.values.class_keys import ClassKeys
@@ -52,17 +52,19 @@ from node.values.references import (
     replace_references,
 )
 
+if TYPE_CHECKING:
+    from node.cluster.payloads.service import PayloadService
+    from node.cluster.payloads.value_crypto import ValueCrypto
+
 _KNOWN_MAX: Final = 10_000  # cached workflow classifications, and cached unclassified payloads
 _BIG_AT_ONCE_MAX: Final = 2  # each is in memory several times
 
 
-class InputClassifier:
+class InputClassifier(InputTransform):
     """Encrypts incoming classified values. If its cached classification is outdated, the leader rejects the start."""
 
     def __init__(self, call_leader: LeaderCaller, crypto: ValueCrypto, payloads: PayloadService) -> None:
-        self._call_leader = call_leader
-        self._crypto = crypto
-        self._payloads = payloads
+        super().__init__(call_leader, crypto, payloads)
         self._hashers: dict[str, Encryptor] = {}
         self._known: dict[tuple[object, ...], WorkflowClassification | None] = {}
         self._unclassified: set[bytes] = set()
@@ -71,11 +73,7 @@ class InputClassifier:
     async def classification_for(
         self, request: StartRequest, *, is_big: bool = False, force_refresh: bool = False
     ) -> WorkflowClassification | None:
-        """Return the classification of the request's workflow. Raises the errors that the start would raise.
-
-        The cache is bypassed with `is_big`, because large inputs are stored before the leader sees them, and with
-        `force_refresh`, after the leader has reported a mismatch.
-        """
+        """Return the cached classification, or query the leader."""
         sent = request.workflow
         may_be = sent is None or b'"class"' in sent or b'"subject"' in sent
         if not force_refresh and not self._crypto.may_have_marks(request.tenant, or_unheard=is_big or may_be):
@@ -94,15 +92,6 @@ class InputClassifier:
             self._known.clear()
         self._known[name] = classification
         return classification
-
-    async def entry_for(self, request: Any, tenant: str, *, is_big: bool) -> InboundEncryption | None:
-        """Return how to encrypt the values that a request sends to an execution, or None if they are unclassified."""
-        id = getattr(request, "execution_id", None)
-        if id is None or not self._crypto.may_have_marks(tenant, or_unheard=is_big):
-            return None
-        return await self._call_leader(
-            GetValueClassification(id, getattr(request, "step", ""), getattr(request, "name", ""))
-        )
 
     async def register_values(self, entry: InboundEncryption | None, values: list[bytes]) -> None:
         """Link the uploads that these incoming values reference to the execution, so that they are erased with it.
@@ -226,6 +215,12 @@ class InputClassifier:
                 if may_contain_classified(last := last[-64:] + chunk):
                     return True
         return False
+
+
+class InputClassification(ValueTransform):
+    """Gives each node an `InputClassifier`."""
+
+    input_transform = InputClassifier
 
 
 def _values_to_encrypt(inputs: bytes, classification: WorkflowClassification) -> list[bytes]:

@@ -1,0 +1,170 @@
+"""Verifies on the leader that classified workflows can run, and that their values arrive encrypted."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from node.coordinator.definition_cache import CompiledDefinition, FeatureRequirement
+from node.coordinator.engine import StartRequest
+from node.coordinator.leader.security.value_guard import (
+    SignalEncryption,
+    SignalEncryptor,
+    ValueGuard,
+    invalid_declarations,
+)
+from node.coordinator.leader.versions.definition_checks import check_requirement
+from node.coordinator.run.lifecycle.classification import (
+    classification_for_start,
+    classification_of,
+    predates_classification,
+)
+from node.coordinator.state.state import Attempt, Execution, State
+from node.errors import Problem, RequestInvalid
+from node.feature_levels import CLASSIFICATION_LEVEL
+from node.features.privacy.protection.inbound import (
+    check_classification,
+    classification_changed,
+    inbound_encryption_for,
+    with_sources,
+)
+from node.language.classification.declarations import workflow_classes_max
+from node.language.messages import ControlPlan, WorkflowClassification
+from node.tenants import key_of, own_tenant
+from node.values.classified_format import attached_key_row
+from node.values.classified_inputs import classes_in, merge_classifications
+from node.worker.messages import TaskKeys
+
+
+class ClassificationGuard(ValueGuard):
+    """Compares each request with the current classification of its workflow."""
+
+    def check_definition(
+        self, state: State, tenant: str, workflow_id: str, compiled: CompiledDefinition
+    ) -> None:
+        """Validate the definition's classification tags, unless it is a version that predates classification.
+
+        Raises RequestInvalid for invalid tags, and Conflict or Unavailable if the cluster is too old for `subject`.
+        """
+        written = compiled.written
+        if not (written.problems or written.subjects or written.item_subjects):
+            return
+        if state.level >= CLASSIFICATION_LEVEL and not written.problems:
+            return
+        if predates_classification(state, tenant, workflow_id, compiled.plan):
+            return
+        if state.level >= CLASSIFICATION_LEVEL:
+            raise invalid_declarations(compiled)
+        if written.subjects or written.item_subjects:
+            check_requirement(state, FeatureRequirement(CLASSIFICATION_LEVEL, "subject", "it has `subject`"))
+
+    async def check_registration(
+        self, state: State, keys: SignalEncryption | None, workflow_id: str, compiled: CompiledDefinition
+    ) -> None:
+        tenant = own_tenant()
+        self.check_definition(
+            state, tenant, workflow_id if state.level < CLASSIFICATION_LEVEL else "", compiled
+        )
+        if (classification := classification_of(state, tenant, "", compiled.control)) is not None:
+            await check_classification(state, keys, tenant, classification)
+            _check_class_count(state, workflow_id, compiled.plan, classification)
+
+    def concerns_start(self, state: State, request: StartRequest, plan: ControlPlan, is_drawn: bool) -> bool:
+        return (
+            plan.marks is not None
+            or request.marks is not None
+            or request.extra_classification is not None
+            or bool(state.marks)
+            # The release's other version may be classified.
+            or (is_drawn and state.vault.has_class_keys)
+        )
+
+    async def prepare_start(
+        self,
+        state: State,
+        keys: SignalEncryption | None,
+        request: StartRequest,
+        compiled: CompiledDefinition,
+        label: str,
+    ) -> StartRequest:
+        tenant, extra = request.tenant, request.extra_classification
+        named = request.workflow_id or request.draft_of or compiled.workflow_id
+        if label:
+            classification = classification_for_start(state, tenant, named, label, compiled.control)
+        else:
+            classification = classification_of(state, tenant, named, compiled.control)
+        await _check_inputs_encrypted(
+            state, keys, tenant, merge_classifications(classification, extra), request.marks
+        )
+        if extra is None or request.row is None:
+            return request
+        await check_classification(state, keys, tenant, extra)
+        return replace(request, row=with_sources(state, tenant, request.row, request.sources))
+
+    async def check_repeated_start(
+        self,
+        state: State,
+        keys: SignalEncryption | None,
+        request: StartRequest,
+        workflow_id: str,
+        plan: ControlPlan,
+    ) -> None:
+        classification = classification_for_start(state, request.tenant, workflow_id, request.version, plan)
+        await _check_inputs_encrypted(state, keys, request.tenant, classification, None)
+
+    async def encryptor_for(
+        self,
+        state: State,
+        keys: SignalEncryption | None,
+        x: Execution,
+        plan: ControlPlan,
+        steps: Sequence[str] | None,
+    ) -> SignalEncryptor | None:
+        entry = inbound_encryption_for(state, x, plan, steps)
+        if entry is None or keys is None:
+            return None
+        return entry.encryptor(await keys.class_key(x.tenant))
+
+    def task_keys(self, state: State, x: Execution, attempt: Attempt) -> TaskKeys:
+        """Return the keys that are sent with the attempt's task."""
+        ids = x.key_rows or []
+        lent = attached_key_row(attempt.resume) if attempt.resume is not None else None
+        rows = {id: state.key_rows.get(id) for id in (ids if lent is None else [*ids, lent])}
+        seeds = {
+            id: row.seed
+            for id, row in rows.items()
+            if row is not None and row.seed and row.tenant == x.tenant
+        }
+        own = rows[ids[0]] if ids else None
+        if own is None:
+            return TaskKeys(ids[0] if ids else b"", seeds)
+        return TaskKeys(ids[0], seeds, own.classes, own.hosts, own.steps)
+
+
+async def _check_inputs_encrypted(
+    state: State,
+    encryption: SignalEncryption | None,
+    tenant: str,
+    classification: WorkflowClassification | None,
+    by: WorkflowClassification | None,
+) -> None:
+    """Raise RequestInvalid unless `by`, the classification used to encrypt the inputs, is the current one."""
+    if classification != by:
+        if classification is not None:
+            await check_classification(state, encryption, tenant, classification)
+        raise classification_changed()
+
+
+def _check_class_count(state: State, workflow_id: str, plan: bytes, own: WorkflowClassification) -> None:
+    """Raise RequestInvalid if a new version has too many data classes. An existing version is exempt."""
+    workflow = state.workflows.get(key_of(own_tenant(), workflow_id))
+    if workflow is not None and any(each.plan == plan for each in workflow.versions):
+        return
+    count = len(classes_in(own, state.marks.get((own_tenant(), workflow_id))))
+    if count > workflow_classes_max:
+        text = (
+            f"with its kept marks the workflow has {count} classes (limit: {workflow_classes_max}); let some values "
+            f"share one, or change the marks: thaiyyal-node data mark {workflow_id}"
+        )
+        raise RequestInvalid(text, code="workflow_invalid", status=422, problems=[Problem("", text)])
