@@ -75,7 +75,7 @@ async def waiting(directory: Path, count: int) -> None:
     ) as rig:
         began = time.perf_counter()
         for _ in range(count // 100):
-            await rig.engine.start([rig.request() for _ in range(100)])
+            await rig.engine.starts.start([rig.request() for _ in range(100)])
         while rig.engine.stats()["timers"] < count:
             await asyncio.sleep(0.01)
         rate = count / (time.perf_counter() - began)

@@ -73,10 +73,10 @@ async def write(coordinator: Coordinator, records: int) -> None:
     rng, me, log = random.Random(1), Caller("node:bench", "", "", "node"), coordinator.singleton(AuditLog)
     rare = ReportedCall(Caller(f"token:77 ({RARE})", "t1", "admin", "token"), "putSecret", TARGET, "done")
     if coordinator.state.audit.number < BATCH:
-        await coordinator.propose(c.ReportCalls("n1", [rare]), caller=me)
+        await coordinator.commands.propose(c.ReportCalls("n1", [rare]), caller=me)
     while (number := coordinator.state.audit.number) < records:
         calls = starts(rng, number, min(BATCH, records - number))
-        await coordinator.propose(c.ReportCalls("n1", calls), size=150 * len(calls), caller=me)
+        await coordinator.commands.propose(c.ReportCalls("n1", calls), size=150 * len(calls), caller=me)
         if number // FLUSHED != (number + len(calls)) // FLUSHED:
             await log.head()  # imitates the backpressure of admission control
         while number - log.segments.newest.last > BACKLOG_MAX:
@@ -106,7 +106,7 @@ async def pack(coordinator: Coordinator, records: int) -> None:
         chore = custody.jobs["cutting"]
         chore.is_running = True
         coordinator.state.audit.number, coordinator.state.audit.hash = segment.last, segment.hash
-        await coordinator.propose(AddFinalizedSegment(segment))
+        await coordinator.commands.propose(AddFinalizedSegment(segment))
         chore.is_running = False
         await log.head()
         print(f"{segment.last} records", file=sys.stderr)

@@ -67,7 +67,7 @@ async def run(count: int) -> None:
             before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
             started = time.perf_counter()
             for _ in range(count // 1000):
-                await rig.engine.start([rig.request() for _ in range(1000)])
+                await rig.engine.starts.start([rig.request() for _ in range(1000)])
             await wait_for_dead_letters(rig, count)
             made_s = time.perf_counter() - started
             held = (resource.getrusage(resource.RUSAGE_SELF).ru_maxrss - before) * 1024 / count

@@ -78,7 +78,7 @@ async def _live(directory: Path, size: int) -> Figures:
     async with running(directory, plans, log=log, behave=behave, settings=settings, serve=True) as rig:
         cpu = CpuTimer()
         for _ in range(size // _BATCH):
-            await rig.engine.start([rig.request("sleeper") for _ in range(_BATCH)])
+            await rig.engine.starts.start([rig.request("sleeper") for _ in range(_BATCH)])
             _clear_fakes(rig, log)
         live = len(rig.engine.replica.state.executions)
         assert live == size, f"{live} of {size} were let in"
@@ -226,8 +226,8 @@ async def _cost_of(plan: ControlPlan, *, items: int = 0, at_once: int = 0) -> fl
         async with running(
             Path(directory), {"plan": plan}, behave=behave, settings=settings, serve=True
         ) as rig:
-            await rig.engine.start([rig.request()])
+            await rig.engine.starts.start([rig.request()])
             cpu = CpuTimer()
-            [view] = await rig.engine.start([rig.request()], wait_s=600)
+            [view] = await rig.engine.starts.start([rig.request()], wait_s=600)
             assert getattr(view, "status", None) == "completed", view
             return cpu.seconds

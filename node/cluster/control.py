@@ -383,7 +383,7 @@ class ClusterControl:
 
     async def _wait_refused(self) -> bool:
         while True:
-            members = self._coordinator.members() if self._coordinator is not None else []
+            members = self._coordinator.cluster.members() if self._coordinator is not None else []
             peers = {member.id for member in members} | {link.peer for link in self._mesh.links()}
             if any(self._mesh.is_refused_by(peer) for peer in peers):
                 return True
@@ -452,7 +452,7 @@ class ClusterControl:
         Removal is permanent, so a compromised worker could otherwise remove all other nodes.
         """
         coordinator, _ = self._coordinator_and_log()
-        roles = {member.id: member.role for member in coordinator.members()}
+        roles = {member.id: member.role for member in coordinator.cluster.members()}
         if roles.get(sender) == "worker" and request.node != sender:
             raise RequestInvalid(
                 f"{sender} is a worker, and may remove no other node; ask a node that may vote "
@@ -490,7 +490,7 @@ class ClusterControl:
 
     def _find(self, node: str) -> ClusterMember:
         coordinator, _ = self._coordinator_and_log()
-        return resolve_member(coordinator.members(), node)
+        return resolve_member(coordinator.cluster.members(), node)
 
     def _member_view(self, node_id: str) -> MemberView:
         for view in self._observer.members(self.membership.observe_now(), self._clock()):
@@ -500,20 +500,20 @@ class ClusterControl:
 
     async def _on_create_token(self, request: _TokenRequest) -> TokenView:
         coordinator, _ = self._coordinator_and_log()
-        secret, token = await coordinator.create_token(
+        secret, token = await coordinator.cluster.create_token(
             request.role, request.ttl_s, request.uses, request.note
         )
         return _token_view(token, self._token_text(secret))
 
     async def _on_tokens(self, _: _EmptyRequest) -> list[TokenView]:
         coordinator, _log = self._coordinator_and_log()
-        return [_token_view(token, None) for token in await coordinator.list_tokens()]
+        return [_token_view(token, None) for token in await coordinator.cluster.list_tokens()]
 
     async def _on_revoke_token(self, request: _NodeRequest) -> None:
         coordinator, _ = self._coordinator_and_log()
-        for token in await coordinator.list_tokens():
+        for token in await coordinator.cluster.list_tokens():
             if token.id == request.node:
-                await coordinator.revoke_token(token.hash)
+                await coordinator.cluster.revoke_token(token.hash)
                 return
         raise NotFound(f"no join token has the id {request.node!r}")
 
@@ -522,32 +522,32 @@ class ClusterControl:
         member = self._find(request.node)
         if request.on and not member.draining:
             self._refuse_last(member, "drain")
-        await coordinator.drain_member(member.id, request.on, within_s=request.within_s)
+        await coordinator.cluster.drain_member(member.id, request.on, within_s=request.within_s)
         self.membership.poke()
         return self._member_view(member.id)
 
     async def _on_pause(self, request: _PauseRequest) -> MemberView:
         coordinator, _ = self._coordinator_and_log()
         member = self._find(request.node)
-        await coordinator.pause_member(member.id, request.on, by=request.by, reason=request.reason)
+        await coordinator.cluster.pause_member(member.id, request.on, by=request.by, reason=request.reason)
         return self._member_view(member.id)
 
     async def _on_leave(self, request: _NodeRequest) -> None:
         coordinator, _ = self._coordinator_and_log()
         member = self._find(request.node)
-        if len(coordinator.members()) == 1:
+        if len(coordinator.cluster.members()) == 1:
             raise Conflict(
                 f"{member.id} is the only node of the cluster: nothing would be left of it. Stop it with Ctrl-C or "
                 "SIGTERM (its data stay), or let another node join first"
             )
         self._refuse_last(member, "leave")
-        await coordinator.drain_member(member.id, True)
+        await coordinator.cluster.drain_member(member.id, True)
         self.membership.poke()
 
     def _refuse_last(self, member: ClusterMember, verb: str) -> None:
         """Raise `Conflict` if no node could run tasks, or none could vote, without `member`."""
         coordinator, _ = self._coordinator_and_log()
-        others = [other for other in coordinator.members() if other.id != member.id]
+        others = [other for other in coordinator.cluster.members() if other.id != member.id]
         if not others:
             raise Conflict(
                 f"{member.id} cannot {verb}: it is the only node of the cluster. Let another one join first "
@@ -624,7 +624,7 @@ class ClusterControl:
                 leader = await replicated.transfer_leadership(successors[0])
                 raise NotLeader(f"{member.id} has handed leadership over; ask {leader}", leader_id=leader)
         await self._expel(member.id)
-        await coordinator.remove_member(member.id, revoked=request.revoke)
+        await coordinator.cluster.remove_member(member.id, revoked=request.revoke)
         await self._wait_out_of_log(member.id)
 
     async def _on_replace_trust(self, request: _RotateRequest) -> str:

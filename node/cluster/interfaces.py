@@ -9,7 +9,8 @@ from node.cluster.membership.discovery import GossipState
 from node.cluster.membership.facts import UnaryRpc
 from node.coordinator.clock import Clock
 from node.coordinator.engine import ExecutionView, StartRequest
-from node.coordinator.state.cluster.members import ClusterMember, StoredJoinToken, TokenRole
+from node.coordinator.leader.cluster_admin import ClusterAdmin
+from node.coordinator.state.state import State
 from node.errors import ThaiyyalError
 from node.language.messages import ResourceSize
 from node.peers.settings import TrafficClass
@@ -50,6 +51,7 @@ class MembershipStore(Protocol):
     """The required subset of `node.coordinator.coordinator.Coordinator`."""
 
     clock: Clock
+    cluster: ClusterAdmin
 
     @property
     def is_leading(self) -> bool: ...
@@ -67,8 +69,6 @@ class MembershipStore(Protocol):
 
     def set_wall(self, wall: Callable[[], float]) -> None: ...
 
-    def members(self) -> list[ClusterMember]: ...
-
     def payloads_complete(self) -> bool: ...
 
     def payloads_awaited_s(self) -> float: ...
@@ -77,27 +77,8 @@ class MembershipStore(Protocol):
 
     def stats(self) -> dict[str, Any]: ...
 
-    def cluster_level(self) -> int: ...
-
-    async def raise_level(self) -> bool: ...
-
-    async def create_token(
-        self, role: TokenRole, ttl_s: float, uses: int, note: str = ""
-    ) -> tuple[bytes, StoredJoinToken]: ...
-
-    async def list_tokens(self) -> list[StoredJoinToken]: ...
-
-    async def revoke_token(self, hash: bytes) -> None: ...
-
-    async def pause_member(
-        self, id: str, on: bool = True, *, by: str = "", reason: str = ""
-    ) -> ClusterMember: ...
-
-    async def drain_member(
-        self, id: str, on: bool = True, *, within_s: float | None = None
-    ) -> ClusterMember: ...
-
-    async def remove_member(self, id: str, *, revoked: bool = False) -> None: ...
+    @property
+    def state(self) -> State: ...
 
 
 class WorkerDirectory(Protocol):

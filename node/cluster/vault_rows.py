@@ -204,7 +204,7 @@ class VaultRows:
             await self.catch_up(call.tenant)
 
     async def _on_rows(self, caller: str, payload: bytes) -> bytes:
-        await self._leading().read_barrier()
+        await self._leading().commands.read_barrier()
         return await self.rows_here(payload)
 
     async def rows_here(self, payload: bytes) -> bytes:
@@ -217,19 +217,19 @@ class VaultRows:
 
     async def _on_tenants(self, caller: str, payload: bytes) -> bytes:
         coordinator = self._leading()
-        await coordinator.read_barrier()
+        await coordinator.commands.read_barrier()
         return _encode(coordinator.replica.state.vault.tenants())
 
     async def _on_put(self, caller: str, payload: bytes) -> bytes:
         call = _decode_put(payload)
-        await self._leading().put_encrypted(
+        await self._leading().cluster.put_encrypted(
             call.tenant, call.kind, call.name, call.value, instead_of=call.instead_of
         )
         return b""
 
     async def _on_delete(self, caller: str, payload: bytes) -> bytes:
         call = _decode_delete(payload)
-        await self._leading().delete_secret(call.tenant, call.name)
+        await self._leading().cluster.delete_secret(call.tenant, call.name)
         return b""
 
     def _leading(self) -> Coordinator:

@@ -176,5 +176,5 @@ class NodeWorker:
         """Fetch a definition from the local replica, or else from the leader."""
         if self._coordinator is not None:
             with contextlib.suppress(NotFound):
-                return await self._coordinator.fetch_plan(plan)
+                return await self._coordinator.definitions.fetch_plan(plan)
         return await self._network.asker.call(PLAN, plan, patience_s=PLAN_WAIT_S, repeatable=True)

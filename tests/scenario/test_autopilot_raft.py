@@ -107,7 +107,7 @@ async def test_three_become_one_when_one_leaves(rig: Rig) -> None:
     view = await (await rig.leader()).control.view()
     assert (view.members, view.voters) == (2, 1)
     # The leader alone is a quorum now.
-    await (await rig.leader()).coordinator.create_token("any", 60, 1)
+    await (await rig.leader()).coordinator.cluster.create_token("any", 60, 1)
 
 
 async def test_the_leader_leaves_and_the_others_go_on(rig: Rig) -> None:
@@ -145,6 +145,6 @@ async def test_a_drain_continues_under_the_next_leader(rig: Rig) -> None:
     await until(lambda: len(rig.voters()) == 3)
     leader = await rig.leader()
     drained = next(name for name in rig.voters() if name != leader.name)
-    await leader.coordinator.drain_member(drained)
+    await leader.coordinator.cluster.drain_member(drained)
     await leader.control.membership.step_down(2.0)
     await until(lambda: drained not in rig.voters() and len(rig.voters()) == 3)

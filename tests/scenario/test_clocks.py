@@ -56,7 +56,7 @@ async def test_a_leader_whose_clock_is_an_hour_ahead_starts_nothing_early(rig: R
     wrong, other = (node for node in rig.nodes.values() if node is not first)
     date = time.time() + 1800.0
     work(first, date)
-    (view,) = await first.coordinator.start([StartRequest(execution_id=f"{1:026x}", workflow=b"date")])
+    (view,) = await first.coordinator.starts.start([StartRequest(execution_id=f"{1:026x}", workflow=b"date")])
     assert not isinstance(view, Exception)
     await until(lambda: first.coordinator.stats()["timers"] == 1)
     wrong.clock.ahead_s = 3600.0
@@ -66,10 +66,10 @@ async def test_a_leader_whose_clock_is_an_hour_ahead_starts_nothing_early(rig: R
     work(leader, date)
     assert await clock_warning(leader, wrong.name) == transcribed()
     assert abs(leader.coordinator.consensus_wall_time() - time.time()) < 600.0
-    assert (await leader.coordinator.get(view.id)).status == "waiting"
+    assert (await leader.coordinator.executions.get(view.id)).status == "waiting"
 
     other.clock.ahead_s = 3600.0  # now two of three clocks are past the date
-    assert (await leader.coordinator.get(view.id, wait_s=10.0)).status == "completed"
+    assert (await leader.coordinator.executions.get(view.id, wait_s=10.0)).status == "completed"
 
 
 async def test_a_leader_whose_clock_is_an_hour_behind_starts_nothing_late(rig: Rig) -> None:
@@ -78,7 +78,7 @@ async def test_a_leader_whose_clock_is_an_hour_behind_starts_nothing_late(rig: R
     assert await clock_warning(leader, leader.name) == transcribed()
     date = time.time() - 1.0
     work(leader, date)
-    (view,) = await leader.coordinator.start(
+    (view,) = await leader.coordinator.starts.start(
         [StartRequest(execution_id=f"{1:026x}", workflow=b"date")], wait_s=10.0
     )
     assert not isinstance(view, Exception)

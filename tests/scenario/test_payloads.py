@@ -328,7 +328,7 @@ async def test_each_limit_raises_its_own_error(tmp_path: Path) -> None:
         assert leader.coordinator is not None
         with pytest.raises(TooLarge):
             await one.payloads.keep(bytes(65 * CHUNK_BYTES), tenant="default")
-        await leader.coordinator.propose(
+        await leader.coordinator.commands.propose(
             c.Configure(Limits(payloads=PayloadLimits(bytes_max=2 * CHUNK_BYTES)))
         )
         with pytest.raises(StorageFull, match=r"payloads\.bytes_max"):

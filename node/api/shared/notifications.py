@@ -58,7 +58,7 @@ async def check_notify_workflow(
     """Raise `NotFound` or `RequestInvalid` if the `notify` workflow would not start with these inputs."""
     workflow_id, pin = split_name(notify)
     try:
-        await leader.check_inputs(tenant, workflow_id, pin, codec.encode(sample_inputs))
+        await leader.workflows.check_inputs(tenant, workflow_id, pin, codec.encode(sample_inputs))
     except NotFound as error:
         raise NotFound(f"{error.message} (notify names a workflow of tenant {tenant})") from error
     except RequestInvalid as error:

@@ -81,7 +81,7 @@ class GetWorkflow(Query[WorkflowView], frozen=True):
     version: VersionPin = None  # a label requires feature level 10
 
     async def execute(self, leader: Coordinator) -> WorkflowView:
-        return leader.get_workflow(self.workflow_id, self.version)
+        return leader.workflows.get(self.workflow_id, self.version)
 
 
 class ListWorkflows(Query[tuple[list[WorkflowView], str | None]], frozen=True):
@@ -94,7 +94,7 @@ class ListWorkflows(Query[tuple[list[WorkflowView], str | None]], frozen=True):
     cursor: str | None = None
 
     async def execute(self, leader: Coordinator) -> tuple[list[WorkflowView], str | None]:
-        return leader.list_workflows(limit=self.limit, cursor=self.cursor)
+        return leader.workflows.page(limit=self.limit, cursor=self.cursor)
 
 
 class RegisterWorkflowMutation(Mutation[WorkflowView], frozen=True, tag=3):
@@ -114,7 +114,7 @@ class RegisterWorkflowMutation(Mutation[WorkflowView], frozen=True, tag=3):
     key: OnceKey = ""
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> WorkflowView:
-        return await leader.register_workflow(
+        return await leader.workflows.register(
             workflow_id=self.workflow_id,
             payload=self.payload,
             name=self.name,
@@ -134,7 +134,7 @@ class DeleteWorkflowMutation(Mutation[None], frozen=True, tag=4):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         try:
-            await leader.delete_workflow(self.workflow_id)
+            await leader.workflows.delete(self.workflow_id)
         except NotFound:
             if not in_doubt:
                 raise
@@ -170,11 +170,11 @@ class SendSignal(Mutation[ExecutionView], frozen=True, tag=2):
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ExecutionView:
         at, require_path = self.at, isinstance(self, SendSignalToStep)
         try:
-            return await leader.signal(
+            return await leader.signals.send(
                 self.execution_id, self.name, self.payload, key=self.key, at=at, require_path=require_path
             )
         except Conflict as error:
-            if not in_doubt or leader.cluster_level() >= IDEMPOTENCY_KEYS_LEVEL:  # the history has the key
+            if not in_doubt or leader.state.level >= IDEMPOTENCY_KEYS_LEVEL:  # the history has the key
                 raise
             raise OutcomeUnknown(
                 f"{error.message}; it may have taken this signal before: its history tells"
@@ -210,4 +210,4 @@ class GetHistory(Query[list[ExecutionEvent]], frozen=True):
     limit: int = 1000
 
     async def execute(self, leader: Coordinator) -> list[ExecutionEvent]:
-        return await leader.history(self.execution_id, after=self.after, limit=self.limit)
+        return await leader.executions.history(self.execution_id, after=self.after, limit=self.limit)

@@ -245,8 +245,8 @@ class MembershipController:
         """Raise the cluster feature level once every member supports a higher one."""
         assert self._coordinator is not None
         try:
-            if await self._coordinator.raise_level():
-                level = self._coordinator.cluster_level()
+            if await self._coordinator.cluster.raise_level():
+                level = self._coordinator.state.level
                 log.info(
                     "the feature level is raised",
                     extra={"event": "cluster.level_raised", "feature_level": level},

@@ -96,7 +96,7 @@ class ClusterObserver:
     def cluster_now(self) -> ClusterObservation:
         """Return the autopilot's input. This node must be the leader."""
         coordinator, status = self._read()
-        members = {member.id: member for member in coordinator.members()}
+        members = {member.id: member for member in coordinator.cluster.members()}
         seats = {
             node_id: self._candidate(node_id, members.get(node_id), status)
             for node_id in (*status.voters, *status.learners)
@@ -194,7 +194,7 @@ class ClusterObserver:
         self, *, voters_live: int, losses_survived: int, next_step: str, leads: bool = True
     ) -> ClusterView:
         coordinator, status = self._read()
-        members = coordinator.members()
+        members = coordinator.cluster.members()
         up = {
             member.id for member in members if (member.up if leads else self._local_status(member.id) == "up")
         }
@@ -218,7 +218,7 @@ class ClusterObserver:
             tasks_running=stats["tasks_running"] if leads else None,
             slots=sum(member.slots for member in members if member.id in up),
             next=next_step,
-            feature_level=coordinator.cluster_level(),
+            feature_level=coordinator.state.level,
             feature_level_max=levels.highest,
             feature_level_held_by=list(levels.held_back_by),
             trust=self._rotation.explain() if leads and self._rotation is not None else "",
@@ -232,7 +232,7 @@ class ClusterObserver:
         now = self.cluster_now()
         seats = {seat.id: seat for seat in now.seats}
         found = []
-        for member in coordinator.members():
+        for member in coordinator.cluster.members():
             member_status = self._member_status(member, cluster_time)
             outlook = (
                 describe_candidate(seats[member.id], memory, at, self._settings)
@@ -261,7 +261,7 @@ class ClusterObserver:
         coordinator, status = self._read()
         rtts = self._round_trips()
         found = []
-        for member in coordinator.members():
+        for member in coordinator.cluster.members():
             member_status = self._local_status(member.id)
             found.append(
                 self._member(

@@ -555,7 +555,7 @@ class PayloadService:
         manifest = PayloadManifest(call.size, call.head, split_hashes(call.chunks), call.tenant)
         if manifest.problem:
             raise RequestInvalid(manifest.problem)
-        view = await self._coordinator.pin_payload(manifest, call.keep_s)
+        view = await self._coordinator.payload_pins.pin(manifest, call.keep_s)
         return wire.encode(wire.PinResponse(view, sorted(self._voters())))
 
     async def _on_stored(self, caller: str, payload: bytes) -> bytes:
@@ -566,7 +566,7 @@ class PayloadService:
             raise NotLeader("this node does not lead; nothing was accepted")
         if len(voters & set(call.holders)) <= len(voters) // 2:
             raise Unavailable("those who have the value are no majority of the voters any more")
-        return wire.encode(await self._coordinator.payload_stored(call.hash, call.keep_s))
+        return wire.encode(await self._coordinator.payload_pins.mark_stored(call.hash, call.keep_s))
 
     async def _on_look(self, caller: str, payload: bytes) -> bytes:
         assert self._coordinator is not None
@@ -642,7 +642,7 @@ class PayloadService:
                 progress = await self._catch_up()
                 if self._loop.time() - tick_at >= self.settings.tick_s:
                     tick_at = self._loop.time()
-                    self._coordinator.drop_expired_payloads()
+                    self._coordinator.payload_pins.drop_expired()
             if self._loop.time() - swept_at >= self.settings.sweep_s:
                 swept_at = self._loop.time()
                 await self.sweep()
@@ -729,7 +729,7 @@ class PayloadService:
         """
         assert self._coordinator is not None
         found = await self._in_thread(self.store.older_than, float("-inf"))
-        await self._coordinator.read_barrier()
+        await self._coordinator.commands.read_barrier()
         self._unlink_orphans(found)
 
     def _unlink_orphans(self, old: Iterable[bytes]) -> int:

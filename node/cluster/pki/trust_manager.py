@@ -62,10 +62,10 @@ class TrustManager:
             identity_manager=identity_manager,
             calls=calls,
             watch=watch,
-            members=coordinator.members if coordinator is not None else None,
+            members=coordinator.cluster.members if coordinator is not None else None,
             voters=lambda: voters() - witnesses(),
-            **({"trust": coordinator.trust} if coordinator is not None else {}),
-            barrier=coordinator.read_barrier if coordinator is not None else None,
+            **({"trust": coordinator.cluster.trust} if coordinator is not None else {}),
+            barrier=coordinator.commands.read_barrier if coordinator is not None else None,
             life_s=certificate_life_s,
         )
         self.rotation: RotationController | None = None
@@ -87,7 +87,7 @@ class TrustManager:
         self._removed_nodes = RemovedNodeStore(identity_manager.data_dir)
         self.refuse(self._removed_nodes.ids)
         if coordinator is not None:
-            self.refuse(coordinator.removed_members())
+            self.refuse(coordinator.cluster.removed_members())
         self._follower = TrustFollower(
             identity_manager=identity_manager,
             watch=watch,
@@ -116,7 +116,7 @@ class TrustManager:
     def members_changed(self) -> None:
         """Handle a change of the members or the trust state in the local replica."""
         if self._coordinator is not None:
-            self.refuse(self._coordinator.removed_members())
+            self.refuse(self._coordinator.cluster.removed_members())
         if self.rotation is not None:
             self.rotation.changed()
 
@@ -140,7 +140,7 @@ class TrustManager:
         """
         while not self._admission.is_open:
             try:
-                await coordinator.read_barrier()
+                await coordinator.commands.read_barrier()
             except ThaiyyalError:  # no leader yet
                 await asyncio.sleep(_RETRY_S)
             else:
@@ -153,7 +153,7 @@ class TrustManager:
             self._mesh.redial_now()
 
     def _members(self) -> frozenset[str]:
-        members = self._coordinator.members() if self._coordinator is not None else []
+        members = self._coordinator.cluster.members() if self._coordinator is not None else []
         return frozenset(member.id for member in members)
 
     def _identity_changed(self, before: NodeIdentity, now: NodeIdentity) -> None:

@@ -199,7 +199,9 @@ class EngineServer:
         if self.arrivals is not None:
             self.arrivals.count_forwarded(caller, len(call.requests))
         try:
-            leave = self._coordinator.let_in(call.requests, 0.0 if call.in_doubt else call.wait_s)
+            leave = self._coordinator.starts.admit_waiting_client(
+                call.requests, 0.0 if call.in_doubt else call.wait_s
+            )
         except Overloaded as error:
             return wire.encode([wire.StartResponse(None, wire.to_wire(error))] * len(call.requests))
         try:
@@ -253,7 +255,7 @@ class EngineServer:
     async def _start_all(self, requests: list[StartRequest]) -> None:
         results: list[ExecutionView | ThaiyyalError]
         try:
-            results = await self._coordinator.start(requests)
+            results = await self._coordinator.starts.start(requests)
         except ThaiyyalError as error:
             results = [error] * len(requests)
         for request, result in zip(requests, results, strict=True):
@@ -265,7 +267,7 @@ class EngineServer:
         Every entry from an earlier term that can still commit has been applied here by now.
         """
         try:
-            view = await self._coordinator.get(request.execution_id, stale=True, expects=False)
+            view = await self._coordinator.executions.get(request.execution_id, stale=True, expects=False)
         except NotFound:
             await self._start_all([request])
         except ThaiyyalError as error:
@@ -298,9 +300,11 @@ class EngineServer:
         if view is None or (call.wait_s > 0 and view.status not in TERMINAL):
             try:
                 wait_s = max(deadline - self._loop.time(), 0.0) if call.wait_s > 0 else 0.0
-                view = await self._coordinator.get(outcome.id, wait_s=wait_s, stale=True, expects=False)
+                view = await self._coordinator.executions.get(
+                    outcome.id, wait_s=wait_s, stale=True, expects=False
+                )
             except Overloaded:  # too many waiters; report only that it started
-                view = view or await self._coordinator.get(outcome.id, stale=True, expects=False)
+                view = view or await self._coordinator.executions.get(outcome.id, stale=True, expects=False)
             except _NO_EFFECT:
                 if view is None:
                     raise
@@ -367,13 +371,13 @@ class EngineServer:
     async def _get(self, caller: str, payload: bytes) -> bytes:
         call = wire.decode_get(payload)
         await self._check_leadership()
-        view = await self._coordinator.get(call.execution_id, steps=call.steps, wait_s=call.wait_s)
+        view = await self._coordinator.executions.get(call.execution_id, steps=call.steps, wait_s=call.wait_s)
         return wire.encode(view)
 
     async def _many(self, caller: str, payload: bytes) -> bytes:
         call = wire.decode_many(payload)
         await self._check_leadership()
-        await self._coordinator.read_barrier()
+        await self._coordinator.commands.read_barrier()
         answers: list[bytes | wire.WireError | None] = []
         bytes_left = _MANY_BYTES_MAX
         for by, reads in call.reads:
@@ -399,7 +403,9 @@ class EngineServer:
                 return error
 
         gets = [wire.decode_get(payload) for method, payload in reads if method == wire.GET]
-        views = iter(await self._coordinator.get_many([(each.execution_id, each.steps) for each in gets]))
+        views = iter(
+            await self._coordinator.executions.get_many([(each.execution_id, each.steps) for each in gets])
+        )
         others = iter(await asyncio.gather(*[answer(*each) for each in reads if each[0] != wire.GET]))
         return [_encode_result(next(views if method == wire.GET else others)) for method, _ in reads]
 
@@ -412,7 +418,7 @@ class EngineServer:
         ) as pages:
             async for page in pages:
                 yield wire.encode(page)
-        view = await self._coordinator.get(call.execution_id, stale=True, expects=False)
+        view = await self._coordinator.executions.get(call.execution_id, stale=True, expects=False)
         if view.status in TERMINAL:
             nothing: list[ExecutionEvent] = []
             yield wire.encode(nothing)

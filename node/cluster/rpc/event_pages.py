@@ -23,7 +23,7 @@ async def event_pages(
     changed = asyncio.Event()
 
     async def gather() -> None:
-        source = coordinator.events(execution_id, after=after, stale=stale)
+        source = coordinator.executions.events(execution_id, after=after, stale=stale)
         async with contextlib.aclosing(source):  # type: ignore[type-var]
             async for event in source:
                 waiting.append(event)

@@ -369,7 +369,7 @@ class ClusterEngine:
         if isinstance(request, Mutation):
             if (local := self._replica()) is not None:  # an older leader could not even decode it
                 level = local.replica.schema.level_of(request.__struct_config__.tag)
-                local.check_level(max(level, request.feature_level))
+                local.commands.check_level(max(level, request.feature_level))
             answer: A = read(await self._command(self._with_unique_key(request)))
             if self.watch.vicinity is not None:
                 self.watch.vicinity.reads.changed(_resource_id_of(request))
@@ -418,7 +418,7 @@ class ClusterEngine:
             target = _Target(self._node_id, self.watch.term)
             started_at = self.loop.time()
             try:
-                results = await self._attempt(target, self._local.start(requests, wait_s=wait_s))
+                results = await self._attempt(target, self._local.starts.start(requests, wait_s=wait_s))
             except _RETRYABLE as error:
                 results = [error] * len(requests)
             left = [position for position, result in enumerate(results) if isinstance(result, _RETRYABLE)]
@@ -507,7 +507,7 @@ class ClusterEngine:
         """See `Engine`. Workers and standbys ignore `stale` and return fresh data."""
         local = self._local
         if stale and local is not None and not self.watch.is_standby():
-            return await local.get(execution_id, steps=steps, wait_s=wait_s, stale=True)
+            return await local.executions.get(execution_id, steps=steps, wait_s=wait_s, stale=True)
         if (vicinity := self.watch.vicinity) is not None and allows_local_reads():
             build_request = partial(wire.GetCall, execution_id, steps)
             return wire.decode_view(
@@ -522,7 +522,9 @@ class ClusterEngine:
         if local is not None and local.is_leading:
             target = _Target(self._node_id, self.watch.term)
             try:
-                return await self._attempt(target, local.get(execution_id, steps=steps, wait_s=wait_s))
+                return await self._attempt(
+                    target, local.executions.get(execution_id, steps=steps, wait_s=wait_s)
+                )
             except _RETRYABLE as error:
                 await _wait_before_read_retry(tries.failed(error, target), error)
 

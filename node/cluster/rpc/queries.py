@@ -101,7 +101,7 @@ class Mutation(Struct, Generic[A], frozen=True, array_like=True):
 
 async def execute_linearizable(query: Query[A], leader: Coordinator) -> A:
     """Execute the query after a read barrier, so that it sees all acknowledged writes. Raises `NotLeader`."""
-    await leader.read_barrier()
+    await leader.commands.read_barrier()
     return await query.execute(leader)
 
 

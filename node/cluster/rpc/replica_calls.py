@@ -49,23 +49,23 @@ class ReplicaCalls:
         calls.serve(ADMIT_WITNESS, self._on_admit_witness)
         calls.serve(CHANGES, self._on_changes)
         coordinator.fetch_changes = self._fetch_changes
-        calls.serve_stream(HISTORY_PAGE, coordinator.stream_history_page)
-        calls.serve_stream(HISTORY_RECORD, coordinator.stream_history_record)
-        coordinator.set_history_sources(self._fetch_page, self._fetch_record)
+        calls.serve_stream(HISTORY_PAGE, coordinator.history_transfer.stream_page)
+        calls.serve_stream(HISTORY_RECORD, coordinator.history_transfer.stream_record)
+        coordinator.history_transfer.set_sources(self._fetch_page, self._fetch_record)
 
     async def _on_plan(self, caller: str, payload: bytes) -> bytes:
-        return await self._coordinator.fetch_plan(payload)
+        return await self._coordinator.definitions.fetch_plan(payload)
 
     async def _on_admit(self, caller: str, payload: bytes) -> bytes:
         token_hash, member = decode_admission(payload)
-        await self._coordinator.admit(token_hash, member)
+        await self._coordinator.cluster.admit(token_hash, member)
         return b""
 
     async def _on_admit_witness(self, caller: str, payload: bytes) -> bytes:
-        await self._coordinator.read_barrier()
-        if level_support(self._coordinator.members()).reachable < REGIONS_LEVEL:
+        await self._coordinator.commands.read_barrier()
+        if level_support(self._coordinator.cluster.members()).reachable < REGIONS_LEVEL:
             raise witness_too_early()
-        self._coordinator.check_level(REGIONS_LEVEL)
+        self._coordinator.commands.check_level(REGIONS_LEVEL)
         return await self._on_admit(caller, payload)
 
     async def _on_changes(self, caller: str, payload: bytes) -> bytes:
@@ -84,7 +84,7 @@ class ReplicaCalls:
             return await join_chunks(self._calls.stream(leader, HISTORY_PAGE, request))
         others = self._other_voters()
         if not others:
-            await self._coordinator.give_up_missing_history()
+            await self._coordinator.history_transfer.give_up_missing()
             raise Unavailable("no other voter is left that could have what is missing in the history here")
         failure: ThaiyyalError = Unavailable("no other voter could be asked for its history")
         for voter in others:

@@ -142,7 +142,7 @@ class AnalyticsQueryExecutor:
 
     async def _on_leader_position(self, caller: str, payload: bytes) -> bytes:
         coordinator = self._coordinator
-        await coordinator.read_barrier()
+        await coordinator.commands.read_barrier()
         # Commands in flight already have their timestamps.
         is_idle = not coordinator.leader.proposer.commands_pending
         now = coordinator.cluster_clock.now() if is_idle else coordinator.state.now

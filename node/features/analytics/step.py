@@ -108,7 +108,7 @@ class AnalyticsStepHandler:
         assert coordinator is not None, "it is served"
         request = msgspec.msgpack.decode(payload, type=_AdmissionRequest)
         if coordinator.is_leading:
-            await coordinator.read_barrier()
+            await coordinator.commands.read_barrier()
         if not coordinator.is_leading:
             raise NotLeader(f"{self._node.node_id} does not lead")
         tenant, texts = request.who.tenant, coordinator.state.rights.texts

@@ -56,4 +56,4 @@ class CostService(BackgroundService):
         if leader is None or not leader.is_leading or leader.state.level < COST_LEVEL:
             return
         if leader.cluster_clock.now() - leader.state.node_time.counted_at >= COUNT_EVERY_S:
-            await leader.propose(CountNodeTime())
+            await leader.commands.propose(CountNodeTime())

@@ -93,7 +93,7 @@ class PutDocumentMutation(Mutation[tuple[TrustedDocument, bool]], frozen=True, t
     async def execute(self, leader: Coordinator, in_doubt: bool) -> tuple[TrustedDocument, bool]:
         is_new = (self.tenant, id_of(self.text)) not in DOCUMENTS.of(leader.state)
         command = state.PutDocument(self.tenant, self.text, self.name, resolve_actor()[0])
-        return await leader.propose(command, size=len(self.text.encode()) + 1000), is_new
+        return await leader.commands.propose(command, size=len(self.text.encode()) + 1000), is_new
 
 
 class DeleteDocumentMutation(Mutation[None], frozen=True, tag=356):
@@ -105,7 +105,7 @@ class DeleteDocumentMutation(Mutation[None], frozen=True, tag=356):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         try:
-            await leader.propose(state.DeleteDocument(self.tenant, self.id))
+            await leader.commands.propose(state.DeleteDocument(self.tenant, self.id))
         except NotFound:
             if not in_doubt:
                 raise

@@ -156,7 +156,7 @@ class WorkflowAnalysis:
         Raises `NoSpareCpu`, `NotFound`, `Conflict`, and the errors of analytics queries and proposals.
         """
         leader, key, (tenant, id) = self._leader, self._key, name_of(self._key)
-        leader.check_level(OPTIMIZING_LEVEL)
+        leader.commands.check_level(OPTIMIZING_LEVEL)
         await self._check_can_continue()
         state, now = leader.state, leader.cluster_clock.now()
         workflow = find_registered(state, tenant, id)
@@ -185,7 +185,7 @@ class WorkflowAnalysis:
             live.version, used, traffic.value.executions, traffic.value.rate, tuple(self._problems)
         )
         command = RecordAnalysis(key, summary, self._best_findings(), self._incomplete_kinds)
-        await leader.propose(command, size=len(encode(command)))
+        await leader.commands.propose(command, size=len(encode(command)))
         self._counts["looks_total"] += 1
 
     def _note_gaps(self, freshness: Freshness) -> None:
@@ -252,7 +252,7 @@ class WorkflowAnalysis:
 
 async def _step_input_usage(leader: Coordinator, payload: bytes, plan: bytes) -> dict[str, EdgeInputUsage]:
     try:
-        return dict((await leader._definitions.compiled(payload, plan)).takes)
+        return dict((await leader.definition_cache.compiled(payload, plan)).takes)
     except (Conflict, RequestInvalid):  # This node lacks some of the step types.
         return {}
 

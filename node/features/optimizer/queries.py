@@ -235,15 +235,19 @@ class DeclineSuggestion(Mutation[SuggestionsView], frozen=True, tag=432):
     async def execute(self, leader: Coordinator, in_doubt: bool) -> SuggestionsView:
         _check_permissions(leader, self.workflow_id, for_real=False)
         key = _key(leader, self.workflow_id)
-        leader.check_level(OPTIMIZING_LEVEL)
+        leader.commands.check_level(OPTIMIZING_LEVEL)
         command = state.RecordDecline(
-            key, self.key, self.number, leader.caller_names("")[0], self.reason[: lifecycle.TEXT_CHARS]
+            key,
+            self.key,
+            self.number,
+            leader.commands.caller_names("")[0],
+            self.reason[: lifecycle.TEXT_CHARS],
         )
         if self.key not in suggestions_row(leader.state, key).keys:
             with _refusals_as_errors():
                 command.check(leader.state)
             _check_permissions(leader, self.workflow_id, for_real=True)
-            await leader.propose(command, size=len(encode(command)))
+            await leader.commands.propose(command, size=len(encode(command)))
         return suggestions_view(leader, key)
 
 
@@ -268,7 +272,7 @@ class SwitchAutoMode(Mutation[SuggestionsView], frozen=True, tag=433):
             if why := check_delegation(leader, key, auto.caller, now).why:
                 raise Forbidden(f"auto releases when nobody is there to sign, agree or log in, and {why}")
         command = state.SetAutoMode(key, self.key, auto)
-        await leader.propose(command, size=len(encode(command)))
+        await leader.commands.propose(command, size=len(encode(command)))
         with suppress(Unavailable):
             optimizer_of(leader).wake(key)
         return suggestions_view(leader, key)
@@ -298,7 +302,7 @@ def _check_permissions(
 
 
 def _check_available(leader: Coordinator) -> None:
-    leader.check_level(OPTIMIZING_LEVEL)
+    leader.commands.check_level(OPTIMIZING_LEVEL)
     if missing := unavailable_reason(leader):
         raise Conflict(missing)
 

@@ -153,7 +153,7 @@ def suggestions_view(leader: Coordinator, key: str) -> SuggestionsView:
 def unavailable_reason(leader: Coordinator) -> str:
     """Return why the cluster cannot make suggestions, or an empty string if it can."""
     try:
-        leader.check_level(OPTIMIZING_LEVEL)
+        leader.commands.check_level(OPTIMIZING_LEVEL)
         optimizer_of(leader)
     except ThaiyyalError as error:
         return error.message

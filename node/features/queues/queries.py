@@ -75,10 +75,12 @@ class SetQueuePaused(Mutation[list[QueueView]], frozen=True, tag=31):
     reason: str = ""
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> list[QueueView]:
-        by, claimed_by = leader.caller_names(self.by)
+        by, claimed_by = leader.commands.caller_names(self.by)
         size = len(by) + len(claimed_by) + len(self.reason) + len(self.queue)
         try:
-            await leader.propose(c.PauseQueue(self.queue, self.on, by, self.reason, claimed_by), size=size)
+            await leader.commands.propose(
+                c.PauseQueue(self.queue, self.on, by, self.reason, claimed_by), size=size
+            )
         except Conflict:
             if not in_doubt:
                 raise
@@ -105,16 +107,16 @@ class ForceBreakerState(Mutation[list[BreakerView]], frozen=True, tag=60):
     reason: str = ""
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> list[BreakerView]:
-        await leader.read_barrier()
+        await leader.commands.read_barrier()
         name = leader.leader.breakers.name_for(self.id)
         if name is None or not may_see(name.tenant):
             raise NotFound(f"no breaker {self.id} is open, forced or counting calls")
-        by, claimed_by = leader.caller_names(self.by)
+        by, claimed_by = leader.commands.caller_names(self.by)
         command = c.ForceBreaker(
             name.tenant, name.step_type, name.destination, self.state, by, self.reason, claimed_by
         )
         size = len(by) + len(claimed_by) + len(self.reason) + len(name.destination)
-        await leader.propose(command, size=size)
+        await leader.commands.propose(command, size=size)
         return _breakers(leader)
 
 

@@ -36,7 +36,7 @@ def drain_view(node: Coordinator, region: str) -> RegionDrainView:
             region, True, row.since, row.by, detail="nobody who leads has told how far it is"
         )
     leader = node.leader
-    region_nodes = {member.id for member in members_in(node.members(), region)}
+    region_nodes = {member.id for member in members_in(node.cluster.members(), region)}
     leads = leader.placement.latencies.region == region
     workers = [worker for id, worker in leader.scheduler.workers.items() if id in region_nodes]
     left = sum(len(worker.running) for worker in workers)

@@ -54,7 +54,7 @@ class DrainRegionMutation(Mutation[RegionDrainView], frozen=True, tag=461):
     on: bool = True
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> RegionDrainView:
-        await leader.propose(state.DrainRegion(self.region, self.on, resolve_actor()[0]))
+        await leader.commands.propose(state.DrainRegion(self.region, self.on, resolve_actor()[0]))
         return drain_view(leader, self.region)
 
 
@@ -70,7 +70,7 @@ class StartDrillMutation(Mutation[DrillView], frozen=True, tag=462):
     operation: OnceKey = ""
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> DrillView:
-        leader.check_level(REGIONS_LEVEL)
+        leader.commands.check_level(REGIONS_LEVEL)
         if not drill_s_min <= self.for_s <= drill_s_max:
             text = f"a drill lasts {drill_s_min:g} s to {drill_s_max / 60:g} min, not {self.for_s:g} s"
             raise RequestInvalid(text, problems=[Problem("for_s", text)])
@@ -90,7 +90,7 @@ class StopDrillMutation(Mutation[DrillView], frozen=True, tag=463):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> DrillView:
         try:
-            drill: Drill = await leader.propose(state.StopDrill(self.region, resolve_actor()[0]))
+            drill: Drill = await leader.commands.propose(state.StopDrill(self.region, resolve_actor()[0]))
         except NotFound:
             last = leader.state.regions.last_drill
             if not in_doubt or last is None or last.region != self.region:

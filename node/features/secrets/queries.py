@@ -24,7 +24,7 @@ class LinkSecretMutation(Mutation[None], frozen=True, tag=170):
     place: str
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
-        await leader.propose(state.LinkSecret(self.tenant, self.name, self.place))
+        await leader.commands.propose(state.LinkSecret(self.tenant, self.name, self.place))
 
 
 class UnlinkSecretMutation(Mutation[None], frozen=True, tag=171):
@@ -36,7 +36,7 @@ class UnlinkSecretMutation(Mutation[None], frozen=True, tag=171):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         try:
-            await leader.propose(state.UnlinkSecret(self.tenant, self.name))
+            await leader.commands.propose(state.UnlinkSecret(self.tenant, self.name))
         except NotFound:
             if not in_doubt:
                 raise

@@ -73,7 +73,9 @@ class AddCatalogueMutation(Mutation[None], frozen=True, tag=400):
     row: Catalogue
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
-        await leader.propose(state.AddCatalogue(self.owner, self.name, self.row), size=len(encode(self.row)))
+        await leader.commands.propose(
+            state.AddCatalogue(self.owner, self.name, self.row), size=len(encode(self.row))
+        )
 
 
 class RenewCatalogueMutation(Mutation[None], frozen=True, tag=401):
@@ -86,7 +88,7 @@ class RenewCatalogueMutation(Mutation[None], frozen=True, tag=401):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         command = state.RenewCatalogue(self.owner, self.name, self.revision, self.taken)
-        await leader.propose(command, size=len(encode(self.taken)))
+        await leader.commands.propose(command, size=len(encode(self.taken)))
 
 
 class RecordCatalogueCheckMutation(Mutation[None], frozen=True, tag=402):
@@ -98,7 +100,9 @@ class RecordCatalogueCheckMutation(Mutation[None], frozen=True, tag=402):
     problem: str
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
-        await leader.propose(state.RecordCatalogueCheck(self.owner, self.name, self.revision, self.problem))
+        await leader.commands.propose(
+            state.RecordCatalogueCheck(self.owner, self.name, self.revision, self.problem)
+        )
 
 
 class RemoveCatalogueMutation(Mutation[None], frozen=True, tag=403):
@@ -111,7 +115,7 @@ class RemoveCatalogueMutation(Mutation[None], frozen=True, tag=403):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         try:
-            await leader.propose(state.RemoveCatalogue(self.owner, self.name, self.revision))
+            await leader.commands.propose(state.RemoveCatalogue(self.owner, self.name, self.revision))
         except NotFound:
             if not in_doubt:
                 raise

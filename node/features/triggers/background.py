@@ -245,7 +245,7 @@ class ScheduleService(BackgroundService):
         self, coordinator: Coordinator, key: Key, command: AdvanceSchedule | ReportLateRun
     ) -> None:
         try:
-            await coordinator.propose(command)
+            await coordinator.commands.propose(command)
         except ThaiyyalError as error:
             self._retry_later(coordinator, key, error)
             return

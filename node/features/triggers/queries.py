@@ -331,7 +331,7 @@ class PutSchedule(Mutation[ScheduleView], frozen=True, tag=121):
             leader.authorizer.check_workflow(workflow)
             leader.authorizer.check_workflow(workflow, also=Permission.START)
         if isinstance(body.version, str) or handler_pin is not None:
-            leader.check_level(LABELS_LEVEL)
+            leader.commands.check_level(LABELS_LEVEL)
         if isinstance(body.version, str):
             _check_version_exists(leader, self.tenant, body.workflow, body.version)
         _check_version_exists(leader, self.tenant, handler, handler_pin)
@@ -346,7 +346,7 @@ class PutSchedule(Mutation[ScheduleView], frozen=True, tag=121):
             self.inputs or b"",
             0,
             0.0,
-            leader.caller_names("")[0],
+            leader.commands.caller_names("")[0],
             body.workflow,
             tuple(body.after),
             body.tell or "",
@@ -371,7 +371,7 @@ class PutSchedule(Mutation[ScheduleView], frozen=True, tag=121):
         if definition.rule is not None and ENCRYPTED_MARKER not in schedule.inputs:
             now = leader.consensus_wall_time()
             given = render_inputs(schedule.inputs, schedule_variables(self.name, definition, now, now))
-            await leader.check_inputs(self.tenant, body.workflow, body.version, given)
+            await leader.workflows.check_inputs(self.tenant, body.workflow, body.version, given)
         for _ in range(_TRIES):
             before, existing = await wait_until_caught_up(leader, key), SCHEDULES.of(leader.state).get(key)
             now = wall = leader.consensus_wall_time()
@@ -407,7 +407,7 @@ class PutSchedule(Mutation[ScheduleView], frozen=True, tag=121):
                 ),
             )
             try:
-                await leader.propose(command, size=len(text) + len(schedule.inputs))
+                await leader.commands.propose(command, size=len(text) + len(schedule.inputs))
             except Conflict:
                 if before is not None and _current_watermark(leader, key) != before.mark:
                     continue
@@ -427,7 +427,7 @@ class RotateWebhookUrl(Mutation[ScheduleView], frozen=True, tag=133):
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ScheduleView:
         schedule = get_authorized_schedule(leader, (self.tenant, self.name))
         leader.authorizer.check_workflow(schedule.workflow, also=Permission.START)
-        await leader.propose(commands.RotateWebhookUrlCommand(self.tenant, self.name, self.hook))
+        await leader.commands.propose(commands.RotateWebhookUrlCommand(self.tenant, self.name, self.hook))
         return schedule_view(leader, (self.tenant, self.name), _UPCOMING_COUNT)
 
 
@@ -441,7 +441,7 @@ class DeleteSchedule(Mutation[None], frozen=True, tag=122):
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         try:
             get_authorized_schedule(leader, (self.tenant, self.name))
-            await leader.propose(commands.DeleteScheduleCommand(self.tenant, self.name))
+            await leader.commands.propose(commands.DeleteScheduleCommand(self.tenant, self.name))
         except NotFound:
             if not in_doubt:
                 raise
@@ -466,13 +466,13 @@ class PauseSchedule(Mutation[ScheduleView], frozen=True, tag=123):
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ScheduleView:
         key = self.tenant, self.name
         get_authorized_schedule(leader, key)
-        paused = PauseInfo(0.0, leader.caller_names("")[0], self.reason) if self.pause else None
+        paused = PauseInfo(0.0, leader.commands.caller_names("")[0], self.reason) if self.pause else None
         for _ in range(_TRIES):
             before = await wait_until_caught_up(leader, key)
             if before is None:
                 break
             try:
-                await leader.propose(commands.PauseScheduleCommand(*key, before.mark, paused))
+                await leader.commands.propose(commands.PauseScheduleCommand(*key, before.mark, paused))
             except Conflict:
                 continue
             return schedule_view(leader, key, _UPCOMING_COUNT)
@@ -489,9 +489,9 @@ class PutCalendar(Mutation[CalendarView], frozen=True, tag=129):
     if_revision: int | None = None
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> CalendarView:
-        by = leader.caller_names("")[0]
+        by = leader.commands.caller_names("")[0]
         command = commands.PutCalendarCommand(self.tenant, self.name, self.definition, by, self.if_revision)
-        await leader.propose(command, size=len(self.definition))
+        await leader.commands.propose(command, size=len(self.definition))
         users = schedules_by_calendar(leader, self.tenant).get(self.name, [])
         if listener := leader.leader.timers.listeners.get(NAME):
             listener([f"{self.tenant}/{name}" for name in users])
@@ -508,7 +508,7 @@ class DeleteCalendar(Mutation[None], frozen=True, tag=130):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         try:
-            await leader.propose(commands.DeleteCalendarCommand(self.tenant, self.name))
+            await leader.commands.propose(commands.DeleteCalendarCommand(self.tenant, self.name))
         except NotFound:
             if not in_doubt:
                 raise
@@ -570,7 +570,9 @@ async def wait_until_caught_up(leader: Coordinator, key: Key) -> ScheduleProgres
         if step is None:
             return progress
         if isinstance(step, AdvanceDecision):
-            await leader.propose(commands.AdvanceSchedule(*key, progress.mark, step.lines, step.position))
+            await leader.commands.propose(
+                commands.AdvanceSchedule(*key, progress.mark, step.lines, step.position)
+            )
         elif polls_left:
             polls_left -= 1
             await asyncio.sleep(_PAUSE_S)
@@ -578,7 +580,9 @@ async def wait_until_caught_up(leader: Coordinator, key: Key) -> ScheduleProgres
             line = ScheduleLogEntry(
                 "missed", step.due.time, step.due.time, reason="the schedule was changed before it started"
             )
-            await leader.propose(commands.AdvanceSchedule(*key, progress.mark, [line], step.position))
+            await leader.commands.propose(
+                commands.AdvanceSchedule(*key, progress.mark, [line], step.position)
+            )
 
 
 async def _wait_for_cluster_time(leader: Coordinator) -> None:

@@ -78,7 +78,7 @@ async def test_a_payload_that_expires_during_a_backup_does_not_stop_it(tmp_path:
             written.write(await anext(pieces))
 
             def is_gone() -> bool:
-                coordinator.drop_expired_payloads()
+                coordinator.payload_pins.drop_expired()
                 return reference.hash not in coordinator.payloads.rows
 
             await until(is_gone)

@@ -27,10 +27,10 @@ async def lost_cluster(directory: Path) -> dict[str, str]:
     ids: dict[str, str] = {}
     async with node(directory, flush_interval_s=3600.0) as rig:
         ids["ended"] = (await rig.run("two")).id
-        ids["writing"] = (await rig.engine.start([rig.request("write")]))[0].id
-        ids["waiting"] = (await rig.engine.start([rig.request("wait")]))[0].id
+        ids["writing"] = (await rig.engine.starts.start([rig.request("write")]))[0].id
+        ids["waiting"] = (await rig.engine.starts.start([rig.request("wait")]))[0].id
         ids["me"] = rig.log.node_id
-        await rig.engine.member_up(
+        await rig.engine.cluster.member_up(
             id=ids["me"],
             address="h:1",
             api_address="h:2",
@@ -40,8 +40,8 @@ async def lost_cluster(directory: Path) -> dict[str, str]:
             queues=None,
             labels={},
         )
-        secret, _ = await rig.engine.create_token("any", 60.0, 1)
-        await rig.engine.admit(
+        secret, _ = await rig.engine.cluster.create_token("any", 60.0, 1)
+        await rig.engine.cluster.admit(
             secret_hash(secret), ClusterMember("x", "h:3", "h:4", "voter", "1", 1, None, {}, key=b"k")
         )
     add_config(directory, Config({ids["me"]: "h:1", "x": "h:3", "y": "h:5"}, {"z": "h:7"}))
@@ -60,11 +60,11 @@ async def test_recovery_retains_the_whole_log_and_writes_that_ran_elsewhere_are_
     async with node(tmp_path) as rig:
         assert set(rig.log.status().voters) == {ids["me"]}
         assert not rig.log.status().learners
-        assert (await rig.engine.get(ids["ended"])).status == "completed"
-        assert (await rig.engine.get(ids["waiting"], wait_s=5)).status == "completed"
-        view = await rig.engine.get(ids["writing"], wait_s=5)
+        assert (await rig.engine.executions.get(ids["ended"])).status == "completed"
+        assert (await rig.engine.executions.get(ids["waiting"], wait_s=5)).status == "completed"
+        view = await rig.engine.executions.get(ids["writing"], wait_s=5)
         assert (view.status, view.error.code) == ("failed", "outcome_unknown")
-        assert [member.id for member in rig.engine.members()] == [ids["me"]]
+        assert [member.id for member in rig.engine.cluster.members()] == [ids["me"]]
         assert (await rig.run("two")).status == "completed"
         await settled(rig.engine)
 

@@ -44,10 +44,12 @@ async def give_access(rig: Rig, level: int) -> None:
     await raise_level(rig.engine, level)
     await AccessRegistry(rig.engine).create(ApiToken("t1", b"hash", "ci", "acme", "admin", 0.0, 0.0), 3600.0)
     if level >= LEVEL_0_23:
-        await rig.engine.propose(CreateSession("digest", "t1"))
+        await rig.engine.commands.propose(CreateSession("digest", "t1"))
     until = rig.engine.cluster_clock.now() + 3600.0
-    await rig.engine.propose(PutGrant("acme", "g-1", TemporaryGrant("jwt:max", "admin", until, "", 0.0, "")))
-    await rig.engine.propose(
+    await rig.engine.commands.propose(
+        PutGrant("acme", "g-1", TemporaryGrant("jwt:max", "admin", until, "", 0.0, ""))
+    )
+    await rig.engine.commands.propose(
         PutGrant("acme", "g-2", TemporaryGrant("jwt:eve", "admin", until, "", 0.0, "", everywhere=True))
     )
 

@@ -62,7 +62,7 @@ class Sink:
 async def make_dead_letters(rig, count: int = 1, plan: str = "plan", **fields) -> list[str]:
     """Start `count` executions, wait until all have dead letters, and return their IDs."""
     before = len(rig.engine.replica.state.deadletters)
-    views = await rig.engine.start([rig.request(plan, **fields) for _ in range(count)])
+    views = await rig.engine.starts.start([rig.request(plan, **fields) for _ in range(count)])
     await until(lambda: len(rig.engine.replica.state.deadletters) >= before + count, every_s=0)
     return [view.id for view in views]
 
@@ -92,7 +92,7 @@ async def test_a_dead_letter_is_listed_with_its_details(tmp_path):
         assert dead_letter.payload.steps == ["s0"]
         assert dead_letter.inputs is None
         assert (dead_letter.no_edit, dead_letter.no_value) == ("", "")
-        view = await rig.engine.get(execution_id, steps=True)
+        view = await rig.engine.executions.get(execution_id, steps=True)
         assert view.status == "waiting"
         assert view.steps[1].waits_for == transcribed("dl-1")
         assert view.steps[1].error.message == "no stock of 7"
@@ -157,11 +157,11 @@ async def test_a_redrive_runs_the_step_again_and_the_execution_ends(tmp_path):
         sink.fails = False
         view = await change_one(engine_of(rig.engine).call_leader, "dl-1", "redrive")
         assert view.id == execution_id
-        assert (await rig.engine.get(execution_id, wait_s=5)).status == "completed"
+        assert (await rig.engine.executions.get(execution_id, wait_s=5)).status == "completed"
         assert [key for key, _ in sink.got] == [f"{execution_id}:s1", f"{execution_id}:s1:r1"]
         with pytest.raises(NotFound):
             await change_one(engine_of(rig.engine).call_leader, "dl-1", "redrive")
-        events = [event.type for event in await rig.engine.history(execution_id)]
+        events = [event.type for event in await rig.engine.executions.history(execution_id)]
         assert "step_dead_lettered" in events
         assert "dead_letter_redriven" in events
 
@@ -174,7 +174,7 @@ async def test_an_edited_input_is_what_the_step_gets(tmp_path):
         await change_one(
             engine_of(rig.engine).call_leader, "dl-1", "redrive", codec.encode({"order": "other"})
         )
-        view = await rig.engine.get(execution_id, wait_s=5)
+        view = await rig.engine.executions.get(execution_id, wait_s=5)
         assert codec.decode(sink.got[-1][1]) == {"order": "other"}
         assert codec.decode(view.node_results["s0"]) == {"order": "1"}, "what a step gave is not rewritten"
 
@@ -201,7 +201,7 @@ async def test_a_given_value_is_the_result_of_the_step(tmp_path):
         view = await change_one(engine_of(rig.engine).call_leader, "dl-1", "resolve", codec.encode("by hand"))
         assert view.status == "completed"
         assert codec.decode(view.final_output) == "by hand"
-        seen = await rig.engine.get(execution_id, steps=True)
+        seen = await rig.engine.executions.get(execution_id, steps=True)
         assert [step.status for step in seen.steps] == ["completed", "completed"]
 
 
@@ -228,7 +228,7 @@ async def test_a_paused_step_is_listed_separately_and_redriven_the_same_way(tmp_
     async with running(tmp_path, plans(), behave=sink) as rig:
         (execution_id,) = await make_dead_letters(rig, plan="other")
         await make_dead_letters(rig)
-        assert (await rig.engine.get(execution_id)).status == "paused"
+        assert (await rig.engine.executions.get(execution_id)).status == "paused"
         (dead_letter,) = (
             await engine_of(rig.engine).call_leader(ListDeadLetters(DeadLetterFilter(kind="pause")))
         ).items
@@ -237,7 +237,7 @@ async def test_a_paused_step_is_listed_separately_and_redriven_the_same_way(tmp_
         assert rig.engine.stats()["dead_letters"]["waiting"] == 1
         sink.fails = False
         await change_one(engine_of(rig.engine).call_leader, dead_letter.id, "redrive")
-        assert (await rig.engine.get(execution_id, wait_s=5)).status == "completed"
+        assert (await rig.engine.executions.get(execution_id, wait_s=5)).status == "completed"
 
 
 async def test_a_dry_run_counts_shows_some_and_does_nothing(tmp_path):
@@ -289,8 +289,8 @@ async def test_dead_letters_and_their_age_survive_a_restart_from_the_log_and_fro
         assert (await engine_of(rig.engine).call_leader(ListDeadLetters(ALL))).items == before
         check_invariants(rig.engine.replica.state)
         assert before[1].payload.is_edited
-        assert (await rig.engine.get(execution_id, wait_s=5)).status == "failed", "by its age"
-        assert (await rig.engine.get(redriven, wait_s=5)).status == "failed"
+        assert (await rig.engine.executions.get(execution_id, wait_s=5)).status == "failed", "by its age"
+        assert (await rig.engine.executions.get(redriven, wait_s=5)).status == "failed"
         assert rig.engine.replica.state.deadletters.totals.expired == 2
 
 

@@ -105,7 +105,7 @@ class ExperimentRig:
     async def find(self, *suggestions, rate=1.0, executions=1000):
         """Record the suggestions as the result of an analysis."""
         seen = AnalysisSummary(self.workflow.current.version, (1, 1), executions, rate)
-        await self.leader.propose(RecordAnalysis(KEY, seen, list(suggestions), []))
+        await self.leader.commands.propose(RecordAnalysis(KEY, seen, list(suggestions), []))
 
     async def open(self):
         return {

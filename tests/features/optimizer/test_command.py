@@ -58,7 +58,7 @@ async def listed(rig, *suggestions):
     seen = AnalysisSummary(
         1, recent_usage(rig.leader.state, KEY, rig.leader.cluster_clock.now())[0], 1000, 1.0
     )
-    await rig.leader.propose(RecordAnalysis(KEY, seen, list(suggestions), []))
+    await rig.leader.commands.propose(RecordAnalysis(KEY, seen, list(suggestions), []))
 
 
 async def test_the_list_is_a_table_where_that_fits_and_has_the_cost_of_each(rig, typed):

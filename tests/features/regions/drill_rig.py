@@ -245,7 +245,7 @@ class DrillCluster(Cluster):
                 if self.leader:
                     request = self.request(self.rng.choice(["write", "write", "eu"]))
                     with contextlib.suppress(ThaiyyalError):
-                        (view,) = await self.coordinator.start([request])
+                        (view,) = await self.coordinator.starts.start([request])
                         ids.extend([] if isinstance(view, Exception) else [view.id])
 
         payer = asyncio.create_task(pay())
@@ -283,7 +283,7 @@ async def drill_cluster(directory: Path, seed: int = 1) -> AsyncIterator[DrillCl
     await world.until(lambda: world.remote.status_of("eu1") == "up")
     await world.admit(*list(SITES)[1:])
     await world.until(lambda: all(world.remote.status_of(id) == "up" for id in SITES))
-    await world.coordinator.raise_level()
+    await world.coordinator.cluster.raise_level()
     running = [
         asyncio.create_task(work) for work in (world.elections(), *(each.run() for each in conductors))
     ]

@@ -81,7 +81,7 @@ async def spread(
             cluster.elect(leader)
             await asyncio.sleep(0.1)
         await cluster.until(lambda: all(cluster.remote.status_of(id) == "up" for id in cluster.all()))
-        await cluster.coordinator.raise_level()
+        await cluster.coordinator.cluster.raise_level()
         yield cluster
 
 
@@ -155,7 +155,7 @@ async def test_why_lists_the_known_regions_and_names_an_unreachable_one(tmp_path
 async def test_a_drained_region_finishes_its_tasks_and_gets_no_more_under_any_leader(tmp_path: Path) -> None:
     async with spread(tmp_path, behave=stay_running) as cluster:
         running = await started(cluster, "east")
-        await cluster.coordinator.propose(rows.DrainRegion("us-east", True, "ada"))
+        await cluster.coordinator.commands.propose(rows.DrainRegion("us-east", True, "ada"))
         required = await started(cluster, "east")
         for leader in ("v1", "v2"):
             if leader != cluster.leader:
@@ -167,7 +167,7 @@ async def test_a_drained_region_finishes_its_tasks_and_gets_no_more_under_any_le
             assert reason.to_change == transcribed("us-east")
         finish(cluster, "east")
         assert (await cluster.ended(running)).status == "completed"
-        await cluster.coordinator.propose(rows.DrainRegion("us-east", False, "ada"))
+        await cluster.coordinator.commands.propose(rows.DrainRegion("us-east", False, "ada"))
         await asyncio.sleep(0.01)
         assert cluster.where(required) == ["east"]
 
@@ -179,12 +179,14 @@ async def test_trigger_consumers_leave_a_drained_region(tmp_path: Path) -> None:
         workers = leader.leader.scheduler.workers
         workers["east"].packages = workers["v2"].packages = {"acme==1": ""}
         assert eligible_nodes(leader, needs) == ("east", "v2")
-        await leader.propose(rows.DrainRegion("us-east", True, ""))
+        await leader.commands.propose(rows.DrainRegion("us-east", True, ""))
         assert eligible_nodes(leader, needs) == ("v2",)
 
 
 async def drill(cluster: Cluster) -> None:
-    await cluster.coordinator.propose(rows.StartDrill("us-east", 60.0, "ada", "v1", ("v1", "v2"), (), "once"))
+    await cluster.coordinator.commands.propose(
+        rows.StartDrill("us-east", 60.0, "ada", "v1", ("v1", "v2"), (), "once")
+    )
 
 
 @pytest.mark.parametrize("write_window", [64, 0])
@@ -201,12 +203,12 @@ async def test_a_drill_keeps_writes_out_of_its_region_also_those_that_waited(tmp
         reason = await why(cluster, waiting)
         assert (reason.code, "drill us-east --end" in reason.to_change) == ("region_drill", True)
 
-        await cluster.coordinator.propose(rows.SetDrillWritePause(1, "ending"))
+        await cluster.coordinator.commands.propose(rows.SetDrillWritePause(1, "ending"))
         held = await started(cluster, "write")
         assert (await why(cluster, held)).text == transcribed()
-        await cluster.coordinator.propose(rows.EndRegionIsolation(1, "called_off", "enough"))
+        await cluster.coordinator.commands.propose(rows.EndRegionIsolation(1, "called_off", "enough"))
         if cluster.coordinator.state.regions.drill is not None:
-            await cluster.coordinator.propose(rows.EndDrill(1, ()))
+            await cluster.coordinator.commands.propose(rows.EndDrill(1, ()))
         await cluster.until(lambda: cluster.where(waiting) == ["east"] and cluster.where(held))
 
 
@@ -219,11 +221,13 @@ async def test_members_that_are_silent_for_a_drill_leave_no_write_in_doubt(tmp_p
         waiting = await started(cluster, "east write")
         if is_drill:
             await drill(cluster)
-            await cluster.coordinator.propose(rows.IsolateRegion(1))
+            await cluster.coordinator.commands.propose(rows.IsolateRegion(1))
         cluster.workers["east"].stop()
         cluster.elect("v2")
         await asyncio.sleep(5)
-        assert (await cluster.coordinator.get(waiting)).status == ("queued" if is_drill else "failed")
+        assert (await cluster.coordinator.executions.get(waiting)).status == (
+            "queued" if is_drill else "failed"
+        )
 
 
 @virtual
@@ -336,7 +340,7 @@ async def test_the_wait_of_a_parent_includes_that_of_its_child(tmp_path: Path, m
     parent = WAITED_FOR["a wait"][0]
     plans = {"plan": parent, "ten": TEN}
     async with spread(tmp_path, plans, behave=behaving(parent, TEN, child="ten")) as cluster:
-        await cluster.coordinator.register_workflow(workflow_id="ten", payload=b"ten")
+        await cluster.coordinator.workflows.register(workflow_id="ten", payload=b"ten")
         monkeypatch.setattr(dispatch_rig, "LATENCY_S", COMMIT_S)
         assert await waited_s(cluster, await cluster.start()) == pytest.approx(12 * COMMIT_S, rel=0.01)
 
@@ -352,16 +356,16 @@ async def test_the_wait_outlives_a_leader_is_alike_on_replicas_and_is_no_meter(t
         assert 0 < so_far < 10 * COMMIT_S * 1e6
         cluster.elect("v2")
         assert await waited_s(cluster, id) == pytest.approx(10 * COMMIT_S, rel=0.01)
-        shown = json.loads(execution_json(await cluster.coordinator.get(id, steps=True)))
+        shown = json.loads(execution_json(await cluster.coordinator.executions.get(id, steps=True)))
         assert shown["usage"]["meters"] == {"sms": 10}
         assert [row.meters for row in cluster.coordinator.state.usage.rows.values()] == [{"sms": 10}]
-        assert "usage" not in json.loads(execution_json(await cluster.coordinator.get(id)))
+        assert "usage" not in json.loads(execution_json(await cluster.coordinator.executions.get(id)))
 
 
 @virtual
 async def test_without_regions_no_wait_is_reported_whatever_a_runner_claims(tmp_path: Path) -> None:
     async with cluster_of(tmp_path, {"plan": TEN}, workers=("w1",), behave=behaving(TEN)) as cluster:
-        await cluster.coordinator.raise_level()
+        await cluster.coordinator.cluster.raise_level()
         view = await cluster.ended(await cluster.start())
         assert (view.usage, b"regions" in execution_json(view)) == (None, False)
         assert cluster.coordinator.leader.scheduler.multi_region is None

@@ -132,12 +132,12 @@ async def scheduled(
     async with cluster_of(directory, plans, voters=voters, behave=behave, **settings) as cluster:
         found = ScheduleCluster(cluster)
         for id, node in cluster.nodes.items():
-            timekeeper = ScheduleService(node.coordinator, found.ask, node.coordinator.start)
+            timekeeper = ScheduleService(node.coordinator, found.ask, node.coordinator.starts.start)
             found.keepers[id] = timekeeper
         leader = cluster.coordinator
-        await leader.raise_level()
+        await leader.cluster.raise_level()
         for name in plans:
-            await leader.register_workflow(workflow_id=name, payload=name.encode())
+            await leader.workflows.register(workflow_id=name, payload=name.encode())
         for node in cluster.nodes.values():
             node.coordinator.replica.on_applied = _noting(found, node.coordinator)
         running = [asyncio.create_task(timekeeper.run()) for timekeeper in found.keepers.values()]

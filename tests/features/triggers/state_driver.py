@@ -377,8 +377,14 @@ class ScheduleDriver:
         except (Conflict, NotFound, Overloaded, RequestInvalid):
             return None
 
+    @property
+    def commands(self) -> Any:
+        return self
+
+    workflows = commands
+
     async def propose(self, command: c.Command, *, size: int = 0) -> Any:
-        """Apply a command, as `Coordinator.propose` does."""
+        """Apply a command, as `CommandLog.propose` does."""
         self.proposed_at = self.wall()
         answer = self.do(command)
         if isinstance(answer, ThaiyyalError | CommandRefused):

@@ -16,7 +16,7 @@ async def test_times_due_since_the_backup_are_logged_as_missed_and_the_next_one_
         await c.put("nightly", when={"cron": "0 2 * * *"}, tell="told")
         await c.put("often", when={"cron": "* * * * *"}, start_within="7d", concurrency={"on_full": "queue"})
         c.jump(86_400.0)
-        await c.cluster.coordinator.propose(ResumeAfterRestore())
+        await c.cluster.coordinator.commands.propose(ResumeAfterRestore())
         await asyncio.sleep(5.0)
         assert await c.log("nightly") == [("missed", "15 02:00", 1)]
         assert await c.log("often") == [("missed", "14 22:14", 1440)]
@@ -29,7 +29,7 @@ async def test_times_due_since_the_backup_are_logged_as_missed_and_the_next_one_
 async def test_a_schedule_that_is_not_due_yet_starts_normally(tmp_path):
     async with scheduled(tmp_path) as c:
         await c.put(when={"cron": "0 2 * * *"})
-        await c.cluster.coordinator.propose(ResumeAfterRestore())
+        await c.cluster.coordinator.commands.propose(ResumeAfterRestore())
         c.cluster.depose()
         c.cluster.elect("v1")
         await c.sleep_until("2023-11-15T02:01Z")
@@ -42,6 +42,6 @@ async def test_backfills_are_paused_after_a_restore(tmp_path):
         await c.put(when={"cron": "0 2 * * *"})
         plan = await c.ask(PlanBackfill("default", "s", 1_690_000_000.0, 1_699_000_000.0, 1, False))
         await c.ask(PutBackfill("default", "s", "b", plan.backfill))
-        await c.cluster.coordinator.propose(ResumeAfterRestore())
+        await c.cluster.coordinator.commands.propose(ResumeAfterRestore())
         [view] = await c.ask(ListBackfills("default", "s"))
         assert view.backfill.status == "paused"

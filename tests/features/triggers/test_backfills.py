@@ -31,7 +31,7 @@ async def test_a_blocked_backfill_is_retried_periodically_and_logs_the_reason_on
         schedule = rows[key]
         plan = await c.ask(PlanBackfill("default", "s", 1_698_800_000.0, 1_699_000_000.0, 1, False))
         if why == "its workflow is gone":
-            await leader.delete_workflow("work")
+            await leader.workflows.delete("work")
         else:
             rows[key] = replace(schedule, definition=b'{"workflow":"work","when":{"moon":"full"}}')
         with caplog.at_level(logging.WARNING):
@@ -39,7 +39,7 @@ async def test_a_blocked_backfill_is_retried_periodically_and_logs_the_reason_on
             await asyncio.sleep(8.0)
         assert len([each for each in caplog.records if "backfill" in each.message]) == 1
         rows[key] = schedule
-        await leader.register_workflow(workflow_id="work", payload=b"work")
+        await leader.workflows.register(workflow_id="work", payload=b"work")
         await asyncio.sleep(8.0)
         assert [line.what for line in await c.lines()] == ["started"] * plan.backfill.planned
 

@@ -274,7 +274,7 @@ async def test_the_log_is_paginated_and_shows_how_to_run_the_last_missed_time(
     for what, reason in (("skipped", "New Year"), ("missed", "no node could start it in time")):
         line = rows.ScheduleLogEntry(what, moment, moment, reason=reason)
         office.served.tenant.node.call(
-            office.leader.propose, commands.AdvanceSchedule(*key, place.mark, [line], moved)
+            office.leader.commands.propose, commands.AdvanceSchedule(*key, place.mark, [line], moved)
         )
         moment += 86_400.0
     _, out, err = await schedules("log", "nightly", "--limit", "1")

@@ -119,7 +119,7 @@ async def test_an_hourly_and_a_daily_schedule_run_in_order_over_a_clock_change_a
         failing.clear()
         failed = (await c.lines("import"))[-1]
         assert failed.status == "failed"
-        await c.cluster.coordinator.operate(failed.execution_id, RetryOperation(), key="again")
+        await c.cluster.coordinator.operations.execute(failed.execution_id, RetryOperation(), key="again")
         await c.cluster.until(lambda: x.status == "completed")
         order = [e.id for e in c.ended]
         assert order.index(failed.execution_id) < order.index(report.execution_id)
@@ -304,7 +304,7 @@ async def test_invalid_dependencies_and_definitions_are_rejected_with_the_cause(
 async def test_scheduled_times_are_missed_if_the_workflow_is_deleted(tmp_path):
     async with scheduled(tmp_path) as c:
         await c.put(when={"cron": "0 * * * *"})
-        await c.cluster.coordinator.delete_workflow("work")
+        await c.cluster.coordinator.workflows.delete("work")
         await c.sleep_until("2023-11-15T01:30Z")
         [line] = await c.lines()
         assert (line.what, line.count) == ("missed", 3)

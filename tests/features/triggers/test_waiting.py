@@ -28,7 +28,7 @@ async def test_a_run_that_failed_before_it_started_waits_again_when_retried(tmp_
         [line] = await c.lines("report")
         assert line.status == "failed"
         coordinator = c.cluster.coordinator
-        await coordinator.operate(line.execution_id, RetryOperation())
+        await coordinator.operations.execute(line.execution_id, RetryOperation())
         run = coordinator.state.executions[line.execution_id]
         assert (run.gate, run.attempts) == (Gate.SLOT, {})
         check_invariants(coordinator.state)

@@ -71,7 +71,7 @@ async def test_rejected_requests_leave_no_cyclic_garbage(peer):
 
 async def test_rejected_forwarded_starts_leave_no_cyclic_garbage(peer):
     async def refused(**fields):
-        [answer] = await peer._running.node.voter.coordinator.start(
+        [answer] = await peer._running.node.voter.coordinator.starts.start(
             [StartRequest(execution_id="0" * 26, **fields)], wait_s=1
         )
         assert isinstance(answer, ThaiyyalError)

@@ -120,7 +120,7 @@ async def test_a_decision_that_is_delayed_after_validation_does_not_reach_the_ne
         if not is_early:
             await next_round(it, id)
             await until(lambda: paths(it, id))
-        propose, validated, released = it.engine.propose, asyncio.Event(), asyncio.Event()
+        propose, validated, released = it.engine.commands.propose, asyncio.Event(), asyncio.Event()
 
         async def delayed(command: Any, **options: Any) -> Any:
             if isinstance(command, c.Signal) and command.key == "delayed":
@@ -150,7 +150,9 @@ async def test_replicas_refuse_a_second_early_decision_from_feature_level_20_on(
         x = it.engine.state.executions[(await it.start(looped())).id]
         segments = [each.segment for each in it.engine.signal_steps.awaited(x.plan) if each.step == "boss"]
         command = c.Signal(x.id, NAME, codec.encode(YES), segments=segments)
-        await asyncio.gather(it.engine.propose(command), it.engine.propose(command), return_exceptions=True)
+        await asyncio.gather(
+            it.engine.commands.propose(command), it.engine.commands.propose(command), return_exceptions=True
+        )
         assert len(x.signals[NAME]) == buffered
 
 

@@ -67,7 +67,9 @@ def send(
     it: LanguageV2Rig, id: str, name: str, payload: Any, by: Caller, **more: Any
 ) -> Awaitable[ExecutionView]:
     with acting_as(by):
-        return asyncio.ensure_future(it.engine.signal(id, name, codec.encode(from_json(payload)), **more))
+        return asyncio.ensure_future(
+            it.engine.signals.send(id, name, codec.encode(from_json(payload)), **more)
+        )
 
 
 def refused(code: str, message: Transcribed | None = None) -> Any:
@@ -110,7 +112,7 @@ async def test_a_decision_sent_as_a_payload_reference_is_rejected_with_the_reaso
             acting_as(EVE),
             refused("decision_invalid", transcribed()),
         ):
-            await it.engine.signal(id, "approval:boss", named)
+            await it.engine.signals.send(id, "approval:boss", named)
         assert waits(it, id) == ["approval:boss"]
 
 
@@ -130,7 +132,7 @@ async def test_the_approver_is_the_login_and_a_supplied_name_is_only_a_claim(lev
             "timed_out": False,
             "path": "approved",
         }
-        history = await it.engine.history(id)
+        history = await it.engine.executions.history(id)
         details = [event.detail for event in history if event.type == "signal_received"]
         assert details == [{"name": "approval:boss"} | ({"by": "local:eve"} if level == 2 else {})]
 

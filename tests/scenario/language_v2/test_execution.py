@@ -229,7 +229,7 @@ async def test_a_waiting_loop_reports_its_iteration():
     }
     async with level2() as node_:
         view = await node_.start(payload)
-        await node_.engine.signal(view.id, "answer", codec.encode(1.0))
+        await node_.engine.signals.send(view.id, "answer", codec.encode(1.0))
 
         async def reasons_in_second_round():
             reasons = (await explain_execution(node_.engine, view.id)).reasons
@@ -345,10 +345,10 @@ async def test_a_retry_runs_only_the_unfinished_items():
         assert (view.status, view.error and view.error.place) == ("failed", "order[3]")
         before = [order for order in shop.asked if order != "3"]
         shop.refused.clear()
-        await node_.engine.operate(view.id, RetryOperation(by="ann"))
+        await node_.engine.operations.execute(view.id, RetryOperation(by="ann"))
         view = await node_.end(view.id)
         check_invariants(node_.engine.replica.state)
-        steps = (await node_.engine.get(view.id, steps=True)).steps or []
+        steps = (await node_.engine.executions.get(view.id, steps=True)).steps or []
     assert (view.status, output(view)) == ("completed", [0, 1, 2, 3, 4, 5])
     assert sorted(shop.asked) == ["0", "1", "2", "3", "3", "4", "5"]
     assert len(before) >= 3
@@ -364,7 +364,7 @@ async def test_a_loop_that_failed_before_an_upgrade_resumes_after_it():
         assert view.status == "failed"
         shop.refused.clear()
         await raise_level(node_.engine, LEVEL)
-        await node_.engine.operate(view.id, RetryOperation(by="ann"))
+        await node_.engine.operations.execute(view.id, RetryOperation(by="ann"))
         view = await node_.end(view.id)
     assert (view.status, output(view)) == ("completed", [0, 1, 2, 3, 4, 5])
     assert [shop.asked.count(order) for order in "012"] == [1] * 3
@@ -377,7 +377,7 @@ async def test_a_loop_that_computes_other_items_continues_with_its_original_ones
         assert view.status == "failed"
         shop.refused.clear()
         sent, shop.asked = shop.asked, []
-        await node_.engine.operate(view.id, RetryOperation(by="ann"))
+        await node_.engine.operations.execute(view.id, RetryOperation(by="ann"))
         assert (await node_.end(view.id)).status == "completed"
     assert sorted(sent + shop.asked) == sorted(["1", "3", "3", max(sent + shop.asked, key=len)])
 
@@ -488,7 +488,9 @@ async def test_an_approval_waits_for_its_signal_and_takes_its_port():
     async with level2() as node_:
         view = await node_.start(payload)
         with acting_as(Caller("local:ann", "default", "operator", "local")):
-            await node_.engine.signal(view.id, "approval:ask", codec.encode({"approved": True, "by": "bob"}))
+            await node_.engine.signals.send(
+                view.id, "approval:ask", codec.encode({"approved": True, "by": "bob"})
+            )
         view = await node_.end(view.id)
     assert view.status == "completed", view.error
     assert output(view) == "local:ann"

@@ -110,7 +110,7 @@ async def test_no_single_person_can_supply_the_result_of_a_multi_approver_step(w
     yes = codec.encode(YES)
     async with level2() as it:
         id = await waiting(it, approval_workflow(needed=2))
-        await it.engine.register_workflow(
+        await it.engine.workflows.register(
             workflow_id="child", payload=json.dumps({"language": 2, **approval_workflow(needed=2)}).encode()
         )
         parent = await it.start({"nodes": [node("sub", "sub_workflow", workflow_id="child")]})
@@ -259,7 +259,7 @@ async def test_a_temporary_admin_counts_as_able_to_create_tokens() -> None:
     async with level2() as it:
         until_s = it.engine.cluster_clock.now() + 3600.0
         grant = TemporaryGrant("ann", "admin", until_s, "", 0.0, "local:root")
-        await it.engine.propose(PutGrant("default", "g1", grant))
+        await it.engine.commands.propose(PutGrant("default", "g1", grant))
         id = await waiting(it, approval_workflow(not_starter=True), by=ANN)
         with refused("not_an_approver", transcribed()):
             await send(it, id, NAME, YES, EVE)
@@ -366,7 +366,7 @@ async def test_why_and_the_history_say_who_has_agreed_and_how_many_are_missing()
             "not_starter": [ANN.subject],
         }
         assert reason.text == transcribed(EVE.subject, BOB.subject, "1", ANN.subject)
-        events = [each for each in await it.engine.history(id) if each.type == "decision_counted"]
+        events = [each for each in await it.engine.executions.history(id) if each.type == "decision_counted"]
         assert [(each.step, each.detail) for each in events] == [
             ("boss", {"by": EVE.subject, "approved": True, "missing": 2}),
             ("boss", {"by": BOB.subject, "approved": True, "missing": 1}),

@@ -61,7 +61,7 @@ async def advance_time(it: LanguageV2Rig, id: str, seconds: float) -> None:
     clock = it.engine.cluster_clock
     clock.not_before(clock.now() + seconds + 0.02)
     it.engine.leader.timers.recheck()
-    await it.engine.propose(c.DropDefinitions([]))  # commits after the timers that fired
+    await it.engine.commands.propose(c.DropDefinitions([]))  # commits after the timers that fired
     x = it.engine.state.executions.get(id)
     await until(lambda: x is None or not x.active)
 
@@ -77,7 +77,7 @@ async def post_message(
 
 
 async def events(it: LanguageV2Rig, id: str) -> list[tuple[str, str | None]]:
-    x, plan = await it.engine.live_or_ended(id)
+    x, plan = await it.engine.executions.live_or_ended(id)
     return [(event.type, event.step) for event in expand(x.journal, plan)]
 
 
@@ -127,9 +127,9 @@ async def test_no_reminder_is_sent_after_the_timeout_or_during_a_pause() -> None
     mail = Mail()
     async with level2(step_types=mail.types) as it:
         id = await waiting(it, reminder_workflow(remind="24h", timeout="72h"))
-        await it.engine.operate(id, PauseOperation("", ""))
+        await it.engine.operations.execute(id, PauseOperation("", ""))
         await advance_time(it, id, 24 * HOUR)
-        await it.engine.operate(id, ResumeOperation("", ""))
+        await it.engine.operations.execute(id, ResumeOperation("", ""))
         for _ in range(2):
             await advance_time(it, id, 24 * HOUR)
         assert output(await it.end(id))["path"] == "timeout"
@@ -271,7 +271,7 @@ async def assert_cannot_vote(it: LanguageV2Rig, id: str, who: Caller, *values: s
         c.PostApprovalMessage(id, "boss", place, DELEGATED, by, "joe", None, ""),
     ):
         with pytest.raises(Conflict):
-            await it.engine.propose(prevalidated)
+            await it.engine.commands.propose(prevalidated)
 
 
 @pytest.mark.parametrize(("first", "second"), [(ANN, EVE), (EVE, ANN)])
@@ -299,7 +299,7 @@ async def test_delegating_a_vote_again_revokes_it_from_all_earlier_delegates() -
             id, "boss", waiting_attempt_key(x, x.attempts[0]), DELEGATED, "jwt:fay", "ann", None, ""
         )
         with pytest.raises(Conflict, check=transcribed()):
-            await it.engine.propose(to_one_who_has)
+            await it.engine.commands.propose(to_one_who_has)
         await send(it, id, NAME, YES, BOB)
         await assert_cannot_vote(it, id, ANN)
         await post_message(it, id, FINANCE, DELEGATED, to="eve")

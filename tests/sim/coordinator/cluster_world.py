@@ -299,7 +299,7 @@ class SimNode:
             members = coordinator.replica.state.membership.members
             if coordinator.is_leading and len(members) == len(self.world.nodes):
                 with contextlib.suppress(ThaiyyalError):
-                    await coordinator.raise_level()
+                    await coordinator.cluster.raise_level()
 
     async def _run_blocking(self, work: Callable[[], Any]) -> Any:
         await asyncio.sleep(self.job_time())
@@ -541,7 +541,7 @@ class ClusterWorld:
         leader = self.leader()
         if leader is None or leader.coordinator is None:
             return False
-        return any(member.up for member in leader.coordinator.members())
+        return any(member.up for member in leader.coordinator.cluster.members())
 
     async def _admit(self) -> None:
         leader = self.leader()
@@ -549,8 +549,8 @@ class ClusterWorld:
         assert leader.process is not None
 
         async def admit(coordinator: Coordinator) -> None:
-            _, token = await coordinator.create_token("any", 3600.0, len(self.nodes))
-            known = {member.id for member in coordinator.members()}
+            _, token = await coordinator.cluster.create_token("any", 3600.0, len(self.nodes))
+            known = {member.id for member in coordinator.cluster.members()}
             for node in self.nodes.values():
                 if node.name not in known:
                     member = ClusterMember(
@@ -564,7 +564,7 @@ class ClusterWorld:
                         {},
                         key=node.name.encode(),
                     )
-                    await coordinator.admit(token.hash, member)
+                    await coordinator.cluster.admit(token.hash, member)
 
         assert leader.coordinator is not None
         await leader.process.spawn(admit(leader.coordinator))
@@ -741,7 +741,9 @@ class ClusterWorld:
                     continue
                 coordinator = leader.coordinator
                 assert coordinator is not None
-                answer = await self.ask(leader, lambda _, c=coordinator, on=on: c.drain_member(name, on), 2.0)
+                answer = await self.ask(
+                    leader, lambda _, c=coordinator, on=on: c.cluster.drain_member(name, on), 2.0
+                )
                 done = answer is not None and not isinstance(answer, ThaiyyalError)
                 await asyncio.sleep(0.1)
             await asyncio.sleep(seconds if on else 0.0)

@@ -96,7 +96,7 @@ class MultiRegionWorld(ClusterWorld):
     async def prepare(self) -> None:
         def has_level() -> bool:
             leader = self.leader()
-            return leader is not None and leader.coordinator.cluster_level() >= REGIONS_LEVEL
+            return leader is not None and leader.coordinator.state.level >= REGIONS_LEVEL
 
         await self._until(has_level, 20.0, "the level is raised")
 
@@ -146,5 +146,5 @@ class MultiRegionWorld(ClusterWorld):
 async def _drain(leader: SimNode, region: str, on: bool) -> bool:
     if leader.coordinator is None:
         return False
-    await leader.coordinator.propose(DrainRegion(region, on, ""))
+    await leader.coordinator.commands.propose(DrainRegion(region, on, ""))
     return True

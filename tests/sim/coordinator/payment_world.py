@@ -263,7 +263,7 @@ class PaymentWorld(World):
         rng = self.rng
         roots = [id for id, place in self.places.items() if len(place) == 1]
         id = rng.choice(roots if rng.random() < 0.6 else list(self.places))
-        view = await engine.get(id, steps=True)
+        view = await engine.executions.get(id, steps=True)
         letters = list(engine.state.deadletters.letters.values())
         if letters and rng.random() < 0.6:
             letter = rng.choice(letters)
@@ -277,12 +277,14 @@ class PaymentWorld(World):
             has_effect = (*self.places[id], view.error.node, ()) in self.service.effects
             action = "skip" if has_effect and rng.random() < 0.2 else "retry"
             self.retried.add(id)
-            await engine.operate(id, SkipOperation(view.error.node) if action == "skip" else RetryOperation())
+            await engine.operations.execute(
+                id, SkipOperation(view.error.node) if action == "skip" else RetryOperation()
+            )
         elif view.status in TERMINAL:
             return
         elif view.status == "paused" and rng.random() < 0.7:
             action = "resume"
-            await engine.operate(id, ResumeOperation())
+            await engine.operations.execute(id, ResumeOperation())
         else:
             stops = ["cancel"] * 2 + ["terminate"] * (rng.random() < 0.5)
             action = rng.choice(["pause"] * 2 + ["migrate"] * 3 + ["nothing"] * 8 + stops)
@@ -291,9 +293,11 @@ class PaymentWorld(World):
 
     async def _act_on_running(self, engine, view, action):
         if action == "cancel":
-            await engine.cancel(view.id)
+            await engine.operations.cancel(view.id)
         elif action in ("pause", "terminate"):
-            await engine.operate(view.id, PauseOperation() if action == "pause" else TerminateOperation())
+            await engine.operations.execute(
+                view.id, PauseOperation() if action == "pause" else TerminateOperation()
+            )
         elif action == "migrate":
             await _register(view.workflow_id, self.workflows.next_version(view.workflow_id), engine)
             wanted = MigrationRequest(
@@ -305,7 +309,7 @@ class PaymentWorld(World):
         """Let everything end. A step that keeps failing, for example by its timeout, is given up."""
         for x in list(engine.state.executions.values()):
             if x.paused is not None and not x.ending and not engine.state.deadletters.has_any(x.id):
-                await engine.operate(x.id, ResumeOperation())
+                await engine.operations.execute(x.id, ResumeOperation())
         for letter in list(engine.state.deadletters.letters.values()):
             action = self.rng.choice(["redrive", "purge"])
             await ChangeDeadLetter(action, letter_id(letter.number), letter.execution_id).execute(
@@ -319,7 +323,7 @@ class PaymentWorld(World):
         async with restarted(self) as engine:
             done, in_doubt = set(), set()
             for id, place in self.places.items():
-                for step in (await engine.get(id, steps=True)).steps:
+                for step in (await engine.executions.get(id, steps=True)).steps:
                     if step.status in ("completed", "skipped") and not step.in_doubt:
                         done.add((id, step.id, step.path))
                 if len(place) == 1 or id in self.retried:
@@ -334,11 +338,11 @@ class PaymentWorld(World):
 
 
 async def _register(workflow_id, payload, engine):
-    await engine.register_workflow(workflow_id=workflow_id, payload=json.dumps(payload).encode())
+    await engine.workflows.register(workflow_id=workflow_id, payload=json.dumps(payload).encode())
 
 
 async def _start(request, engine):
-    (answer,) = await engine.start([request])
+    (answer,) = await engine.starts.start([request])
     if isinstance(answer, Exception):
         raise answer
 

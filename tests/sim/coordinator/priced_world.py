@@ -91,12 +91,14 @@ class PricedWorld(ClusterWorld):
         def leader() -> Any:
             return self.leader().coordinator
 
-        await self._until(lambda: leader().cluster_level() >= COST_LEVEL, 20.0, "the level is raised")
+        await self._until(lambda: leader().state.level >= COST_LEVEL, 20.0, "the level is raised")
         rows = [
             NodePrice({"class": labels["class"]}, price, parts_of(has))
             for labels, has, price in NODES.values()
         ]
-        await self.leader().process.spawn(leader().propose(SetPrices(Prices("EUR", tuple(rows), ()), by="")))
+        await self.leader().process.spawn(
+            leader().commands.propose(SetPrices(Prices("EUR", tuple(rows), ()), by=""))
+        )
 
     def _fault(self, kind: str) -> None:
         super()._fault(kind)

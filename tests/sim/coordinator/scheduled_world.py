@@ -169,7 +169,7 @@ class ScheduledWorld(ClusterWorld):
         await self._until(lambda: coordinator.replica.state.level >= LEVEL, 60.0, "the level is raised")
         for name in WORKFLOWS:
             await leader.process.spawn(
-                coordinator.register_workflow(workflow_id=name, payload=name.encode()), "register"
+                coordinator.workflows.register(workflow_id=name, payload=name.encode()), "register"
             )
         while not isinstance(
             await self._ask(PutCalendar("default", "office", json.encode(self.calendar))), CalendarView

@@ -244,7 +244,7 @@ class World:
                 tags={"key": key},
                 inputs=inputs,
             )
-            view = await self.ask(lambda engine, request=request: engine.start([request]))
+            view = await self.ask(lambda engine, request=request: engine.starts.start([request]))
             if view is None or isinstance(view[0], ThaiyyalError):
                 await asyncio.sleep(0.05)  # Rejected or no response, so retry with the same key.
             else:
@@ -254,15 +254,15 @@ class World:
         if self.rng.random() < 0.15:
             await asyncio.sleep(self.rng.random())
             self.cancels.add(id)
-            await self.ask(lambda engine: engine.cancel(id))
+            await self.ask(lambda engine: engine.operations.cancel(id))
         while True:
-            view = await self.ask(lambda engine: engine.get(id, wait_s=5.0))
+            view = await self.ask(lambda engine: engine.executions.get(id, wait_s=5.0))
             if view is not None and view.status in TERMINAL:
                 return
             if view is not None and view.status == "waiting":
                 signal_key = f"s{view.steps_done}"
                 await self.ask(
-                    lambda engine, key=signal_key: engine.signal(id, "go", codec.encode(7), key=key)
+                    lambda engine, key=signal_key: engine.signals.send(id, "go", codec.encode(7), key=key)
                 )
 
     async def ask(self, call: Any) -> Any:
@@ -520,8 +520,8 @@ async def check(world: World) -> None:
                 break
         assert ends == Counter(world.acked.keys()), "each key has exactly one execution"
         for id in world.acked.values():
-            view = await engine.get(id)
-            history = await engine.history(id)
+            view = await engine.executions.get(id)
+            history = await engine.executions.history(id)
             assert [event.seq for event in history] == list(range(1, len(history) + 1))
             terminal = [
                 event for event in history if event.type in {f"execution_{status}" for status in TERMINAL}

@@ -299,8 +299,10 @@ class Rig:
     async def join(self, name: str, role: str = "voter", slots: int = 2) -> Node | None:
         """Admit a node and start it. A worker is only registered as a member, and None is returned."""
         leader = await self.leader()
-        _secret, token = await leader.coordinator.create_token("any", 60, 1)
-        await leader.coordinator.admit(token.hash, member(name, role, slots, self.sites.get(name, NO_SITE)))
+        _secret, token = await leader.coordinator.cluster.create_token("any", 60, 1)
+        await leader.coordinator.cluster.admit(
+            token.hash, member(name, role, slots, self.sites.get(name, NO_SITE))
+        )
         if role == "worker":
             self.links.calls.setdefault(name, MemoryCalls(self.links, name))
             await self.report(name, role, slots)
@@ -321,7 +323,7 @@ class Rig:
     async def report(self, name: str, role: str = "voter", slots: int = 2) -> None:
         leader = await self.leader()
         known = member(name, role, slots, self.sites.get(name, NO_SITE))
-        await leader.coordinator.member_up(
+        await leader.coordinator.cluster.member_up(
             id=known.id,
             address=known.address,
             api_address=known.api_address,

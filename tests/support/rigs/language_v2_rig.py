@@ -54,23 +54,23 @@ class LanguageV2Rig:
         by: Caller | None = None,
     ) -> ExecutionView:
         """Start an execution as the caller `by`, without waiting for it."""
-        (view,) = await self.engine.start([replace(self._request(payload, inputs), by=by)])
+        (view,) = await self.engine.starts.start([replace(self._request(payload, inputs), by=by)])
         if isinstance(view, Exception):
             raise view
         return view
 
     async def run(self, payload: Mapping[str, Any], inputs: Mapping[str, Any] | None = None) -> ExecutionView:
         """Start an execution, and wait for it to end."""
-        (view,) = await self.engine.start([self._request(payload, inputs)], wait_s=20)
+        (view,) = await self.engine.starts.start([self._request(payload, inputs)], wait_s=20)
         if isinstance(view, Exception):
             raise view
         return view
 
     async def register(self, name: str, payload: Mapping[str, Any]) -> None:
-        await self.engine.register_workflow(workflow_id=name, payload=json.dumps(payload).encode())
+        await self.engine.workflows.register(workflow_id=name, payload=json.dumps(payload).encode())
 
     async def end(self, execution_id: str) -> ExecutionView:
-        return await self.engine.get(execution_id, wait_s=20)
+        return await self.engine.executions.get(execution_id, wait_s=20)
 
     def _request(self, payload: Mapping[str, Any], inputs: Mapping[str, Any] | None) -> Any:
         text = json.dumps({"language": 2, **payload})

@@ -51,7 +51,7 @@ async def test_the_only_node_cannot_drain_leave_or_be_removed(rig: Rig) -> None:
         await node.control.transfer_leadership(None)
     assert await node.control.transfer_leadership("n1") == "n1"
     assert await node.control.membership.step_down(0.5) is False
-    assert not node.coordinator.members()[0].draining
+    assert not node.coordinator.cluster.members()[0].draining
 
 
 async def test_the_last_voter_does_not_drain_though_others_run_tasks(rig: Rig) -> None:
@@ -111,7 +111,7 @@ async def test_a_living_member_is_removed_by_force_or_when_drained(rig: Rig) -> 
     await node.control.drain("w1", on=True)
     await node.control.remove("w1", force=False)
     assert rig.tasks.expelled == ["w1"]
-    assert [m.id for m in node.coordinator.members()] == ["n1"]
+    assert [m.id for m in node.coordinator.cluster.members()] == ["n1"]
     with pytest.raises(NotFound):
         await node.control.remove("w1", force=True)
 
@@ -127,7 +127,7 @@ async def test_a_worker_removes_nobody_but_itself(rig: Rig) -> None:
             await worker.call("n1", "admin.remove", request, timeout_s=1.0)
     request = msgspec.msgpack.encode({"node": "w1", "force": True})
     await worker.call("n1", "admin.remove", request, timeout_s=1.0)
-    assert [member.id for member in node.coordinator.members()] == ["n1", "w2"]
+    assert [member.id for member in node.coordinator.cluster.members()] == ["n1", "w2"]
 
 
 async def test_tokens_are_made_shown_without_their_text_and_revoked(rig: Rig) -> None:
@@ -168,7 +168,7 @@ async def test_leadership_is_not_transferred_to_an_ineligible_node(three: Rig) -
     await three.join("n4")
     with pytest.raises(Conflict, check=transcribed()):
         await leader.control.transfer_leadership("n4")
-    await leader.coordinator.drain_member(follower)
+    await leader.coordinator.cluster.drain_member(follower)
     with pytest.raises(Conflict, check=transcribed()):
         await leader.control.transfer_leadership(follower)
 
@@ -191,7 +191,7 @@ async def test_a_leader_removed_by_force_hands_over_and_the_next_one_removes_it(
     await contacted.control.remove(leader.name, force=True)
     assert (await three.leader()) is not leader
     assert leader.name not in three.voters()
-    assert leader.name not in [m.id for m in (await three.leader()).coordinator.members()]
+    assert leader.name not in [m.id for m in (await three.leader()).coordinator.cluster.members()]
 
 
 async def test_without_a_majority_a_voter_says_how_many_are_needed(three: Rig) -> None:

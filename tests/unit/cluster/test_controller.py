@@ -46,25 +46,25 @@ async def test_a_start_at_a_full_leader_is_retryable_if_a_voter_with_free_space_
     full = await three.leader()
     await until(lambda: full.control.membership.relief_s() is not None)
     full.coordinator.has_no_room = "disk is full"
-    (refusal,) = await full.coordinator.start([START])
+    (refusal,) = await full.coordinator.starts.start([START])
     assert isinstance(refusal, Overloaded)
     assert refusal.limit == "leader_disk"
     assert 0 < refusal.retry_after_s < 1, "times here are a hundredth of the real ones"
     await until(lambda: not full.raft.is_leader)
     successor = await three.leader()
-    (answer,) = await successor.coordinator.start([START])
+    (answer,) = await successor.coordinator.starts.start([START])
     assert isinstance(answer, ExecutionView)
 
     await successor.raft.transfer_leadership(full.name)  # it must not hand over again right away
     await until(lambda: full.leads)
-    (refusal,) = await full.coordinator.start([START])
+    (refusal,) = await full.coordinator.starts.start([START])
     assert isinstance(refusal, StorageFull)
 
 
 async def test_a_full_disk_is_reported_at_once_if_no_other_voter_has_space(rig: Rig) -> None:
     alone = await rig.found()
     alone.coordinator.has_no_room = "disk is full"
-    (refusal,) = await alone.coordinator.start([START])
+    (refusal,) = await alone.coordinator.starts.start([START])
     assert isinstance(refusal, StorageFull)
 
 

@@ -194,7 +194,7 @@ def view_of(answers: list[ExecutionView | ThaiyyalError]) -> ExecutionView:
 async def test_a_forwarded_start_returns_the_result(rig: Rig) -> None:
     view = view_of(await rig.engine.start([rig.request()], wait_s=5))
     assert view.status == "completed"
-    assert view == await rig.leader.coordinator.get(view.id)
+    assert view == await rig.leader.coordinator.executions.get(view.id)
 
 
 async def test_a_start_without_a_wait_returns_the_accepted_execution(rig: Rig) -> None:
@@ -395,14 +395,14 @@ async def test_a_start_still_compiling_when_the_term_ends_is_not_run_in_a_later_
 ) -> None:
     """Compiling a big workflow takes a while; the node is deposed and elected again meanwhile."""
     reached, go_on = asyncio.Event(), asyncio.Event()
-    compiled = rig.leader.coordinator._definitions.compiled
+    compiled = rig.leader.coordinator.definition_cache.compiled
 
     async def slowly(raw: bytes) -> Any:
         reached.set()
         await go_on.wait()
         return await compiled(raw)
 
-    monkeypatch.setattr(rig.leader.coordinator._definitions, "compiled", slowly)
+    monkeypatch.setattr(rig.leader.coordinator.definition_cache, "compiled", slowly)
     request = rig.request()
     calls = WireCalls(rig.wires, "x")
     call = wire.encode(wire.StartCall(rig.log.term, False, 0.0, [request]))
@@ -564,7 +564,7 @@ async def signal_with_lost_response(rig: Rig, execution_id: str) -> ExecutionVie
     running = asyncio.ensure_future(rig.engine.call_leader(SendSignal(execution_id, "go", b"\xc0")))
     await until(lambda: rig.wires.held)
     await asyncio.wait(rig.wires.deliver_held())
-    await rig.leader.coordinator.get(execution_id, wait_s=5)
+    await rig.leader.coordinator.executions.get(execution_id, wait_s=5)
     await rig.restart()
     return await running
 

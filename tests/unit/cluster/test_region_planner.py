@@ -31,7 +31,7 @@ async def test_voters_are_placed_the_leader_moves_home_and_the_witness_never_sta
     rig.sites = SITES
     try:
         founder = await rig.found("us1")
-        await until(lambda: founder.coordinator.cluster_level() == rig.feature_level)
+        await until(lambda: founder.coordinator.state.level == rig.feature_level)
         for name in ("us2", "ap1", "eu1", "eu2"):
             await rig.join(name, slots=0 if SITES[name].is_witness else 2)
         await rig.until_voters(*SITES)

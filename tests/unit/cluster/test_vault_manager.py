@@ -109,12 +109,12 @@ async def test_removed_policies_are_dropped_even_if_the_leader_reports_no_change
         worker = cluster.node(OLD)
         worker.changed_at(0)
         assert not worker.is_behind("shop")
-        await rig.engine.propose(PutPolicies("shop", text, 0, "ada"))
+        await rig.engine.commands.propose(PutPolicies("shop", text, 0, "ada"))
         worker.changed_at(rig.engine.replica.vault_index)
         assert worker.is_behind("shop")
         await worker.catch_up("shop")
         assert worker.rule_texts("shop") == (text,)
-        await rig.engine.propose(PutPolicies("shop", "", 1, "ada"))
+        await rig.engine.commands.propose(PutPolicies("shop", "", 1, "ada"))
         await rig.engine.flush()
     async with running(tmp_path, {}, log=log) as rig:
         cluster.coordinator = rig.engine

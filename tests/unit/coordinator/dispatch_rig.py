@@ -428,7 +428,7 @@ class Cluster:
         """Add these nodes as members, as a join does."""
         if not node_ids:
             return
-        _, token = await self.coordinator.create_token("any", 3600.0, len(node_ids))
+        _, token = await self.coordinator.cluster.create_token("any", 3600.0, len(node_ids))
         for id in node_ids:
             info = self.all()[id].info
             member = ClusterMember(
@@ -442,7 +442,7 @@ class Cluster:
                 info.labels,
                 key=id.encode(),
             )
-            await self.coordinator.admit(token.hash, member)
+            await self.coordinator.cluster.admit(token.hash, member)
 
     # ---- helpers for tests
 
@@ -462,14 +462,14 @@ class Cluster:
         return StartRequest(execution_id=f"{self._ids:026x}", **({"workflow": plan.encode()} | fields))
 
     async def start(self, plan: str = "plan", **fields: Any) -> str:
-        (view,) = await self.coordinator.start([self.request(plan, **fields)])
+        (view,) = await self.coordinator.starts.start([self.request(plan, **fields)])
         assert not isinstance(view, Exception), view
         return view.id
 
     async def ended(self, execution_id: str, within_s: float = 30.0) -> Any:
         """Wait for the execution to end, and return its view."""
         await self.until(lambda: self._has_ended(execution_id), within_s)
-        return await self.coordinator.get(execution_id, stale=True)
+        return await self.coordinator.executions.get(execution_id, stale=True)
 
     def _has_ended(self, execution_id: str) -> bool:
         return bool(self.leader) and execution_id not in self.coordinator.replica.state.executions

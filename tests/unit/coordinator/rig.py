@@ -158,7 +158,7 @@ class Rig:
 
     async def run(self, plan: str = "plan", **fields: Any) -> Any:
         """Start an execution and wait for it to end."""
-        (view,) = await self.engine.start([self.request(plan, **fields)], wait_s=10)
+        (view,) = await self.engine.starts.start([self.request(plan, **fields)], wait_s=10)
         if isinstance(view, Exception):
             raise view
         return view
@@ -204,7 +204,7 @@ async def running(
     log.open(coordinator)
     coordinator.leader.roster.attach("w1", workers, capacity=capacity)
     await coordinator.wait_leading()
-    if level > coordinator.cluster_level():
+    if level > coordinator.state.level:
         await raise_level(coordinator, level)
     background = asyncio.create_task(coordinator.serve()) if serve else None
     try:
@@ -220,10 +220,10 @@ async def running(
 
 async def raise_level(coordinator: Coordinator, level: int) -> None:
     """Raise the feature level by registering a single member that supports it."""
-    await coordinator.member_up(
+    await coordinator.cluster.member_up(
         id="n1", address="a:1", api_address="a:2", role="voter", version="1", slots=1, level=level
     )
-    await coordinator.raise_level()
+    await coordinator.cluster.raise_level()
 
 
 async def settle() -> None:

@@ -54,17 +54,17 @@ def behave(task):
 async def test_executions_survive_restarts_with_and_without_a_snapshot(tmp_path):
     async with node(tmp_path, behave) as (rig, _):
         first = await rig.run("two")
-        (waiting,) = await rig.engine.start([rig.request("wait")])
+        (waiting,) = await rig.engine.starts.start([rig.request("wait")])
     async with node(tmp_path, behave) as (rig, raft):
-        assert (await rig.engine.get(first.id)).status == "completed"
-        assert (await rig.engine.get(waiting.id, wait_s=5)).status == "completed"
+        assert (await rig.engine.executions.get(first.id)).status == "completed"
+        assert (await rig.engine.executions.get(waiting.id, wait_s=5)).status == "completed"
         rig._ids = 100
-        (again,) = await rig.engine.start([rig.request("wait")])
+        (again,) = await rig.engine.starts.start([rig.request("wait")])
         await rig.engine.flush()
         assert await raft.snapshot() > 0
     async with node(tmp_path, behave) as (rig, _):
-        assert (await rig.engine.get(first.id)).status == "completed"
-        assert (await rig.engine.get(again.id, wait_s=5)).status == "completed"
+        assert (await rig.engine.executions.get(first.id)).status == "completed"
+        assert (await rig.engine.executions.get(again.id, wait_s=5)).status == "completed"
         assert executions_without_next_step(rig.engine.state) == 0
 
 
@@ -74,4 +74,4 @@ async def test_many_clients_share_entries(tmp_path):
         assert {view.status for view in views} == {"completed"}
         assert raft.status().last_index < 150
         await until(lambda: rig.engine.replica.durable_index() >= rig.engine.replica.applied_index)
-        assert (await rig.engine.get(views[7].id)).status == "completed"
+        assert (await rig.engine.executions.get(views[7].id)).status == "completed"

@@ -124,12 +124,12 @@ class Cluster:
     async def start(self, name: str, count: int = 1, tenant: str = "default", **more: Any) -> list[str]:
         requests = [self.rig.request(name, tenant=tenant, **more) for _ in range(count)]
         with acting_as(Caller("ada", tenant, "admin", "token")):
-            views = await self.rig.engine.start(requests)
+            views = await self.rig.engine.starts.start(requests)
         await settle()
         return [view.id for view in views]
 
     async def quota(self, tenant: str, **fields: Any) -> None:
-        await self.rig.engine.propose(c.SetQuota(tenant, Quota(**fields)))
+        await self.rig.engine.commands.propose(c.SetQuota(tenant, Quota(**fields)))
 
     def lack(self, id: str) -> StepWaitReason:
         return self.leader.scheduler.queue_position((id, 0, (), 1)).lack

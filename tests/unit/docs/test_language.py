@@ -108,7 +108,7 @@ async def test_a_snippet_does_what_the_document_says(snippet: Snippet) -> None:
             if marker["signal"]:
                 value = codec.encode(from_json(json.loads(marker["payload"])))
                 with acting_as(Caller("local:ann", "default", "operator", "local")):
-                    await node.engine.signal(view.id, marker["signal"], value)
+                    await node.engine.signals.send(view.id, marker["signal"], value)
             view = await node.end(view.id)
             failed, got = view.error, output(view)
     if marker["how"] == "fails":

@@ -88,7 +88,9 @@ async def run_example(name: str, level: int, data: Any) -> ExecutionView:
             signal, payload = SIGNALS[name]
             answer = payload if name != "approval" or "form" in data else {"approved": True}
             with acting_as(Caller("local:ann", "default", "operator", "local")):
-                await node.engine.signal(view.id, data.get("name", signal), codec.encode(from_json(answer)))
+                await node.engine.signals.send(
+                    view.id, data.get("name", signal), codec.encode(from_json(answer))
+                )
         return await node.end(view.id)
 
 

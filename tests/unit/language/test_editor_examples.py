@@ -35,6 +35,6 @@ async def test_an_example_has_no_warning_and_runs_with_its_samples(path: Path) -
         view = await node.start(workflow, inputs)
         if path.stem == "refund":
             with acting_as(Caller("local:ann", "default", "operator", "local")):
-                await node.engine.signal(view.id, "approval:ask", codec.encode(from_json(ANSWER)))
+                await node.engine.signals.send(view.id, "approval:ask", codec.encode(from_json(ANSWER)))
         view = await node.end(view.id)
     assert (view.error, output(view)) == (None, GIVES[path.stem])

@@ -60,7 +60,7 @@ def test_a_traceparent_is_read_as_the_standard_says(text: str, found: TraceParen
 )
 async def test_only_a_traceparent_enters_an_execution(tmp_path: Path, text: str, taken: str) -> None:
     async with running(tmp_path, {"plan": chain(1)}, behave=lambda task: None) as rig:
-        (view,) = await rig.engine.start([rig.request(trace=text)])
+        (view,) = await rig.engine.starts.start([rig.request(trace=text)])
         await operate(rig.engine, view.id, ForkOperation("f", "s0", trace=text))
         assert [x.trace for x in rig.engine.replica.state.executions.values()] == [taken, taken]
 
@@ -68,11 +68,11 @@ async def test_only_a_traceparent_enters_an_execution(tmp_path: Path, text: str,
 async def test_the_state_of_a_trace_enters_an_execution_once_all_members_can_read_it(tmp_path: Path) -> None:
     trace = format_trace(CALLER[3:35], CALLER[36:52], sampled=True, state="shop=1,other=x y")
     async with running(tmp_path, {"plan": chain(1)}, behave=lambda task: None) as rig:
-        await rig.engine.member_up(
+        await rig.engine.cluster.member_up(
             id="n1", address="a:1", api_address="a:2", role="voter", version="2", slots=2, level=2
         )
-        await rig.engine.raise_level()
-        (view,) = await rig.engine.start([rig.request(trace=trace)])
+        await rig.engine.cluster.raise_level()
+        (view,) = await rig.engine.starts.start([rig.request(trace=trace)])
         await operate(rig.engine, view.id, ForkOperation("f", "s0", trace=trace))
         assert [x.trace for x in rig.engine.replica.state.executions.values()] == [trace, trace]
         [task] = rig.workers.seen[:1]

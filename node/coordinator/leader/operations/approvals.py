@@ -102,7 +102,7 @@ async def read_approval_request(
     """Return the request to its participants and to readers of its execution. Raises NotFound for anyone else."""
     caller = current_caller()
     with acting_as(None):
-        x, plan = await leader.live_or_ended(id)
+        x, plan = await leader.executions.live_or_ended(id)
     unknown = NotFound(f"no execution {id!r} is known")
     if caller is not None and caller.tenant != x.tenant:
         raise unknown
@@ -128,7 +128,9 @@ async def _find(
     leader: Coordinator, x: Execution, program: Program, step: str, path: tuple[int, ...]
 ) -> _FoundApproval:
     awaited = (
-        leader.signal_steps.awaited(x.plan) or signal_steps_in(program, await leader.fetch_plan(x.plan)) or ()
+        leader.signal_steps.awaited(x.plan)
+        or signal_steps_in(program, await leader.definitions.fetch_plan(x.plan))
+        or ()
     )
     each = next((each for each in awaited if each.step == step and each.type == APPROVAL), None)
     if each is None:
@@ -250,8 +252,8 @@ async def post_approval_message(
     Raises NotFound, Conflict, or RequestInvalid if the caller is not allowed to do this.
     """
     step, path = at
-    await leader.read_barrier()
-    x, plan = await leader.live_or_ended(id)
+    await leader.commands.read_barrier()
+    x, plan = await leader.executions.live_or_ended(id)
     if is_repetition(x, key):
         return
     program = Program(plan) if x.status else leader.state.definitions[x.plan].program
@@ -270,10 +272,10 @@ async def post_approval_message(
         raise Conflict(
             f"nobody is known to have started execution {id} (a schedule, a hook): nobody can be asked"
         )
-    refusal = leader._leader.admission.signal_refusal(leader.state)
+    refusal = leader.leader.admission.signal_refusal(leader.state)
     if refusal is not None:
         raise refusal
-    await leader.propose(
+    await leader.commands.propose(
         c.PostApprovalMessage(id, step, waits, kind, by, to, text, key),
         size=len(text or b"") + len(to) + len(by),
     )

@@ -249,7 +249,7 @@ class EgressLogRecorder(BackgroundService):
                     leader.cluster_clock.now() - REPEATS_INTERVAL_S
                 ):
                     return
-                await leader.propose(PruneEgressLog())
+                await leader.commands.propose(PruneEgressLog())
 
     async def _send(self) -> bool:
         """Send all due accesses and return whether that succeeded. They stay buffered while the feature level is too

@@ -42,7 +42,7 @@ class ReportEgress(Mutation[None], frozen=True, tag=176):
             200 + len(each.mark) + len(each.thing) + len(each.problem) + len(each.step)
             for each in self.sightings
         )
-        await leader.propose(RecordEgress(self.sightings), size=size)
+        await leader.commands.propose(RecordEgress(self.sightings), size=size)
 
 
 class EgressLogEntry(Struct, frozen=True, array_like=True):
@@ -82,7 +82,7 @@ class GetEgressLog(Query[EgressLogView], frozen=True, tag=1):
     workflow: str = ""
 
     async def execute(self, leader: Coordinator) -> EgressLogView:
-        leader.check_level(EGRESS_LOG_LEVEL)
+        leader.commands.check_level(EGRESS_LOG_LEVEL)
         since = leader.cluster_clock.now() - min(self.within_s, RETENTION_S)
         may_read = cache(lambda id: leader.authorizer.may(Permission.READ, workflow_of(id)))
         uses = [

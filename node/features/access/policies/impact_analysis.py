@@ -120,7 +120,7 @@ async def _with_workflow(leader: Coordinator, tenant: str, call: PastCall) -> Pa
     await asyncio.sleep(0)
     try:
         with acting_as(None):  # The caller's permission is for the tenant, and matches no workflow.
-            x, _ = await leader.live_or_ended(id)
+            x, _ = await leader.executions.live_or_ended(id)
     except ThaiyyalError:
         return call
     return replace(call, workflow=x.workflow_id) if x.tenant == tenant else call

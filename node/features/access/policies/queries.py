@@ -123,9 +123,9 @@ class PutPoliciesRequest(Mutation[PolicyText], frozen=True, tag=143):
         )
         _check_no_lockout(leader, self.tenant, self.text)
         _check_temporary_author(leader, known.text, policies, CLUSTER if self.tenant == ALL else TENANT)
-        by = leader.caller_names("")[0]
+        by = leader.commands.caller_names("")[0]
         command = commands.PutPolicies(self.tenant, self.text if policies else "", revision, by)
-        stored: PolicyText = await leader.propose(command, size=len(self.text))
+        stored: PolicyText = await leader.commands.propose(command, size=len(self.text))
         return stored
 
 
@@ -155,7 +155,7 @@ def _check_level(leader: Coordinator, policies: tuple[AccessPolicy, ...]) -> Non
         else:
             continue
         try:
-            leader.check_level(level)
+            leader.commands.check_level(level)
         except (Conflict, Unavailable) as error:
             raise type(error)(f"the rule {rule.id!r} {what}; {error.message}") from None
 
@@ -380,7 +380,7 @@ class GrantRoleRequest(Mutation[GrantView], frozen=True, tag=144):
         grant = TemporaryGrant(
             who, self.role, until, self.reason, now, caller.subject, self.workflows, everywhere=everywhere
         )
-        stored = await leader.propose(
+        stored = await leader.commands.propose(
             commands.PutGrant(self.tenant, self.id, grant), size=len(self.reason) + 200
         )
         return GrantView(self.id, stored)
@@ -423,7 +423,7 @@ class RevokeGrantRequest(Mutation[None], frozen=True, tag=145):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         try:
-            await leader.propose(commands.RevokeGrant(self.tenant, self.id))
+            await leader.commands.propose(commands.RevokeGrant(self.tenant, self.id))
         except NotFound:
             if not in_doubt:
                 raise
@@ -436,7 +436,7 @@ class ReportGrantUsage(Mutation[None], frozen=True, tag=162):
     grants: list[tuple[str, str]]
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
-        await leader.propose(commands.RecordGrantUsage(self.grants), size=100 * len(self.grants))
+        await leader.commands.propose(commands.RecordGrantUsage(self.grants), size=100 * len(self.grants))
 
 
 # ---- explanations ------------------------------------------------------------------------------------------

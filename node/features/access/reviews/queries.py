@@ -121,7 +121,7 @@ class RecordReviewDecisions(Mutation[None], frozen=True, tag=241):
             for each in self.entries
         ]
         results = await asyncio.gather(
-            *(leader.propose(each, size=600) for each in commands), return_exceptions=True
+            *(leader.commands.propose(each, size=600) for each in commands), return_exceptions=True
         )
         for result in results:
             if isinstance(result, BaseException):

@@ -46,7 +46,9 @@ class CreateSessionRequest(Mutation[ConsoleSession], frozen=True, tag=491):
     token_id: str
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ConsoleSession:
-        session: ConsoleSession = await leader.propose(commands.CreateSession(self.digest, self.token_id))
+        session: ConsoleSession = await leader.commands.propose(
+            commands.CreateSession(self.digest, self.token_id)
+        )
         return session
 
 
@@ -58,7 +60,7 @@ class RenewSessionRequest(Mutation[ConsoleSession | None], frozen=True, tag=492)
     digest: str
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ConsoleSession | None:
-        session: ConsoleSession | None = await leader.propose(commands.RenewSession(self.digest))
+        session: ConsoleSession | None = await leader.commands.propose(commands.RenewSession(self.digest))
         return session
 
 
@@ -71,4 +73,4 @@ class EndSessionRequest(Mutation[None], frozen=True, tag=493):
     jwt_ttl_s: float = 0.0
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
-        await leader.propose(commands.EndSession(self.digest, self.jwt_ttl_s))
+        await leader.commands.propose(commands.EndSession(self.digest, self.jwt_ttl_s))

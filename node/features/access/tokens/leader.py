@@ -42,19 +42,19 @@ class AccessRegistry:
     async def create(self, token: ApiToken, ttl_s: float) -> ApiToken:
         """Durably create a token. Raises `Forbidden` if its role exceeds the caller's."""
         if token.documents_only:
-            self._coordinator.check_level(GRAPHQL_LEVEL)
+            self._coordinator.commands.check_level(GRAPHQL_LEVEL)
         now = self._coordinator.cluster_clock.now()
         ttl_s = min(ttl_s, self._latest_expiry(current_caller(), token.role) - now)
         above_until = now + token.above_until if token.above_until else 0.0
         by = self._coordinator.authorizer.token_of(token.created_by)
         through = (
             by.external_creator
-            if by is not None and self._coordinator.cluster_level() >= APPROVAL_QUORUM_LEVEL
+            if by is not None and self._coordinator.state.level >= APPROVAL_QUORUM_LEVEL
             else ""
         )
         token = replace(token, expires_at=now + ttl_s, above_until=above_until, made_through=through)
         command = c.CreateApiToken(token)
-        created: ApiToken = await self._coordinator.propose(command, size=len(token.name) + 200)
+        created: ApiToken = await self._coordinator.commands.propose(command, size=len(token.name) + 200)
         return created
 
     def _latest_expiry(self, caller: Caller | None, role: str) -> float:
@@ -73,7 +73,7 @@ class AccessRegistry:
 
     async def tokens(self) -> list[ApiToken]:
         """Return all tokens, oldest first."""
-        await self._coordinator.read_barrier()
+        await self._coordinator.commands.read_barrier()
         return sorted(
             self._coordinator.replica.state.access.tokens.values(),
             key=lambda each: (each.created_at, each.id),
@@ -81,15 +81,15 @@ class AccessRegistry:
 
     async def revoke(self, id: str) -> None:
         """Revoke a token. Raises `NotFound`."""
-        await self._coordinator.propose(c.RevokeApiToken(id))
+        await self._coordinator.commands.propose(c.RevokeApiToken(id))
 
     async def record_usage(self, ids: list[str]) -> None:
         """Update the time of last use of these tokens."""
-        await self._coordinator.propose(c.ApiTokensUsed(ids), size=16 * len(ids))
+        await self._coordinator.commands.propose(c.ApiTokensUsed(ids), size=16 * len(ids))
 
     async def quotas(self) -> dict[str, Quota]:
         """Return the quotas of the tenants that have their own limits."""
-        await self._coordinator.read_barrier()
+        await self._coordinator.commands.read_barrier()
         return dict(sorted(self._coordinator.replica.state.access.quotas.items()))
 
     async def set_quota(self, tenant: str, quota: Quota, keep: tuple[str, ...]) -> Quota | None:
@@ -98,11 +98,11 @@ class AccessRegistry:
         Below feature level 14, return None: the result equals `quota`, and older nodes expect an empty response.
         """
         if needs_cost_level(quota, keep):
-            self._coordinator.check_level(COST_LEVEL)
-        if self._coordinator.cluster_level() < COST_LEVEL:
-            await self._coordinator.propose(c.SetQuota(tenant, quota))
+            self._coordinator.commands.check_level(COST_LEVEL)
+        if self._coordinator.state.level < COST_LEVEL:
+            await self._coordinator.commands.propose(c.SetQuota(tenant, quota))
             return None
-        await self._coordinator.propose(c.SetQuota(tenant, quota, keep))
+        await self._coordinator.commands.propose(c.SetQuota(tenant, quota, keep))
         return self._coordinator.replica.state.access.quotas.get(tenant, NO_QUOTA)
 
 

@@ -28,7 +28,7 @@ class ConfirmApiTokenRequest(Mutation[None], frozen=True, tag=481):
             raise NotFound(f"there is no API token {self.id!r}; `thaiyyal-node access list` shows the IDs")
         _require_permanent_admin(leader, of_cluster=False)
         if token.suspended:
-            await leader.propose(commands.ConfirmApiToken(self.id))
+            await leader.commands.propose(commands.ConfirmApiToken(self.id))
 
 
 class ConfirmGrantRequest(Mutation[None], frozen=True, tag=482):
@@ -44,7 +44,7 @@ class ConfirmGrantRequest(Mutation[None], frozen=True, tag=482):
             raise NotFound(f"there is no grant {self.id!r}; `thaiyyal-node access grants` shows the IDs")
         _require_permanent_admin(leader, of_cluster=grant.everywhere)
         if grant.suspended:
-            await leader.propose(commands.ConfirmGrant(self.tenant, self.id))
+            await leader.commands.propose(commands.ConfirmGrant(self.tenant, self.id))
 
 
 def _require_permanent_admin(leader: Coordinator, *, of_cluster: bool) -> None:

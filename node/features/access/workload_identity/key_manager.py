@@ -75,7 +75,7 @@ class WorkloadKeyManager:
 
         Raises `NotLeader`, `Unavailable` or `Conflict`.
         """
-        self._coordinator.check_level(WORKLOAD_IDENTITY_LEVEL)
+        self._coordinator.commands.check_level(WORKLOAD_IDENTITY_LEVEL)
         deadline = self._clock() + _WAIT_S
         while self._issuer_state.now is None or not self._is_issuer_reported:
             await self._wait_for_reconcile(deadline)
@@ -85,7 +85,7 @@ class WorkloadKeyManager:
 
     async def signer(self) -> tuple[WorkloadIssuerState, WorkloadPrivateKeys]:
         """Return the issuer state and the active private keys. Raises `NotLeader`, `Unavailable` or `Conflict`."""
-        self._coordinator.check_level(WORKLOAD_IDENTITY_LEVEL)
+        self._coordinator.commands.check_level(WORKLOAD_IDENTITY_LEVEL)
         deadline = self._clock() + _WAIT_S
         while True:
             key = self._issuer_state.now
@@ -131,7 +131,7 @@ class WorkloadKeyManager:
             reconciled_at = loop.time()
 
     async def _reconcile(self) -> None:
-        if self._coordinator.cluster_level() < WORKLOAD_IDENTITY_LEVEL or self._node.watch.leader_id is None:
+        if self._coordinator.state.level < WORKLOAD_IDENTITY_LEVEL or self._node.watch.leader_id is None:
             return
         if not self._is_issuer_reported:
             await self._report_issuer()
@@ -196,7 +196,7 @@ class WorkloadKeyManager:
         }
         expired = [id for id, until in self._retained_until.items() if until < now]
         if expired:
-            await self._coordinator.read_barrier()  # A lagging replica would delete an upcoming key.
+            await self._coordinator.commands.read_barrier()  # A lagging replica would delete an upcoming key.
             for id in expired:
                 if id not in self._required_key_ids():
                     await self._keyring.drop(id)
@@ -275,7 +275,7 @@ class WorkloadKeyManager:
         return ""
 
     async def _propose(self, issuer_state: WorkloadIssuerState) -> None:
-        await self._coordinator.propose(
+        await self._coordinator.commands.propose(
             SetWorkloadIssuerState(issuer_state), size=1200 * len(issuer_state.published())
         )
         log.info(
@@ -304,7 +304,7 @@ class WorkloadKeyManager:
 
     async def _on_fetch(self, caller: str, payload: bytes) -> bytes:
         """Return the private keys whose ID is in `payload`, if the caller is a voter and not a witness."""
-        await self._coordinator.read_barrier()
+        await self._coordinator.commands.read_barrier()
         if caller not in self._voters():
             raise Forbidden(
                 f"{caller} has no vote, or is a witness, so it is not given the keys of steps' names"

@@ -55,7 +55,7 @@ class RotateWorkloadKeysRequest(Mutation[None], frozen=True, tag=167):
     at_once: bool
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
-        await leader.propose(state.RotateWorkloadKeys(self.at_once))
+        await leader.commands.propose(state.RotateWorkloadKeys(self.at_once))
 
 
 class ReportWorkloadIssuer(Mutation[None], frozen=True, tag=168):
@@ -65,13 +65,13 @@ class ReportWorkloadIssuer(Mutation[None], frozen=True, tag=168):
     node: str
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
-        await leader.read_barrier()
+        await leader.commands.read_barrier()
         issuer_state = state.get_issuer_state(leader.state)
         if self.node in ("", issuer_state.issuer_node) and (self.issuer, self.node) != (
             issuer_state.issuer,
             issuer_state.issuer_node,
         ):
             voter = Caller("a voter at its start", CLUSTER, "", "node")
-            await leader.propose(
+            await leader.commands.propose(
                 state.SetWorkloadIssuer(self.issuer, self.node), size=len(self.issuer), caller=voter
             )

@@ -108,7 +108,7 @@ class WorkloadCredentialSigner:
     async def _confirm_leading(self) -> None:
         """Confirm leadership, because a deposed leader may unknowingly have stale policies and keys."""
         if self._coordinator.is_leading:
-            await self._coordinator.read_barrier()
+            await self._coordinator.commands.read_barrier()
         if not self._coordinator.is_leading:
             raise NotLeader(f"{self._node.node_id} does not lead; nothing was signed")
 

@@ -45,7 +45,7 @@ class PutImportedLogMutation(Mutation[ImportedLog], frozen=True, tag=370):
             self.converted.part.tenant,
             leader.settings.analytics_bytes_max // limits.LOGS_SHARE,
         )
-        log: ImportedLog = await leader.propose(
+        log: ImportedLog = await leader.commands.propose(
             state.PutImportedLog(
                 tenant, self.name, self.converted, self.node, resolve_actor()[0], self.replaces, bytes_max
             )
@@ -63,7 +63,7 @@ class DeleteImportedLogMutation(Mutation[str], frozen=True, tag=371):
     async def execute(self, leader: Coordinator, in_doubt: bool) -> str:
         leader.authorizer.check_workflow(LOG_PREFIX + self.name)
         try:
-            log: ImportedLog = await leader.propose(state.DeleteImportedLog(self.tenant, self.name))
+            log: ImportedLog = await leader.commands.propose(state.DeleteImportedLog(self.tenant, self.name))
         except NotFound:
             if in_doubt:
                 return ""

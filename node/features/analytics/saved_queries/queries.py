@@ -110,7 +110,7 @@ class PutSavedQueryMutation(Mutation[SavedQuery], frozen=True, tag=362):
                 "not read all of them; put the SQL into the panel of a dashboard, or ask somebody who may"
             )
         command = state.PutSavedQuery(self.tenant, self.name, self.sql, self.about, resolve_actor()[0])
-        saved: SavedQuery = await leader.propose(command, size=len((self.sql + self.about).encode()))
+        saved: SavedQuery = await leader.commands.propose(command, size=len((self.sql + self.about).encode()))
         return saved
 
 
@@ -138,7 +138,7 @@ class PutDashboardMutation(Mutation[SavedDashboard], frozen=True, tag=364):
     async def execute(self, leader: Coordinator, in_doubt: bool) -> SavedDashboard:
         command = state.PutDashboard(self.tenant, self.name, self.title, self.panels, resolve_actor()[0])
         size = SavedDashboard(self.title, self.panels, 0, 0.0, "").size
-        saved: SavedDashboard = await leader.propose(command, size=size)
+        saved: SavedDashboard = await leader.commands.propose(command, size=size)
         return saved
 
 
@@ -161,7 +161,7 @@ def _page(
 
 async def _delete(leader: Coordinator, command: Command, in_doubt: bool) -> None:
     try:
-        await leader.propose(command)
+        await leader.commands.propose(command)
     except NotFound:
         if not in_doubt:
             raise

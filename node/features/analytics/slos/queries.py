@@ -131,7 +131,7 @@ class PutSloMutation(Mutation[SloSnapshot], frozen=True, tag=357):
             and leader.state.level >= LEVEL_0_23
             and leader.deferred_starts.takes_over(self.tenant, known.changed_by, by)
         )
-        slo = await leader.propose(state.PutSlo(*key, self.terms, self.notify, by, takes_over))
+        slo = await leader.commands.propose(state.PutSlo(*key, self.terms, self.notify, by, takes_over))
         return _snapshot(leader, [(key, slo)])
 
 
@@ -146,7 +146,7 @@ class DeleteSloMutation(Mutation[None], frozen=True, tag=358):
         if in_doubt and (self.tenant, self.name) not in SLOS.of(leader.state):
             return
         leader.authorizer.check_workflow(_get_visible_slo(leader, (self.tenant, self.name)).terms.workflow)
-        await leader.propose(state.DeleteSlo(self.tenant, self.name))
+        await leader.commands.propose(state.DeleteSlo(self.tenant, self.name))
 
 
 class RecordSloBurnMutation(Mutation[Slo | None], frozen=True, tag=359):
@@ -160,7 +160,7 @@ class RecordSloBurnMutation(Mutation[Slo | None], frozen=True, tag=359):
     id: str
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> Slo | None:
-        slo: Slo | None = await leader.propose(
+        slo: Slo | None = await leader.commands.propose(
             state.RecordSloBurn(self.tenant, self.name, self.as_of, self.standing, self.id)
         )
         return slo
@@ -177,7 +177,9 @@ class RecordSloQuietMutation(Mutation[bool], frozen=True, tag=360):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> bool:
         return bool(
-            await leader.propose(state.RecordSloQuiet(self.tenant, self.name, self.as_of, self.terms))
+            await leader.commands.propose(
+                state.RecordSloQuiet(self.tenant, self.name, self.as_of, self.terms)
+            )
         )
 
 
@@ -192,7 +194,7 @@ class RecordSloNotificationMutation(Mutation[None], frozen=True, tag=361):
     problem: str
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
-        await leader.propose(
+        await leader.commands.propose(
             state.RecordSloNotification(self.tenant, self.name, self.id, self.execution_id, self.problem)
         )
 

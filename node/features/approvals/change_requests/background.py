@@ -308,7 +308,7 @@ async def _erase_ended_keys(leader: Coordinator) -> None:
         if request.encrypted_body and request.is_over(now)
     ]
     if ended:
-        await leader.propose(EraseChangeRequestKeys(ended[:_KEYS_PER_COMMAND]))
+        await leader.commands.propose(EraseChangeRequestKeys(ended[:_KEYS_PER_COMMAND]))
 
 
 async def _shown_body(call: Call, body: bytes) -> bytes:

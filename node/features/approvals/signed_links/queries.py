@@ -43,7 +43,7 @@ class GetSignalLinkTarget(Query[SignedLinkTarget], frozen=True):
     path: tuple[int, ...] | None = None  # the loop path, if the link is bound to one round of an approval
 
     async def execute(self, leader: Coordinator) -> SignedLinkTarget:
-        x, _ = await leader.live_or_ended(self.execution_id)
+        x, _ = await leader.executions.live_or_ended(self.execution_id)
         return SignedLinkTarget(
             x.tenant,
             "nothing" if x.status else _accepted_input(leader, x, self.signal, self.path),
@@ -61,7 +61,7 @@ class GetApprovalLinkTarget(Query[SignedLinkTarget], frozen=True):
     path: tuple[int, ...] = ()
 
     async def execute(self, leader: Coordinator) -> SignedLinkTarget:
-        x, _ = await leader.live_or_ended(self.execution_id)
+        x, _ = await leader.executions.live_or_ended(self.execution_id)
         each = next((one for one in leader.signal_steps.awaited(x.plan) or () if one.step == self.step), None)
         if x.status or x.ending or each is None:
             return SignedLinkTarget(x.tenant, "nothing", bool(x.key_rows))

@@ -176,7 +176,7 @@ class EvidenceCollector:
         return msgspec.json.decode(zlib.decompress(row.look), type=StateEvidence) if row is not None else None
 
     async def _store_evidence(self, state_evidence: StateEvidence) -> None:
-        if not self._extent.is_over or self._leader.cluster_level() < COMPLIANCE_LEVEL:
+        if not self._extent.is_over or self._leader.state.level < COMPLIANCE_LEVEL:
             return
         packed = await asyncio.to_thread(zlib.compress, msgspec.json.encode(state_evidence))
         caller = current_caller()
@@ -184,7 +184,7 @@ class EvidenceCollector:
             caller = replace(caller, tenant=self._period.tenant)
         if len(packed) <= state.evidence_bytes_max:
             with suppress(Conflict):  # Another report stored it first, or the table is full.
-                await self._leader.propose(
+                await self._leader.commands.propose(
                     state.StoreStateEvidence(*self._key, packed), size=len(packed), caller=caller
                 )
 

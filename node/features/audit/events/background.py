@@ -78,4 +78,4 @@ async def record_expired_tokens(leader: Coordinator, node_id: str) -> None:
     for token in [token for token in tokens if token.expires_at <= now and token.id not in recorded]:
         node = Caller(f"node:{node_id}", CLUSTER if token.tenant == ALL_TENANTS else token.tenant, "", "node")
         about = f"ended {datetime.fromtimestamp(token.expires_at, UTC):%F %T} UTC"
-        await leader.propose(ExpireApiToken(token.id, about), caller=node)
+        await leader.commands.propose(ExpireApiToken(token.id, about), caller=node)

@@ -32,13 +32,13 @@ class ReportNodeSettings(Mutation[None], frozen=True, tag=250):
             raise RequestInvalid(
                 f"a node tells {SETTINGS_MAX} settings of {TEXT_CHARS_MAX} characters each at most"
             )
-        await leader.read_barrier()
+        await leader.commands.read_barrier()
         node = Caller(f"node:{self.node}", CLUSTER, "", "node")
         before = state.recorded_settings(leader.state, self.node)
-        is_initial = not before and leader.cluster_level() >= LEVEL_0_23
+        is_initial = not before and leader.state.level >= LEVEL_0_23
         for changed in batch_setting_changes(before, self.settings):
             command = state.RecordNodeSettings(self.node, changed, is_initial)
-            await leader.propose(command, size=len(repr(changed)), caller=node)
+            await leader.commands.propose(command, size=len(repr(changed)), caller=node)
 
 
 def batch_setting_changes(before: dict[str, str], after: dict[str, str]) -> Iterator[dict[str, str]]:

@@ -98,7 +98,7 @@ class SegmentArchiver:
                 except SegmentUnreadable:
                     await self._write_ahead(segment.number)
                     raise
-                await self._coordinator.propose(
+                await self._coordinator.commands.propose(
                     RecordArchiveProgress(replace(progress, written=segment.number), has_records)
                 )
             await self._write_stamps()
@@ -227,7 +227,9 @@ class SegmentArchiver:
             ):
                 await self.folder.put(self.folder.name_of(segment, STAMP), stamp)
             await asyncio.sleep(0)
-        await self._coordinator.propose(RecordArchiveProgress(replace(progress, stamps_written=up_to), False))
+        await self._coordinator.commands.propose(
+            RecordArchiveProgress(replace(progress, stamps_written=up_to), False)
+        )
 
 
 async def _verify_copy(source: SegmentSource, segment: AuditSegment) -> None:

@@ -66,7 +66,9 @@ class CertificateAuthorityTracker:
         """Replicate the CAs seen here, then return the files of all CAs by fingerprint. Runs on the leader."""
         for name in self._unreplicated():
             text = msgspec.json.encode(self._seen[name])
-            await self._coordinator.propose(StoreAuthority(self._cluster, name, text), size=len(text))
+            await self._coordinator.commands.propose(
+                StoreAuthority(self._cluster, name, text), size=len(text)
+            )
         known = AUTHORITIES.of(self._coordinator.state)
         return {name: row.text for (cluster, name), row in sorted(known.items()) if cluster == self._cluster}
 

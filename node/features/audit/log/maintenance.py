@@ -168,7 +168,7 @@ class AuditMaintenance:
             while True:
                 await until_beat(unless=self._wake)
                 self._wake.clear()
-                if coordinator.cluster_level() < AUDIT_LOG_LEVEL:
+                if coordinator.state.level < AUDIT_LOG_LEVEL:
                     continue
                 now = coordinator.clock.monotonic()
                 for name, job in self.jobs.items():
@@ -225,7 +225,7 @@ class AuditMaintenance:
 
     async def _record_status_changes(self) -> None:
         while changes := self._status_changes():
-            await self.coordinator.propose(changes[0], caller=self._node_caller)
+            await self.coordinator.commands.propose(changes[0], caller=self._node_caller)
 
 
 def _redact_url(address: str) -> str:

@@ -170,7 +170,7 @@ class ExportHistory(Query[AuditExportChunk], frozen=True, tag=3):
     hash: Plain = b""
 
     async def execute(self, leader: Coordinator) -> AuditExportChunk:
-        x, plan = await leader.live_or_ended(self.execution_id)
+        x, plan = await leader.executions.live_or_ended(self.execution_id)
         if x.status and not self.after:
             await _compare_with_other_voter(leader, x)
         chain = f"execution:{x.id}"
@@ -196,7 +196,7 @@ class ProveAuditRecord(Query[Plain], frozen=True, tag=4):
     tenant: str | None
 
     async def execute(self, leader: Coordinator) -> Plain:
-        leader.check_level(AUDIT_LOG_LEVEL)
+        leader.commands.check_level(AUDIT_LOG_LEVEL)
         return msgspec.json.encode(await build_inclusion_proof(leader, self.number, self.tenant))
 
 
@@ -218,7 +218,7 @@ class FinalizeAuditSegment(Mutation[SegmentStatement], frozen=True, tag=229):
     feature_level = AUDIT_LOG_LEVEL
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> SegmentStatement:
-        await leader.propose(RecordFinalizeRequest())
+        await leader.commands.propose(RecordFinalizeRequest())
         return build_statement(await get_audit_maintenance(leader).finalize_open_segment())
 
 
@@ -231,7 +231,7 @@ class RecordAuditCalls(Mutation[None], frozen=True, tag=80):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         node = Caller(f"node:{self.node}", CLUSTER, "", "node")
-        await leader.propose(
+        await leader.commands.propose(
             c.ReportCalls(self.node, self.calls), size=_CALL_BYTES * len(self.calls), caller=node
         )
 

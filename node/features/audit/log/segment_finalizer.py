@@ -72,7 +72,9 @@ class SegmentFinalizer:
                 return False
             self._missed_at = now
             await self._log.verify_chain_from(found.start, await self._log.head(is_patient=True))
-            await coordinator.propose(AddFinalizedSegment(missing := _missing_segment(before, found.start)))
+            await coordinator.commands.propose(
+                AddFinalizedSegment(missing := _missing_segment(before, found.start))
+            )
             await self._drop([missing])
             return True
         if head.number <= before.last:
@@ -95,7 +97,7 @@ class SegmentFinalizer:
                 await self._log.verify_chain_from(ChainPosition(segment.last, segment.hash), head)
         except SegmentDamaged as error:
             raise report_corruption(f"the audit log cannot be sealed: {error}") from None
-        await coordinator.propose(AddFinalizedSegment(segment))
+        await coordinator.commands.propose(AddFinalizedSegment(segment))
         return True
 
     # ---- lost segments -------------------------------------------------------------------------------------
@@ -122,7 +124,7 @@ class SegmentFinalizer:
         for segment in reversed(self._restored_segments()):
             await self._log.finalized.use(segment, lambda copy: copy.check())
             command = RestoreSegment(segment.number, f"{segment.first}-{segment.last}")
-            await self._coordinator.propose(command, caller=self._node_caller)
+            await self._coordinator.commands.propose(command, caller=self._node_caller)
         for first in sorted({min(segments.unarchived, default=0), *self._disk.unobtainable}):
             lost: list[AuditSegment] = []
             while len(lost) < _DROPPED_MAX and first + len(lost) in segments.unarchived:
@@ -156,7 +158,7 @@ class SegmentFinalizer:
 
     async def _drop(self, lost: list[AuditSegment]) -> None:
         records = f"{lost[0].first}-{lost[-1].last}" if self._is_premature_loss(lost[0]) else ""
-        await self._coordinator.propose(
+        await self._coordinator.commands.propose(
             DropSegments(lost[0].number, lost[-1].number, records), caller=self._node_caller
         )
         self._loss_checked_at = float("-inf")

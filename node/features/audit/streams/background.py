@@ -237,7 +237,7 @@ class AuditStreamManager(BackgroundService):
                 continue
             since, caller = feed.failing_since, Caller(NODE_SUBJECT, key[0], "", "")
             if stream.down_since and feed.has_succeeded:
-                await leader.propose(RecordStreamHealth(*key, 0.0), caller=caller)
+                await leader.commands.propose(RecordStreamHealth(*key, 0.0), caller=caller)
                 log.info(
                     "a stream is up again", extra={"event": "audit.stream_up", "stream": stream_label(key)}
                 )
@@ -245,7 +245,7 @@ class AuditStreamManager(BackgroundService):
                 not stream.down_since and 0 < since <= leader.cluster_clock.now() - self._timing.down_after_s
             ):
                 fields = {"event": "audit.stream_down", "stream": stream_label(key), "error": feed.problem}
-                await leader.propose(RecordStreamHealth(*key, since, feed.problem), caller=caller)
+                await leader.commands.propose(RecordStreamHealth(*key, since, feed.problem), caller=caller)
                 log.warning("a stream is down; it is tried again", extra=fields)
 
     async def _commit_progress(self, leader: Coordinator) -> None:
@@ -255,7 +255,7 @@ class AuditStreamManager(BackgroundService):
             for key, running in self._running.items()
             if key in streams and streams[key].progress != running.feed.confirmed
         ]
-        for outcome in await asyncio.gather(*map(leader.propose, moves), return_exceptions=True):
+        for outcome in await asyncio.gather(*map(leader.commands.propose, moves), return_exceptions=True):
             if isinstance(outcome, BaseException):
                 raise outcome
 

@@ -56,7 +56,7 @@ class PutAuditStreamRequest(Mutation[StreamView], frozen=True, tag=230):
     since: float | None = None
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> StreamView:
-        leader.check_level(AUDIT_LOG_LEVEL)
+        leader.commands.check_level(AUDIT_LOG_LEVEL)
         manager, spec = get_stream_manager(leader), self.spec
         try:
             manager.url_settings(spec)
@@ -112,7 +112,7 @@ async def _propose(
     manager, caller = get_stream_manager(leader), current_caller()
     if caller is not None and command.owner and not caller.carries:
         caller = replace(caller, tenant=command.owner)
-    await leader.propose(command, caller=caller)
+    await leader.commands.propose(command, caller=caller)
     manager.wake()
 
 

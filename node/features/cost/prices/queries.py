@@ -48,7 +48,7 @@ class SetPricesMutation(Mutation[PricesView], frozen=True, tag=381):
     async def execute(self, leader: Coordinator, in_doubt: bool) -> PricesView:
         size = len(msgspec.msgpack.encode(self.prices))
         return _view(
-            leader, await leader.propose(state.SetPrices(self.prices, resolve_actor()[0]), size=size)
+            leader, await leader.commands.propose(state.SetPrices(self.prices, resolve_actor()[0]), size=size)
         )
 
 

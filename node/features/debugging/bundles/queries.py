@@ -44,13 +44,13 @@ class GetBundle(Query[BundleExportResponse], frozen=True):
     async def execute(self, leader: Coordinator) -> BundleExportResponse:
         from node.features.debugging.bundles.format.job import ExportBundleJob  # most nodes never make one
 
-        leader.check_level(RecordExport.feature_level)
+        leader.commands.check_level(RecordExport.feature_level)
         made, _, on_record = await leader.singleton(RecordingJobPool).compute(
             ExportBundleJob(self.execution_id, self.values)
         )
         try:
             for about in _audit_details(self.values, len(made.ids) - 1, with_logs=self.with_logs):
-                await leader.propose(RecordExport(self.execution_id, about), size=len(about))
+                await leader.commands.propose(RecordExport(self.execution_id, about), size=len(about))
         except (Overloaded, StorageFull) as error:
             raise Unavailable(f"it cannot be recorded that you export this: {error.message}") from None
         return BundleExportResponse(made.file, made.ids, on_record)

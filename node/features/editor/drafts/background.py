@@ -41,4 +41,4 @@ class DraftExpiryService(BackgroundService):
             return
         expired = DRAFTS.of(leader.state).expired(leader.cluster_clock.now(), leader.state.limits.drafts)
         for tenant in dict.fromkeys(tenant for tenant, _ in expired):
-            await leader.propose(ExpireDrafts(tenant))
+            await leader.commands.propose(ExpireDrafts(tenant))

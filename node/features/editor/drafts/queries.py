@@ -109,7 +109,7 @@ class PutDraftMutation(Mutation[DraftView], frozen=True, tag=163):
         command = state.PutDraft(
             self.tenant, self.id, self.person, self.revision, self.replaces, self.about, self.content
         )
-        return _view(leader, self.id, await leader.propose(command, size=len(self.content)))
+        return _view(leader, self.id, await leader.commands.propose(command, size=len(self.content)))
 
 
 class DiscardDraftMutation(Mutation[None], frozen=True, tag=164):
@@ -128,7 +128,7 @@ class DiscardDraftMutation(Mutation[None], frozen=True, tag=164):
             if in_doubt:
                 return
             raise
-        await leader.propose(state.DiscardDraft(self.tenant, self.id, self.person, self.revisions))
+        await leader.commands.propose(state.DiscardDraft(self.tenant, self.id, self.person, self.revisions))
 
 
 def _check_access(leader: Coordinator, workflow_id: str) -> None:

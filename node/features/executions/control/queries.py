@@ -50,10 +50,10 @@ class CancelExecution(Mutation[ExecutionView], frozen=True, tag=1):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ExecutionView:
         try:
-            return await leader.cancel(self.execution_id, reason=self.reason)
+            return await leader.operations.cancel(self.execution_id, reason=self.reason)
         except Conflict:
             if in_doubt:
-                view = await leader.view_of(self.execution_id)
+                view = await leader.executions.view_by_id(self.execution_id)
                 if view.status == "cancelled":
                     return view
             raise
@@ -77,4 +77,4 @@ async def operate(
     """Fork an execution, or apply any other operation with `Coordinator.operate`."""
     if isinstance(operation, ForkOperation):
         return await fork(leader, execution_id, operation, key)
-    return await leader.operate(execution_id, operation, key=key)
+    return await leader.operations.execute(execution_id, operation, key=key)

@@ -54,14 +54,14 @@ _SLOW_PERCENTILES: Final = (99, 95, 90)
 
 async def explain_execution(coordinator: Coordinator, execution_id: str) -> ExecutionExplanation:
     """Explain the execution's current status. Raises NotFound."""
-    x = coordinator._live(execution_id)
+    x = coordinator.executions.live(execution_id)
     if x is None:
-        x, plan = await coordinator._ended(execution_id)
+        x, plan = await coordinator.executions.ended(execution_id)
         why, program = _explain_ended(x), Program(plan)
         if why.to_change and (problem := why_writes_would_repeat(coordinator.state, x, program)):
             why = replace(why, to_change=problem)
     else:
-        state, status = coordinator.state, status_of(x, coordinator._is_running)
+        state, status = coordinator.state, status_of(x, coordinator.executions.is_running)
         why, program = (
             _explain_live(state, x, LeaderView(coordinator), status),
             state.definitions[x.plan].program,

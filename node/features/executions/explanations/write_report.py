@@ -63,7 +63,7 @@ async def report_writes(
             break
         parent_id, link, is_continued, root_step = children.popleft()
         try:
-            child, plan = await coordinator.live_or_ended(link.execution_id)
+            child, plan = await coordinator.executions.live_or_ended(link.execution_id)
         except (NotFound, Forbidden):  # It has expired, or the caller may not read it.
             if link.may_be_in_doubt and link.execution_id not in coordinator.state.executions:
                 writes.append(

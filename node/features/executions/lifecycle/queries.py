@@ -31,7 +31,7 @@ class GetExecutionWithInputs(Query[ExecutionWithInputs], frozen=True):
     steps: bool = False
 
     async def execute(self, leader: Coordinator) -> ExecutionWithInputs:
-        x, _ = await leader.live_or_ended(self.execution_id)
+        x, _ = await leader.executions.live_or_ended(self.execution_id)
         return ExecutionWithInputs(
-            await leader.get(self.execution_id, steps=self.steps, stale=True), x.context
+            await leader.executions.get(self.execution_id, steps=self.steps, stale=True), x.context
         )

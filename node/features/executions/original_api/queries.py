@@ -19,7 +19,7 @@ class ListHttpClients(Query[dict[str, Plain]], frozen=True):
     allowed_callers = "any node"
 
     async def execute(self, leader: Coordinator) -> dict[str, bytes]:
-        return leader.named_clients()
+        return leader.cluster.named_clients()
 
 
 class RegisterHttpClient(Mutation[None], frozen=True, tag=5):
@@ -31,7 +31,7 @@ class RegisterHttpClient(Mutation[None], frozen=True, tag=5):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         try:
-            await leader.set_named_client(self.name, self.spec, only_new=True)
+            await leader.cluster.set_named_client(self.name, self.spec, only_new=True)
         except Conflict:
-            if not in_doubt or leader.named_clients().get(self.name) != self.spec:
+            if not in_doubt or leader.cluster.named_clients().get(self.name) != self.spec:
                 raise

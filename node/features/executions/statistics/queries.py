@@ -46,8 +46,8 @@ class GetExecutionDefinition(Query[ExecutionDefinitionView], frozen=True, tag=1)
     execution_id: str
 
     async def execute(self, leader: Coordinator) -> ExecutionDefinitionView:
-        x = await leader.execution(self.execution_id)
-        return ExecutionDefinitionView(await leader.fetch_plan(x.plan), x.context)
+        x = await leader.executions.find(self.execution_id)
+        return ExecutionDefinitionView(await leader.definitions.fetch_plan(x.plan), x.context)
 
 
 class GetStatistics(Query[ExecutionStatistics], frozen=True, tag=2):

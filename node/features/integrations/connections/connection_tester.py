@@ -92,7 +92,7 @@ class ConnectionTester:
     async def _on_everywhere(self, caller: str, payload: bytes) -> bytes:
         leader, tenant = self._node.coordinator, msgpack.decode(payload, type=ConnectionTestRequest).tenant
         assert leader is not None
-        await leader.read_barrier()
+        await leader.commands.read_barrier()
         nodes = sorted(id for id, worker in leader.leader.scheduler.workers.items() if worker.slots > 0)
         is_own_full = self._running.count(tenant) >= tests_max
         if is_own_full or len(self._running) >= all_tests_max:

@@ -89,7 +89,9 @@ class PutConnectionMutation(Mutation[None], frozen=True, tag=340):
         command = state.PutConnection(
             self.tenant, self.name, self.connection, self.credentials, self.instead_of, self.changed
         )
-        await leader.propose(command, size=len(self.connection.written) + len(self.credentials or b""))
+        await leader.commands.propose(
+            command, size=len(self.connection.written) + len(self.credentials or b"")
+        )
 
 
 class DeleteConnectionMutation(Mutation[None], frozen=True, tag=341):
@@ -101,7 +103,7 @@ class DeleteConnectionMutation(Mutation[None], frozen=True, tag=341):
     force: bool
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
-        await leader.read_barrier()
+        await leader.commands.read_barrier()
         _reject_file_client(leader, self.tenant, self.name)
         if not self.force and (self.tenant, "connection", self.name) in leader.state.vault.rows:
             users = (await _users_of(leader, self.tenant, [self.name]))[self.name]
@@ -114,7 +116,7 @@ class DeleteConnectionMutation(Mutation[None], frozen=True, tag=341):
                     f"the connection {self.name} is used by {who}; change these first, or remove it with --force"
                 )
         try:
-            await leader.propose(state.DeleteConnection(self.tenant, self.name))
+            await leader.commands.propose(state.DeleteConnection(self.tenant, self.name))
         except NotFound:
             if not in_doubt:
                 raise
@@ -132,7 +134,9 @@ class AllowConnectionMutation(Mutation[None], frozen=True, tag=342):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         _reject_file_client(leader, self.tenant, self.name)
-        await leader.propose(state.AllowConnection(self.tenant, self.name, self.add, self.remove, self.stamp))
+        await leader.commands.propose(
+            state.AllowConnection(self.tenant, self.name, self.add, self.remove, self.stamp)
+        )
 
 
 def file_client_error(name: str) -> RequestInvalid:

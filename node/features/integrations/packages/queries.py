@@ -96,7 +96,7 @@ class AddPackageMutation(Mutation[None], frozen=True, tag=330):
     replaces: str
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
-        await leader.propose(state.AddPackage(self.row, self.replaces), size=len(encode(self.row)))
+        await leader.commands.propose(state.AddPackage(self.row, self.replaces), size=len(encode(self.row)))
 
 
 class RemovePackageMutation(Mutation[None], frozen=True, tag=331):
@@ -110,7 +110,7 @@ class RemovePackageMutation(Mutation[None], frozen=True, tag=331):
         if self.drops_versions:
             await _drop_versions(leader, self.pin)
         try:
-            await leader.propose(state.RemovePackage(self.pin))
+            await leader.commands.propose(state.RemovePackage(self.pin))
         except NotFound:
             if not in_doubt:
                 raise
@@ -128,7 +128,7 @@ async def _drop_versions(leader: Coordinator, pin: str) -> None:
             f"{each.who} starts by its number: delete or end that first"
         )
     for key in to_drop:
-        await leader.propose(state.DropVersionsWith(pin, key))
+        await leader.commands.propose(state.DropVersionsWith(pin, key))
 
 
 def _node_status(leader: Coordinator, id: str, pin: str) -> PackageNodeStatus:

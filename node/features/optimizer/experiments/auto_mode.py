@@ -38,7 +38,7 @@ async def advance(leader: Coordinator, key: str, *, may_start: bool) -> None:
     caller, why, is_permanent = check_auto_mode(leader, key, row.auto)
     if is_permanent:
         command = SetAutoMode(key, "", None, why[: lifecycle.TEXT_CHARS])
-        await leader.propose(command, size=len(why), caller=Caller(NODE_SUBJECT, tenant, "", ""))
+        await leader.commands.propose(command, size=len(why), caller=Caller(NODE_SUBJECT, tenant, "", ""))
         log_fields = {"event": "optimizing.auto_off", "tenant": tenant, "workflow": id, "why": why}
         log.warning("suggestions are not tried by themselves any more", extra=log_fields)
     elif caller is not None and may_start and (numbers := next_round(leader, key)):
@@ -46,7 +46,7 @@ async def advance(leader: Coordinator, key: str, *, may_start: bool) -> None:
             (numbers,), DEFAULT_TERMS, row.auto.caller, "", True, leader.cluster_clock.now()
         )
         start_command = StartExperiment(key, "", experiment)
-        await leader.propose(start_command, size=len(encode(start_command)), caller=caller)
+        await leader.commands.propose(start_command, size=len(encode(start_command)), caller=caller)
 
 
 def next_round(leader: Coordinator, key: str) -> tuple[int, ...]:

@@ -116,14 +116,14 @@ class DataFlowAnalyzer:
 
     async def _compiled(self, name: bytes) -> CompiledDefinition:
         """Compile a plan, even if its packages were since removed or added again with different steps."""
-        leader, payload = self._leader, await self._leader.fetch_plan(name)
+        leader, payload = self._leader, await self._leader.definitions.fetch_plan(name)
         try:
-            return await leader._definitions.compiled(payload, name)
+            return await leader.definition_cache.compiled(payload, name)
         except (Conflict, RequestInvalid):
             control = await leader.stores.read_history(lambda history: history.control(name))
             if control is None or not pins_in(payload):
                 raise
-        return await leader._definitions.compile_with_placeholders(payload, decode_control(control))
+        return await leader.definition_cache.compile_with_placeholders(payload, decode_control(control))
 
     async def current_plan(self, workflow: str) -> Plan | None:
         """Return the plan of the live version, or else of the newest. Return None if the workflow is not

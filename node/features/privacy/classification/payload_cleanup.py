@@ -45,7 +45,7 @@ async def advance_payload_cleanup(
 
     Raises Unavailable, and any error from proposing a command.
     """
-    await leader.read_barrier()
+    await leader.commands.read_barrier()
     started_at = min(started_at, leader.cluster_clock.now()) if after else leader.cluster_clock.now()
     if not _replaced_before(leader, tenant, started_at, 1):
         return PayloadCleanupProgress(started_at, None)
@@ -53,7 +53,7 @@ async def advance_payload_cleanup(
         named = {name for _, record in rows for name in _REFERENCE.findall(record)}
         needed = sorted(name for name in named if (tenant, name) in REPLACED_PAYLOADS.of(leader.state))
         if needed:
-            await leader.propose(
+            await leader.commands.propose(
                 RetainReplacedPayloads(tenant, started_at, needed), size=HASH_BYTES * len(needed)
             )
         return PayloadCleanupProgress(started_at, rows[-1][0], len(needed))
@@ -61,7 +61,9 @@ async def advance_payload_cleanup(
     return PayloadCleanupProgress(
         started_at,
         after,
-        await leader.propose(DropReplacedPayloads(tenant, started_at, names), size=HASH_BYTES * len(names)),
+        await leader.commands.propose(
+            DropReplacedPayloads(tenant, started_at, names), size=HASH_BYTES * len(names)
+        ),
     )
 
 

@@ -80,7 +80,7 @@ class PutClassificationMutation(Mutation[ClassificationView], frozen=True, tag=2
             await _check_names(analyzer, self.workflow, marks, plan)
             analysis = await analyzer.analyze(plan, marks)
             marks = replace(marks, hosts=analysis.data_flow.hosts)
-        await leader.propose(
+        await leader.commands.propose(
             state.PutClassification(self.tenant, self.workflow, marks), size=len(repr(marks))
         )
         return ClassificationView(marks, classification_warnings(self.workflow, marks, analysis))
@@ -112,7 +112,7 @@ class DeleteClassificationMutation(Mutation[None], frozen=True, tag=211):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         try:
-            await leader.propose(state.DeleteClassification(self.tenant, self.workflow))
+            await leader.commands.propose(state.DeleteClassification(self.tenant, self.workflow))
         except NotFound:
             if not in_doubt:
                 raise
@@ -131,7 +131,7 @@ class GetDataFlow(Query[Plain], frozen=True, tag=2):
     version: VersionPin
 
     async def execute(self, leader: Coordinator) -> Plain:
-        found = leader.get_workflow(self.workflow, self.version)
+        found = leader.workflows.get(self.workflow, self.version)
         analyzer = DataFlowAnalyzer(leader, self.tenant)
         stored = analyzer.stored_classification(self.workflow)
         analysis = await analyzer.analyze(

@@ -194,7 +194,7 @@ class ErasureService(BackgroundService):
         standby = sorted(set(replica_nodes(state)) - self._node.learners())
         for id in [id for id in standby if members[id].up and not scrub.has_confirmed(id, number)]:
             if await self._has_no_keys(id):
-                await self._coordinator.propose(c.ConfirmScrub(id, number, has_no_keys=True))
+                await self._coordinator.commands.propose(c.ConfirmScrub(id, number, has_no_keys=True))
 
     async def _has_no_keys(self, node_id: str) -> bool:
         try:

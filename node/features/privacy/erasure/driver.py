@@ -64,7 +64,7 @@ class ErasureDriver:
         if (nodes := replica_nodes(leader.state)) != self._replica_nodes:
             erasures = ERASURES.of(leader.state)
             if any(set(nodes).difference(erasures[key].nodes) for key in erasures.unfinished):
-                await leader.propose(c.RecordReplicaNodes())
+                await leader.commands.propose(c.RecordReplicaNodes())
             self._replica_nodes = nodes
         pause_s = sum([check.rows + 1 for check in self._last_checks.values()]) / _ROWS_PER_S
         for key in list(ERASURES.of(leader.state).unfinished):
@@ -75,7 +75,7 @@ class ErasureDriver:
                     await (self._erase if erasure.status == OPEN else self._unblock_rows)(key, erasure)
                 await asyncio.sleep(0)
         if 0.0 < SCRUBS.of(leader.state).last.due <= leader.cluster_clock.now():
-            await leader.propose(c.StartScrub())
+            await leader.commands.propose(c.StartScrub())
         for key in list(ERASURES.of(leader.state).unfinished):
             erasure = ERASURES.of(leader.state).get(key)
             if (
@@ -113,16 +113,16 @@ class ErasureDriver:
         late = [(x.id, row) for x, row in survey.live if self._deadline(erasure, x) <= now]
         for start in range(0, len(late), ROWS_PER_BATCH):
             batch = late[start : start + ROWS_PER_BATCH]
-            await leader.propose(c.TerminateForErasure(*key, batch), size=64 * len(batch))
+            await leader.commands.propose(c.TerminateForErasure(*key, batch), size=64 * len(batch))
         if late:
             survey = await survey_subject(leader, erasure.subject, takes_shared=erasure.takes_shared)
         await self._propose_rows(key, survey.to_bar + survey.erasable)
         if len(survey.erasable) == survey.found.rows:
-            await leader.propose(c.ForgetSubject(*key, OPEN))
+            await leader.commands.propose(c.ForgetSubject(*key, OPEN))
             return
         blockers = self._blockers(erasure, survey)
         if blockers != ERASURES.of(leader.state).get(key, erasure).left:
-            await leader.propose(c.RecordErasureBlockers(*key, blockers))
+            await leader.commands.propose(c.RecordErasureBlockers(*key, blockers))
         self._last_checks[key] = _LastCheck(conditions, index, now, survey.found.rows - len(survey.erasable))
 
     async def _unblock_rows(self, key: ErasureKey, erasure: Erasure) -> None:
@@ -134,12 +134,12 @@ class ErasureDriver:
                 barred -= set((await survey_subject(self._leader, other.subject, takes_shared=True)).barred)
                 await asyncio.sleep(0)
         await self._propose_rows(key, sorted(barred))
-        await self._leader.propose(c.ForgetSubject(*key, erasure.status))
+        await self._leader.commands.propose(c.ForgetSubject(*key, erasure.status))
 
     async def _propose_rows(self, key: ErasureKey, ids: list[bytes]) -> None:
         start = 0
         while batch := ids[start : start + ROWS_PER_BATCH]:
-            start += await self._leader.propose(c.EraseKeyRows(*key, batch), size=24 * len(batch))
+            start += await self._leader.commands.propose(c.EraseKeyRows(*key, batch), size=24 * len(batch))
 
     def _deadline(self, erasure: Erasure, x: Execution) -> float:
         """Return when the erasure terminates a live execution.
@@ -170,7 +170,7 @@ class ErasureDriver:
         scrub, now = SCRUBS.of(leader.state).last, leader.cluster_clock.now()
         receipt = build_receipt(key, erasure, scrub, replica_nodes(leader.state), now)
         text = sign_receipt(receipt, number, leader.signer(), wall=leader.clock.wall())
-        await leader.propose(
+        await leader.commands.propose(
             c.FinishErasure(tenant, number, text, summary_of(erasure.gone)),
             size=len(text),
             caller=Caller(NODE_SUBJECT, tenant, "", ""),

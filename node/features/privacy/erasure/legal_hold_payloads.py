@@ -33,14 +33,14 @@ async def record_hold_payloads(leader: Coordinator, key: HoldKey, hold: LegalHol
 
     async def propose_batch(*, is_last: bool) -> None:
         batch, found[:] = found[:_HASHES_PER_COMMAND], found[_HASHES_PER_COMMAND:]
-        await leader.propose(
+        await leader.commands.propose(
             AddLegalHoldPayloads(*key, hold.at, batch, is_last), size=HASH_BYTES * len(batch)
         )
 
     if key[0] in leader.state.payloads.bytes_of:
         async for id in _executions(leader, key[0], hold):
             with suppress(NotFound):  # its history has already expired
-                x = await leader.execution(id)
+                x = await leader.executions.find(id)
                 found += x.payloads or () if x.tenant == key[0] else ()
             while len(found) > _HASHES_PER_COMMAND:
                 await propose_batch(is_last=False)

@@ -116,7 +116,9 @@ class PutDataClassMutation(Mutation[ViewObject], frozen=True, tag=180):
     row: DataClass
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ViewObject:
-        await leader.propose(c.PutDataClass(self.tenant, self.name, self.row), size=len(self.row.about))
+        await leader.commands.propose(
+            c.PutDataClass(self.tenant, self.name, self.row), size=len(self.row.about)
+        )
         return _class_object(leader, self.tenant, self.name)
 
 
@@ -129,7 +131,7 @@ class DeleteDataClassMutation(Mutation[None], frozen=True, tag=181):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         if not in_doubt or (self.tenant, self.name) in leader.state.classes:
-            await leader.propose(c.DeleteDataClass(self.tenant, self.name))
+            await leader.commands.propose(c.DeleteDataClass(self.tenant, self.name))
 
 
 def _class_object(leader: Coordinator, tenant: str, name: str) -> ViewObject:
@@ -191,12 +193,14 @@ class PutLegalHoldMutation(Mutation[ViewObject], frozen=True, tag=183):
                 raise NotFound(f"there is no workflow {self.workflow!r}, nor an execution of one")
         rows = await self._rows(leader) if self.execution else ()
         hold = LegalHold(self.why, resolve_actor()[0], 0.0, self.subject, self.workflow, self.execution, rows)
-        stored = await leader.propose(c.PutLegalHold(self.tenant, self.name, hold), size=len(self.why))
+        stored = await leader.commands.propose(
+            c.PutLegalHold(self.tenant, self.name, hold), size=len(self.why)
+        )
         return hold_object(self.name, stored)
 
     async def _rows(self, leader: Coordinator) -> tuple[bytes, ...]:
         with acting_as(None):  # `data:manage` covers the whole tenant
-            x = await leader.execution(self.execution)
+            x = await leader.executions.find(self.execution)
         if x.tenant != self.tenant:
             raise NotFound(f"no execution {self.execution!r} is known")
         return tuple(x.key_rows or ())
@@ -211,7 +215,7 @@ class ReleaseLegalHoldMutation(Mutation[None], frozen=True, tag=184):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         if not in_doubt or (self.tenant, self.name) in leader.state.holds:
-            await leader.propose(c.ReleaseLegalHold(self.tenant, self.name))
+            await leader.commands.propose(c.ReleaseLegalHold(self.tenant, self.name))
 
 
 # ---- erasures -------------------------------------------------------------------------------------------------
@@ -284,7 +288,9 @@ class RequestErasureMutation(Mutation[ViewObject], frozen=True, tag=186):
             if known is not None and known.key == self.key:
                 return _erasure(leader, self.tenant, number)
             with suppress(NotFound):  # another request took that number
-                await leader.propose(c.RequestErasure(self.tenant, number, *arguments), size=len(self.why))
+                await leader.commands.propose(
+                    c.RequestErasure(self.tenant, number, *arguments), size=len(self.why)
+                )
                 return _erasure(leader, self.tenant, number)
         raise Overloaded("many erasures are asked for at once; ask again", limit="erasures_at_once_max")
 
@@ -297,7 +303,7 @@ class WithdrawErasureMutation(Mutation[ViewObject], frozen=True, tag=187):
     number: int
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ViewObject:
-        await leader.propose(c.WithdrawErasure(self.tenant, self.number))
+        await leader.commands.propose(c.WithdrawErasure(self.tenant, self.number))
         return _erasure(leader, self.tenant, self.number)
 
 
@@ -328,7 +334,7 @@ class StartScrubMutation(Mutation[ViewObject], frozen=True, tag=193):
     allowed_callers = "any node"
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ViewObject:
-        await leader.propose(c.StartScrub())
+        await leader.commands.propose(c.StartScrub())
         return scrub_object(leader.state, leader.cluster_clock.now(), scrub_failures_of(leader))
 
 
@@ -352,4 +358,4 @@ class ConfirmScrubMutation(Mutation[None], frozen=True, tag=194):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         if not SCRUBS.of(leader.state).last.has_confirmed(self.node, self.number):
-            await leader.propose(c.ConfirmScrub(self.node, self.number))
+            await leader.commands.propose(c.ConfirmScrub(self.node, self.number))

@@ -79,7 +79,7 @@ class RegionPlanner:
         self, now: ClusterObservation, memory: AutopilotMemory, plans: tuple[str, ...]
     ) -> resilience_report.ResilienceReport:
         """Return the report on regions for operators."""
-        regions = {site_of(member.labels).region for member in self._coordinator.members()}
+        regions = {site_of(member.labels).region for member in self._coordinator.cluster.members()}
         fatal = resilience_report.fatal_now(now, memory)
         named, chosen = self._configured_home(now), self._recorded_home(now)
         reason = "named by --home" if named.region else "it has most work" if chosen else "none is chosen yet"
@@ -100,7 +100,7 @@ class RegionPlanner:
         return chosen if chosen in _eligible_regions(now) else ""
 
     def _configured_home(self, now: ClusterObservation) -> home.ConfiguredHome:
-        sites = (site_of(member.labels) for member in self._coordinator.members())
+        sites = (site_of(member.labels) for member in self._coordinator.cluster.members())
         return home.configured_home(sites, eligible=_eligible_regions(now), chosen=self._recorded_home(now))
 
     async def measure(self, now: ClusterObservation) -> None:
@@ -125,7 +125,7 @@ class RegionPlanner:
     async def update_home(self, now: ClusterObservation, memory: AutopilotMemory) -> None:
         """Record which region is home, if that has changed."""
         rows = self._coordinator.state.regions
-        if rows.drill is not None or self._coordinator.cluster_level() < REGIONS_LEVEL:
+        if rows.drill is not None or self._coordinator.state.level < REGIONS_LEVEL:
             self._work.skip_hour()
             return
         region = self._choose_home(now, memory)
@@ -133,7 +133,7 @@ class RegionPlanner:
             return
         log_fields = {"event": "cluster.home_chosen", "region": region}
         try:
-            await self._coordinator.propose(SetHome(region))
+            await self._coordinator.commands.propose(SetHome(region))
         except ThaiyyalError as error:  # retried at the next check, or by the next leader
             log.info("the home region was not recorded", extra={**log_fields, "reason": error.message})
             return
@@ -146,7 +146,7 @@ class RegionPlanner:
         The first choice waits until the cluster has formed, because it would otherwise depend on the join order.
         """
         at, eligible, chosen = self._clock(), _eligible_regions(now), self._recorded_home(now)
-        members = self._coordinator.members()
+        members = self._coordinator.cluster.members()
         regions = {member.id: site_of(member.labels).region for member in members}
         starts = self._arrivals.by_region(regions) if self._arrivals is not None else Counter()
         slots: Counter[str] = Counter()

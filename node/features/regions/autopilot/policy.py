@@ -127,7 +127,7 @@ class RegionVoterPolicy(VoterPolicy):
 
     def recovery_advice(self, node_id: str, advice: str) -> str:
         """Add a warning that the other regions may still have a quorum, or point to the running drill."""
-        regions = {member.id: site_of(member.labels).region for member in self._coordinator.members()}
+        regions = {member.id: site_of(member.labels).region for member in self._coordinator.cluster.members()}
         drill = self._coordinator.state.regions.drill
         if drill is not None and drill.region == regions.get(node_id):
             return f"A drill of {drill.region} runs, and ends by itself"

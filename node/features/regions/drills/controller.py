@@ -69,7 +69,7 @@ class DrillController:
     async def start(self, region: str, for_s: float, by: str, operation: str) -> Drill:
         """Start a drill if the cluster would survive it. Raises `NotFound`, `Conflict` and proposal errors."""
         leader, node = self._coordinator, self._node
-        await leader.read_barrier()
+        await leader.commands.read_barrier()
         if (earlier := state.drill_of(leader.state, operation)) is not None:
             return earlier
         try:
@@ -78,7 +78,7 @@ class DrillController:
             raise refusal_error(CommandRefused(refused.code, refused.message)) from None
         if not leader.is_leading:
             raise Unavailable("the leader is changing; try again in a moment")
-        members, voters = leader.members(), node.voters()
+        members, voters = leader.cluster.members(), node.voters()
         working = _healthy_members(node) & {member.id for member in members if member.up}
         if why := safety_checks.why_not_survived(region, members, voters, working):
             raise Conflict(f"the cluster would not survive the loss of {region} now: {why}")
@@ -86,7 +86,7 @@ class DrillController:
         command = state.StartDrill(
             region, for_s, by, node.node_id, tuple(sorted(voters)), tuple(sorted(relied_on)), operation
         )
-        task = asyncio.create_task(leader.propose(command), name="begin a drill")
+        task = asyncio.create_task(leader.commands.propose(command), name="begin a drill")
         self._start_tasks.add(task)
         task.add_done_callback(self._on_started)
         return await asyncio.shield(task)  # The drill must run even if the caller disconnects.
@@ -225,7 +225,7 @@ class _DrillSession:
             and site_of(previous_leader.labels).region not in leader.state.regions.drained,
             is_heir_ready=drill.phase == "returning"
             and drill.leader_before in _healthy_members(node)
-            and all(each.id in connected for each in leader.members() if each.up),
+            and all(each.id in connected for each in leader.cluster.members() if each.up),
         )
 
     def _leader_side_effect(self) -> str:
@@ -260,7 +260,7 @@ class _DrillSession:
         if step.propose is None:
             return False
         at = self._time()
-        moved: Drill = await self._leader.propose(step.propose)
+        moved: Drill = await self._leader.commands.propose(step.propose)
         self._confirmed_at = at
         if moved.phase != drill.phase:
             fields = {"region": moved.region, "phase": moved.phase, "reason": moved.reason}
@@ -273,7 +273,7 @@ class _DrillSession:
         A leader that could not commit the end of the drill must not extend the isolation.
         """
         if (at := self._time()) - self._confirmed_at > RENEW_INTERVAL_S / 2:
-            await self._leader.read_barrier()
+            await self._leader.commands.read_barrier()
             if not self._leader.is_leading:  # A follower's barrier is confirmed by another leader.
                 raise Unavailable("this node does not lead any more")
             self._confirmed_at = at

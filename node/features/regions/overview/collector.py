@@ -89,7 +89,7 @@ class RegionCollector:
     async def _handle_request(self, sender: str, payload: bytes) -> bytes:
         leader, distances = self._node.coordinator, self._distances
         assert leader is not None, "only a node with a log is asked"
-        await leader.read_barrier()
+        await leader.commands.read_barrier()
         table = await distances.table()
         if not leader.is_leading:
             raise NotLeader(f"{self.node_id} does not lead any more")
@@ -129,7 +129,7 @@ class RegionCollector:
         if leader is None or not leader.is_leading:
             return figures
         regions, voters = leader.state.regions, self._node.voters()
-        sites = [(member, site_of(member.labels)) for member in leader.members()]
+        sites = [(member, site_of(member.labels)) for member in leader.cluster.members()]
         votes = [
             RegionVote(site.region, member.up, site.is_witness)
             for member, site in sites

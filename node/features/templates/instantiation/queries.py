@@ -35,12 +35,12 @@ class ListTemplateOrigins(Query[tuple[list[WorkflowTemplateOrigin], str | None]]
     cursor: str | None = None
 
     async def execute(self, leader: Coordinator) -> tuple[list[WorkflowTemplateOrigin], str | None]:
-        views, cursor = leader.list_workflows(limit=self.limit, cursor=self.cursor)
+        views, cursor = leader.workflows.page(limit=self.limit, cursor=self.cursor)
         found = []
         for id in [each.id for each in views]:
             await asyncio.sleep(0)  # yield, because a definition can be 10 MiB
             with suppress(NotFound, Forbidden):
-                view = leader.get_workflow(id)
+                view = leader.workflows.get(id)
                 found += _read_origin(id, view.version, bytes(view.payload or b""))
         return found, cursor
 

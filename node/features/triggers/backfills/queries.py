@@ -76,7 +76,7 @@ class PlanBackfill(Query[BackfillView], frozen=True, tag=7):
             if scanned % 200 == 0:
                 await asyncio.sleep(0)
         since = previous_scheduled_time(definition, times[0]) if times else self.first
-        by = leader.caller_names("")[0]
+        by = leader.commands.caller_names("")[0]
         backfill = Backfill(
             self.first,
             last,
@@ -120,7 +120,9 @@ class PutBackfill(Mutation[BackfillView], frozen=True, tag=126):
         schedule = get_authorized_schedule(leader, (self.tenant, self.name))
         leader.authorizer.check_workflow(schedule.workflow, also=Permission.START)
         backfill = replace(self.backfill, left_out=0)
-        row = await leader.propose(commands.PutBackfillCommand(self.tenant, self.name, self.id, backfill))
+        row = await leader.commands.propose(
+            commands.PutBackfillCommand(self.tenant, self.name, self.id, backfill)
+        )
         return BackfillView(self.id, row)
 
 
@@ -136,4 +138,4 @@ class ChangeBackfill(Mutation[BackfillView], frozen=True, tag=127):
     async def execute(self, leader: Coordinator, in_doubt: bool) -> BackfillView:
         get_authorized_schedule(leader, (self.tenant, self.name))
         command = commands.ChangeBackfillCommand(self.tenant, self.name, self.id, self.status)
-        return BackfillView(self.id, await leader.propose(command))
+        return BackfillView(self.id, await leader.commands.propose(command))

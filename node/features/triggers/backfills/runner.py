@@ -97,7 +97,7 @@ class BackfillRunner:
             completed = frozenset() if row.again else await self.completed(id, row)
             step = _next_step(id, row, timetable, completed)
             if isinstance(step, AdvanceBackfill):
-                await self._coordinator.propose(step)
+                await self._coordinator.commands.propose(step)
                 continue
             inputs = schedule.inputs
             if ENCRYPTED_MARKER in inputs:

@@ -172,4 +172,4 @@ class RecordRejectedDelivery(Mutation[None], frozen=True, tag=131):
                 else row.reason,
             )
         command = commands.RecordRejectedDeliveryCommand(self.tenant, self.name, self.id, row)
-        await leader.propose(command, size=len(row.event))
+        await leader.commands.propose(command, size=len(row.event))

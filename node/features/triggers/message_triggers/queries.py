@@ -102,7 +102,7 @@ class GetReadSessionProgress(Query[ReadSessionProgress | None], frozen=True, tag
             return ReadSessionProgress(
                 steps, 0, "the schedule is paused, or has changed", messages=row.messages
             )
-        if (refusal := leader._start_refusal(self.tenant)) is not None:
+        if (refusal := leader.starts.refusal(self.tenant)) is not None:
             return ReadSessionProgress(steps, 0, refusal.message, messages=row.messages)
         definition = definition_of(SCHEDULES.of(state)[key].definition)
         concurrency = definition.body.concurrency
@@ -134,7 +134,7 @@ class OpenReadSession(Mutation[tuple[PartitionLedger, str]], frozen=True, tag=35
         key = self.tenant, self.name, self.partition
         if registry_of(leader).holders.get(key) != self.node:
             raise Conflict(f"{self.node} does not hold it")
-        opened: tuple[PartitionLedger, str] = await leader.propose(
+        opened: tuple[PartitionLedger, str] = await leader.commands.propose(
             commands.OpenReadSessionCommand(*key, self.stamp, self.node)
         )
         return opened
@@ -150,7 +150,7 @@ class AdvanceLedger(Mutation[None], frozen=True, tag=351):
     step: LedgerStep
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
-        await leader.propose(
+        await leader.commands.propose(
             commands.AdvanceLedgerCommand(self.tenant, self.name, self.step), size=len(encode(self.step))
         )
 
@@ -167,7 +167,7 @@ class ReleaseMessages(Mutation[None], frozen=True, tag=352):
     released: int
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
-        await leader.propose(commands.ReleaseMessagesCommand(*msgspec.structs.astuple(self)))
+        await leader.commands.propose(commands.ReleaseMessagesCommand(*msgspec.structs.astuple(self)))
 
 
 class UpdatePartitions(Mutation[None], frozen=True, tag=353):
@@ -181,7 +181,7 @@ class UpdatePartitions(Mutation[None], frozen=True, tag=353):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         command = commands.UpdatePartitionsCommand(*msgspec.structs.astuple(self))
-        await leader.propose(command, size=sum(map(len, self.partitions)))
+        await leader.commands.propose(command, size=sum(map(len, self.partitions)))
 
 
 class SeekTrigger(Mutation[ScheduleView], frozen=True, tag=354):
@@ -200,7 +200,7 @@ class SeekTrigger(Mutation[ScheduleView], frozen=True, tag=354):
         leader.authorizer.check_workflow(schedule.workflow, also=Permission.START)
         if self.at not in ("earliest", "latest"):
             await self._check_position(leader, schedule.definition)
-        await leader.propose(commands.SeekTriggerCommand(*msgspec.structs.astuple(self)))
+        await leader.commands.propose(commands.SeekTriggerCommand(*msgspec.structs.astuple(self)))
         return schedule_view(leader, (self.tenant, self.name), 0)
 
     async def _check_position(self, leader: Coordinator, definition: bytes) -> None:
@@ -258,7 +258,7 @@ class PeekMessages(Query[PeekResult], frozen=True, tag=3):
             raise Conflict(f"no trigger starts {self.name!r}; `schedules next` shows due times")
         leader.authorizer.check_workflow(body.workflow)
         leader.authorizer.check_workflow(body.workflow, also=Permission.START)
-        leader._version(self.tenant, body.workflow, body.version)
+        leader.workflows.version_for_start(self.tenant, body.workflow, body.version)
         trigger, existing = build_trigger(leader, self.tenant, subscription), TRIGGERS.of(state).get(key)
         if existing is not None and get_authorized_schedule(leader, key).definition == self.definition:
             trigger = existing
@@ -289,7 +289,7 @@ class ValidateTriggerInputs(Query[str], frozen=True, tag=4):
 
     async def execute(self, leader: Coordinator) -> str:
         try:
-            await leader.check_inputs(self.tenant, self.workflow, self.version, self.inputs)
+            await leader.workflows.check_inputs(self.tenant, self.workflow, self.version, self.inputs)
         except RequestInvalid as refusal:
             return refusal.message
         return ""
@@ -306,7 +306,7 @@ class GetRejectedMessage(Query[BigValue], frozen=True, tag=5):
     id: str
 
     async def execute(self, leader: Coordinator) -> BigValue:
-        x, _ = await leader.live_or_ended(self.id)
+        x, _ = await leader.executions.live_or_ended(self.id)
         is_own_run = x.tenant == self.tenant and x.starter is not None and x.starter.name == self.name
         if not is_own_run or x.error is None or x.error.code != MESSAGE_REFUSED or x.context is None:
             raise NotFound(f"execution {self.id} is no message that {self.name!r} has refused")

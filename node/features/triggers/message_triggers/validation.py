@@ -27,7 +27,7 @@ PositionPolicy = Literal["", "keep", "forget"]
 
 def build_trigger(leader: Coordinator, tenant: str, subscription: TriggerSubscription) -> MessageTrigger:
     """Validate a subscription and return a new trigger row for it. Raises `RequestInvalid` or `Conflict`."""
-    leader.check_level(PACKAGES_LEVEL)
+    leader.commands.check_level(PACKAGES_LEVEL)
     package = _find_package(leader.state.packages.catalog, subscription)
     described, path = package.triggers[subscription.type], f"when.{subscription.type}"
     if problems := validate_against_schema(described.schema, subscription.fields, path):

@@ -118,7 +118,7 @@ def _is_running(leader: Coordinator, key: MigrationKey) -> bool:
 async def _propose(leader: Coordinator, command: Command) -> None:
     """Propose a command, and pause if that fails. The state shows whether it took effect."""
     try:
-        await leader.propose(command, size=len(encode(command)))
+        await leader.commands.propose(command, size=len(encode(command)))
     except ThaiyyalError:
         await asyncio.sleep(RETRY_S)
 

@@ -74,7 +74,7 @@ class MigrationPreparer:
         both = (definition, self._new)
         try:
             old, new = [
-                await self._leader._definitions.compiled(each.payload, each.plan.hash) for each in both
+                await self._leader.definition_cache.compiled(each.payload, each.plan.hash) for each in both
             ]
         except ThaiyyalError as error:
             return error.message

@@ -79,7 +79,11 @@ class DryRunMigration(Query[MigrationView], frozen=True, tag=1):
                     continue
                 x, versions, inputs = found
                 fit = MigrationFit(
-                    leader.state, x, versions, resend_unknown=row.resend_unknown, runs=leader._is_running
+                    leader.state,
+                    x,
+                    versions,
+                    resend_unknown=row.resend_unknown,
+                    runs=leader.executions.is_running,
                 )
                 check_defaults_visible(x, inputs)
             except CannotMigrate as error:
@@ -135,12 +139,12 @@ class StartMigration(Mutation[MigrationView], frozen=True, tag=320):
     wanted: MigrationRequest
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> MigrationView:
-        await leader.read_barrier()
+        await leader.commands.read_barrier()
         if (own_tenant(), self.id) not in MIGRATIONS.of(leader.state):
             row, _ = await _plan_migration(leader, self.id, self.wanted)
             row = replace(row, total=len(await pending_executions(leader, own_tenant(), row)))
             size = len(row.reason) + sum(map(len, row.executions or ()))
-            await leader.propose(CreateMigration(own_tenant(), row), size=size)
+            await leader.commands.propose(CreateMigration(own_tenant(), row), size=size)
         return _get_view(leader, self.wanted.workflow_id, self.id)
 
 
@@ -153,8 +157,8 @@ class StopMigration(Mutation[MigrationView], frozen=True, tag=321):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> MigrationView:
         _get_view(leader, self.workflow_id, self.id)
-        outcome = f"{leader.caller_names('')[0]} has stopped it"
-        await leader.propose(EndMigration(own_tenant(), self.workflow_id, self.id, outcome))
+        outcome = f"{leader.commands.caller_names('')[0]} has stopped it"
+        await leader.commands.propose(EndMigration(own_tenant(), self.workflow_id, self.id, outcome))
         return _get_view(leader, self.workflow_id, self.id)
 
 
@@ -180,7 +184,9 @@ async def _check_listed_executions(leader: Coordinator, request: MigrationReques
     """
     for id in request.executions or ():
         with suppress(NotFound):
-            if belongs_to_workflow((await leader.live_or_ended(id))[0], own_tenant(), request.workflow_id):
+            if belongs_to_workflow(
+                (await leader.executions.live_or_ended(id))[0], own_tenant(), request.workflow_id
+            ):
                 continue
         raise NotFound(f"workflow {request.workflow_id!r} has no execution {id!r}")
 
@@ -190,10 +196,10 @@ async def _plan_migration(leader: Coordinator, id: str, request: MigrationReques
     tenant, name = own_tenant(), request.workflow_id
     leader.authorizer.check_workflow(name)
     leader.authorizer.check_intervention(name)
-    leader.check_level(CreateMigration.feature_level)
+    leader.commands.check_level(CreateMigration.feature_level)
     await _check_listed_executions(leader, request)
     state = leader.state
-    version = leader._version(tenant, name, request.to)
+    version = leader.workflows.version_for_start(tenant, name, request.to)
     workflow = state.workflows[key_of(tenant, name)]
     if len(sides := workflow.versions_for(request.to)) != 1:
         points = f"versions {sides[0].version} and {sides[1].version}" if sides else "no version"
@@ -202,7 +208,7 @@ async def _plan_migration(leader: Coordinator, id: str, request: MigrationReques
         raise RequestInvalid(f"`from` and `to` are both version {version.version}")
     if request.from_version is not None and request.from_version > workflow.versions[-1].version:
         # A lower version may be deleted and still have executions.
-        leader._version(tenant, name, request.from_version)
+        leader.workflows.version_for_start(tenant, name, request.from_version)
     row = Migration(
         id=id,
         workflow_id=name,
@@ -211,7 +217,7 @@ async def _plan_migration(leader: Coordinator, id: str, request: MigrationReques
         executions=request.executions and sorted(set(request.executions)),
         resend_unknown=request.resend_unknown,
         wait_s=request.wait_s,
-        by=leader.caller_names("")[0],
+        by=leader.commands.caller_names("")[0],
         reason=request.reason,
         up_to=state.accepted,
         started_at=leader.cluster_clock.now(),

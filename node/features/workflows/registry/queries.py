@@ -51,7 +51,7 @@ class GetVersionUpTo(Query[WorkflowView], frozen=True):
     version: int
 
     async def execute(self, leader: Coordinator) -> WorkflowView:
-        return leader.get_workflow(self.workflow_id, self.version, or_lower=True)
+        return leader.workflows.get(self.workflow_id, self.version, or_lower=True)
 
 
 class SigningKeyView(Struct, frozen=True, array_like=True):
@@ -83,13 +83,18 @@ class AddSigningKeyMutation(Mutation[SigningKeyView], frozen=True, tag=173):
     comment: str
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> SigningKeyView:
-        leader.check_level(state.AddSigningKey.feature_level)  # Check before requesting approval.
+        leader.commands.check_level(state.AddSigningKey.feature_level)  # Check before requesting approval.
         leader.authorizer.check(TENANT)
         _check_approved(leader)
         command = state.AddSigningKey(
-            self.tenant, self.name, self.fingerprint, self.key_type, self.comment, leader.caller_names("")[0]
+            self.tenant,
+            self.name,
+            self.fingerprint,
+            self.key_type,
+            self.comment,
+            leader.commands.caller_names("")[0],
         )
-        return SigningKeyView(self.name, await leader.propose(command, size=len(repr(command))))
+        return SigningKeyView(self.name, await leader.commands.propose(command, size=len(repr(command))))
 
 
 def _check_approved(leader: Coordinator) -> None:
@@ -119,7 +124,7 @@ class RemoveSigningKeyMutation(Mutation[None], frozen=True, tag=174):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         try:
-            await leader.propose(state.RemoveSigningKey(self.tenant, self.name, self.fingerprint))
+            await leader.commands.propose(state.RemoveSigningKey(self.tenant, self.name, self.fingerprint))
         except NotFound:
             if not in_doubt:
                 raise
@@ -157,7 +162,7 @@ class RegisterSigned(Mutation[WorkflowView], frozen=True, tag=175):
     async def execute(self, leader: Coordinator, in_doubt: bool) -> WorkflowView:
         signers = await _signers_of(leader, self.file, self.signatures)
         signed = await asyncio.to_thread(parse_signed_file, self.file)
-        return await leader.register_workflow(
+        return await leader.workflows.register(
             workflow_id=signed.workflow_id,
             payload=signed.payload,
             name=self.name,

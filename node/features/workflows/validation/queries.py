@@ -87,7 +87,7 @@ class GetClusterReadiness(Query[ClusterReadiness], frozen=True):
             takers=workers,
             means=capabilities,
             leader=own,
-            level=leader.cluster_level(),
+            level=leader.state.level,
             levels={id: member.level for id, member in members.items()},
             paused_queues=list(state.paused_queues),
             secrets={name: master for (kind, name), master in rows.items() if kind == "secret"},

@@ -57,7 +57,7 @@ async def leading(directory, level=7):
             api_url=lambda: "http://n1", level=rig.engine.cluster_level, report_audit_event=audit_events.append,
         )  # fmt: skip
         part = asyncio.create_task(WorkloadIdentityService.of(node).run())
-        await rig.engine.start([rig.request()])
+        await rig.engine.starts.start([rig.request()])
         await settle()
         [key] = rig.workers.running
 
@@ -124,7 +124,7 @@ async def test_only_the_public_key_of_a_csr_is_used_and_only_voters_get_private_
 async def test_no_key_is_created_until_all_members_support_workload_identity(tmp_path):
     async with leading(tmp_path, level=1) as leader:
         member = {"address": "a:1", "api_address": "a:2", "role": "voter", "version": "0.8.0", "slots": 1}
-        await leader.rig.engine.member_up(id="old", level=6, **member)
+        await leader.rig.engine.cluster.member_up(id="old", level=6, **member)
         with pytest.raises(Conflict, check=transcribed("old")):
             await leader.call(PUBLISHED, b"")
         assert not (tmp_path / "step-keys").exists()

@@ -136,8 +136,12 @@ class Simulation:
         self.cluster_clock.start(self.machine.now)
         self.authorizer = Authorizer(lambda: self.state, self, self.cluster_clock)
 
+    @property
+    def commands(self) -> Any:
+        return self
+
     async def propose(self, command: c.Command, *, size: int = 0) -> Any:
-        """Apply a command, like `Coordinator.propose`."""
+        """Apply a command, like `CommandLog.propose`."""
         answer = self.machine.do(command, after=0.002).answers[0]
         if isinstance(answer, ThaiyyalError | CommandRefused):
             raise refusal_error(answer)

@@ -220,7 +220,9 @@ async def skips_on(leader, day, count=1):
     since = (int(leader.cluster_clock.now() * 1000) // DAY_MS + day) * DAY_MS
     leader.clock.ahead_s += since / 1000 + 3600 - leader.cluster_clock.now()
     ann = Caller("jwt:ann", "t", "admin", "jwt")
-    await leader.propose(ReportCalls("n1", [ReportedCall(ann, "skipStep", "x", "done")] * count), caller=ann)
+    await leader.commands.propose(
+        ReportCalls("n1", [ReportedCall(ann, "skipStep", "x", "done")] * count), caller=ann
+    )
     return ReportPeriod(None, since, since + DAY_MS)
 
 
@@ -253,7 +255,7 @@ async def soc2_checks(leader, period):
 async def test_a_check_holds_only_if_it_examined_something(leader):
     await skips_on(leader, 1)
     ann = Caller("jwt:ann", "t", "admin", "jwt")
-    await leader.propose(ReportCalls("n1", [ReportedCall(ann, "getBackup", "", "done")]), caller=ann)
+    await leader.commands.propose(ReportCalls("n1", [ReportedCall(ann, "getBackup", "", "done")]), caller=ann)
     checks = await soc2_checks(leader, await skips_on(leader, 1))
     assert all(check.looked_at for check in checks.values() if check.result == "holds")
     holding = ("login-needed", "log-whole", "backups-taken")
@@ -263,7 +265,9 @@ async def test_a_check_holds_only_if_it_examined_something(leader):
 
 async def test_a_token_that_needs_no_review_yet_is_no_evidence_of_reviews(leader):
     now = leader.cluster_clock.now()
-    await leader.propose(CreateApiToken(ApiToken("ci", b"h", "ci", "t", "viewer", now, now + 30 * 86_400)))
+    await leader.commands.propose(
+        CreateApiToken(ApiToken("ci", b"h", "ci", "t", "viewer", now, now + 30 * 86_400))
+    )
     checks = await soc2_checks(leader, await skips_on(leader, 1))
     assert [checks[id].result for id in ("tokens-expire", "tokens-reviewed")] == ["holds", "nothing_to_test"]
 
@@ -334,7 +338,9 @@ async def test_the_days_that_a_restore_has_lost_are_not_covered(leader, tenant):
     days = [await skips_on(leader, 1) for _ in range(3)]
     leader.clock.ahead_s += 3 * 86_400
     user = Caller("local:ann", "", "", "local")
-    await leader.propose(ReportCalls("", [ReportedCall(user, "restoreCluster", "c", "done")]), caller=user)
+    await leader.commands.propose(
+        ReportCalls("", [ReportedCall(user, "restoreCluster", "c", "done")]), caller=user
+    )
     await skips_on(leader, 2)
     found = [
         await gathered(leader, ReportPeriod(tenant, since, since + DAY_MS))
@@ -347,7 +353,7 @@ async def test_the_days_that_a_restore_has_lost_are_not_covered(leader, tenant):
 
 async def test_a_fix_after_the_period_does_not_count_for_it(leader):
     ann = Caller("jwt:ann", "t", "admin", "jwt")
-    await leader.propose(PutVaultRow("t", "secret", "old", bytes(44)), caller=ann)
+    await leader.commands.propose(PutVaultRow("t", "secret", "old", bytes(44)), caller=ann)
     day = await skips_on(leader, 380)
     leader.clock.ahead_s += 2 * 86_400
     rule = 'permit (principal, action == Action::"secret", resource == Secret::"old");'
@@ -356,7 +362,7 @@ async def test_a_fix_after_the_period_does_not_count_for_it(leader):
         PutPolicies("t", rule, 0, "jwt:ann"),
         PutStream("t", "siem", AuditStreamSpec(to="https://siem.example"), "https://siem.example"),
     ):
-        await leader.propose(command, caller=ann)
+        await leader.commands.propose(command, caller=ann)
     checks = ("secrets-replaced", "steps-secrets", "log-streamed")
     for period, count in ((day, 1), (await skips_on(leader, 1), 0)):
         found = (await gathered(leader, period)).state_evidence.findings
@@ -401,9 +407,9 @@ async def test_segments_not_archived_or_timestamped_in_time_are_reported_by_reco
 
 async def test_the_state_shows_an_earlier_master_key_and_a_ca_that_is_to_be_replaced(leader):
     for name, master in (("left", b"old!"), ("moved", b"new!")):
-        await leader.propose(PutVaultRow("t", "secret", name, master + bytes(40)))
+        await leader.commands.propose(PutVaultRow("t", "secret", name, master + bytes(40)))
         leader.clock.ahead_s += 10
-    await leader.propose(SetTrust(Trust(1, authority=RotationRing(again=True))))
+    await leader.commands.propose(SetTrust(Trust(1, authority=RotationRing(again=True))))
     day = await skips_on(leader, 1)
     found = (await gathered(leader, day)).state_evidence.findings
     assert [case.what for case in found["one-master-key"].cases] == [transcribed("left", "6f6c6421")]

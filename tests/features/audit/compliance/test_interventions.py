@@ -173,7 +173,7 @@ async def test_every_intervention_without_a_second_person_is_an_exception_in_eve
         assert (listed.kind, listed.who, listed.approved_by) == (kind, "jwt:otto", [])
         assert name in listed.what
         if kind == "changed_fork":
-            assert (await shop.leader.execution(listed.execution)).id != name
+            assert (await shop.leader.executions.find(listed.execution)).id != name
         else:
             assert listed.execution == (None if name in ("batch of 2", "waits") else name)
     files = render_report_files(report)

@@ -133,7 +133,7 @@ async def test_the_history_of_an_execution_is_a_chain_of_its_own(rig, identity, 
     lines = await exported(rig, ExportHistory(view.id))
     found = checked(lines, identity)
     assert found.chain == f"execution:{view.id}"
-    assert found.last == len(await rig.engine.history(view.id))
+    assert found.last == len(await rig.engine.executions.history(view.id))
     types = [json.loads(line)["record"]["type"] for line in lines[1:-1]]
     assert (types[0], types[-1]) == ("execution_accepted", "execution_completed")
     with pytest.raises(NotFound):
@@ -174,7 +174,7 @@ async def test_a_chain_recomputed_after_a_modification_is_not_signed(rig, tmp_pa
 
 async def test_a_history_that_differs_on_another_voter_is_not_signed(rig, identity):
     view = await rig.run()
-    same = await rig.engine.history_record(view.id)
+    same = await rig.engine.history_transfer.record(view.id)
     x = decode_execution(decode_record(same)[0])
     x.journal.pop(1)
     answers = {
@@ -187,7 +187,7 @@ async def test_a_history_that_differs_on_another_voter_is_not_signed(rig, identi
         async def fetch(id: str, answer: bytes | None = answer) -> bytes | None:
             return answer
 
-        rig.engine.fetch_record = fetch
+        rig.engine.history_transfer.fetch_record = fetch
         if name == "another":
             with pytest.raises(Conflict, check=transcribed()):
                 await exported(rig, ExportHistory(view.id))

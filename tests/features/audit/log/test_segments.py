@@ -190,7 +190,7 @@ async def test_a_segment_that_does_not_continue_the_last_one_is_rejected(tmp_pat
         following = msgspec.structs.replace(first, number=2, first=6, last=7, previous=first.hash)
         for wrong in (first, following, msgspec.structs.replace(following, last=8)):
             with pytest.raises(Conflict, check=transcribed()):
-                await rig.leader.propose(AddFinalizedSegment(wrong))
+                await rig.leader.commands.propose(AddFinalizedSegment(wrong))
 
 
 @pytest.mark.parametrize(
@@ -271,10 +271,10 @@ async def test_a_new_voter_copies_segments_and_is_complete_only_then(tmp_path, i
         new = rig.add("b").coordinator
         index_, chunks = rig.leader.replica.begin_snapshot()
         new.replica.restore(index_, rig.log.term, chunks)
-        new.set_history_sources(rig.leader.history_page, None)
+        new.history_transfer.set_sources(rig.leader.history_transfer.page, None)
         await rig.work()
         while not new.history_complete:
-            await new._copier.copy_next()
+            await new.history_transfer.copier.copy_next()
         assert not new.segments_complete()
         rig.away.add("a")
         await rig.work()
@@ -405,7 +405,7 @@ async def test_the_loss_of_records_in_a_deleted_history_file_is_recorded(tmp_pat
             file.unlink()
         rig.add("a")
         await rig.lead("a")
-        await rig.leader.give_up_missing_history()
+        await rig.leader.history_transfer.give_up_missing()
         await rig.work()
         assert [(each["number"], each["target"]) for each in await rig.found()][4:] == [(5, "k5"), (9, "6-8")]
         assert rig.all["a"].finalizer.lost_total == 3

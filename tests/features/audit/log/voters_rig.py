@@ -96,8 +96,8 @@ class Voters:
         self.log.open(self.leader)
         await self.leader.wait_leading()
         self.clock.is_real = True
-        if self.leader.cluster_level() < schema().level:
-            await self.leader.propose(c.RaiseLevel(schema().level))
+        if self.leader.state.level < schema().level:
+            await self.leader.commands.propose(c.RaiseLevel(schema().level))
 
     async def stop(self, name: str) -> None:
         custody = self.all.pop(name)
@@ -105,7 +105,9 @@ class Voters:
         await custody.coordinator.close()
 
     async def tell(self, calls: Sequence[ReportedCall]) -> None:
-        await self.leader.propose(c.ReportCalls("a", list(calls)), caller=Caller("node:a", "", "", "node"))
+        await self.leader.commands.propose(
+            c.ReportCalls("a", list(calls)), caller=Caller("node:a", "", "", "node")
+        )
 
     async def write(self, count: int, who: str = "local:ann") -> None:
         first = self.leader.state.audit.number + 1

@@ -67,7 +67,7 @@ class Leader:
             LoggedCaller("bob", tenant, "admin", "token", "10.0.0.7"), "putValue", target, outcome
         )
         for start in range(0, count, 1000):
-            await self.engine.propose(
+            await self.engine.commands.propose(
                 ReportCalls("n1", [call] * min(1000, count - start)), caller=Caller("n1", "", "", "")
             )
         return self.head

@@ -38,7 +38,7 @@ async def bench() -> AsyncIterator[LanguageV2Rig]:
 
 
 async def waiting_at(bench: LanguageV2Rig, id: str, name: str) -> None:
-    async for event in bench.engine.events(id):
+    async for event in bench.engine.executions.events(id):
         if event.step == name and "wait" in event.type:
             return
 
@@ -53,14 +53,18 @@ async def test_a_timeline_is_cached_until_the_execution_advances_and_only_for_au
     assert (first.pid != os.getpid(), first.is_nice, first.has_ledger) == (True, True, True)
     assert await replays.run_job(Probe(id)) == first
 
-    await bench.engine.signal(id, "a", codec.encode(1.0))
+    await bench.engine.signals.send(id, "a", codec.encode(1.0))
     await waiting_at(bench, id, "b")
     assert (await replays.compute(Probe(id), until=first.last - 1))[0] == first, "it was costly, and reaches"
     later, _, _ = await replays.compute(Probe(id), until=first.last + 1)
-    assert (later.pid, later.timeline, later.last) == (first.pid, 1, len(await bench.engine.history(id)))
+    assert (later.pid, later.timeline, later.last) == (
+        first.pid,
+        1,
+        len(await bench.engine.executions.history(id)),
+    )
 
     stranger = Caller("token:eve", "other", "admin", "token")
-    [own] = await bench.engine.start(
+    [own] = await bench.engine.starts.start(
         [bench.rig.request('{"nodes": [{"id": "a", "data": {"value": 1}}]}', tenant="other")], wait_s=10
     )
     for job in (Probe(id), Probe(own.id, also=id)):

@@ -47,7 +47,7 @@ async def run(engine: LanguageV2Rig, flow: Any, inputs: Any = None) -> Execution
     """Run the workflow. Return None if it is rejected."""
     text = flow if isinstance(flow, str) else json.dumps(flow)
     request = engine.rig.request(text, inputs=codec.encode(from_json(inputs or {})))
-    [view] = await engine.engine.start([request], wait_s=20)
+    [view] = await engine.engine.starts.start([request], wait_s=20)
     return None if isinstance(view, ThaiyyalError) else view
 
 

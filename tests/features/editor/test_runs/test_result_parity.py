@@ -65,7 +65,7 @@ def is_plain(flow: Any) -> bool:
 
 async def ran(engine: LanguageV2Rig, flow: Any, inputs: Any) -> ExecutionView:
     request = engine.rig.request(json.dumps(flow), inputs=codec.encode(inputs))
-    [view] = await engine.engine.start([request], wait_s=20)
+    [view] = await engine.engine.starts.start([request], wait_s=20)
     assert isinstance(view, ExecutionView), (view, flow)
     return view
 

@@ -33,7 +33,7 @@ class GetNote(Query[NoteView], frozen=True):
     name: str
 
     async def execute(self, leader: Coordinator) -> NoteView:
-        await leader.read_barrier()
+        await leader.commands.read_barrier()
         note = state.NOTES.of(leader.state).get((self.tenant, self.name))
         if note is None:
             raise NotFound(f"there is no note {self.name[:100]!r}")
@@ -49,5 +49,7 @@ class PutNote(Mutation[NoteView], frozen=True, tag=1000):
     text: Value
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> NoteView:
-        note = await leader.propose(state.PutNote(self.tenant, self.name, self.text), size=len(self.text))
+        note = await leader.commands.propose(
+            state.PutNote(self.tenant, self.name, self.text), size=len(self.text)
+        )
         return NoteView(note.text, note.changed_at)

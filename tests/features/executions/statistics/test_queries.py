@@ -17,14 +17,14 @@ ONE = chain(1)
 async def test_the_definition_and_inputs_of_an_execution_are_found_live_and_in_history(tmp_path):
     async with running(tmp_path, {"plan": ONE}, behave=lambda task: None) as rig:
         ask = engine_of(rig.engine).call_leader
-        (view,) = await rig.engine.start([rig.request(inputs=b"\x81\xa1n\x03")])
+        (view,) = await rig.engine.starts.start([rig.request(inputs=b"\x81\xa1n\x03")])
         live = await ask(GetExecutionDefinition(view.id))
         assert live.payload == (
-            await rig.engine.fetch_plan(rig.engine.replica.state.executions[view.id].plan)
+            await rig.engine.definitions.fetch_plan(rig.engine.replica.state.executions[view.id].plan)
         )
         assert live.inputs == b"\x81\xa1n\x03"
         rig.workers.finish(rig.workers.seen[0], done(ONE, 0))
-        await rig.engine.get(view.id, wait_s=5)
+        await rig.engine.executions.get(view.id, wait_s=5)
         assert await ask(GetExecutionDefinition(view.id)) == live
         await rig.engine.flush()
         assert await ask(GetExecutionDefinition(view.id)) == live

@@ -64,7 +64,7 @@ class TimedCluster:
 
         It is read twice, because the first read may only trigger a fetch.
         """
-        end = await self.twice(lambda: self.leader.get(id))
+        end = await self.twice(lambda: self.leader.executions.get(id))
         return end.expected_end and tuple(each - self.now() for each in end.expected_end)
 
     async def twice(self, ask):
@@ -125,9 +125,9 @@ async def timed(directory, plans, *, voters=1, **more):
     """Yield a `TimedCluster` with each plan registered under its name."""
     async with cluster_of(directory, plans, voters=voters, behave=stay_running, **more) as cluster:
         found = TimedCluster(cluster)
-        await cluster.coordinator.raise_level()
+        await cluster.coordinator.cluster.raise_level()
         for name in plans:
-            await cluster.coordinator.register_workflow(workflow_id=name, payload=name.encode())
+            await cluster.coordinator.workflows.register(workflow_id=name, payload=name.encode())
         for worker in cluster.all().values():
             found.run_tasks(worker)
         for node in cluster.nodes.values():

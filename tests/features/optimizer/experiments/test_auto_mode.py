@@ -115,7 +115,7 @@ async def test_an_operator_cannot_enable_auto_mode(rig):
 @pytest.mark.parametrize("end", ["revoked", "demoted", "absent"])
 async def test_auto_mode_and_its_release_end_when_its_user_loses_permission(rig, end):
     now = rig.leader.cluster_clock.now()
-    await rig.leader.propose(
+    await rig.leader.commands.propose(
         c.CreateApiToken(ApiToken("ci", b"x", "ci", "default", "author", now, now + 60 * DAY))
     )
     async with rig.node.client("ci", "authors", *["inside"] * (end == "revoked")) as ci:
@@ -126,7 +126,7 @@ async def test_auto_mode_and_its_release_end_when_its_user_loses_permission(rig,
     assert (await auto_of(rig))["on"]
     assert rig.workflow.running is not None
     if end == "revoked":
-        await rig.leader.propose(c.RevokeApiToken("ci"))
+        await rig.leader.commands.propose(c.RevokeApiToken("ci"))
     elif end == "demoted":
         rig.leader.authorizer.logins.record(LoginClaims("jwt:ci", {"default": "viewer"}, (), now))
     else:

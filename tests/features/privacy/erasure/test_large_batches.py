@@ -17,7 +17,7 @@ PEOPLE = [b"m" + n.to_bytes(3, "big") + bytes(7) for n in range(3 * ROWS_PER_BAT
 @pytest.fixture
 def reads(office, monkeypatch):
     """Return a function that gives the largest number of key rows that one command has read."""
-    found, get, propose = [set()], KeyRows.get, office.leader.propose
+    found, get, propose = [set()], KeyRows.get, office.leader.commands.propose
 
     async def counted(command, **more):
         found.append(set())
@@ -27,7 +27,7 @@ def reads(office, monkeypatch):
             found[-1:] = [frozenset(found[-1]), set()]
 
     monkeypatch.setattr(KeyRows, "get", lambda self, id: found[-1].add(id) or get(self, id))
-    monkeypatch.setattr(office.leader, "propose", counted)
+    monkeypatch.setattr(office.leader.commands, "propose", counted)
     return lambda: max(len(each) for each in found if isinstance(each, frozenset))
 
 
@@ -65,7 +65,7 @@ async def test_a_large_batch_expires_in_small_steps_even_after_a_leader_stopped(
         raise NotLeader("another leads")
 
     with monkeypatch.context() as patched:
-        patched.setattr(office.leader, "propose", only_one)
+        patched.setattr(office.leader.commands, "propose", only_one)
         with pytest.raises(NotLeader):
             await office.retention.sweep()
     assert not any(office.opens(*rows))

@@ -61,7 +61,7 @@ async def test_an_unavailable_voter_is_listed_until_it_confirms_or_is_removed(of
     assert (late["overdue"], "lost" in waits(late)["away"]) == (True, True)
     with pytest.raises(Conflict):
         await office.do(c.FinishErasure(TENANT, 1, "{}", ""))
-    await office.leader.remove_member("lost")
+    await office.leader.cluster.remove_member("lost")
     receipt = (await office.step())["receipt"]["receipt"]
     assert ([each["id"] for each in receipt["voters"]], receipt["removed"]) == (["back", "n1"], ["lost"])
 
@@ -87,7 +87,7 @@ async def test_live_executions_are_waited_for_seven_days(office):
     office.wait(100)
     erasure = await office.step()
     assert (erasure["status"], erasure["terminated"], erasure["erased"]["executions"]) == ("scrubbing", 1, 3)
-    assert (await office.leader.execution(lasts.hex())).error.code == "erased"
+    assert (await office.leader.executions.find(lasts.hex())).error.code == "erased"
 
 
 async def test_a_repeated_request_is_the_same_erasure_and_concurrent_subjects_get_their_own(office):
@@ -123,7 +123,7 @@ async def test_an_erasure_resumes_where_a_leader_stopped_and_counts_each_row_onc
         raise NotLeader("another leads")
 
     with monkeypatch.context() as patched:
-        patched.setattr(office.leader, "propose", only_one)
+        patched.setattr(office.leader.commands, "propose", only_one)
         with pytest.raises(NotLeader):
             await office.step()
     assert sum(office.opens(*parents)) == sum(office.opens(*children)) == 1
@@ -180,7 +180,7 @@ async def test_the_receipt_names_a_voter_that_came_and_was_removed_before_the_sc
     await office.erase(ANN)
     await office.join("brief")
     await office.step()
-    await office.leader.remove_member("brief")
+    await office.leader.cluster.remove_member("brief")
     office.wait(DAY)
     await office.step()
     await office.confirm("n1")

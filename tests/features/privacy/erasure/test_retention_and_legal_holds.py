@@ -145,8 +145,10 @@ async def test_a_legal_hold_blocks_purges_until_it_is_released(office, kind):
 @each_kind
 @pytest.mark.parametrize("has_ended", [True, False])
 async def test_a_legal_hold_retains_large_payloads_until_it_is_released(office, kind, has_ended):
-    views = [await office.leader.pin_payload(PayloadManifest(9, 0, (bytes([n]) * 32,)), 60) for n in (1, 2)]
-    names = [(await office.leader.payload_stored(each.hash, 60)).hash for each in views]
+    views = [
+        await office.leader.payload_pins.pin(PayloadManifest(9, 0, (bytes([n]) * 32,)), 60) for n in (1, 2)
+    ]
+    names = [(await office.leader.payload_pins.mark_stored(each.hash, 60)).hash for each in views]
     held = await office.start(ANN, context=views[0].reference.encoded())
     if has_ended:
         await office.end(held)
@@ -237,8 +239,8 @@ async def test_legal_holds_and_data_classes_are_limited_and_scoped_to_their_tena
 
 
 async def stored(office, tenant=TENANT):
-    view = await office.leader.pin_payload(PayloadManifest(9, 0, (b"1" * 32,), tenant), 60)
-    await office.leader.payload_stored(view.hash, 60)
+    view = await office.leader.payload_pins.pin(PayloadManifest(9, 0, (b"1" * 32,), tenant), 60)
+    await office.leader.payload_pins.mark_stored(view.hash, 60)
     return view
 
 

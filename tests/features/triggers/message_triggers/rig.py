@@ -108,7 +108,7 @@ class TriggerCluster:
     async def _start(self, requests: list[Any]) -> list[Any]:
         """Start executions. Any request of the batch may be rejected at random before it is proposed."""
         passes = [self.rng.random() >= self.trouble / 2 for _ in requests]
-        answers = iter(await self.cluster.coordinator.start(list(compress(requests, passes))))
+        answers = iter(await self.cluster.coordinator.starts.start(list(compress(requests, passes))))
         return [next(answers) if each else Overloaded("full", limit="inbox") for each in passes]
 
     async def _ask(self, question: Any) -> Any:

@@ -135,7 +135,7 @@ async def test_a_rejected_message_is_stored_in_a_failed_execution(tmp_path):
         assert (x.error.code, codec.decode(x.context)) == ("message_refused", {"schedule_event": {"di": "b"}})
         assert [each["execution_id"] for each in w.schedules.told()] == [x.id]
         with pytest.raises(Conflict, check=transcribed()):
-            await w.cluster.coordinator.operate(x.id, RetryOperation(), key="k")
+            await w.cluster.coordinator.operations.execute(x.id, RetryOperation(), key="k")
 
 
 @virtual

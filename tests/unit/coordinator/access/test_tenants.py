@@ -38,7 +38,7 @@ async def acme(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[
     live = request.param == "live"
     async with running(tmp_path, {"plan": PLAN}, behave=(lambda task: None) if live else None) as rig:
         started = rig.request(tenant="acme", tags={"team": "blue"})
-        [view] = await rig.engine.start([started], wait_s=0.0 if live else 5.0)
+        [view] = await rig.engine.starts.start([started], wait_s=0.0 if live else 5.0)
         assert (view.tenant, view.status == "completed") == ("acme", not live)
         if request.param == "ended long ago":
             await rig.engine.flush()
@@ -46,21 +46,21 @@ async def acme(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[
 
 
 async def first_event(engine: Coordinator, id: str) -> object:
-    async for event in engine.events(id):
+    async for event in engine.executions.events(id):
         return event
     return None
 
 
 BY_ID: dict[str, Callable[[Coordinator, str], Awaitable[object]]] = {
-    "get": lambda engine, id: engine.get(id),
-    "get stale": lambda engine, id: engine.get(id, stale=True),
-    "wait": lambda engine, id: engine.get(id, wait_s=1.0),
-    "history": lambda engine, id: engine.history(id),
+    "get": lambda engine, id: engine.executions.get(id),
+    "get stale": lambda engine, id: engine.executions.get(id, stale=True),
+    "wait": lambda engine, id: engine.executions.get(id, wait_s=1.0),
+    "history": lambda engine, id: engine.executions.history(id),
     "events": first_event,
     "why": lambda engine, id: explain_execution(engine, id),
     "definition": lambda engine, id: GetExecutionDefinition(id).execute(engine),
-    "cancel": lambda engine, id: engine.cancel(id),
-    "signal": lambda engine, id: engine.signal(id, "go", b"\xc0"),
+    "cancel": lambda engine, id: engine.operations.cancel(id),
+    "signal": lambda engine, id: engine.signals.send(id, "go", b"\xc0"),
     "pause": lambda engine, id: operate(engine, id, PauseOperation()),
     "resume": lambda engine, id: operate(engine, id, ResumeOperation()),
     "terminate": lambda engine, id: operate(engine, id, TerminateOperation()),
@@ -72,7 +72,7 @@ BY_ID: dict[str, Callable[[Coordinator, str], Awaitable[object]]] = {
 
 async def test_another_tenants_execution_looks_like_a_nonexistent_one(acme: tuple[Rig, str]) -> None:
     rig, id = acme
-    before = await rig.engine.get(id)
+    before = await rig.engine.executions.get(id)
     for name, ask in BY_ID.items():
         texts = []
         for unknown in (id, "0" * 26):
@@ -80,7 +80,7 @@ async def test_another_tenants_execution_looks_like_a_nonexistent_one(acme: tupl
                 await ask(rig.engine, unknown)
             texts.append(refused.value.message.replace(unknown, "ID"))
         assert texts[0] == texts[1], f"{name} tells that it exists"
-    assert await rig.engine.get(id) == before
+    assert await rig.engine.executions.get(id) == before
 
 
 async def test_lists_and_statistics_include_only_the_callers_tenant(acme: tuple[Rig, str]) -> None:
@@ -99,22 +99,24 @@ async def test_names_are_scoped_to_their_tenant(tmp_path: Path) -> None:
         engine = rig.engine
         for tenant, plan in (("acme", b"one"), ("umbrella", b"two")):
             with acting_as(admin_of(tenant)):
-                registered = await engine.register_workflow(workflow_id="billing", payload=plan)
+                registered = await engine.workflows.register(workflow_id="billing", payload=plan)
                 assert (registered.id, registered.version) == ("billing", 1)
-                await engine.set_named_client("crm", plan)
+                await engine.cluster.set_named_client("crm", plan)
         with acting_as(admin_of("acme")):
-            assert [view.id for view in engine.list_workflows()[0]] == ["billing"]
-            assert engine.named_clients() == {"crm": b"one"}
-            await engine.delete_workflow("billing")
-            assert engine.list_workflows() == ([], None)
+            assert [view.id for view in engine.workflows.page()[0]] == ["billing"]
+            assert engine.cluster.named_clients() == {"crm": b"one"}
+            await engine.workflows.delete("billing")
+            assert engine.workflows.page() == ([], None)
         with acting_as(admin_of("umbrella")):
-            assert engine.get_workflow("billing").steps_total == 2
+            assert engine.workflows.get("billing").steps_total == 2
         request = rig.request(workflow=None, workflow_id="billing", tenant="umbrella")
-        [view] = await engine.start([request], wait_s=5.0)
+        [view] = await engine.starts.start([request], wait_s=5.0)
         assert (view.workflow_id, view.status) == ("billing", "completed")
-        [refused] = await engine.start([rig.request(workflow=None, workflow_id="billing", tenant="acme")])
+        [refused] = await engine.starts.start(
+            [rig.request(workflow=None, workflow_id="billing", tenant="acme")]
+        )
         assert isinstance(refused, NotFound)
-        assert engine.list_workflows() == ([], None)  # of the default tenant
+        assert engine.workflows.page() == ([], None)  # of the default tenant
 
 
 @pytest.mark.parametrize("name", ["a", "", "a/b", "/", "default/a", "acme/a"])

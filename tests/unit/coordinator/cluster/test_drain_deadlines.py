@@ -49,7 +49,7 @@ async def two_workers(tmp_path, **more):
     async with cluster_of(
         tmp_path, PLANS, workers=("w1", "w2"), behave=stay_running, limits=ONE_LOSS, **more
     ) as cluster:
-        await cluster.coordinator.raise_level()
+        await cluster.coordinator.cluster.raise_level()
         yield cluster
 
 
@@ -78,7 +78,7 @@ async def test_a_task_that_cannot_finish_in_time_moves_at_once_and_counts_only_a
         usually_takes(cluster, READ, 100)
         await asyncio.sleep(2)
         if notice == "drain":
-            await cluster.coordinator.drain_member("w1", within_s=25)
+            await cluster.coordinator.cluster.drain_member("w1", within_s=25)
         else:
             cluster.workers["w1"].agent.drain(25)
         await cluster.until(lambda: cluster.where(id) == ["w2"], within_s=0.6)
@@ -93,7 +93,7 @@ async def test_a_task_that_will_finish_in_time_stays(tmp_path):
     async with two_workers(tmp_path) as cluster:
         id, _ = await running_on_w1(cluster, "read")
         usually_takes(cluster, READ, 20)
-        await cluster.coordinator.drain_member("w1", within_s=25)
+        await cluster.coordinator.cluster.drain_member("w1", within_s=25)
         await asyncio.sleep(20)
         assert cluster.where(id) == ["w1"]
 
@@ -106,7 +106,7 @@ async def test_a_task_of_unknown_or_underestimated_duration_moves_before_the_dea
     async with two_workers(tmp_path) as cluster:
         id, _ = await running_on_w1(cluster, "read")
         usually_takes(cluster, READ, usual_s)
-        await cluster.coordinator.drain_member("w1", within_s=25)
+        await cluster.coordinator.cluster.drain_member("w1", within_s=25)
         await asyncio.sleep(gone_after_s - 0.3)
         assert cluster.where(id) == ["w1"]
         await cluster.until(lambda: cluster.where(id) == ["w2"], within_s=0.7)
@@ -117,7 +117,7 @@ async def test_a_write_that_runs_stays_beyond_the_deadline(tmp_path):
     async with two_workers(tmp_path) as cluster:
         id, _ = await running_on_w1(cluster, "write")
         usually_takes(cluster, WRITE, 100)
-        await cluster.coordinator.drain_member("w1", within_s=2)
+        await cluster.coordinator.cluster.drain_member("w1", within_s=2)
         await asyncio.sleep(10)
         assert (cluster.where(id), cluster.workers["w1"].pool.cancelled) == (["w1"], [])
         finish(cluster, "w1", WRITE)
@@ -131,7 +131,7 @@ async def test_an_unstarted_task_is_returned_as_the_same_attempt(tmp_path, plan)
         _, key = await running_on_w1(cluster, plan)
         usually_takes(cluster, PLANS[plan], 100)
         cluster.workers["w1"].pool.unbegun.add(key)
-        await cluster.coordinator.drain_member("w1", within_s=25)
+        await cluster.coordinator.cluster.drain_member("w1", within_s=25)
         await cluster.until(lambda: key in cluster.workers["w2"].pool.frames, within_s=0.3)
         assert not cluster.workers["w1"].pool.frames
 
@@ -141,7 +141,7 @@ async def test_an_unstarted_task_is_returned_as_the_same_attempt(tmp_path, plan)
 async def test_a_task_that_no_other_node_can_take_stays_and_its_loss_is_not_counted(tmp_path, end):
     async with two_workers(tmp_path) as cluster:
         id, key = await running_on_w1(cluster, "read", others=False)
-        await cluster.coordinator.drain_member("w1", within_s=2)
+        await cluster.coordinator.cluster.drain_member("w1", within_s=2)
         await asyncio.sleep(5)
         assert cluster.where(id) == ["w1"]
         if end == "killed":
@@ -158,7 +158,7 @@ async def test_the_late_result_of_a_moved_task_is_fenced(tmp_path):
     async with two_workers(tmp_path) as cluster:
         id, _ = await running_on_w1(cluster, "read")
         cluster.workers["w1"].pool.give_up = lambda keys: None
-        await cluster.coordinator.drain_member("w1", within_s=0)
+        await cluster.coordinator.cluster.drain_member("w1", within_s=0)
         await cluster.until(lambda: cluster.where(id) == ["w1", "w2"])
         finish(cluster, "w1", READ)
         await asyncio.sleep(1)
@@ -183,7 +183,7 @@ async def test_a_new_leader_knows_the_deadline(tmp_path, notice):
     async with two_workers(tmp_path, voters=2) as cluster:
         id, _ = await running_on_w1(cluster, "read")
         if notice == "drain":
-            await cluster.coordinator.drain_member("w1", within_s=10)
+            await cluster.coordinator.cluster.drain_member("w1", within_s=10)
         else:
             cluster.workers["w1"].agent.drain(10)
         await asyncio.sleep(1)
@@ -196,7 +196,7 @@ async def test_a_node_that_missed_the_handover_gets_it_again_instead_of_a_cancel
     async with two_workers(tmp_path, voters=2) as cluster:
         id, key = await running_on_w1(cluster, "read")
         cluster.workers["w1"].pool.give_up = lambda keys: None
-        await cluster.coordinator.drain_member("w1", within_s=0)
+        await cluster.coordinator.cluster.drain_member("w1", within_s=0)
         await cluster.until(lambda: "w2" in cluster.where(id))
         cluster.elect("v2")
         await asyncio.sleep(1)
@@ -208,12 +208,12 @@ async def test_a_node_that_missed_the_handover_gets_it_again_instead_of_a_cancel
 async def test_a_repeated_drain_does_not_extend_the_deadline_and_undraining_clears_it(tmp_path):
     async with two_workers(tmp_path) as cluster:
         id, _ = await running_on_w1(cluster, "read")
-        first = await cluster.coordinator.drain_member("w1", within_s=10)
+        first = await cluster.coordinator.cluster.drain_member("w1", within_s=10)
         await asyncio.sleep(1)
-        assert (await cluster.coordinator.drain_member("w1", within_s=10)).gone_by == first.gone_by
-        assert (await cluster.coordinator.drain_member("w1")).gone_by == first.gone_by
-        await cluster.coordinator.drain_member("w1", on=False)
-        await cluster.coordinator.drain_member("w1")
+        assert (await cluster.coordinator.cluster.drain_member("w1", within_s=10)).gone_by == first.gone_by
+        assert (await cluster.coordinator.cluster.drain_member("w1")).gone_by == first.gone_by
+        await cluster.coordinator.cluster.drain_member("w1", on=False)
+        await cluster.coordinator.cluster.drain_member("w1")
         await asyncio.sleep(20)
         assert cluster.where(id) == ["w1"]
 
@@ -222,7 +222,7 @@ async def test_a_repeated_drain_does_not_extend_the_deadline_and_undraining_clea
 async def test_below_the_feature_level_a_node_drains_as_without_a_deadline(tmp_path):
     async with two_workers(tmp_path, feature_level=13) as cluster:
         id, _ = await running_on_w1(cluster, "read")
-        member = await cluster.coordinator.drain_member("w1", within_s=1)
+        member = await cluster.coordinator.cluster.drain_member("w1", within_s=1)
         cluster.workers["w1"].agent.drain(1)
         await asyncio.sleep(3)
         assert (member.draining, member.gone_by, cluster.where(id)) == (True, None, ["w1"])

@@ -108,16 +108,16 @@ NEXT = Settings(feature_level=LEVEL + 1)
 async def raised(tmp_path, log: MemoryLog) -> None:
     """Raise the feature level on a single node of the next version."""
     async with running(tmp_path, {}, log=log, settings=NEXT) as rig:
-        assert not await rig.engine.raise_level(), "there is no member that speaks it yet"
-        await rig.engine.member_up(
+        assert not await rig.engine.cluster.raise_level(), "there is no member that speaks it yet"
+        await rig.engine.cluster.member_up(
             id="n1", address="a:1", api_address="a:2", role="voter", version="2", slots=2, level=LEVEL + 1
         )
-        assert await rig.engine.raise_level()
-        assert rig.engine.cluster_level() == LEVEL + 1
-        assert not await rig.engine.raise_level()
-        _, made = await rig.engine.create_token("any", 60.0, 1)
+        assert await rig.engine.cluster.raise_level()
+        assert rig.engine.state.level == LEVEL + 1
+        assert not await rig.engine.cluster.raise_level()
+        _, made = await rig.engine.cluster.create_token("any", 60.0, 1)
         with pytest.raises(RequestInvalid, check=transcribed()) as refused:
-            await rig.engine.admit(made.hash, member("n2"))
+            await rig.engine.cluster.admit(made.hash, member("n2"))
         assert (refused.value.detail_code, refused.value.status) == ("level_too_low", 409)
         await rig.engine.flush()
 
@@ -131,7 +131,7 @@ async def test_a_version_below_the_level_of_its_store_does_not_start_and_changes
             pass
     assert (tmp_path / "live.db").read_bytes() == before
     async with running(tmp_path, {}, log=log, settings=NEXT) as rig:
-        assert rig.engine.cluster_level() == LEVEL + 1, "the version that it was upgraded to goes on"
+        assert rig.engine.state.level == LEVEL + 1, "the version that it was upgraded to goes on"
 
 
 async def test_a_version_that_meets_a_higher_level_in_the_log_stops_there_and_writes_none_of_it(tmp_path):
@@ -148,7 +148,7 @@ async def test_a_version_that_meets_a_higher_level_in_the_log_stops_there_and_wr
 
 async def test_a_replica_that_stopped_in_the_middle_of_an_entry_is_never_flushed(tmp_path):
     async with running(tmp_path, {}) as rig:
-        await rig.engine.member_up(
+        await rig.engine.cluster.member_up(
             id="n1", address="a:1", api_address="a:2", role="voter", version="2", slots=2, level=LEVEL + 1
         )
         await rig.engine.flush()
@@ -165,7 +165,7 @@ async def test_a_replica_that_stopped_in_the_middle_of_an_entry_is_never_flushed
 async def test_an_unknown_command_stops_the_replica_with_its_position_and_a_remedy(tmp_path):
     log = MemoryLog()
     async with running(tmp_path, {}, log=log) as rig:
-        await rig.engine.set_named_client("a", b"1")
+        await rig.engine.cluster.set_named_client("a", b"1")
         await rig.engine.flush()
         index = rig.engine.replica.applied_index
         batch = msgspec.msgpack.decode(c.encode(c.Batch(0.0, 0.0, 1 << 40, [])))
@@ -175,7 +175,9 @@ async def test_an_unknown_command_stops_the_replica_with_its_position_and_a_reme
             rig.engine.replica.apply(index + 1, log.term, [known, msgspec.msgpack.encode(batch)])
         await rig.engine.flush()
     async with running(tmp_path, {}, log=log) as rig:
-        assert rig.engine.named_clients() == {"a": b"1"}, "what came before it in the entry was not kept"
+        assert rig.engine.cluster.named_clients() == {"a": b"1"}, (
+            "what came before it in the entry was not kept"
+        )
 
 
 async def test_a_snapshot_of_a_higher_level_is_refused_whole(tmp_path):
@@ -200,11 +202,11 @@ async def test_retry_after_is_logged_once_all_members_can_read_it(tmp_path, leve
     plan = chain(1, policy=retrying(2, initial_interval_s=0.0))
     refusal = replace(failed(), retry_after_s=7)
     async with running(tmp_path, {"plan": plan}, behave=lambda task: refusal) as rig:
-        await rig.engine.member_up(
+        await rig.engine.cluster.member_up(
             id="n1", address="a:1", api_address="a:2", role="voter", version="2", slots=2, level=level
         )
-        await rig.engine.raise_level()
-        await rig.engine.start([rig.request()])
+        await rig.engine.cluster.raise_level()
+        await rig.engine.starts.start([rig.request()])
         await settle()
         written = [
             command.result.retry_after_s
@@ -228,7 +230,7 @@ async def test_data_limits_are_replicated_once_all_members_support_them(tmp_path
 async def test_a_data_class_key_is_rejected_until_all_members_can_read_its_row(tmp_path):
     async with running(tmp_path, {}, level=7) as rig:
         with pytest.raises(Conflict, check=transcribed("8")):
-            await rig.engine.put_encrypted("default", "classes", "key", b"sealed", instead_of=b"")
+            await rig.engine.cluster.put_encrypted("default", "classes", "key", b"sealed", instead_of=b"")
 
 
 class PutLater(c.Command, frozen=True, tag=9999):
@@ -246,11 +248,11 @@ def test_every_unreleased_command_requires_a_feature_level():
 
 async def test_an_unsupported_command_is_rejected_and_the_old_member_is_named(tmp_path):
     async with running(tmp_path, {}) as rig:
-        await rig.engine.member_up(
+        await rig.engine.cluster.member_up(
             id="n1", address="a:1", api_address="a:2", role="voter", version="0.1.0", slots=2, level=1
         )
         with pytest.raises(Conflict, check=transcribed("2", "n1 (0.1.0)")):
-            await rig.engine.propose(PutLater())
+            await rig.engine.commands.propose(PutLater())
         assert not rig.engine.leader.proposer.inbox_commands
 
 
@@ -265,7 +267,7 @@ async def test_the_leader_raises_the_level_when_the_last_old_member_is_upgraded_
         await rig.join("w1", role="worker")
         await rig.join("w2", role="worker")
         for name, role in (("n1", "voter"), ("w1", "worker")):
-            await leader.coordinator.member_up(
+            await leader.coordinator.cluster.member_up(
                 id=name,
                 address="h:1",
                 api_address="",
@@ -278,7 +280,7 @@ async def test_the_leader_raises_the_level_when_the_last_old_member_is_upgraded_
         assert (view.feature_level, view.feature_level_max) == (1, 2)
         assert view.feature_level_held_by == ["w2"]
         await leader.control.remove("w2", force=True)
-        await until(lambda: leader.coordinator.cluster_level() == 2)
+        await until(lambda: leader.coordinator.state.level == 2)
         view = await leader.control.view()
         assert (view.feature_level, view.feature_level_max, view.feature_level_held_by) == (2, 2, [])
         assert leader.raft.status().role is Role.LEADER

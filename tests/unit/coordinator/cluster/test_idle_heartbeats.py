@@ -103,7 +103,7 @@ async def test_a_node_that_drains_gets_no_task_from_then_on(tmp_path):
     async with cluster_of(tmp_path, PLANS, workers=("w1",), behave=stay_running) as cluster:
         await dispatch_only_to(cluster, "w1")
         await enter_idle_mode(cluster, 0.1)
-        await cluster.coordinator.drain_member("w1")
+        await cluster.coordinator.cluster.drain_member("w1")
         await cluster.start("write")
         await asyncio.sleep(0.1)
         assert not cluster.workers["w1"].pool.frames

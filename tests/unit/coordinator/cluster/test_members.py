@@ -296,49 +296,49 @@ def test_the_files_are_for_the_nodes_user_only(tmp_path):
 
 async def test_the_coordinator_creates_lists_and_revokes_tokens(tmp_path):
     async with running(tmp_path, {}) as rig:
-        secret, made = await rig.engine.create_token("voter", 60.0, 2, "for b")
+        secret, made = await rig.engine.cluster.create_token("voter", 60.0, 2, "for b")
         assert made.hash == secret_hash(secret)
         assert (made.role, made.uses_left, made.note) == ("voter", 2, "for b")
         assert made.expires_at == pytest.approx(made.created_at + 60.0, abs=5.0)
-        other, _ = await rig.engine.create_token("any", 60.0, 1)
+        other, _ = await rig.engine.cluster.create_token("any", 60.0, 1)
         assert secret != other
         assert len(secret) == 20
-        assert made in await rig.engine.list_tokens()
-        await rig.engine.revoke_token(made.hash)
+        assert made in await rig.engine.cluster.list_tokens()
+        await rig.engine.cluster.revoke_token(made.hash)
         with pytest.raises(NotFound):
-            await rig.engine.revoke_token(made.hash)
-        assert [t.hash for t in await rig.engine.list_tokens()] == [secret_hash(other)]
+            await rig.engine.cluster.revoke_token(made.hash)
+        assert [t.hash for t in await rig.engine.cluster.list_tokens()] == [secret_hash(other)]
         for ttl_s, uses in ((0.0, 1), (1e9, 1), (60.0, 0)):
             with pytest.raises(RequestInvalid):
-                await rig.engine.create_token("any", ttl_s, uses)
+                await rig.engine.cluster.create_token("any", ttl_s, uses)
 
 
 async def test_the_coordinator_admits_drains_and_removes_and_remembers_over_a_restart(tmp_path):
     log = MemoryLog()
     async with running(tmp_path, {}, log=log) as rig:
-        await rig.engine.member_up(
+        await rig.engine.cluster.member_up(
             id="n1", address="a:1", api_address="a:2", role="voter", version="1", slots=2
         )
-        secret, _ = await rig.engine.create_token("any", 60.0, 9)
-        await rig.engine.admit(secret_hash(secret), member("n2"))
-        await rig.engine.admit(secret_hash(secret), member("n3", role="worker"))
-        assert (await rig.engine.drain_member("n2", True)).draining
-        assert not (await rig.engine.member_down("n1")).up
-        await rig.engine.remove_member("n3")
+        secret, _ = await rig.engine.cluster.create_token("any", 60.0, 9)
+        await rig.engine.cluster.admit(secret_hash(secret), member("n2"))
+        await rig.engine.cluster.admit(secret_hash(secret), member("n3", role="worker"))
+        assert (await rig.engine.cluster.drain_member("n2", True)).draining
+        assert not (await rig.engine.cluster.member_down("n1")).up
+        await rig.engine.cluster.remove_member("n3")
         with pytest.raises(RequestInvalid) as refused:
-            await rig.engine.admit(secret_hash(secret), member("n3"))
+            await rig.engine.cluster.admit(secret_hash(secret), member("n3"))
         assert (refused.value.detail_code, refused.value.status) == ("member_removed", 403)
         with pytest.raises(RequestInvalid) as refused:
-            await rig.engine.admit(secret_hash(b"guess"), member("n4"))
+            await rig.engine.cluster.admit(secret_hash(b"guess"), member("n4"))
         assert refused.value.detail_code == "token_unknown"
         with pytest.raises(NotFound):
-            await rig.engine.drain_member("n9")
-        before = rig.engine.members()
+            await rig.engine.cluster.drain_member("n9")
+        before = rig.engine.cluster.members()
         await rig.engine.flush()
     async with running(tmp_path, {}, log=log) as rig:
-        assert rig.engine.members() == before
+        assert rig.engine.cluster.members() == before
         assert [m.id for m in before] == ["n1", "n2"]
-        assert rig.engine.removed_members() == ["n3"]
+        assert rig.engine.cluster.removed_members() == ["n3"]
         stats = rig.engine.stats()
         assert (stats["members"], stats["members_up"], stats["join_tokens"]) == (2, 0, 1)
 
@@ -346,19 +346,19 @@ async def test_the_coordinator_admits_drains_and_removes_and_remembers_over_a_re
 async def test_connections_can_be_managed_through_the_coordinator(tmp_path):
     log = MemoryLog()
     async with running(tmp_path, {}, log=log) as rig:
-        await rig.engine.set_named_client("b", b"1", only_new=True)
-        await rig.engine.set_named_client("a", b"2")
+        await rig.engine.cluster.set_named_client("b", b"1", only_new=True)
+        await rig.engine.cluster.set_named_client("a", b"2")
         with pytest.raises(Conflict):
-            await rig.engine.set_named_client("b", b"3", only_new=True)
+            await rig.engine.cluster.set_named_client("b", b"3", only_new=True)
         with pytest.raises(Overloaded) as full:
-            await rig.engine.set_named_client("c", bytes(9 * 1024 * 1024))
+            await rig.engine.cluster.set_named_client("c", bytes(9 * 1024 * 1024))
         assert full.value.limit == "named_clients_bytes_max"
-        assert list(rig.engine.named_clients().items()) == [("a", b"2"), ("b", b"1")]
-        await rig.engine.delete_named_client("b")
+        assert list(rig.engine.cluster.named_clients().items()) == [("a", b"2"), ("b", b"1")]
+        await rig.engine.cluster.delete_named_client("b")
         with pytest.raises(NotFound):
-            await rig.engine.delete_named_client("b")
+            await rig.engine.cluster.delete_named_client("b")
     async with running(tmp_path, {}, log=log) as rig:
-        assert rig.engine.named_clients() == {"a": b"2"}, "from the log"
+        assert rig.engine.cluster.named_clients() == {"a": b"2"}, "from the log"
 
 
 async def test_a_follower_rejects_membership_changes(tmp_path):
@@ -369,23 +369,25 @@ async def test_a_follower_rejects_membership_changes(tmp_path):
         leader_id = "n2"
 
     async with running(tmp_path, {}) as rig:
-        await rig.engine.member_up(
+        await rig.engine.cluster.member_up(
             id="n1", address="a:1", api_address="a:2", role="voter", version="1", slots=2
         )
         rig.engine.on_raft_event(Deposed())
         rig.engine._stop_leading()
         with pytest.raises(NotLeader):
-            await rig.engine.drain_member("n1")
-        assert [m.id for m in rig.engine.members()] == ["n1"]
+            await rig.engine.cluster.drain_member("n1")
+        assert [m.id for m in rig.engine.cluster.members()] == ["n1"]
 
 
 async def test_an_undecodable_command_is_rejected_before_it_reaches_the_log(tmp_path):
     async with running(tmp_path, {}) as rig:
         before = len(rig.log.entries)
-        known = rig.engine.member_up(
+        known = rig.engine.cluster.member_up(
             id="n1", address="a", api_address="b", role="voter", version="1", slots=1
         )
-        other = rig.engine.member_up(id="n2", address="a", api_address="b", role="king", version="1", slots=1)
+        other = rig.engine.cluster.member_up(
+            id="n2", address="a", api_address="b", role="king", version="1", slots=1
+        )
         first, second = await asyncio.gather(known, other, return_exceptions=True)
         assert first.id == "n1"
         assert isinstance(second, RequestInvalid)

@@ -46,7 +46,7 @@ async def test_a_leader_reaches_the_same_state_as_its_followers_after_rejected_p
     async with cluster_of(tmp_path, PLANS, voters=3) as cluster:
         cluster.refusals = refusals
         for _ in range(refusals):
-            await cluster.coordinator.start([cluster.request("chain")])
+            await cluster.coordinator.starts.start([cluster.request("chain")])
         await cluster.ended(await cluster.start("chain"))
         states = [node.coordinator.replica.state for node in cluster.nodes.values()]
         assert {(state.accepted, state.now) for state in states} == {(1, states[0].now)}

@@ -51,7 +51,7 @@ async def test_tasks_of_one_turn_go_to_a_worker_in_one_frame(tmp_path):
     async with cluster_of(tmp_path, PLANS, workers=("w1",)) as cluster:
         await dispatch_only_to(cluster, "w1")
         await asyncio.sleep(1)
-        await cluster.coordinator.start([cluster.request("read") for _ in range(8)])
+        await cluster.coordinator.starts.start([cluster.request("read") for _ in range(8)])
         await cluster.until(lambda: cluster.net.sent(Tasks))
         assert [len(message.tasks) for message in cluster.net.sent(Tasks)] == [8]
 
@@ -62,7 +62,7 @@ async def test_a_worker_gets_no_more_than_its_credits_and_less_when_they_shrink(
         await dispatch_only_to(cluster, "w1")
         pool = cluster.workers["w1"].pool
         await asyncio.sleep(1)
-        await cluster.coordinator.start([cluster.request("read") for _ in range(30)])
+        await cluster.coordinator.starts.start([cluster.request("read") for _ in range(30)])
         await cluster.until(lambda: len(pool.frames) == 10)
         pool.credits_max = 4
         await asyncio.sleep(1)
@@ -291,7 +291,7 @@ async def test_a_draining_member_finishes_what_it_has_and_gets_nothing_new(tmp_p
         first = await cluster.start("read")
         worker = cluster.workers["w1"]
         await cluster.until(lambda: worker.pool.frames)
-        await cluster.coordinator.drain_member("w1", on=True)
+        await cluster.coordinator.cluster.drain_member("w1", on=True)
         await asyncio.sleep(0.2)
         second = await cluster.start("read")
         await asyncio.sleep(3)
@@ -299,7 +299,7 @@ async def test_a_draining_member_finishes_what_it_has_and_gets_nothing_new(tmp_p
         worker.pool.finish(next(iter(worker.pool.frames)), done(READ, 0))
         assert (await cluster.ended(first)).status == "completed"
         assert cluster.remote.running_of("w1") == 0
-        await cluster.coordinator.drain_member("w1", on=False)
+        await cluster.coordinator.cluster.drain_member("w1", on=False)
         await cluster.until(lambda: cluster.where(second) == ["w1"])
 
 
@@ -310,9 +310,9 @@ async def test_a_paused_member_stays_and_gets_nothing_new(tmp_path):
         first = await cluster.start("read")
         worker = cluster.workers["w1"]
         await cluster.until(lambda: worker.pool.frames)
-        paused = (await cluster.coordinator.pause_member("w1", by="ann", reason="new disk")).paused
+        paused = (await cluster.coordinator.cluster.pause_member("w1", by="ann", reason="new disk")).paused
         assert (paused.by, paused.reason) == ("ann", "new disk")
-        again = await cluster.coordinator.pause_member("w1", by="bob")
+        again = await cluster.coordinator.cluster.pause_member("w1", by="bob")
         assert again.paused == paused, "paused twice is paused since the first time"
         await asyncio.sleep(0.2)
         second = await cluster.start("read")
@@ -327,7 +327,7 @@ async def test_a_paused_member_stays_and_gets_nothing_new(tmp_path):
         cluster.connect("w1")
         await asyncio.sleep(3)
         assert cluster.where(second) == [], "a restart does not end the pause"
-        await cluster.coordinator.pause_member("w1", False)
+        await cluster.coordinator.cluster.pause_member("w1", False)
         await cluster.until(lambda: cluster.where(second) == ["w1"])
 
 
@@ -340,7 +340,7 @@ async def test_a_removed_member_is_lost_and_gets_nothing_more(tmp_path):
         await asyncio.wait_for(cluster.remote.expel("w1"), 1)
         members = cluster.coordinator.replica.state.membership.members
         assert not members["w1"].up
-        await cluster.coordinator.remove_member("w1")
+        await cluster.coordinator.cluster.remove_member("w1")
         assert (await cluster.ended(id)).error.code == "outcome_unknown"
         await asyncio.sleep(3)
         assert cluster.net.sent(Refusal, "w1")
@@ -366,7 +366,7 @@ async def test_a_worker_that_reports_twice_during_its_removal_is_rejected_withou
         await dispatch_only_to(cluster, "w1")
         await cluster.remote.expel("w1")
         cluster.isolated = True
-        removal = asyncio.ensure_future(cluster.coordinator.remove_member("w1"))
+        removal = asyncio.ensure_future(cluster.coordinator.cluster.remove_member("w1"))
         for _ in range(2):
             await asyncio.sleep(0.1)
             cluster.net.cut("w1", "v1")
@@ -387,7 +387,7 @@ async def test_cancel_reaches_the_worker_and_is_acknowledged_by_its_outcome(tmp_
         await dispatch_only_to(cluster, "w1")
         id = await cluster.start("read")
         await cluster.until(lambda: cluster.where(id))
-        await cluster.coordinator.cancel(id)
+        await cluster.coordinator.operations.cancel(id)
         assert (await cluster.ended(id)).status == "cancelled"
         assert len(cluster.net.sent(CancelAttempts, "w1")) == 1
 
@@ -400,7 +400,7 @@ async def test_cancel_takes_back_a_write_that_waits_at_its_worker(tmp_path):
         await cluster.until(lambda: cluster.where(id))
         pool = cluster.workers["w1"].pool
         pool.unbegun.update(pool.frames)
-        await cluster.coordinator.cancel(id)
+        await cluster.coordinator.operations.cancel(id)
         assert (await cluster.ended(id)).status == "cancelled"
         assert (pool.started, pool.cancelled) == ([], [])
 
@@ -445,7 +445,7 @@ async def test_a_frame_that_is_too_big_is_split_and_a_task_that_never_fits_fails
         await asyncio.sleep(1)
         small = [cluster.request("read", inputs=b"\xc5\x03\x00" + bytes(768)) for _ in range(6)]
         big = cluster.request("read", inputs=b"\xc5\x10\x00" + bytes(4096))
-        await cluster.coordinator.start([*small, big])
+        await cluster.coordinator.starts.start([*small, big])
         for request in small:
             assert (await cluster.ended(request.execution_id)).status == "completed"
         view = await cluster.ended(big.execution_id)
@@ -555,7 +555,7 @@ async def test_a_stop_issued_while_disconnected_takes_effect_after_reconnecting(
         await cluster.until(lambda: pool.frames)
         cluster.net.cut("v1", "w1")
         if why == "cancelled":
-            await cluster.coordinator.cancel(id)
+            await cluster.coordinator.operations.cancel(id)
         await asyncio.sleep(0.8)
         assert not pool.cancelled
         cluster.net.connect("v1", "w1")

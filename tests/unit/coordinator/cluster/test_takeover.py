@@ -318,7 +318,7 @@ async def test_a_cancel_during_a_takeover_waits_for_a_running_write(tmp_path):
         cluster.net.cut("v2", "w1")
         cluster.elect("v2")
         await asyncio.sleep(0.1)
-        await cluster.coordinator.cancel(id)
+        await cluster.coordinator.operations.cancel(id)
         cluster.net.connect("v2", "w1")
         await asyncio.sleep(60)
         pool = cluster.workers["w1"].pool
@@ -337,7 +337,7 @@ async def test_a_cancel_during_a_takeover_stops_the_attempt_where_it_runs(tmp_pa
         cluster.net.cut("v2", "w1")
         cluster.elect("v2")
         await asyncio.sleep(0.1)
-        await cluster.coordinator.cancel(id)
+        await cluster.coordinator.operations.cancel(id)
         await asyncio.sleep(0.2)
         assert cluster.coordinator.replica.state.executions[id].ending, "honest: it may still run"
         cluster.net.connect("v2", "w1")
@@ -352,7 +352,7 @@ async def test_a_cancelled_attempt_that_nobody_has_ends_with_the_takeover(tmp_pa
         await asyncio.sleep(1)
         cluster.net.deaf.add(("v1", "w1"))
         id = await cluster.start("write")
-        await cluster.coordinator.cancel(id)
+        await cluster.coordinator.operations.cancel(id)
         cluster.elect("v2")
         assert (await cluster.ended(id, 1.0)).status == "cancelled"
         assert not cluster.workers["w1"].pool.started
@@ -684,7 +684,7 @@ async def test_many_executions_survive_a_storm_of_elections_cuts_and_restarts(tm
         for _ in range(60):
             for plan in ("write", "twice", "read", "chain"):
                 request = cluster.request(plan)
-                (view,) = await cluster.coordinator.start([request])
+                (view,) = await cluster.coordinator.starts.start([request])
                 if not isinstance(view, Exception):
                     ids.append((plan, request.execution_id))
             chance = rng.random()
@@ -736,6 +736,6 @@ async def test_a_takeover_handles_executions_that_were_terminated_meanwhile(tmp_
         cluster.elect("v2")
         await asyncio.sleep(0.1)
         for id in ids[:3]:
-            await cluster.coordinator.operate(id, TerminateOperation())
+            await cluster.coordinator.operations.execute(id, TerminateOperation())
         await asyncio.sleep(5)
         assert failed == []

@@ -28,11 +28,11 @@ async def test_an_attempt_that_no_worker_takes_in_time_fails(tmp_path):
 async def test_an_attempt_that_was_taken_in_time_goes_on(tmp_path):
     plan = one_step(schedule_to_start_s=0.05)
     async with running(tmp_path, {"plan": plan}, behave=lambda task: None) as rig:
-        (view,) = await rig.engine.start([rig.request()], wait_s=0.2)
+        (view,) = await rig.engine.starts.start([rig.request()], wait_s=0.2)
         assert view.status == "running"
         (frame,) = rig.workers.running.values()
         rig.workers.finish(frame.task, failed("s0"))
-        assert (await rig.engine.get(view.id, wait_s=5)).error.code == "step_failed"
+        assert (await rig.engine.executions.get(view.id, wait_s=5)).error.code == "step_failed"
 
 
 async def test_the_schedule_to_start_timer_does_not_retain_an_ended_execution(tmp_path):
@@ -56,7 +56,7 @@ async def test_the_schedule_to_start_timer_does_not_retain_an_ended_execution(tm
 async def test_a_silent_attempt_is_stopped_and_its_details_go_to_the_next_one(tmp_path):
     plan = one_step(heartbeat_s=0.1, retry=RetryPolicy(max_attempts=2, initial_interval_s=0.001))
     async with running(tmp_path, {"plan": plan}, behave=lambda task: None) as rig:
-        (view,) = await rig.engine.start([rig.request()])
+        (view,) = await rig.engine.starts.start([rig.request()])
         await until(lambda: rig.workers.running, every_s=0)
         ((key, frame),) = rig.workers.running.items()
         for _ in range(4):
@@ -68,16 +68,16 @@ async def test_a_silent_attempt_is_stopped_and_its_details_go_to_the_next_one(tm
         await until(lambda: rig.workers.running)
         (again,) = rig.workers.running.values()
         assert again.task.heartbeat == b"\x07"
-        history = await rig.engine.history(view.id)
+        history = await rig.engine.executions.history(view.id)
         assert [e.detail["code"] for e in history if e.type == "attempt_failed"] == ["timeout"]
 
 
 async def test_a_long_heartbeat_timeout_does_not_delay_a_short_one(tmp_path):
     plans = {"patient": one_step(heartbeat_s=3600.0), "hasty": one_step(heartbeat_s=0.1)}
     async with running(tmp_path, plans, behave=lambda task: None) as rig, asyncio.timeout(10):
-        await rig.engine.start([rig.request("patient")])
+        await rig.engine.starts.start([rig.request("patient")])
         await until(lambda: rig.workers.running, every_s=0)
-        (view,) = await rig.engine.start([rig.request("hasty")])
+        (view,) = await rig.engine.starts.start([rig.request("hasty")])
         await until(lambda: rig.workers.cancelled)
         assert rig.workers.cancelled == [(view.id, 0, (), 1)]
 
@@ -100,7 +100,7 @@ async def test_a_signal_that_a_failed_attempt_had_taken_goes_to_the_next_one(tmp
         return failed("s0") if len(resumed) == 1 else done(plan, 0, b"\x01")
 
     async with running(tmp_path, {"plan": plan}, behave=behave) as rig:
-        (view,) = await rig.engine.start([rig.request()])
-        await rig.engine.signal(view.id, "go", b"\x2a")
-        assert (await rig.engine.get(view.id, wait_s=5)).status == "completed"
+        (view,) = await rig.engine.starts.start([rig.request()])
+        await rig.engine.signals.send(view.id, "go", b"\x2a")
+        assert (await rig.engine.executions.get(view.id, wait_s=5)).status == "completed"
         assert resumed == [b"\x81\xa7payload\x2a"] * 2

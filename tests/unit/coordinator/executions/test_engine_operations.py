@@ -53,30 +53,30 @@ async def settle():
 
 async def test_a_paused_execution_is_not_dispatched_while_others_are(tmp_path):
     async with running(tmp_path, {"plan": ONE}, capacity=0) as rig:
-        first, second = await rig.engine.start([rig.request(), rig.request()])
+        first, second = await rig.engine.starts.start([rig.request(), rig.request()])
         paused = await operate(rig.engine, first.id, PauseOperation("ann", "why"))
         assert paused.status == "paused"
         rig.engine.leader.roster.set_capacity("w1", 10)
-        assert (await rig.engine.get(second.id, wait_s=5)).status == "completed"
-        assert (await rig.engine.get(first.id)).status == "paused"
+        assert (await rig.engine.executions.get(second.id, wait_s=5)).status == "completed"
+        assert (await rig.engine.executions.get(first.id)).status == "paused"
         assert [task.execution_id for task in rig.workers.seen] == [second.id]
-        steps = (await rig.engine.get(first.id, steps=True)).steps
+        steps = (await rig.engine.executions.get(first.id, steps=True)).steps
         assert [(step.status, step.waits_for) for step in steps] == [("waiting", "resume")]
         assert [item.id for item in (await rig.engine.executions.page(status="paused")).items] == [first.id]
         await operate(rig.engine, first.id, ResumeOperation())
-        assert (await rig.engine.get(first.id, wait_s=5)).status == "completed"
+        assert (await rig.engine.executions.get(first.id, wait_s=5)).status == "completed"
         assert executions_without_next_step(rig.engine.state) == 0
 
 
 async def test_a_result_of_a_step_that_ran_at_the_pause_counts(tmp_path):
     async with running(tmp_path, {"plan": TWO}, behave=never) as rig:
-        (view,) = await rig.engine.start([rig.request()])
+        (view,) = await rig.engine.starts.start([rig.request()])
         await settle()
         await operate(rig.engine, view.id, PauseOperation())
         rig.workers.finish(rig.workers.seen[0], done(TWO, 0))
         await settle()
         assert len(rig.workers.seen) == 1
-        assert (await rig.engine.get(view.id)).node_results == {"s0": b"\x01"}
+        assert (await rig.engine.executions.get(view.id)).node_results == {"s0": b"\x01"}
         await operate(rig.engine, view.id, ResumeOperation())
         await settle()
         assert [task.segment for task in rig.workers.seen] == [0, 1]
@@ -85,23 +85,23 @@ async def test_a_result_of_a_step_that_ran_at_the_pause_counts(tmp_path):
 async def test_a_pause_survives_a_restart_and_paused_writes_are_not_in_doubt(tmp_path):
     log = MemoryLog()
     async with running(tmp_path, {"plan": ONE}, log=log, capacity=0) as rig:
-        (view,) = await rig.engine.start([rig.request()])
+        (view,) = await rig.engine.starts.start([rig.request()])
         await operate(rig.engine, view.id, PauseOperation("ann", "why"))
         await settle()
         await rig.engine.flush()
     async with running(tmp_path, {"plan": ONE}, log=log) as rig:
         await settle()
-        assert (await rig.engine.get(view.id)).status == "paused"
+        assert (await rig.engine.executions.get(view.id)).status == "paused"
         assert rig.workers.seen == []
         paused = rig.engine.replica.state.executions[view.id].paused
         assert (paused.by, paused.reason) == ("ann", "why")
         await operate(rig.engine, view.id, ResumeOperation())
-        assert (await rig.engine.get(view.id, wait_s=5)).status == "completed"
+        assert (await rig.engine.executions.get(view.id, wait_s=5)).status == "completed"
 
 
 async def test_many_pauses_and_resumes_lose_and_repeat_nothing(tmp_path):
     async with running(tmp_path, {"plan": TWO}, capacity=2) as rig:
-        views = await rig.engine.start([rig.request() for _ in range(20)])
+        views = await rig.engine.starts.start([rig.request() for _ in range(20)])
         for turn in range(30):
             view = views[turn % 20]
             with contextlib.suppress(Conflict):  # it has ended meanwhile
@@ -109,15 +109,15 @@ async def test_many_pauses_and_resumes_lose_and_repeat_nothing(tmp_path):
                 await asyncio.sleep(0)
                 await operate(rig.engine, view.id, ResumeOperation())
         for view in views:
-            assert (await rig.engine.get(view.id, wait_s=5)).status == "completed"
+            assert (await rig.engine.executions.get(view.id, wait_s=5)).status == "completed"
         keys = [(task.execution_id, task.segment) for task in rig.workers.seen]
         assert len(keys) == len(set(keys)) == 40
 
 
 async def test_terminate_stops_a_running_attempt_and_drops_its_late_result(tmp_path):
     async with running(tmp_path, {"plan": TWO}, behave=never) as rig:
-        (view,) = await rig.engine.start([rig.request()])
-        waiting = asyncio.ensure_future(rig.engine.get(view.id, wait_s=5))
+        (view,) = await rig.engine.starts.start([rig.request()])
+        waiting = asyncio.ensure_future(rig.engine.executions.get(view.id, wait_s=5))
         await settle()
         ended = await operate(rig.engine, view.id, TerminateOperation("ann", "wrong"))
         assert (ended.status, ended.error.message) == ("terminated", "terminated: wrong")
@@ -125,12 +125,12 @@ async def test_terminate_stops_a_running_attempt_and_drops_its_late_result(tmp_p
         assert rig.workers.cancelled == [(view.id, 0, (), 1)]
         rig.workers.finish(rig.workers.seen[0], done(TWO, 0))
         await settle()
-        again = await rig.engine.get(view.id, steps=True)
+        again = await rig.engine.executions.get(view.id, steps=True)
         assert (again.status, again.node_results) == ("terminated", {})
         assert [step.status for step in again.steps] == ["cancelled", "pending"]
         assert rig.engine.stats()["reports_dropped_total"] == 1
         await rig.engine.flush()
-        assert (await rig.engine.get(view.id)).status == "terminated"
+        assert (await rig.engine.executions.get(view.id)).status == "terminated"
         assert [item.id for item in (await rig.engine.executions.page(status="terminated")).items] == [
             view.id
         ]
@@ -148,7 +148,7 @@ async def test_operations_on_ended_or_unknown_executions_are_rejected(tmp_path):
 
 async def test_an_operation_repeated_after_the_end_returns_the_final_state(tmp_path):
     async with running(tmp_path, {"plan": ONE}, behave=never) as rig:
-        (view,) = await rig.engine.start([rig.request()])
+        (view,) = await rig.engine.starts.start([rig.request()])
         await operate(rig.engine, view.id, TerminateOperation(), key="k")
         await rig.engine.flush()
         assert (await operate(rig.engine, view.id, TerminateOperation(), key="k")).status == "terminated"
@@ -181,7 +181,7 @@ async def test_a_failed_execution_is_retried_from_history(tmp_path, flushed):
             await rig.engine.flush()
         state["mended"] = True
         await operate(rig.engine, view.id, RetryOperation("ann", "mended"))
-        again = await rig.engine.get(view.id, wait_s=5, steps=True)
+        again = await rig.engine.executions.get(view.id, wait_s=5, steps=True)
         assert (again.status, again.error) == ("completed", None)
         assert [step.status for step in again.steps] == ["completed"] * 3
         assert [(task.segment, task.idempotency_key.rpartition(":")[2]) for task in rig.workers.seen] == [
@@ -215,10 +215,10 @@ async def test_a_retried_execution_is_listed_once_and_survives_a_restart(tmp_pat
         assert (await operate(rig.engine, view.id, RetryOperation(), key="k")).status == "running"
         await rig.engine.flush()
     async with running(tmp_path, {"plan": THREE}, behave=behave, log=log) as rig:
-        assert (await rig.engine.get(view.id, wait_s=5)).status in ("completed", "failed")
+        assert (await rig.engine.executions.get(view.id, wait_s=5)).status in ("completed", "failed")
         await rig.engine.flush()
         assert len((await rig.engine.executions.page()).items) == 1
-        types = [event.type for event in await rig.engine.history(view.id)]
+        types = [event.type for event in await rig.engine.executions.history(view.id)]
         assert types.count("execution_retried") == 1
 
 
@@ -233,7 +233,7 @@ async def test_concurrent_retries_run_the_execution_once(tmp_path):
             return_exceptions=True,
         )
         assert sum(isinstance(result, Conflict) for result in results) == 4
-        assert (await rig.engine.get(view.id, wait_s=5)).status == "completed"
+        assert (await rig.engine.executions.get(view.id, wait_s=5)).status == "completed"
         assert len(rig.workers.seen) == 4
 
 
@@ -245,12 +245,12 @@ async def test_a_retry_restores_a_dropped_definition(tmp_path):
         del rig.engine.replica.state.definitions[THREE.hash]
         state["mended"] = True
         await operate(rig.engine, view.id, RetryOperation())
-        assert (await rig.engine.get(view.id, wait_s=5)).status == "completed"
+        assert (await rig.engine.executions.get(view.id, wait_s=5)).status == "completed"
 
 
 async def test_a_queued_step_is_skipped_and_a_running_one_is_not(tmp_path):
     async with running(tmp_path, {"plan": THREE}, capacity=0, behave=never) as rig:
-        (view,) = await rig.engine.start([rig.request()])
+        (view,) = await rig.engine.starts.start([rig.request()])
         await settle()
         skipped = await operate(
             rig.engine, view.id, SkipOperation("s0", value=b"\x09", by="ann", reason="why")
@@ -265,21 +265,21 @@ async def test_a_queued_step_is_skipped_and_a_running_one_is_not(tmp_path):
             await operate(rig.engine, view.id, SkipOperation("nope"))
         with pytest.raises(Conflict, check=transcribed()):
             await operate(rig.engine, view.id, SkipOperation("s2"))
-        steps = (await rig.engine.get(view.id, steps=True)).steps
+        steps = (await rig.engine.executions.get(view.id, steps=True)).steps
         assert [step.status for step in steps] == ["skipped", "running", "pending"]
 
 
 async def test_a_step_that_is_skipped_just_after_a_cancel_does_not_keep_its_execution_alive(tmp_path):
     async with running(tmp_path, {"plan": ONE}, capacity=0) as rig:
-        (view,) = await rig.engine.start([rig.request()])
+        (view,) = await rig.engine.starts.start([rig.request()])
         _, refused = await asyncio.gather(
-            rig.engine.cancel(view.id),
+            rig.engine.operations.cancel(view.id),
             operate(rig.engine, view.id, SkipOperation("s0")),
             return_exceptions=True,
         )
         assert isinstance(refused, Conflict)
         await settle()
-        assert (await rig.engine.get(view.id)).status == "cancelled"
+        assert (await rig.engine.executions.get(view.id)).status == "cancelled"
 
 
 async def test_the_failed_step_of_a_failed_execution_is_skipped(tmp_path):
@@ -289,7 +289,7 @@ async def test_the_failed_step_of_a_failed_execution_is_skipped(tmp_path):
         with pytest.raises(Conflict, check=transcribed("s1")):
             await operate(rig.engine, view.id, SkipOperation("s0"))
         await operate(rig.engine, view.id, SkipOperation("s1", value=b"\x09"))
-        again = await rig.engine.get(view.id, wait_s=5)
+        again = await rig.engine.executions.get(view.id, wait_s=5)
         assert (again.status, again.node_results["s1"]) == ("completed", b"\x09")
 
 
@@ -300,12 +300,12 @@ async def test_a_fork_runs_independently_of_its_source(tmp_path):
         new_id = "f" * 26
         made = await operate(rig.engine, view.id, ForkOperation(new_id, "s1", results={"s0": b"\x07"}))
         assert (made.id, made.origin) == (new_id, view.id)
-        ended = await rig.engine.get(new_id, wait_s=5, steps=True)
+        ended = await rig.engine.executions.get(new_id, wait_s=5, steps=True)
         assert (ended.status, ended.node_results["s0"]) == ("completed", b"\x07")
         assert [task.segment for task in rig.workers.seen] == [1, 2]
         assert rig.workers.seen[0].inputs in ({0: b"\x07"}, {})
         assert [step.status for step in ended.steps] == ["completed"] * 3
-        assert (await rig.engine.get(view.id)).node_results["s0"] == b"\x01"
+        assert (await rig.engine.executions.get(view.id)).node_results["s0"] == b"\x01"
         assert (await operate(rig.engine, view.id, ForkOperation(new_id, "s1"))).id == new_id  # a repetition
         with pytest.raises(Conflict, check=transcribed()):
             await operate(rig.engine, view.id, ForkOperation("e" * 26, "nope"))
@@ -344,7 +344,7 @@ async def test_the_command_that_resumes_a_queue_can_be_pasted_whatever_its_name_
         plan = make_plan([Seg(effect="write", policy=StepPolicy(queue=queue))], name=queue)
         async with running(tmp_path / queue, {"plan": plan}) as rig:
             await engine_of(rig.engine).call_leader(SetQueuePaused(queue))
-            (held,) = await rig.engine.start([rig.request("plan")])
+            (held,) = await rig.engine.starts.start([rig.request("plan")])
             await settle()
             [reason] = (await explain_execution(rig.engine, held.id)).reasons
             assert reason.to_change == f"thaiyyal-node queues {command}"
@@ -355,7 +355,7 @@ async def test_a_paused_queue_dispatches_nothing_while_other_queues_continue(tmp
     async with running(tmp_path, {"plan": ONE, "gpu": GPU}, log=log) as rig:
         [queue] = await engine_of(rig.engine).call_leader(SetQueuePaused("gpu", by="ann", reason="repair"))
         assert (queue.name, queue.paused_by, queue.reason, queue.workers) == ("gpu", "ann", "repair", 1)
-        (held,) = await rig.engine.start([rig.request("gpu")])
+        (held,) = await rig.engine.starts.start([rig.request("gpu")])
         assert (await rig.run()).status == "completed"
         assert [task.plan_hash for task in rig.workers.seen] == [ONE.hash]
         # a second pause does not replace the first
@@ -372,11 +372,11 @@ async def test_a_paused_queue_dispatches_nothing_while_other_queues_continue(tmp
         await settle()
         assert [view.paused_by for view in await engine_of(rig.engine).call_leader(ListQueues())] == ["ann"]
         rig.request()  # skip the id that was used before the restart
-        (second,) = await rig.engine.start([rig.request("gpu")])
+        (second,) = await rig.engine.starts.start([rig.request("gpu")])
         await settle()
         assert rig.workers.seen == []
         await engine_of(rig.engine).call_leader(SetQueuePaused("gpu", False))
-        assert (await rig.engine.get(second.id, wait_s=5)).status == "completed"
+        assert (await rig.engine.executions.get(second.id, wait_s=5)).status == "completed"
         assert await engine_of(rig.engine).call_leader(ListQueues()) == []
         with pytest.raises(Conflict, check=transcribed("gpu")):
             await engine_of(rig.engine).call_leader(SetQueuePaused("gpu", False))
@@ -426,20 +426,20 @@ async def test_the_actor_is_the_login_and_a_claimed_name_is_recorded_separately(
                     event.type,
                     {name: event.detail[name] for name in ("by", "claimed_by") if name in event.detail},
                 )
-                for event in await engine.history(id)
+                for event in await engine.executions.history(id)
                 if "by" in event.detail
             ]
 
         with acting_as(mallory):
-            view, other = await engine.start([rig.request(), rig.request()])
+            view, other = await engine.starts.start([rig.request(), rig.request()])
             await operate(engine, view.id, PauseOperation("ann"))
             assert engine.replica.state.executions[view.id].paused.by == mallory.subject
             await operate(engine, view.id, ResumeOperation("ann"))
             await settle()
             rig.workers.finish(rig.workers.seen[0], done(THREE, 0))
-            assert (await engine.get(view.id, wait_s=5)).status == "failed"
+            assert (await engine.executions.get(view.id, wait_s=5)).status == "failed"
             await operate(engine, view.id, RetryOperation("ann"))
-            assert (await engine.get(view.id, wait_s=5)).status == "failed"
+            assert (await engine.executions.get(view.id, wait_s=5)).status == "failed"
             await operate(engine, view.id, SkipOperation("s1", (), b"\x01", "ann"))
             fork = await operate(engine, view.id, ForkOperation("f" * 26, "s1", by="ann"))
             await operate(engine, other.id, TerminateOperation("ann"))
@@ -461,5 +461,5 @@ async def test_the_actor_is_the_login_and_a_claimed_name_is_recorded_separately(
             ]
             assert (queue.paused_by, queue.claimed_by) == (mallory.subject, was.get("claimed_by", ""))
             if level == 2:
-                member = await engine.pause_member("n1", by="ann")
+                member = await engine.cluster.pause_member("n1", by="ann")
                 assert (member.paused.by, member.paused.claimed_by) == (mallory.subject, "ann")

@@ -18,7 +18,7 @@ async def everything(engine, **filters):
     seen: list[int] = []
     cursor, pages = None, 0
     while True:
-        page = await engine.list(cursor=cursor, limit=2, **filters)
+        page = await engine.executions.page(cursor=cursor, limit=2, **filters)
         seen += [int(item.id, 16) for item in page.items]
         cursor, pages = page.cursor, pages + 1
         if cursor is None:
@@ -34,7 +34,7 @@ async def test_text_is_found_in_tags_and_errors_wherever_the_execution_is(tmp_pa
 
     async with running(tmp_path, {"plan": ONE}, behave=behave) as rig:
         for number in range(1, 10):
-            await rig.engine.start([rig.request(tags={"shop": f"Berlin-{number % 3}"})], wait_s=0.01)
+            await rig.engine.starts.start([rig.request(tags={"shop": f"Berlin-{number % 3}"})], wait_s=0.01)
             if number == 6:
                 await rig.engine.flush()
         assert (await everything(rig.engine, text="berlin-0"))[0] == [9, 6, 3]
@@ -58,11 +58,11 @@ async def test_an_unindexed_search_scans_in_chunks_and_misses_nothing(tmp_path, 
 async def test_an_execution_that_ends_during_a_scan_is_listed_once(tmp_path, monkeypatch):
     monkeypatch.setattr(reading, "_LIST_SLICE", 1)
     async with running(tmp_path, {"plan": ONE}, behave=lambda task: None) as rig:
-        views = await rig.engine.start([rig.request() for _ in range(3)])
+        views = await rig.engine.starts.start([rig.request() for _ in range(3)])
 
         async def sleep(_: float) -> None:
             if views[0].id in rig.engine.replica.state.executions:
-                await rig.engine.operate(views[0].id, TerminateOperation())
+                await rig.engine.operations.execute(views[0].id, TerminateOperation())
 
         monkeypatch.setattr(reading, "asyncio", SimpleNamespace(sleep=sleep))
         page = await rig.engine.executions.page()

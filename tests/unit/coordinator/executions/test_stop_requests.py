@@ -79,7 +79,7 @@ async def test_both_copies_are_stopped_when_the_execution_is_cancelled(tmp_path)
     settings = {"hedge_share": 1.0, "hedge_retry_s": 0.01}
     async with cluster_of(tmp_path, {"hedged": HEDGED}, workers=("w1", "w2"), **settings) as cluster:
         id, _ = await hedged(cluster)
-        await cluster.coordinator.cancel(id)
+        await cluster.coordinator.operations.cancel(id)
         await asyncio.sleep(60)
         assert cluster.where(id) == []
         assert id not in cluster.coordinator.replica.state.executions
@@ -115,7 +115,7 @@ async def test_a_stop_request_that_a_full_connection_rejected_is_sent_later(tmp_
         pool = cluster.workers["w1"].pool
         await cluster.until(lambda: pool.frames)
         cluster.nodes["v1"].port._transport.full = True
-        await cluster.coordinator.cancel(id)
+        await cluster.coordinator.operations.cancel(id)
         await asyncio.sleep(0.1)
         cluster.nodes["v1"].port._transport.full = False
         await asyncio.sleep(60)
@@ -136,7 +136,7 @@ async def test_a_running_write_sees_a_cancellation_and_only_terminate_interrupts
         links.full = fault in ("lost message", "new leader")
         if fault == "broken link":
             cluster.net.cut("v1", "w1")
-        await cluster.coordinator.cancel(id)
+        await cluster.coordinator.operations.cancel(id)
         await asyncio.sleep(0.1)
         assert pool.see_cancelled == ({key} if fault == "none" else set())
         if fault == "broken link":
@@ -146,7 +146,7 @@ async def test_a_running_write_sees_a_cancellation_and_only_terminate_interrupts
         links.full = False
         await asyncio.sleep(12)
         assert (pool.see_cancelled, pool.cancelled) == ({key}, [])
-        await cluster.coordinator.propose(c.Terminate(id, "ann", "", ""))
+        await cluster.coordinator.commands.propose(c.Terminate(id, "ann", "", ""))
         await cluster.until(lambda: pool.cancelled == [key])
 
 
@@ -168,7 +168,7 @@ async def test_a_write_of_a_failed_loop_item_is_interrupted_unless_a_cancellatio
         pool.finish(read, failed("s2", retryable=False))
         await asyncio.sleep(1)
         if cancels:
-            await cluster.coordinator.cancel(id)
+            await cluster.coordinator.operations.cancel(id)
         await asyncio.sleep(6)
         assert (pool.see_cancelled, pool.cancelled) == (({write}, []) if cancels else (set(), [write]))
 

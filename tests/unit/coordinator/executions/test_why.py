@@ -36,7 +36,7 @@ async def settle():
 
 
 async def started(rig, plan="plan", **fields):
-    (view,) = await rig.engine.start([rig.request(plan, **fields)])
+    (view,) = await rig.engine.starts.start([rig.request(plan, **fields)])
     await settle()
     return view.id
 
@@ -198,7 +198,7 @@ async def test_a_parent_names_its_child(tmp_path):
         return wait if task.plan_hash == plan.hash else None
 
     async with running(tmp_path, plans, behave=behave) as rig:
-        await rig.engine.register_workflow(workflow_id="w", payload=b"hold")
+        await rig.engine.workflows.register(workflow_id="w", payload=b"hold")
         reason = await only_reason(rig, await started(rig))
         child = reason.detail["execution_id"]
         assert reason.code == "child"
@@ -242,7 +242,7 @@ async def test_long_lists_are_cut_and_say_so(tmp_path):
 async def test_a_paused_execution_says_by_whom_and_since_when(tmp_path):
     async with running(tmp_path, {"plan": ONE}, capacity=0) as rig:
         id = await started(rig)
-        await rig.engine.operate(id, PauseOperation("ann", "month end"))
+        await rig.engine.operations.execute(id, PauseOperation("ann", "month end"))
         await settle()
         why = await explain_execution(rig.engine, id)
         assert why.text == transcribed("ann")
@@ -254,7 +254,7 @@ async def test_a_paused_execution_says_by_whom_and_since_when(tmp_path):
 async def test_a_cancelled_execution_says_at_which_worker_it_is_stopped(tmp_path):
     async with running(tmp_path, {"plan": ONE}, behave=never) as rig:
         id = await started(rig)
-        await rig.engine.cancel(id)
+        await rig.engine.operations.cancel(id)
         why = await explain_execution(rig.engine, id)
         assert why.text == transcribed("1", "w1")
         assert why.to_change == transcribed(f"thaiyyal-node terminate {id}")

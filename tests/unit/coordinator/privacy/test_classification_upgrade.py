@@ -40,7 +40,7 @@ def cluster(tmp_path, level: int):
 
 
 async def start(rig: Rig, **named: Any) -> None:
-    (view,) = await rig.engine.start([rig.request(**{"workflow": None} | named)])
+    (view,) = await rig.engine.starts.start([rig.request(**{"workflow": None} | named)])
     if isinstance(view, Exception):
         raise view
 
@@ -58,14 +58,14 @@ async def register_as_old_leader(rig: Rig, id: str, raw: bytes) -> None:
     compiled = language_compiler()(raw)
     control = encode(astuple(compiled.control)[:-1])
     put = c.PutDefinition(compiled.plan, compiled.payload, control)
-    await rig.engine.propose(c.RegisterWorkflow(id, compiled.plan, "", ""), first=put)
+    await rig.engine.commands.propose(c.RegisterWorkflow(id, compiled.plan, "", ""), first=put)
 
 
 @pytest.mark.parametrize("name", ["wide", "payment", "Payment", "none"])
 async def test_below_level_8_a_steps_class_is_editor_metadata_and_is_not_replicated(tmp_path, name):
     async with cluster(tmp_path, 7) as rig:
         await start(rig, workflow=file(name, name))
-        await rig.engine.register_workflow(workflow_id="w", payload=file(name))
+        await rig.engine.workflows.register(workflow_id="w", payload=file(name))
         await start(rig, workflow_id="w")
         assert [each.plan.marks for each in rig.engine.state.definitions.values()] == [None, None]
 
@@ -76,7 +76,7 @@ async def test_below_level_8_unambiguous_classification_is_rejected(tmp_path, mo
         with pytest.raises(Conflict, check=transcribed("8")):
             await start(rig, workflow=file("health", **more))
         with pytest.raises(Conflict, check=transcribed("8")):
-            await rig.engine.register_workflow(workflow_id="w", payload=file("health", **more))
+            await rig.engine.workflows.register(workflow_id="w", payload=file("health", **more))
 
 
 @pytest.mark.parametrize("name", ["health", "wide box"])
@@ -84,7 +84,7 @@ async def test_a_version_from_before_the_upgrade_still_runs_without_a_master_key
     raw = file(name, subject="inputs.a", workflow_id="w")
     async with cluster(tmp_path, 7) as rig:
         await register_as_old_leader(rig, "w", raw)
-        await rig.engine.register_workflow(workflow_id="w", payload=raw)
+        await rig.engine.workflows.register(workflow_id="w", payload=raw)
         for level in (7, 8):
             await raise_level(rig.engine, level)
             await start(rig, workflow_id="w")
@@ -97,7 +97,7 @@ async def test_a_version_from_before_the_upgrade_still_runs_without_a_master_key
             classification_warnings("w", WorkflowClassification(), followed),
         ) == ((), [LEGACY_VERSION_WARNING])
         with pytest.raises(RequestInvalid, check=transcribed()):
-            await rig.engine.register_workflow(workflow_id="w", payload=raw)
+            await rig.engine.workflows.register(workflow_id="w", payload=raw)
 
 
 async def test_the_host_of_a_lost_attempt_is_recorded_from_the_stored_classification(tmp_path):
@@ -105,8 +105,8 @@ async def test_the_host_of_a_lost_attempt_is_recorded_from_the_stored_classifica
     classification = WorkflowClassification(inputs={"a": ("payment",)}, hosts={"pay": "bank.example"})
     async with cluster(tmp_path, 8) as rig:
         rig.engine.signal_cipher.encryption = WithMasterKey()
-        await rig.engine.register_workflow(workflow_id="w", payload=raw.encode())
-        await rig.engine.propose(PutClassification("default", "w", classification))
+        await rig.engine.workflows.register(workflow_id="w", payload=raw.encode())
+        await rig.engine.commands.propose(PutClassification("default", "w", classification))
         row = NewDataKey((1).to_bytes(13, "big"), bytes(16))
         await start(rig, workflow_id="w", marks=classification, row=row)
         await settle()
@@ -121,15 +121,15 @@ async def test_classification_applies_only_to_the_workflow_that_is_registered_ag
         for id in ("w", "other"):
             await register_as_old_leader(rig, id, raw)
         await start(rig, workflow_id="w")
-        await rig.engine.operate(f"{1:026x}", TerminateOperation())
+        await rig.engine.operations.execute(f"{1:026x}", TerminateOperation())
         await rig.engine.flush()
         await raise_level(rig.engine, 8)
         rig.engine.signal_cipher.encryption = WithMasterKey()
-        again = await rig.engine.register_workflow(workflow_id="w", payload=raw)
+        again = await rig.engine.workflows.register(workflow_id="w", payload=raw)
         assert (again.version, stored_classification(rig, "w").steps) == (1, {"s0": ("health",)})
         assert stored_classification(rig, "other") is None
         await start(rig, workflow_id="other")
-        await rig.engine.operate(f"{2:026x}", TerminateOperation())
+        await rig.engine.operations.execute(f"{2:026x}", TerminateOperation())
         await rig.engine.flush()
         _, control = await rig.engine.stores.read_history(lambda history: history.record(f"{2:026x}"))
         assert decode_control(control).marks is not None, "a retry takes its plan from the history"

@@ -138,7 +138,7 @@ async def test_a_legal_hold_on_a_workflow_covers_live_unflushed_and_stored_execu
         await rig.engine.flush()
         unwritten = await rig.run()
         rig.workers.behave = lambda task: None
-        (live,) = await rig.engine.start([rig.request()])
+        (live,) = await rig.engine.starts.start([rig.request()])
         ids = [written.id, unwritten.id, live.id, "named"]
         rig.engine.stores.exemptions = lambda: LEGAL_HOLDS
         assert await rig.engine.retention_exempt_among(ids) == {"named"}

@@ -24,7 +24,7 @@ PLANS = {
 async def test_writes_are_always_reported_separately_and_a_paused_queue_has_no_demand(tmp_path):
     async with cluster_of(tmp_path, PLANS, behave=stay_running) as cluster:
         await dispatch_only_to(cluster, "nobody")
-        await cluster.coordinator.start([cluster.request(plan) for plan in ("read", "write", "write")])
+        await cluster.coordinator.starts.start([cluster.request(plan) for plan in ("read", "write", "write")])
         ask = engine_of(cluster.coordinator).call_leader
         await asyncio.sleep(1)
         await ask(GetPoolDemand())
@@ -40,7 +40,7 @@ async def test_steps_with_resources_count_while_they_wait_and_while_they_run(tmp
     async with cluster_of(tmp_path, PLANS, behave=stay_running) as cluster:
         cluster.add_worker("w1", offer=ResourceOffer(ResourceSize(4000, 8 * GIB)))
         await cluster.admit("w1")
-        await cluster.coordinator.start([cluster.request("sized") for _ in range(5)])
+        await cluster.coordinator.starts.start([cluster.request("sized") for _ in range(5)])
         await cluster.until(lambda: len(cluster.workers["w1"].pool.frames) == 2)
         ask = engine_of(cluster.coordinator).call_leader
         work = await ask(GetPoolDemand())

@@ -55,7 +55,7 @@ async def test_the_leader_reports_the_backlog_and_workers_of_each_queue(tmp_path
     async with cluster_of(tmp_path, PLANS, workers=("w1",), behave=stay_running) as cluster:
         cluster.workers["w1"].agent.set_slots(4)
         await engine_of(cluster.coordinator).call_leader(SetQueuePaused("gpu"))
-        await cluster.coordinator.start([cluster.request("gpu") for _ in range(7)])
+        await cluster.coordinator.starts.start([cluster.request("gpu") for _ in range(7)])
         total, *queues = await engine_of(cluster.coordinator).call_leader(GetQueueDemand("mail"))
         of = {view.name: view for view in queues}
         assert set(of) == {"default", "gpu", "mail"}

@@ -26,7 +26,7 @@ async def multi_region_cluster(directory, regions=("eu", "us")):
             cluster.add_worker(name, labels=Site(region).labels())
         await cluster.admit("w1", "w2")
         await cluster.until(lambda: all(cluster.remote.status_of(id) == "up" for id in cluster.all()))
-        await cluster.coordinator.raise_level()
+        await cluster.coordinator.cluster.raise_level()
         await asyncio.sleep(1)
         await dispatch_only_to(cluster, "w2")
         yield cluster
@@ -73,7 +73,7 @@ async def test_a_write_is_given_up_only_after_its_worker_has_stopped_it(tmp_path
         if how == "unlinked":
             cluster.net.cut("v1", "w2")
         if how.endswith("left"):
-            await cluster.coordinator.remove_member("w1")
+            await cluster.coordinator.cluster.remove_member("w1")
         if how.startswith("new leader"):
             cluster.elect("v2")
         await cluster.ended(execution, within_s=5)
@@ -122,7 +122,7 @@ async def test_longer_leases_need_the_feature_level_and_end_after_the_last_remot
         members, now = cluster.coordinator.leader.membership, cluster.coordinator.leader.cluster_time
         assert lease_extensions(members, REGIONS_LEVEL, now) == ({"w1", "w2"}, LEASE_EXTENSION_S)
         assert lease_extensions(members, REGIONS_LEVEL - 1, now) == (set(), 0)
-        await cluster.coordinator.remove_member("w1")
+        await cluster.coordinator.cluster.remove_member("w1")
         assert lease_extensions(members, REGIONS_LEVEL, now + 60) == (set(), LEASE_EXTENSION_S)
         assert lease_extensions(members, REGIONS_LEVEL, now + REMOVAL_GRACE_S + 1) == (set(), 0)
 

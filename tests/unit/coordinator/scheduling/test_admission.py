@@ -147,7 +147,7 @@ async def test_a_full_engine_rejects_starts_and_finishes_accepted_executions(tmp
 
     async with running(tmp_path, {"plan": plan}, behave=behave, settings=settings, capacity=8) as rig:
         held, rig.workers.behave = rig.workers.behave, lambda task: None
-        [*first] = await rig.engine.start([rig.request() for _ in range(30)])
+        [*first] = await rig.engine.starts.start([rig.request() for _ in range(30)])
         rig.workers.behave = held
         for frame in list(rig.workers.running.values()):
             rig.workers.finish(frame.task, behave(frame.task))
@@ -157,7 +157,7 @@ async def test_a_full_engine_rejects_starts_and_finishes_accepted_executions(tmp
             await asyncio.sleep(0)
             if rig.engine.replica.state.held > 22_000:
                 out_at_most = max(out_at_most, rig.engine.leader.scheduler.running)
-                refusals += await rig.engine.start([rig.request()])
+                refusals += await rig.engine.starts.start([rig.request()])
             if not rig.engine.replica.state.executions:
                 break
         assert rig.engine.replica.state.executions == {}
@@ -170,10 +170,10 @@ async def test_a_full_engine_rejects_starts_and_finishes_accepted_executions(tmp
 async def test_a_signal_is_refused_when_half_of_the_reserve_is_gone(tmp_path):
     plan = chain(1)
     async with running(tmp_path, {"plan": plan}, behave=lambda task: None) as rig:
-        [view] = await rig.engine.start([rig.request()])
+        [view] = await rig.engine.starts.start([rig.request()])
         rig.engine.leader.admission._settings = Settings(state_bytes_max=0, reserve_bytes=0)
         with pytest.raises(Overloaded) as refusal:
-            await rig.engine.signal(view.id, "go", b"\xc0")
+            await rig.engine.signals.send(view.id, "go", b"\xc0")
         assert refusal.value.limit == "state_bytes_max"
-        cancelled = await rig.engine.cancel(view.id)
+        cancelled = await rig.engine.operations.cancel(view.id)
         assert cancelled.status == "cancelling", "never refused"

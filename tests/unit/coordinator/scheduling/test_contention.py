@@ -37,7 +37,7 @@ def test_a_reservation_is_released_at_once_when_its_step_stops_waiting(tmp_path,
         await cluster.start("small")
         await asyncio.sleep(10)
         if how == "terminated":
-            await cluster.rig.engine.propose(c.Terminate(whole, "", "", ""))
+            await cluster.rig.engine.commands.propose(c.Terminate(whole, "", "", ""))
         await asyncio.sleep(10)
 
     steps = {
@@ -169,7 +169,7 @@ def test_a_terminated_step_counts_once_also_when_it_is_lost(tmp_path, how):
             cluster.leader.scheduler.workers["a"].sink.cancel = lambda *key, gently: None
         (id,) = await cluster.start("crashes")
         await asyncio.sleep(10)
-        await cluster.rig.engine.propose(c.Terminate(id, "", "", ""))
+        await cluster.rig.engine.commands.propose(c.Terminate(id, "", "", ""))
         await asyncio.sleep(0.01)
         cluster.leader.roster.detach("a", "it is gone")
         await asyncio.sleep(1)
@@ -259,7 +259,7 @@ def test_random_operations_leak_nothing_and_leave_no_runnable_task_waiting(tmp_p
     }
 
     async def act(cluster, number):
-        leader, propose, draw = cluster.leader, cluster.rig.engine.propose, rng.random()
+        leader, propose, draw = cluster.leader, cluster.rig.engine.commands.propose, rng.random()
         nodes, live = sorted(leader.scheduler.workers), [id for id in ids if id in leader.state.executions]
         if draw < 0.35 or not live:
             ids.extend(await cluster.start(rng.choice(list(steps)), rng.randint(1, 3), rng.choice(tenants)))
@@ -280,7 +280,7 @@ def test_random_operations_leak_nothing_and_leave_no_runnable_task_waiting(tmp_p
             leader.roster.detach(rng.choice(nodes), "it is gone")
 
     async def scene(cluster):
-        leader, propose, waits = cluster.leader, cluster.rig.engine.propose, cluster.leader.scheduler
+        leader, propose, waits = cluster.leader, cluster.rig.engine.commands.propose, cluster.leader.scheduler
         for number in range(120):
             with suppress(ThaiyyalError):
                 await act(cluster, number)

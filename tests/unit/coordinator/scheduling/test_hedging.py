@@ -84,7 +84,7 @@ async def test_the_first_result_counts_and_the_slower_worker_is_told_to_stop(tmp
         dropped = m.dropped
         m.first.finish(task, done(m.plan, 0, b"\x08"))
         await until(lambda: m.dropped > dropped)
-        assert (await m.rig.engine.get(task.execution_id)).node_results == {"s0": b"\x07"}
+        assert (await m.rig.engine.executions.get(task.execution_id)).node_results == {"s0": b"\x07"}
         assert m.rig.engine.leader.scheduler.running == 0
 
 
@@ -128,7 +128,7 @@ async def test_when_one_of_the_two_fails_the_other_one_decides(tmp_path, end):
         m.first.finish(task, m.result())
         view = await run
         assert view.status == "completed"
-        journal = (await m.rig.engine.execution(view.id)).journal
+        journal = (await m.rig.engine.executions.find(view.id)).journal
         assert [entry.attempt for entry in journal if entry.error is not None] == []
 
 

@@ -127,13 +127,13 @@ async def test_a_high_priority_task_overtakes_a_backlog_because_prefetch_is_limi
     async with running(tmp_path, {"plan": plan}, behave=lambda task: None, settings=settings) as rig:
         rig.engine.leader.roster.detach("w1", "replaced")
         rig.engine.leader.roster.attach("w1", rig.workers, capacity=640, slots=2)
-        await rig.engine.start([rig.request(priority=0) for _ in range(200)])
+        await rig.engine.starts.start([rig.request(priority=0) for _ in range(200)])
         assert len(rig.workers.running) == 2 * START_PER_SLOT
-        [high] = await rig.engine.start([rig.request(priority=9)])
+        [high] = await rig.engine.starts.start([rig.request(priority=9)])
         first = next(iter(rig.workers.running.values()))
         rig.workers.behave = lambda task: done(plan, task.segment)
         rig.workers.finish(first.task, done(plan, 0))
-        ended = await rig.engine.get(high.id, wait_s=5.0)
+        ended = await rig.engine.executions.get(high.id, wait_s=5.0)
         assert ended.status == "completed"
         seen = [task.execution_id for task in rig.workers.seen]
         assert seen.index(high.id) <= 2 * START_PER_SLOT

@@ -147,7 +147,7 @@ def test_memory_is_doubled_up_to_its_maximum_for_repeatable_steps(tmp_path, effe
     async def scene(cluster):
         cluster.add("a", NODE)
         (id,) = await cluster.start("step")
-        view = await cluster.rig.engine.get(id, wait_s=30)
+        view = await cluster.rig.engine.executions.get(id, wait_s=30)
         assert (view.status, view.error and view.error.code) == (
             status,
             "out_of_memory" if status == "failed" else None,

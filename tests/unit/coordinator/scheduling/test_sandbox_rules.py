@@ -58,13 +58,13 @@ def add(rig: Rig, id: str, *, has_walls: bool = True) -> FakeWorkers:
 
 async def put(rig: Rig, text: str, tenant: str = "default") -> None:
     known = rig.engine.state.rights.texts.get(tenant)
-    await rig.engine.propose(PutPolicies(tenant, text, known.revision if known else 0, "ada"))
+    await rig.engine.commands.propose(PutPolicies(tenant, text, known.revision if known else 0, "ada"))
     await settle()
 
 
 async def start(rig: Rig, plan: str = "python") -> str:
     request = rig.request(plan)
-    await rig.engine.start([request])
+    await rig.engine.starts.start([request])
     await settle()
     return request.execution_id
 

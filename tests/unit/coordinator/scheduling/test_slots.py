@@ -333,7 +333,7 @@ async def test_slots_and_wait_queues_survive_a_restart_and_a_new_leader(tmp_path
     plan = limited(2)
     log = MemoryLog()
     async with running(tmp_path, {"plan": plan}, log=log, behave=lambda task: None) as rig:
-        await rig.engine.start([rig.request(inputs=account_inputs("a")) for _ in range(5)])
+        await rig.engine.starts.start([rig.request(inputs=account_inputs("a")) for _ in range(5)])
         before = msgspec.msgpack.encode(rig.engine.replica.state.slots.as_compared())
         assert len(rig.workers.running) == 2
         await rig.engine.flush()
@@ -344,14 +344,14 @@ async def test_slots_and_wait_queues_survive_a_restart_and_a_new_leader(tmp_path
             rig.workers.finish(frame.task, done(plan, 0))
         rig.workers.behave = lambda task: done(plan, 0)
         for x in list(rig.engine.replica.state.executions.values()):
-            assert (await rig.engine.get(x.id, wait_s=5)).status == "completed"
+            assert (await rig.engine.executions.get(x.id, wait_s=5)).status == "completed"
 
 
 async def test_a_start_whose_key_cannot_be_computed_is_refused(tmp_path):
     plan = limited(1)
     async with running(tmp_path, {"plan": plan}) as rig:
         for inputs in (None, account_inputs(None), account_inputs([1])):
-            [answer] = await rig.engine.start([rig.request(inputs=inputs)])
+            [answer] = await rig.engine.starts.start([rig.request(inputs=inputs)])
             assert isinstance(answer, RequestInvalid), answer
             assert answer.message == transcribed()
 
@@ -442,7 +442,7 @@ async def test_flows_follow_the_keys_and_weights_of_the_fairness_policy(tmp_path
         requests = [
             rig.request(name, inputs=account_inputs(name)) for _ in range(120) for name in ("heavy", "light")
         ]
-        await rig.engine.start(requests)
+        await rig.engine.starts.start(requests)
         for _ in range(100):
             [frame] = rig.workers.running.values()
             rig.workers.finish(frame.task, done(plans["heavy"], 0))
@@ -468,7 +468,7 @@ async def test_why_reports_waits_for_a_slot_or_a_rate_limit(tmp_path):
     policy = StepPolicy(rate=RateLimit(0.1, "inputs.account", 1))
     plans = {"slots": limited(2), "rate": make_plan([Seg(effect="read", policy=policy)], name="rate")}
     async with running(tmp_path, plans, behave=lambda task: None) as rig:
-        views = await rig.engine.start(
+        views = await rig.engine.starts.start(
             [rig.request("slots", inputs=account_inputs("acme")) for _ in range(4)]
         )
         why = await explain_execution(rig.engine, views[3].id)
@@ -476,10 +476,12 @@ async def test_why_reports_waits_for_a_slot_or_a_rate_limit(tmp_path):
         assert reason.code == "slot"
         assert reason.text == transcribed("2", "acme", "1")
         assert reason.detail == {"key": "acme", "max": 2, "held": 2, "ahead": 1}
-        view = await rig.engine.get(views[3].id, steps=True)
+        view = await rig.engine.executions.get(views[3].id, steps=True)
         assert view.steps is not None
         assert view.steps[0].waits_for == "slot"
-        views = await rig.engine.start([rig.request("rate", inputs=account_inputs("acme")) for _ in range(2)])
+        views = await rig.engine.starts.start(
+            [rig.request("rate", inputs=account_inputs("acme")) for _ in range(2)]
+        )
         [reason] = (await explain_execution(rig.engine, views[1].id)).reasons
         assert reason.code == "rate"
         assert "in 10s" in reason.text or "in 9" in reason.text

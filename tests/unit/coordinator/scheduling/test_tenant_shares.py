@@ -139,7 +139,7 @@ def test_the_time_of_lost_and_terminated_attempts_is_counted(tmp_path):
         (id,) = await cluster.start("sized", tenant="ended")
         await cluster.start("slot", tenant="lost")
         await asyncio.sleep(10)
-        await cluster.rig.engine.propose(c.Terminate(id, "", "", ""))
+        await cluster.rig.engine.commands.propose(c.Terminate(id, "", "", ""))
         await asyncio.sleep(10)
         cluster.leader.roster.detach("a", "it is gone")
         await asyncio.sleep(1)
@@ -174,7 +174,7 @@ def test_attempt_time_and_node_time_are_split_at_midnight(tmp_path):
         to_midnight = 86_400 - cluster.leader.cluster_time % 86_400
         for _ in range(int((to_midnight - 30) // 100)):
             await asyncio.sleep(100)
-            await engine.propose(c.CountNodeTime())
+            await engine.commands.propose(c.CountNodeTime())
         before = 86_400 - cluster.leader.cluster_time % 86_400
         await cluster.start("slot")
         await asyncio.sleep(200)
@@ -187,7 +187,7 @@ def test_attempt_time_and_node_time_are_split_at_midnight(tmp_path):
             return [rows[key]["nodes"] for key in sorted(rows)]
 
         assert up_s() == pytest.approx([to_midnight, 200 - before], abs=0.01)
-        await engine.member_down("n1")
+        await engine.cluster.member_down("n1")
         await asyncio.sleep(100)
         assert up_s() == pytest.approx([to_midnight, 200 - before], abs=0.01)
 

@@ -148,7 +148,7 @@ async def refused_of(cluster: Workers, count: int, **request: Any) -> list[Overl
 
     async def waits(number: int) -> object:
         await asyncio.sleep(number * 0.01)
-        [answer] = await cluster.coordinator.start([cluster.request("read", **request)], wait_s=2.0)
+        [answer] = await cluster.coordinator.starts.start([cluster.request("read", **request)], wait_s=2.0)
         return answer
 
     answers = await asyncio.gather(*(waits(number) for number in range(count)))
@@ -158,14 +158,16 @@ async def refused_of(cluster: Workers, count: int, **request: Any) -> list[Overl
 @virtual
 async def test_a_start_without_waiting_is_queued_regardless_of_the_backlog(tmp_path):
     async with cluster_of(tmp_path, PLANS, behave=stay_running, clients_waiting_min=4) as cluster:
-        await cluster.coordinator.start([cluster.request("read") for _ in range(500)])
+        await cluster.coordinator.starts.start([cluster.request("read") for _ in range(500)])
         await asyncio.sleep(1)
         refused = await refused_of(cluster, 60)
         assert 0 < len(refused) < 60
         assert (refused[0].limit, "wait_s" in refused[0].message) == ("clients_waiting_min", True)
-        views = await cluster.coordinator.start([cluster.request("read") for _ in range(500)])
+        views = await cluster.coordinator.starts.start([cluster.request("read") for _ in range(500)])
         assert not [view for view in views if isinstance(view, Exception)]
-        batch = await cluster.coordinator.start([cluster.request("read") for _ in range(2)], wait_s=0.5)
+        batch = await cluster.coordinator.starts.start(
+            [cluster.request("read") for _ in range(2)], wait_s=0.5
+        )
         assert not [view for view in batch if isinstance(view, Exception)]
 
 
@@ -173,7 +175,7 @@ async def test_a_start_without_waiting_is_queued_regardless_of_the_backlog(tmp_p
 async def test_the_limit_applies_to_a_tenants_registered_workflow(tmp_path):
     async with cluster_of(tmp_path, PLANS, behave=stay_running, clients_waiting_min=4) as cluster:
         with acting_as(Caller("token:1", "shop", "operator", "token")):
-            await cluster.coordinator.register_workflow(workflow_id="w", payload=b"read")
-        await cluster.coordinator.start([cluster.request("read") for _ in range(500)])
+            await cluster.coordinator.workflows.register(workflow_id="w", payload=b"read")
+        await cluster.coordinator.starts.start([cluster.request("read") for _ in range(500)])
         await asyncio.sleep(1)
         assert 0 < len(await refused_of(cluster, 60, workflow=None, workflow_id="w", tenant="shop")) < 60

@@ -182,7 +182,7 @@ def test_a_child_of_a_full_workflow_is_refused_or_waits():
 async def test_why_says_what_an_execution_waits_for(tmp_path: Path):
     plan = limited()
     async with running(tmp_path, {"plan": plan}, log=MemoryLog(), behave=lambda task: None) as rig:
-        views = [(await rig.engine.start([rig.request()]))[0] for _ in range(3)]
+        views = [(await rig.engine.starts.start([rig.request()]))[0] for _ in range(3)]
         why = await explain_execution(rig.engine, views[2].id)  # type: ignore[union-attr]
         assert why.status == "queued"
         assert "1 of 1 executions" in why.text

@@ -588,19 +588,21 @@ async def test_a_new_voter_completes_its_history_from_the_leader_over_streams(tm
         ended = [await rig.run(by=Caller("ann", "default", "admin", "local")) for _ in range(3)]
 
         async def fetch(request: bytes) -> bytes:
-            return await history_copy.join_chunks(rig.engine.stream_history_page("n2", request))
+            return await history_copy.join_chunks(rig.engine.history_transfer.stream_page("n2", request))
 
         async def nowhere(execution_id: str) -> bytes | None:
             raise AssertionError("asked although whole")
 
-        async with follower(tmp_path / "2", lambda e: e.set_history_sources(fetch, nowhere)) as engine:
+        async with follower(
+            tmp_path / "2", lambda e: e.history_transfer.set_sources(fetch, nowhere)
+        ) as engine:
             assert engine.history_complete
             await give_snapshot(rig, engine)
             assert not engine.history_complete
             await until(lambda: engine.history_complete)
             for view in ended:
-                assert await engine.get(view.id, stale=True) == view
-            assert len((await engine.list()).items) == 3
+                assert await engine.executions.get(view.id, stale=True) == view
+            assert len((await engine.executions.page()).items) == 3
             assert engine.stats()["history_copy"]["rows_copied"] == 6
             logs = [
                 await each.stores.read_history(lambda reader: reader.audit_range(0, 9, 1 << 20))
@@ -621,25 +623,29 @@ async def test_single_reads_are_forwarded_while_history_is_being_copied(tmp_path
         async def fetch(execution_id: str) -> bytes | None:
             asked.append(execution_id)
             data = await history_copy.join_chunks(
-                rig.engine.stream_history_record("n2", execution_id.encode())
+                rig.engine.history_transfer.stream_record("n2", execution_id.encode())
             )
             return data or None
 
-        async with follower(tmp_path / "2", lambda e: e.set_history_sources(no_page, fetch)) as engine:
+        async with follower(
+            tmp_path / "2", lambda e: e.history_transfer.set_sources(no_page, fetch)
+        ) as engine:
             with pytest.raises(NotFound):
-                await engine.get(ended.id, stale=True)
+                await engine.executions.get(ended.id, stale=True)
             assert asked == [], "a whole history knows"
             await give_snapshot(rig, engine)
-            assert await engine.get(ended.id, stale=True) == ended
+            assert await engine.executions.get(ended.id, stale=True) == ended
             await rig.engine.flush()
-            assert await engine.get(ended.id, stale=True) == ended, "from history.db of the other, too"
+            assert await engine.executions.get(ended.id, stale=True) == ended, (
+                "from history.db of the other, too"
+            )
             with pytest.raises(NotFound):
-                await engine.get("never", stale=True)
+                await engine.executions.get("never", stale=True)
             assert asked == [ended.id, ended.id, "never"]
-            await engine.give_up_missing_history()
+            await engine.history_transfer.give_up_missing()
             assert engine.history_complete
             with pytest.raises(NotFound):
-                await engine.get(ended.id, stale=True)
+                await engine.executions.get(ended.id, stale=True)
 
 
 async def test_a_source_flushes_ended_executions_before_it_responds(tmp_path):
@@ -647,14 +653,14 @@ async def test_a_source_flushes_ended_executions_before_it_responds(tmp_path):
         await rig.run()
         index = rig.engine.replica.applied_index
         request = history_copy._encode(history_copy.HistoryPageRequest(index, 0.0, NUMBER_MAX))
-        page = history_copy._page_decoder.decode(await rig.engine.history_page(request))
+        page = history_copy._page_decoder.decode(await rig.engine.history_transfer.page(request))
         assert len(page.rows) == 1
         with pytest.raises(Unavailable, check=transcribed()):
-            await rig.engine.history_page(
+            await rig.engine.history_transfer.page(
                 history_copy._encode(history_copy.HistoryPageRequest(index + 99, 0.0, NUMBER_MAX))
             )
         with pytest.raises(RequestInvalid):
-            await rig.engine.history_page(b"\xc1")
+            await rig.engine.history_transfer.page(b"\xc1")
 
 
 async def test_a_malformed_record_from_another_node_is_rejected(tmp_path):
@@ -666,11 +672,11 @@ async def test_a_malformed_record_from_another_node_is_rejected(tmp_path):
 
     async with (
         leader(tmp_path / "1") as rig,
-        follower(tmp_path / "2", lambda e: e.set_history_sources(page, rubbish)) as engine,
+        follower(tmp_path / "2", lambda e: e.history_transfer.set_sources(page, rubbish)) as engine,
     ):
         await give_snapshot(rig, engine)
         with pytest.raises(Unavailable):
-            await engine.get("x", stale=True)
+            await engine.executions.get("x", stale=True)
 
 
 # ---- a replica that does not lead
@@ -685,25 +691,25 @@ def follow(rig: Rig, engine: Coordinator) -> None:
 
 async def test_a_follower_serves_stale_reads_streams_events_flushes_and_checks_for_stuck_work(tmp_path):
     async with leader(tmp_path / "1") as rig, follower(tmp_path / "2") as engine:
-        (waiting,) = await rig.engine.start([rig.request("wait")])
+        (waiting,) = await rig.engine.starts.start([rig.request("wait")])
         ended = await rig.run()
         follow(rig, engine)
         assert not engine.is_leading
-        assert (await engine.get(waiting.id, stale=True)).status == "waiting"
-        assert await engine.get(ended.id, stale=True) == ended
+        assert (await engine.executions.get(waiting.id, stale=True)).status == "waiting"
+        assert await engine.executions.get(ended.id, stale=True) == ended
         seen = []
 
         async def follow_events() -> None:
-            async for event in engine.events(waiting.id):
+            async for event in engine.executions.events(waiting.id):
                 seen.append(event.type)
 
         engine.commands.raft = rig.log  # type: ignore[assignment]  # barriers pass
         events = asyncio.create_task(follow_events())
-        patient = asyncio.create_task(engine.get(waiting.id, wait_s=30, stale=True))
+        patient = asyncio.create_task(engine.executions.get(waiting.id, wait_s=30, stale=True))
         await until(lambda: "step_waiting" in seen)
         engine.sweeper.check([waiting.id])
         assert engine.sweeper._suspects == set(), "only who leads rescues"
-        await rig.engine.cancel(waiting.id)
+        await rig.engine.operations.cancel(waiting.id)
         follow(rig, engine)
         await until(events.done)
         assert seen[-1] == "execution_cancelled"
@@ -720,40 +726,42 @@ async def test_waiting_readers_reload_when_a_snapshot_replaces_the_state(tmp_pat
     async with leader(tmp_path / "1") as rig:
 
         async def record(execution_id: str) -> bytes | None:
-            return await rig.engine.history_record(execution_id)
+            return await rig.engine.history_transfer.record(execution_id)
 
-        async with follower(tmp_path / "2", lambda e: e.set_history_sources(page, record)) as engine:
+        async with follower(tmp_path / "2", lambda e: e.history_transfer.set_sources(page, record)) as engine:
             engine.commands.raft = rig.log  # type: ignore[assignment]
-            (first,) = await rig.engine.start([rig.request("wait")])
-            (second,) = await rig.engine.start([rig.request("wait")])
+            (first,) = await rig.engine.starts.start([rig.request("wait")])
+            (second,) = await rig.engine.starts.start([rig.request("wait")])
             follow(rig, engine)
             seen: dict[str, list[int]] = {first.id: [], second.id: []}
 
             async def follow_events(id: str) -> None:
-                async for event in engine.events(id):
+                async for event in engine.executions.events(id):
                     seen[id].append(event.seq)
 
             events = [asyncio.create_task(follow_events(id)) for id in seen]
-            patient = [asyncio.create_task(engine.get(id, wait_s=30, stale=True)) for id in seen]
+            patient = [asyncio.create_task(engine.executions.get(id, wait_s=30, stale=True)) for id in seen]
             await until(lambda: all(seen.values()) and engine.waiters.count == 2)
-            await rig.engine.cancel(first.id)
+            await rig.engine.operations.cancel(first.id)
             await give_snapshot(rig, engine)  # its end is not in the log that the follower sees
             assert [(await one).status for one in patient] == ["cancelled", "waiting"]
             await until(events[0].done)
             assert not events[1].done()
-            await rig.engine.cancel(second.id)
+            await rig.engine.operations.cancel(second.id)
             follow(rig, engine)
             await until(events[1].done)
             for id, seqs in seen.items():
-                assert seqs == [e.seq for e in await rig.engine.history(id)], "no gap, nothing twice"
+                assert seqs == [e.seq for e in await rig.engine.executions.history(id)], (
+                    "no gap, nothing twice"
+                )
 
 
 async def test_the_membership_listener_is_called_for_applied_entries_and_snapshots(tmp_path):
     heard: list[list[str]] = []
 
     async with leader(tmp_path / "1") as rig, follower(tmp_path / "2") as engine:
-        engine.on_members = lambda: heard.append([m.id for m in engine.members()])
-        await rig.engine.member_up(
+        engine.on_members = lambda: heard.append([m.id for m in engine.cluster.members()])
+        await rig.engine.cluster.member_up(
             id="n1", address="a:1", api_address="a:2", role="voter", version="1", slots=2
         )
         follow(rig, engine)
@@ -763,10 +771,10 @@ async def test_the_membership_listener_is_called_for_applied_entries_and_snapsho
         follow(rig, engine)
         await asyncio.sleep(0)
         assert heard == [["n1"]], "nothing of them has changed"
-        await rig.engine.remove_member("n1")
+        await rig.engine.cluster.remove_member("n1")
         await give_snapshot(rig, engine)
         assert heard == [["n1"], []]
-        assert engine.removed_members() == ["n1"]
+        assert engine.cluster.removed_members() == ["n1"]
 
 
 # ---- on the real log
@@ -789,11 +797,11 @@ class Node:
             await asyncio.Event().wait()  # until this node is killed
         self.pages += 1
         (other,) = [node for node in self.others.values() if node is not self]
-        return await history_copy.join_chunks(other.engine.stream_history_page(self.id, request))
+        return await history_copy.join_chunks(other.engine.history_transfer.stream_page(self.id, request))
 
     async def fetch_record(self, execution_id: str) -> bytes | None:
         (other,) = [node for node in self.others.values() if node is not self]
-        return await other.engine.history_record(execution_id)
+        return await other.engine.history_transfer.record(execution_id)
 
     async def open(self, voters: dict[str, str]) -> None:
         self.engine = Coordinator(
@@ -803,7 +811,7 @@ class Node:
             settings=Settings(history_page_bytes_max=1, flush_interval_s=0.01),
             rng=random.Random(1),
         )
-        self.engine.set_history_sources(self.fetch_page, self.fetch_record)
+        self.engine.history_transfer.set_sources(self.fetch_page, self.fetch_record)
         self.raft = await Raft.open(
             data_dir=self.directory,
             state_machine=self.engine.replica,
@@ -862,7 +870,7 @@ async def test_a_learner_restored_from_a_snapshot_and_killed_twice_catches_up_an
             await a.raft.transfer_leadership("b")
         await until(lambda: b.engine.is_leading)
         for view in before + between + after:
-            assert await b.engine.get(view.id) == view
+            assert await b.engine.executions.get(view.id) == view
         assert len((await b.engine.executions.page(limit=50)).items) == 10
     finally:
         await b.close()

@@ -174,7 +174,7 @@ async def test_a_replay_writes_the_same_history_again_without_harm(tmp_path):
     (tmp_path / "live.db").unlink()
     async with running(tmp_path, {"plan": plan}, log=log) as rig:
         await rig.engine.flush()
-        assert (await rig.engine.get(first.id)).status == "completed"
+        assert (await rig.engine.executions.get(first.id)).status == "completed"
         assert len((await rig.engine.executions.page()).items) == 1
 
 

@@ -28,7 +28,7 @@ async def test_idle_definitions_are_dropped_and_stored_again_when_needed(tmp_pat
         assert rig.engine.stats()["definitions"] == 0
         view = await rig.run()
         assert view.status == "completed"
-        assert await rig.engine.fetch_plan(ONE.hash) == b'"plan"'
+        assert await rig.engine.definitions.fetch_plan(ONE.hash) == b'"plan"'
 
 
 async def test_the_longest_idle_definitions_are_dropped_first(tmp_path):

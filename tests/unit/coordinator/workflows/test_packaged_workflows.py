@@ -58,7 +58,7 @@ async def started(rig: Rig, workflow: dict[str, Any] | None, **more: Any) -> Any
     request = replace(rig.request(json.dumps(workflow)), **more)
     if workflow is None:
         request = replace(request, workflow=None, workflow_id="w")
-    [view] = await rig.engine.start([request], wait_s=20)
+    [view] = await rig.engine.starts.start([request], wait_s=20)
     return view
 
 
@@ -69,7 +69,7 @@ async def pins_of(rig: Rig, workflow: dict[str, Any] | None) -> tuple[str, ...]:
 
 async def register(rig: Rig, workflow: dict[str, Any]) -> int:
     return (
-        await rig.engine.register_workflow(workflow_id="w", payload=json.dumps(workflow).encode())
+        await rig.engine.workflows.register(workflow_id="w", payload=json.dumps(workflow).encode())
     ).version
 
 
@@ -91,8 +91,8 @@ async def test_a_stored_workflow_gets_no_package_that_came_later(tmp_path: Path)
         old = {"packages": {"acme": "1"}, "nodes": [{"id": "a", "type": "acme.shout"}]}
         await register(rig, old)
         add(rig.engine.state, acme("1"))
-        stored = rig.engine.get_workflow("w").payload or b""
-        assert (await rig.engine._definitions.compiled(stored)).control.packages
+        stored = rig.engine.workflows.get("w").payload or b""
+        assert (await rig.engine.definition_cache.compiled(stored)).control.packages
         assert await pins_of(rig, None) == ()
 
 

@@ -44,7 +44,7 @@ class SegmentTimestamper:
                 raise Unavailable(f"its clock is {skew_s} s behind the cluster's; one of them is wrong")
             if stamp.at_ms <= segment.until + _AGE_MS_MAX:
                 command = StoreTimestamp(segment.number, stamp.at_ms, stamp.answer)
-                await self._coordinator.propose(command, size=len(stamp.answer))
+                await self._coordinator.commands.propose(command, size=len(stamp.answer))
             self._last_requested = segment.number
 
     def _next_segment(self) -> AuditSegment:

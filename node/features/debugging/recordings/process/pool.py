@@ -122,8 +122,8 @@ class RecordingJobPool:
     async def _compute(
         self, job: RecordingJob[A], until: int | None
     ) -> tuple[A, list[str], list[tuple[bytes, str]]]:
-        found = await self._c.live_or_ended(job.id)
-        if self._c.cluster_level() < RECORDING_LEVEL:
+        found = await self._c.executions.live_or_ended(job.id)
+        if self._c.state.level < RECORDING_LEVEL:
             raise recording_level_error()
         provider = JobDataProvider(self._c, self.resources, *found)
         session = JobSession(job, until, provider, self._note_inexact)
