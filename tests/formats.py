@@ -42,13 +42,11 @@ from node.coordinator.leader.reads.duration_cache import DurationStats
 from node.coordinator.leader.scheduling import pool_demand
 from node.coordinator.leader.versions.node_requirements import WorkflowNodeUsage
 from node.coordinator.run import commands
-from node.coordinator.run.commands.releases import LabelCommand
 from node.coordinator.state import state
 from node.coordinator.state.audit import audit_segments
 from node.coordinator.state.auth import access, api_tokens, rbac
 from node.coordinator.state.cluster import members, regions, trust
 from node.coordinator.state.cost import usage
-from node.coordinator.state.cost.budgets import Budget
 from node.coordinator.state.executions import deadletters, journal
 from node.coordinator.state.flow_control import breakers, keyed_state
 from node.coordinator.state.invariants import check_invariants
@@ -56,7 +54,6 @@ from node.coordinator.state.privacy import data_classes
 from node.coordinator.state.resources import payloads, vault, workflows
 from node.coordinator.state.resources.connections import StoredConnection
 from node.coordinator.state.resources.packages import StoredPackage
-from node.coordinator.state.resources.releases import ReleaseCounts
 from node.coordinator.state.store import audit, history, history_copy, recording_rows
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
@@ -83,6 +80,7 @@ from node.features.backup.format import (
     encode_frame,
 )
 from node.features.cost.budgets import queries as budgets
+from node.features.cost.budgets.table import Budget
 from node.features.cost.prices.queries import PricesView
 from node.features.cost.pricing import BillLine
 from node.features.cost.report import analytics_queries as splitting
@@ -117,6 +115,8 @@ from node.features.triggers import rows as schedules
 from node.features.triggers import views as due_times
 from node.features.triggers.message_triggers import queries as triggers
 from node.features.triggers.message_triggers import wire as holding
+from node.features.workflows.releases.state import LabelCommand
+from node.features.workflows.releases.table import ReleaseCounts
 from node.identity import join_messages
 from node.language import messages as workflow
 from node.pages import Page

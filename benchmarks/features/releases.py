@@ -26,8 +26,8 @@ from benchmarks.harness.load_client import Load, get, post, send_request
 from benchmarks.harness.node_under_test import Node, running_nodes
 from benchmarks.harness.report import machine, print_table
 from benchmarks.harness.workloads import one_task
-from node.coordinator.run.releases import canary_analysis
 from node.coordinator.state.resources.releases import SHARE_SCALE, CanaryRelease, OutcomeTally, ReleaseTerms
+from node.features.workflows.releases import canary_analysis
 
 W1: Final = one_task(2)
 BURST: Final = 128

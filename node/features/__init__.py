@@ -38,7 +38,8 @@ _CONTRIBUTING_MODULES: Final = ("api", "background", "extension", "metrics", "qu
 
 EXTENSION_ORDER: Final[tuple[str, ...]] = (
     "debugging.breakpoints",
-    "cost.budgets",
+    "workflows.releases",
+    "cost",
     "regions",
     "privacy.protection",
 )

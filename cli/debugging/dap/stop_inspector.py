@@ -114,7 +114,7 @@ class StopInspector(ExecutionInspector):
         if found is not None or not self._edits:
             return found
         ids = definition.plan.step_ids
-        source = definition.program.breakpoint_input_source(ids.index(self.stop.step))
+        source = definition.program.paused_input_source(ids.index(self.stop.step))
         if not isinstance(source, int):
             return None
         return InputEdit(position.seq, ITEM if source < 0 else ids[source], self._edits[-1].value)

@@ -12,9 +12,10 @@ Each rule is a function that takes the batch's `Transition`, and imports the rul
 - `lifecycle/`: The normal path of an execution, from admission to its end.
 - `retries/`: Failures, retries, dead letters and in-doubt writes.
 - `approvals/`: Steps that wait for people.
-- `interventions/`: Pausing, skipping, forking and breakpoints.
-- `releases/`: Canary releases.
+- `interventions/`: Pausing, skipping and forking.
 - `recordings/`: The events from which `replay/` recomputes any earlier state.
+
+Features add their own rules through `extension_points.py`.
 
 No code here reads a clock or a random source. `Transition` takes both values from the batch.
 """

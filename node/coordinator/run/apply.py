@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from node.coordinator.run.audit import record_calls
 from node.coordinator.run.commands.change_requests import revert_unused_claims
-from node.coordinator.run.interventions.breakpoints import timer_of
+from node.coordinator.run.extension_points import TimerOwner
 from node.coordinator.run.lifecycle.admission import queue_again
 from node.coordinator.run.lifecycle.children import notify_parent
 from node.coordinator.run.lifecycle.limits import settle_slots
@@ -124,7 +124,7 @@ def _forget_old_keys(state: State) -> None:
 def outstanding(state: State) -> tuple[list[ReadyAttempt], list[TimerSet]]:
     """Return the work that a new leader takes over: all queued and active attempts, oldest first, and all timers."""
     ready: list[ReadyAttempt] = []
-    timers = [timer_of(key, row.expires_at) for key, row in state.breakpoints.items()]
+    timers = [timer for owner in state.extensions[TimerOwner] for timer in owner.timers(state)]
     for x in state.executions.values():
         if x.deadline:
             timers.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))

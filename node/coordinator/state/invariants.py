@@ -7,10 +7,8 @@ from __future__ import annotations
 
 from itertools import chain
 
-from node.coordinator.state.cost.budgets import BudgetQueueKey
 from node.coordinator.state.executions.active_time import DECLARED_STAGES
 from node.coordinator.state.executions.approval_request import WAITING
-from node.coordinator.state.executions.breakpoints import Breakpoints
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.flow_control.breakers import ParkedAttempt
 from node.coordinator.state.flow_control.slots import SlotIndex
@@ -23,7 +21,6 @@ from node.coordinator.state.state import (
     Stage,
     State,
     Stopwatch,
-    budget_queue_key,
     executions_without_next_step,
     held_bytes,
     index_all_slots,
@@ -43,11 +40,6 @@ def check_invariants(state: State) -> None:
     tenants: dict[str, list[int]] = {}
     references: dict[bytes, int] = dict.fromkeys(state.definitions, 0)
     state.workflows.check_invariants()
-    assert {(side, id) for side, waiting in state.canary_pending.items() for id in waiting} == {
-        ((x.tenant, x.workflow_id, x.release, x.workflow_version), x.id)
-        for x in state.executions.values()
-        if x.release
-    }, "releases wait for other executions"
     for workflow in state.workflows.values():
         for version in workflow.versions:
             references[version.plan] += 1
@@ -96,9 +88,7 @@ def check_invariants(state: State) -> None:
     _check_dead_letters(state)
     for index in state.extensions[ExecutionIndex]:
         index.check_invariants(state)
-    _check_breakpoints(state)
     state.regions.check_invariants()
-    _check_budgets(state)
     for member in state.membership.members.values():
         assert member.level >= state.level, f"{member.id} speaks level {member.level}, not {state.level}"
     for plan, definition in state.definitions.items():
@@ -136,34 +126,6 @@ def _check_stopwatch(x: Execution) -> None:
         counted = sum(stage in DECLARED_STAGES for stage in stages), stages.count(Stage.CHILD)
         watch = x.stopwatch or Stopwatch()
         assert counted == (watch.waits, watch.children), "the stopwatch has miscounted the declared waits"
-
-
-def _check_budgets(state: State) -> None:
-    state.budgets.check_invariants()
-    waiting: dict[BudgetQueueKey, dict[str, int]] = {}
-    for x in state.executions.values():
-        if x.gate == Gate.BUDGET:
-            waiting.setdefault(budget_queue_key(x), {})[x.id] = x.number
-            assert not x.attempts, "it has not begun"
-            assert not x.deadline, "its time has not begun"
-    assert waiting == state.budgets.waiting, "what budgets hold is not what the gates say"
-
-
-def _check_breakpoints(state: State) -> None:
-    state.breakpoints.check_invariants()
-    rebuilt = Breakpoints()
-    for x in state.executions.values():
-        for scope in scopes_of(x):
-            for segment, attempt in scope.attempts.items():
-                by = attempt.stop.by if attempt.stop is not None else ()
-                assert bool(by) == (attempt.stage == Stage.BREAKPOINT)
-                if by:
-                    rebuilt.add_paused(x.tenant, by, x.id, (segment, scope.path))
-    stored = state.breakpoints
-    assert (rebuilt.paused_attempts, rebuilt.paused_counts) == (
-        stored.paused_attempts,
-        stored.paused_counts,
-    ), "what breakpoints hold is not what the stages say"
 
 
 def _check_dead_letters(state: State) -> None:

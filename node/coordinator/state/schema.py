@@ -16,10 +16,8 @@ from node.coordinator.state.auth.rbac import GRANTS, RULE_TEXTS
 from node.coordinator.state.cluster.members import CLIENTS, MEMBERS, REMOVED, TOKENS, TRUST
 from node.coordinator.state.cluster.regions import DRAINED, DRILLS, HOME
 from node.coordinator.state.commands import Batch, BatchPart, Command
-from node.coordinator.state.cost.budgets import BUDGETS
 from node.coordinator.state.cost.node_time import COUNTED_AT, NODE_TIME
 from node.coordinator.state.cost.usage import USAGE
-from node.coordinator.state.executions.breakpoints import BREAKPOINTS
 from node.coordinator.state.executions.deadletters import DEAD_LETTERS, TOTALS
 from node.coordinator.state.extensions import Extension, Extensions
 from node.coordinator.state.feature_levels import LEVEL as LEVEL_OF_CORE
@@ -30,7 +28,6 @@ from node.coordinator.state.privacy.key_rows import KEY_ROWS, SUBJECTS
 from node.coordinator.state.privacy.legal_holds import HELD_PAYLOADS, HOLDS
 from node.coordinator.state.resources.packages import PACKAGES
 from node.coordinator.state.resources.payloads import PAYLOADS
-from node.coordinator.state.resources.releases import COUNTS
 from node.coordinator.state.resources.vault import VAULT
 from node.coordinator.state.resources.workflows import DELETED, WORKFLOWS
 from node.coordinator.state.state import DEDUPE, DEFINITIONS, LEVEL, PAUSED_QUEUES, State
@@ -74,10 +71,7 @@ CORE: Final[Tables] = (
     SUBJECTS,
     SEGMENTS,
     DELETED,
-    COUNTS,
     PACKAGES,
-    BUDGETS,
-    BREAKPOINTS,
     DRAINED,
     HOME,
     DRILLS,

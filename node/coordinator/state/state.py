@@ -26,11 +26,9 @@ from node.coordinator.state.auth.rbac import RbacTables
 from node.coordinator.state.cluster.members import MembershipTables
 from node.coordinator.state.cluster.members import PauseInfo as PauseInfo
 from node.coordinator.state.cluster.regions import RegionTables
-from node.coordinator.state.cost.budgets import BudgetQueueKey, Budgets
 from node.coordinator.state.cost.node_time import NodeTime
 from node.coordinator.state.cost.usage import UsageTable
 from node.coordinator.state.executions.approval_request import ApprovalRequest
-from node.coordinator.state.executions.breakpoints import Breakpoints, BreakpointStop
 from node.coordinator.state.executions.deadletters import AttemptFailure, DeadLetters
 from node.coordinator.state.executions.journal import JournalEntry, Steps, Waits
 from node.coordinator.state.executions.program import Program
@@ -53,7 +51,6 @@ from node.coordinator.state.privacy.key_rows import KeyRows
 from node.coordinator.state.privacy.legal_holds import LegalHolds
 from node.coordinator.state.resources.packages import StoredPackages
 from node.coordinator.state.resources.payloads import PayloadTable
-from node.coordinator.state.resources.releases import CountsKey, ReleaseCounts
 from node.coordinator.state.resources.vault import VaultTable
 from node.coordinator.state.resources.workflows import NO_DRAW, DeletedWorkflow, WorkflowRows
 from node.coordinator.state.tables import (
@@ -116,7 +113,7 @@ WAITS_MAX: Final = 16
 class Gate(IntEnum):
     """The condition that an execution waits for before its first step.
 
-    It passes its trigger's conditions first, then budgets, and then its workflow's concurrency and rate limits.
+    It passes its trigger's conditions first, then extensions, and then its workflow's concurrency and rate limits.
     """
 
     OPEN = 0
@@ -202,6 +199,23 @@ class InheritedProgress(Struct, array_like=True, frozen=True):
     resume: bytes | None = None  # for this and the next two, see `Attempt`
     edited: bytes | None = None
     items_before: int = 0
+
+
+class BreakpointStop(Struct, array_like=True, frozen=True):
+    """The breakpoint state of an attempt, stored with the execution.
+
+    The task's steps up to and including `step` are not paused again.
+    """
+
+    step: str  # the step before which the attempt is, or was last, paused
+    by: tuple[str, ...] = ()  # the breakpoints that pause it; empty once resumed
+    inputs: dict[str, bytes] = {}  # input overrides, by step
+    results: dict[str, bytes] = {}  # result overrides, by step; these steps do not run
+
+    def values(self) -> Iterator[bytes]:
+        """Yield the inputs and results that users have supplied."""
+        yield from self.inputs.values()
+        yield from self.results.values()
 
 
 class ApprovalVote(Struct, array_like=True, frozen=True):
@@ -470,9 +484,6 @@ class State(TableOwner):
         "audit",
         "audit_segments",
         "breakers",
-        "breakpoints",
-        "budgets",
-        "canary_pending",
         "changed",
         "classes",
         "deadletters",
@@ -501,7 +512,6 @@ class State(TableOwner):
         "payloads",
         "queued",
         "regions",
-        "release_counts",
         "requests",
         "rights",
         "runs",
@@ -525,11 +535,6 @@ class State(TableOwner):
         self.definitions: Rows[bytes, StoredDefinition] = Rows()
         self.workflows = WorkflowRows()
         self.deleted_workflows: Rows[str, DeletedWorkflow] = Rows()
-        self.release_counts: Rows[CountsKey, ReleaseCounts] = Rows()
-        self.canary_pending: dict[tuple[str, str, int, int | None], dict[str, Execution]] = {}
-        """The live executions that a release has not counted yet, oldest first, by (tenant, workflow, release,
-        version).
-        """
         self.dedupe: Rows[tuple[str, str], DedupeRecord] = Rows()
         self.dedupe_order: deque[tuple[str, str]] = deque()  # of clients' keys, oldest first
         self.dedupe_counts: dict[str, int] = {}
@@ -548,7 +553,6 @@ class State(TableOwner):
         self.packages = StoredPackages()
         self.deadletters = DeadLetters()
         self.breakers = Breakers()
-        self.breakpoints = Breakpoints()
         self.vault = VaultTable()
         self.key_rows = KeyRows()
         self.holds = LegalHolds(self.key_rows)
@@ -559,7 +563,6 @@ class State(TableOwner):
         self.usage = UsageTable()
         self.node_time = NodeTime()
         self.access = AccessTables()
-        self.budgets = Budgets()
         self.rights = RbacTables()
         self.requests = ChangeRequests()
         self.paused_queues: Rows[str, PauseInfo] = Rows()  # their tasks are not dispatched
@@ -608,11 +611,7 @@ class State(TableOwner):
         self.add_trigger_run(execution)
         for index in self.extensions[ExecutionIndex]:
             index.add_loaded(self, execution)
-        if execution.gate == Gate.BUDGET:
-            self.budgets.add_waiting(budget_queue_key(execution), execution.id, execution.number)
         execution.label = intern(execution.label)
-        if execution.release:
-            self.add_canary_pending(execution)
         self.payloads.load_references(execution.payloads or ())
         program = definition.program
         index_all_slots(self.slots, execution, program)
@@ -620,10 +619,7 @@ class State(TableOwner):
             for segment, attempt in scope.attempts.items():
                 if attempt.stage == Stage.BREAKER and attempt.name is not None:
                     self.breakers.park(attempt.name, (execution.number, segment, scope.path, execution.id))
-                if attempt.stop is not None and attempt.stop.by:
-                    self.breakpoints.add_paused(
-                        execution.tenant, attempt.stop.by, execution.id, (segment, scope.path)
-                    )
+
                 if program.writes[segment] and attempt.stage in (Stage.ACTIVE, Stage.QUEUED):
                     counts = self.granted if attempt.stage == Stage.ACTIVE else self.queued
                     queue = program.queues[segment]
@@ -655,18 +651,6 @@ class State(TableOwner):
             del self.runs[row][execution.id]
             if not self.runs[row]:
                 del self.runs[row]
-
-    def add_canary_pending(self, x: Execution) -> None:
-        """Record that a canary release waits for this execution's outcome."""
-        self.canary_pending.setdefault((x.tenant, x.workflow_id, x.release, x.workflow_version), {})[x.id] = x
-
-    def drop_canary_pending(self, x: Execution) -> None:
-        """Record that a canary release no longer waits for this execution."""
-        side = x.tenant, x.workflow_id, x.release, x.workflow_version
-        waiting = self.canary_pending[side]
-        del waiting[x.id]
-        if not waiting:
-            del self.canary_pending[side]
 
     def runs_of(self, table: str, tenant: str, name: str) -> Mapping[str, Execution]:
         """Return the live executions that a trigger has started, oldest first."""
@@ -751,11 +735,6 @@ def index_all_slots(slots: SlotIndex, execution: Execution, program: Program) ->
     """Add all claims of an execution that is not in the slot index yet."""
     if program.has_slots or execution.starter is not None:
         index_slots(slots, execution, program, slot_locations(execution))
-
-
-def budget_queue_key(execution: Execution) -> BudgetQueueKey:
-    """Return the queue in which the execution would wait for a budget."""
-    return BudgetQueueKey(execution.tenant, execution.workflow_id, execution.priority)
 
 
 def scopes_of(execution: Execution) -> Iterator[Scope]:
@@ -897,3 +876,11 @@ def held_bytes(execution: Execution) -> int:
 def partial_body_bytes(scope: LoopBody) -> int:
     """Return the total size of the values in a loop body that has no open attempts."""
     return sum(map(len, scope.outputs.values())) + sum(map(len, _saved_values(scope)))
+
+
+def paused_attempts_of(x: Execution) -> Iterator[tuple[Scope, Attempt, BreakpointStop]]:
+    """Yield the attempts of an execution that an `AttemptPause` has paused before a step."""
+    for scope in scopes_of(x):
+        for attempt in scope.attempts.values():
+            if attempt.stop is not None and attempt.stop.by:
+                yield scope, attempt, attempt.stop

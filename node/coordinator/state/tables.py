@@ -36,6 +36,8 @@ Home = Literal["cluster", "tenant", "slice"]
 Columns = tuple[Any, ...]
 
 encode: Final = msgspec.msgpack.Encoder().encode
+SLICES: Final = 16
+"""The number of rows over which a counter is spread, if executions of any slice update it."""
 
 
 class Rows(dict[K, R]):
@@ -144,6 +146,16 @@ class PackedRows(Rows[K, R]):
     def load(self, rows: Iterable[tuple[K, R]]) -> None:
         """Load rows from the store, and encode them."""
         super().load((key, cast(R, encode(row))) for key, row in rows)
+
+
+class VersionedRows(Rows[K, R]):
+    """Rows that compute their own version for change requests, because they are not keyed by (tenant, name)."""
+
+    __slots__ = ()
+
+    def target_version(self, tenant: str, name: str) -> object:
+        """Return a value that changes when a user changes the named row, or None if there is no such row."""
+        raise NotImplementedError
 
 
 class TableOwner:

@@ -7,4 +7,5 @@ from node.features.cost.budgets.state import (  # noqa: F401
     RecordBudgetVerdicts,
     ReleaseBlockedExecutions,
 )
+from node.features.cost.budgets.table import BUDGETS  # noqa: F401
 from node.features.cost.prices.state import PRICES, SetPrices  # noqa: F401

@@ -15,13 +15,6 @@ from msgspec import Meta, Raw, Struct
 
 from node.api.openapi.schema import UPDATE_PROBLEMS, VALIDATED_UPDATE_PROBLEMS
 from node.api.requests.bodies import ReasonText, WorkflowObject
-from node.api.requests.canary_options import (
-    ByKey,
-    CanaryInterval,
-    CanarySampleMin,
-    CanaryShares,
-    parse_canary_options,
-)
 from node.api.requests.idempotency import call_fingerprint
 from node.api.requests.workflow_names import workflow_id_of
 from node.api.responses.problems import invalid_value
@@ -45,6 +38,13 @@ from node.features.optimizer.simulation.messages import (
     paper_workers_max,
 )
 from node.features.optimizer.views import AutoModeView, SuggestionsView
+from node.features.workflows.releases.canary_options import (
+    ByKey,
+    CanaryInterval,
+    CanarySampleMin,
+    CanaryShares,
+    parse_canary_options,
+)
 
 __all__ = ["SCHEMAS"]  # Route discovery reads `SCHEMAS` from this module.
 

@@ -10,9 +10,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.run.commands.releases import BeginRelease
-from node.coordinator.run.commands.workflows import release_running_message
-from node.coordinator.run.releases import canary_analysis, release_progress
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.refusal import Refusal
@@ -33,6 +30,8 @@ from node.features.optimizer.rows import (
     WorkflowSuggestions,
 )
 from node.features.optimizer.suggestion import RuleFinding
+from node.features.workflows.releases import canary_analysis, release_progress
+from node.features.workflows.releases.state import BeginRelease, release_running_message
 from node.tenants import name_of
 from thaiyyal.api.workflows.names import LIVE
 

@@ -12,8 +12,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from node.coordinator.run.extension_points import report_biased_outcome
 from node.coordinator.run.interventions.operator_actions import pause_execution
-from node.coordinator.run.releases import canary_counts
 from node.coordinator.run.retries.dead_letters import unpause
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.cluster.members import PauseInfo
@@ -47,7 +47,7 @@ def add_to_backlog(t: Transition, x: Execution) -> None:
     x.journal.append(operation_entry(t.now, "execution_paused", by=by, reason=reason))
     pause_execution(t, x, t.state.definitions[x.plan].program, PauseInfo(t.now, by, reason))
     # The wait must not count against its version in a canary release.
-    canary_counts.exclude_from_release(t, x)
+    report_biased_outcome(t, x)
 
 
 def release_backlog(t: Transition, key: Key) -> None:

@@ -27,7 +27,7 @@ from node.coordinator.run.lifecycle.triggers import (
     TriggerStart,
     TriggerText,
 )
-from node.coordinator.run.releases.canary_counts import enrol_in_release
+from node.coordinator.run.lifecycle.version_routing import record_routing
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.cluster.members import PauseInfo
 from node.coordinator.state.effects import CommandRefused, FeatureRecord
@@ -715,7 +715,7 @@ def start_failure_handler(
         tenant=tenant,
         timeout_s=definition.plan.max_execution_time_s or 0.0,
     )
-    enrol_in_release(t, x, chosen.label, draw)
+    record_routing(t, x, chosen.label, draw)
     begin(t, x, definition.program)
     if (
         not x.status

@@ -14,10 +14,8 @@ import pytest
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.operations import RetryOperation
 from node.coordinator.settings import Settings
-from node.coordinator.state.cost.budgets import BudgetTerms
 from node.coordinator.state.cost.prices import NodePrice, Prices, price_list_of
 from node.coordinator.state.cost.usage import DAY_S
-from node.coordinator.state.executions.breakpoints import Breakpoint
 from node.coordinator.state.state import Stage
 from node.errors import Overloaded
 from node.feature_levels import BREAKPOINTS_LEVEL, COST_LEVEL
@@ -30,12 +28,14 @@ from node.features.backup.restore import RestoreRefused, restore_backup
 from node.features.backup.state import ResumeAfterRestore
 from node.features.backup.writer import write_backup
 from node.features.cost.budgets.queries import GetBudget, PutBudgetMutation
+from node.features.cost.budgets.table import BudgetTerms
 from node.features.cost.prices.state import SetPrices
 from node.features.cost.pricing import compute_bill
 from node.features.dead_letters.queries import ListDeadLetters, change_one
 from node.features.dead_letters.views import DeadLetterFilter
 from node.features.debugging.breakpoints import queries as breakpoints
 from node.features.debugging.breakpoints.state import AddBreakpoint
+from node.features.debugging.breakpoints.table import BREAKPOINTS, Breakpoint
 from node.language.messages import BREAKPOINT, SegmentResult, StepPolicy, Wait
 from raft.driver import Raft
 from raft.errors import SettingsInvalid
@@ -191,7 +191,7 @@ async def test_a_write_paused_at_a_breakpoint_is_not_in_doubt_after_a_restore_an
             AddBreakpoint("default", "bp", Breakpoint("w", "s0", "", 1, 0, "ann", 0), 600)
         )
         [view] = await rig.engine.start([rig.request("write")])
-        await until(lambda: rig.engine.state.breakpoints.paused_counts)
+        await until(lambda: BREAKPOINTS.of(rig.engine.state).paused_counts)
         await back_up(rig.engine, tmp_path / "file")
     restore_backup(tmp_path / "file", tmp_path / "b")
     async with node(tmp_path / "b") as rig:

@@ -11,7 +11,6 @@ from node.coordinator.leader.reads.views import nobody_runs, status_of
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import outstanding
 from node.coordinator.run.interventions.operation_rules import build_fork
-from node.coordinator.state.cost.budgets import BudgetNotice, BudgetTerms
 from node.coordinator.state.effects import CommandRefused, StartAccepted
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.state import Gate, encode_execution
@@ -27,6 +26,7 @@ from node.features.cost.budgets.state import (
     RecordBudgetVerdicts,
     ReleaseBlockedExecutions,
 )
+from node.features.cost.budgets.table import BUDGETS, BudgetNotice, BudgetTerms
 from node.language import codec
 from node.language.messages import RateLimit
 from tests.features.workflows.migrations.driver import OWN_SEGMENT, MigrationDriver, value
@@ -48,7 +48,7 @@ def machine(*plans) -> Machine:
 
 
 def put(m, key=KEY, amount="1", **terms):
-    known = m.state.budgets.get(key)
+    known = BUDGETS.of(m.state).get(key)
     return m.do(PutBudget(key, BudgetTerms(amount, **terms), known.revision if known else 0, "ann")).answers[
         0
     ]
@@ -62,7 +62,7 @@ def apply_verdict(m, status, key=KEY, threshold=1):
     )
     m.do(
         RecordBudgetVerdicts(
-            m.state.now, [BudgetVerdict(key, m.state.budgets[key].revision, status, MIDNIGHT, notice)]
+            m.state.now, [BudgetVerdict(key, BUDGETS.of(m.state)[key].revision, status, MIDNIGHT, notice)]
         )
     )
 
@@ -248,14 +248,18 @@ def test_budgets_and_blocked_executions_survive_a_restart(tmp_path: Path):
     m = machine()
     use_up(m, warn=0.5, notify="tell@2")
     start_executions(m, PLAN, "1", "2")
-    before, job = m.state.budgets, FlushJob(m.state, index=1, term=1, ended=[], accepted_before=0)
+    before, job = BUDGETS.of(m.state), FlushJob(m.state, index=1, term=1, ended=[], accepted_before=0)
     assert job.encode_some(m.state, count_max=100)
     store = LiveStore(tmp_path / "live.db", schema())
     store.write(job)
     m.state = store.load()[0]
     store.close()
     check_invariants(m.state)
-    assert (m.state.budgets, m.state.budgets.waiting, release_blocked(m)) == (before, before.waiting, 0)
+    assert (BUDGETS.of(m.state), BUDGETS.of(m.state).waiting, release_blocked(m)) == (
+        before,
+        before.waiting,
+        0,
+    )
     apply_verdict(m, "free")
     assert release_blocked(m) == 2
 
@@ -272,19 +276,19 @@ def test_a_verdict_for_outdated_terms_state_or_period_is_ignored():
     put(m)
     assert m.do(RecordBudgetVerdicts(found_at, [verdict])).answers == [[]], "its revision is 1 again"
     assert m.do(RecordBudgetVerdicts(m.now, [verdict]), after=MIDNIGHT).answers == [[]]
-    assert m.state.budgets[KEY].status == "free"
+    assert BUDGETS.of(m.state)[KEY].status == "free"
 
 
 def test_each_threshold_has_one_notice_per_period():
     m = machine()
     use_up(m, notify="tell")
-    first = m.state.budgets[KEY].pending_notice_at(m.now)
+    first = BUDGETS.of(m.state)[KEY].pending_notice_at(m.now)
     m.do(budgets.RecordBudgetNotification(KEY, first.id, "e1", ""))
     apply_verdict(m, "free")
     apply_verdict(m, "used_up")
-    assert m.state.budgets[KEY].pending_notice_at(m.now) is None
+    assert BUDGETS.of(m.state)[KEY].pending_notice_at(m.now) is None
     apply_verdict(m, "used_up", threshold=2)
-    assert m.state.budgets[KEY].pending_notice_at(m.now).id != first.id
+    assert BUDGETS.of(m.state)[KEY].pending_notice_at(m.now).id != first.id
 
 
 def test_a_stale_update_an_unknown_workflow_and_too_many_budgets_are_rejected(monkeypatch):

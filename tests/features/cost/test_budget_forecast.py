@@ -6,9 +6,9 @@ from datetime import datetime
 
 import pytest
 
-from node.coordinator.state.cost.budgets import BudgetTerms
 from node.coordinator.state.cost.usage import DAY_S
 from node.features.cost.budgets.spending import forecast_of, period_days, status_of
+from node.features.cost.budgets.table import BudgetTerms
 from node.features.cost.money import BILLIONTHS_PER_UNIT
 
 

@@ -18,6 +18,16 @@ from node.caller import Caller
 from node.coordinator.run.interventions.operation_rules import build_fork
 from node.coordinator.state.state import Execution, Gate, Stage, encode_execution, scopes_of
 from node.features import schema
+from node.features.debugging.breakpoints.state import Continue
+from node.features.workflows.releases.state import (
+    ApplyCanaryVerdict,
+    BeginRelease,
+    CountRefusedStart,
+    CountSlow,
+    RollBack,
+    SetSlowThreshold,
+    SteerRelease,
+)
 from node.language import codec
 from node.language.messages import (
     ClassifiedDataUse,
@@ -214,7 +224,7 @@ class CombinedLog:
             x, path, attempt = self.one(*paused)
             step = self.state.definitions[x.plan].plan.step_ids.index(attempt.stop.step)
             return self.one(
-                c.Continue(x.id, attempt.stop.step, path, self.one(None, b"\x02"), "ann", "", self.new_id()),
+                Continue(x.id, attempt.stop.step, path, self.one(None, b"\x02"), "ann", "", self.new_id()),
                 c.SkipStep(x.id, step, path, b"\x03", "ann", "", self.new_id()),
             )
         id, paused_max = self.one("bp-1", "bp-2", "bp-3"), self.one(1, 5)
@@ -231,16 +241,16 @@ class CombinedLog:
         label = name, "live", live, ("ann",)
         if release is None:
             shares, every_s, judged_min = (5000, 10_000), 20.0, 1
-            return c.BeginRelease(*label, 1 if live == 2 else 2, (shares, every_s, judged_min), ())
+            return BeginRelease(*label, 1 if live == 2 else 2, (shares, every_s, judged_min), ())
         return self.one(
             *[
-                c.ApplyCanaryVerdict(name, release.number, live, each)
+                ApplyCanaryVerdict(name, release.number, live, each)
                 for each in ("grow", "complete", "turn_back")
             ],
-            c.SetSlowThreshold(name, release.number, 10.0),
-            c.CountSlow(list(self.state.executions)[:3]),
-            c.CountRefusedStart(name, release.number, self.new_id()),
-            self.one(c.SteerRelease(*label, self.one(True, False), workflow.moved), c.RollBack(*label)),
+            SetSlowThreshold(name, release.number, 10.0),
+            CountSlow(list(self.state.executions)[:3]),
+            CountRefusedStart(name, release.number, self.new_id()),
+            self.one(SteerRelease(*label, self.one(True, False), workflow.moved), RollBack(*label)),
         )
 
     def budget(self) -> Any:

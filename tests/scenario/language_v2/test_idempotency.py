@@ -23,15 +23,15 @@ from node.coordinator.operations import (
     SkipOperation,
     TerminateOperation,
 )
-from node.coordinator.run.commands import Continue, TimerFired
-from node.coordinator.state.executions.breakpoints import Breakpoint
+from node.coordinator.run.commands import TimerFired
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.limits import Limits
 from node.errors import Conflict, NotFound
 from node.features.dead_letters.queries import ChangeDeadLetter, GetDeadLetter, ListDeadLetters
 from node.features.dead_letters.views import DeadLetterFilter
-from node.features.debugging.breakpoints.state import AddBreakpoint
+from node.features.debugging.breakpoints.state import AddBreakpoint, Continue
+from node.features.debugging.breakpoints.table import BREAKPOINTS, Breakpoint
 from node.features.executions.control.queries import operate
 from node.features.executions.explanations.why import explain_execution
 from node.language import codec
@@ -326,7 +326,7 @@ async def test_a_breakpoint_edits_the_items_of_a_retried_loop_only_until_it_has_
         AddBreakpoint("default", "bp", Breakpoint("child", "each", "", 1, 0, "", 0), 60)
     )
     await operate(node.engine, failed.id, RetryOperation())
-    await until(lambda: node.engine.state.breakpoints.paused_attempts)
+    await until(lambda: BREAKPOINTS.of(node.engine.state).paused_attempts)
     edit = Continue(failed.id, "each", None, codec.encode([2.0]), "", "", "")
     if is_accepted:
         await node.engine.propose(edit)

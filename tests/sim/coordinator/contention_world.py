@@ -15,11 +15,15 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
-from node.coordinator.run.interventions.breakpoints import attempts_at_breakpoints
-from node.coordinator.state.executions.breakpoints import Breakpoint
-from node.coordinator.state.state import State
+from node.coordinator.state.state import State, paused_attempts_of
 from node.feature_levels import BREAKPOINTS_LEVEL
-from node.features.debugging.breakpoints.state import AddBreakpoint, ExtendBreakpoint, RemoveBreakpoint
+from node.features.debugging.breakpoints.state import (
+    AddBreakpoint,
+    Continue,
+    ExtendBreakpoint,
+    RemoveBreakpoint,
+)
+from node.features.debugging.breakpoints.table import BREAKPOINTS, Breakpoint
 from node.language.messages import Concurrency, RateLimit, StepPolicy
 from tests.sim.coordinator.cluster_world import ClusterWorld
 
@@ -94,7 +98,7 @@ class ContentionWorld(ClusterWorld):
             commands.append(
                 AddBreakpoint("default", f"bp-{rng.getrandbits(48):012x}", row, rng.uniform(0.5, 3.0))
             )
-        for _, id in sorted(state.breakpoints.paused_attempts):
+        for _, id in sorted(BREAKPOINTS.of(state).paused_attempts):
             if rng.random() < 0.4:
                 commands.append(
                     rng.choice(
@@ -103,17 +107,15 @@ class ContentionWorld(ClusterWorld):
                 )
         for x in state.executions.values():
             program = state.definitions[x.plan].program
-            for scope, _, stop in attempts_at_breakpoints(x):
-                same = scope.outputs.get(
-                    program.breakpoint_input_source(program.plan.step_ids.index(stop.step))
-                )
+            for scope, _, stop in paused_attempts_of(x):
+                same = scope.outputs.get(program.paused_input_source(program.plan.step_ids.index(stop.step)))
                 if rng.random() < 0.4:
                     commands.append(
-                        c.Continue(x.id, stop.step, scope.path, rng.choice([None, same]), "ann", "", "")
+                        Continue(x.id, stop.step, scope.path, rng.choice([None, same]), "ann", "", "")
                     )
         return commands
 
     async def settle(self) -> None:
         await self._until(
-            lambda: not self.leader().coordinator.state.breakpoints, 20.0, "breakpoints have ended"
+            lambda: not BREAKPOINTS.of(self.leader().coordinator.state), 20.0, "breakpoints have ended"
         )

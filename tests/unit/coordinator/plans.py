@@ -28,6 +28,7 @@ from node.coordinator.state.state import (
 )
 from node.coordinator.state.tables import Rows, Table
 from node.features import schema
+from node.features.workflows.releases.table import COUNTS
 from node.language.messages import (
     BodyPlan,
     ControlPlan,
@@ -321,7 +322,7 @@ def image(state: State) -> list[bytes]:
         ),
         *sorted([name, msgspec.msgpack.encode(w)] for name, w in state.workflows.items()),
         sorted(state.deleted_workflows.items()),
-        sorted(state.release_counts.items()),
+        sorted(COUNTS.of(state).items()),
         *[[list(key), state.dedupe[key]] for key in state.dedupe_order],
         *[[list(key), state.dedupe[key]] for _, sent in sorted(state.sent.items()) for key in sent],
         *sorted([list(key), entry] for key, entry in state.keyed.cache.items()),

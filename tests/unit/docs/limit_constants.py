@@ -469,7 +469,7 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
         },
     },
     "breakpoints": {
-        "node.coordinator.state.executions.breakpoints": {
+        "node.features.debugging.breakpoints.table": {
             "breakpoints_max": "Breakpoints per tenant; more get 409",
             "breakpoint_s_max": "Lifetime of a breakpoint, including extensions",
             "held_executions_max": "Highest `most`, the number of executions that a breakpoint pauses at once",
@@ -481,7 +481,7 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
         "node.language.runtime.breakpoints": {
             "condition_work_max": "Elements and tokens that a condition processes; above it, the step does not pause"
         },
-        "node.coordinator.leader.workers.breakpoints": {
+        "node.features.debugging.breakpoints.tasks": {
             "condition_inputs_bytes_max": "Size of the results sent with a task only for conditions; "
             "above it, none are sent"
         },

@@ -36,7 +36,9 @@ from node.coordinator.leader.versions.definition_store import DefinitionStore
 from node.coordinator.leader.versions.registry import WorkflowRegistry
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
+from node.coordinator.run.extension_points import VersionRouter
 from node.coordinator.run.lifecycle.idempotency_keys import dedupe_key_of
+from node.coordinator.run.lifecycle.version_routing import routing_key_of
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import CommandRefused, StartAccepted
 from node.coordinator.state.executions.program import key_expressions
@@ -64,7 +66,6 @@ from node.values.input_binding import bind_opaque_inputs
 from node.values.policy_keys import (
     KEY_FAILED,
     KEYS_NEEDED,
-    ROUTING_KEY_PREFIX,
     PolicyKeyInvalid,
     compute_policy_keys,
     compute_routing_key,
@@ -343,31 +344,27 @@ class StartHandler:
     async def _count_refused(
         self, request: StartRequest, workflow_id: str, version: int | None, drawn_by: str
     ) -> None:
-        """Count a start that only a release's new version rejects, since canary analysis sees no execution for it.
+        """Report a rejected start to its `VersionRouter`, if the other version would have accepted the inputs.
 
-        Inputs that both versions reject are the sender's fault. Raises RequestInvalid to request the old version's keys
-        from the sender of encrypted inputs.
+        Inputs that both versions reject are the sender's fault. Raises RequestInvalid to request the other version's
+        keys from the sender of encrypted inputs.
         """
         key = key_of(request.tenant, workflow_id)
         workflow = self._replica.state.workflows.get(key)
-        if (
-            workflow is None
-            or (release := workflow.release_of(request.version)) is None
-            or release.new != version
-        ):
+        start, other = request.idempotency_key or request.execution_id, None
+        for router in self._replica.state.extensions[VersionRouter]:
+            if workflow is not None and other is None:
+                other = router.alternative(key, workflow, request.version, version, start)
+        if other is None:
             return
+        other_version, command = other
         try:
-            self._bind_inputs(
-                request, await self._workflows.compiled_version(workflow[release.old]), drawn_by
-            )
+            self._bind_inputs(request, await self._workflows.compiled_version(other_version), drawn_by)
         except RequestInvalid as refusal:
             if refusal.detail_code == KEYS_NEEDED:
                 raise
             return
-        start = hashlib.sha256(ascii(request.idempotency_key or request.execution_id).encode()).hexdigest()[
-            :8
-        ]
-        self._proposer.submit(c.CountRefusedStart(key, release.number, start))
+        self._proposer.submit(command)
 
     def _normalize_key(self, tenant: str, key: str) -> str:
         """Unquote an idempotency key. The quotes stay at feature level 1, and for keys stored with them."""
@@ -422,17 +419,16 @@ def _release_nothing() -> None:
 def _choose_version(
     state: State, request: StartRequest, workflow_id: str
 ) -> tuple[ResolvedVersion, int, str]:
-    """Return the version to start, the draw that routed it during a release, and the expression behind the draw.
+    """Return the version to start, the draw that routed it, if any, and the expression behind the draw.
 
     Raises NotFound, or RequestInvalid to request the routing key from the sender of encrypted inputs.
     """
     workflow = state.workflows.get(key_of(request.tenant, workflow_id))
-    release = workflow.release_of(request.version) if workflow and state.workflows.releasing else None
-    draw, drawn_by = NO_DRAW, ""
-    if release is not None:
+    drawn_by = routing_key_of(state, workflow, request.version) if state.workflows.releasing else None
+    draw = NO_DRAW
+    if drawn_by is not None:
         key = request.execution_id
-        if release.terms.by_key:
-            drawn_by = ROUTING_KEY_PREFIX + release.terms.by_key
+        if drawn_by:
             if request.keys is not None:
                 [key] = require_supplied_keys([drawn_by], request.keys, None, None)
             else:
@@ -441,7 +437,7 @@ def _choose_version(
     chosen = resolve(workflow, workflow_id, request.version, draw)
     if isinstance(chosen, str):
         raise NotFound(chosen)
-    return chosen, draw, drawn_by
+    return chosen, draw, drawn_by or ""
 
 
 def _workflow_fingerprint(request: StartRequest, compiled: CompiledDefinition) -> bytes:

@@ -241,7 +241,7 @@ class OperationHandler:
         caller = current_caller()
         by_admin = caller is None or caller.role == "admin"
         check_skip(self._replica.state, x, step, operation.path, by_admin=by_admin)
-        refusal = cannot_skip(x, program, step, operation.path)
+        refusal = cannot_skip(self._replica.state, x, program, step, operation.path)
         if refusal is not None:
             raise Conflict(refusal)
         self._authorizer.check_intervention(x.workflow_id)

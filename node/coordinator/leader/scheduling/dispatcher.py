@@ -29,10 +29,9 @@ from node.coordinator.leader.scheduling.scheduler import Scheduler, is_current, 
 from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.coordinator.leader.security.value_guard import ValueGuard
 from node.coordinator.leader.task_metrics import TaskMetrics
-from node.coordinator.leader.workers.breakpoints import with_breakpoints
 from node.coordinator.leader.workers.failure_result import failure_result
 from node.coordinator.leader.workers.heartbeats import WAIT_REPORT_TTL_S, HeartbeatMonitor
-from node.coordinator.leader.workers.task_builder import task_for, workflow_for_steps
+from node.coordinator.leader.workers.task_builder import TaskDecorator, task_for, workflow_for_steps
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
@@ -480,6 +479,7 @@ class Dispatcher:
         )
         size = None if program.resources[segment] is None else size_of(program, ready.attempt)
         task = task_for(ready, deadline, state.level)
-        if state.breakpoints:
-            task = with_breakpoints(task, ready, state, now)
+        for decorator in state.extensions[TaskDecorator]:
+            if state.more[decorator.table]:
+                task = decorator.decorate(task, ready, state, now)
         return TaskFrame(task, effect, x.tenant, workflow, keys, size)

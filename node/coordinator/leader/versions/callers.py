@@ -143,7 +143,7 @@ class CallerFinder:
         found = [
             (tenant, WorkflowCaller(who, "", call))
             for tenant in sorted(tenants)
-            for rows in (*state.more.values(), state.budgets)
+            for rows in state.more.values()
             for who, call in rows.calls(tenant)
         ]
         async for (tenant, plan), (who, id) in scan_in_chunks(plans.items()):
@@ -196,5 +196,5 @@ async def live_executions_of(state: State, tenant: str, workflow_id: str) -> lis
 
 
 def _row_callers(state: State, tenant: str, workflow_id: str) -> list[WorkflowCaller]:
-    calls = [each for rows in (*state.more.values(), state.budgets) for each in rows.calls(tenant)]
+    calls = [each for rows in state.more.values() for each in rows.calls(tenant)]
     return [WorkflowCaller(who, "", call) for who, call in calls if call.workflow_id == workflow_id]

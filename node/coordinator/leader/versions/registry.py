@@ -136,7 +136,7 @@ class WorkflowRegistry:
         command = c.RegisterWorkflow(
             row, compiled.plan, name, description, if_version, if_hash, signers, details
         )
-        if why := command.conflict_reason(self._replica.state.workflows.get(row)):
+        if why := command.conflict_reason(self._replica.state, self._replica.state.workflows.get(row)):
             raise Conflict(why)
         found = await self._compatibility_with_live(command, compiled, options)
         if self._replica.state.level < DRAFTS_LEVEL:  # Older replicas cannot read these fields.

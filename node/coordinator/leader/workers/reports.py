@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -19,9 +19,9 @@ from node.coordinator.leader.scheduling.lanes import LaneEntry
 from node.coordinator.leader.scheduling.region_placement import RegionPlacement
 from node.coordinator.leader.scheduling.scheduler import Scheduler, should_run
 from node.coordinator.leader.scheduling.worker_selection import Worker
-from node.coordinator.leader.workers.breakpoints import BreakpointProblems
 from node.coordinator.leader.workers.failure_result import failure_result
 from node.coordinator.leader.workers.input_hashes import InputHasher
+from node.coordinator.leader.workers.task_builder import TaskDecorator
 from node.coordinator.leader.workers.usage_validation import clamp_usage
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
@@ -30,6 +30,7 @@ from node.coordinator.settings import Settings
 from node.coordinator.state.cost.usage import kind_of
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.state import AttemptKey, Stage, scope_at, size_of
+from node.coordinator.state.tables import encode
 from node.feature_levels import ANALYTICS_LEVEL, COST_LEVEL, EXTENDED_FIELDS_LEVEL, LEVEL_0_23
 from node.language.messages import AttemptOccupancy, SegmentResult, StepError, Wait
 from node.worker.messages import AttemptLoss, TaskOutcome
@@ -73,7 +74,8 @@ class ReportHandler:
         """The number of times that each attempt came back because a worker could not start it."""
         self.child_error: Callable[[str, Wait], StepError | None] = lambda execution_id, wait: None
         """Returns the error of a step whose child the access rules deny."""
-        self.problems: Final = BreakpointProblems()
+        self.problems: dict[TaskDecorator, set[Any]] = {}
+        """The problems that each decorator has proposed during this leadership."""
         self.input_hashes: Final = InputHasher()
 
     def handle_outcomes(
@@ -200,8 +202,12 @@ class ReportHandler:
                 text = f"the worker sent what is no result: {error}"
                 result = failure_result(self._replica.state, key, "result_invalid", text, retryable=False)
         if result.problems:
-            for problem in self.problems.commands_for(self._replica.state, key[0], result):
-                self._submit(problem, size=len(problem.problem))
+            state, problems = self._replica.state, dict(result.problems)
+            if (x := state.executions.get(key[0])) is not None:
+                for decorator in state.extensions[TaskDecorator]:
+                    proposed = self.problems.setdefault(decorator, set())
+                    for command in decorator.problem_commands(state, x, problems, proposed):
+                        self._submit(command, size=len(encode(command)))
             result = msgspec.structs.replace(result, problems=())
         wait = result.wait
         if wait is not None and wait.kind == "child" and (denied := self.child_error(key[0], wait)):

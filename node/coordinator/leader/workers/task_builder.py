@@ -2,22 +2,43 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import Final
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Mapping
+from typing import Any, ClassVar, Final
 
 from node.coordinator.engine import DRAFT_SUFFIX
 from node.coordinator.run.retries.in_doubt_writes import key_suffix
+from node.coordinator.state.commands import Command
 from node.coordinator.state.effects import ReadyAttempt
-from node.coordinator.state.executions.breakpoints import BreakpointStop
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.extensions import Extension
 from node.coordinator.state.feature_levels import LEVEL
-from node.coordinator.state.state import Execution, Scope, parent_scope, steps_given
+from node.coordinator.state.state import BreakpointStop, Execution, Scope, State, parent_scope, steps_given
 from node.language import codec
 from node.language.messages import Task, TaskBreakpoints, override_key
 from node.telemetry.trace_ids import execution_span, with_parent_span
 from node.values.references import fields_of, object_of
 
 _ITEM: Final = codec.encode("item")
+
+
+class TaskDecorator(Extension, ABC):
+    """The extension point that adds instructions to the tasks that the leader sends, while `table` has rows."""
+
+    table: ClassVar[str]
+
+    @abstractmethod
+    def decorate(self, task: Task, ready: ReadyAttempt, state: State, now: float) -> Task:
+        """Return the task to send."""
+
+    @abstractmethod
+    def problem_commands(
+        self, state: State, x: Execution, problems: Mapping[str, str], proposed: set[Any]
+    ) -> Iterable[Command]:
+        """Return the commands that record a runner's problems with those instructions.
+
+        The extension uses `proposed` to avoid duplicates. It is emptied when the leadership changes.
+        """
 
 
 def task_for(ready: ReadyAttempt, deadline_s: float | None, level: int = LEVEL) -> Task:
@@ -42,7 +63,7 @@ def task_for(ready: ReadyAttempt, deadline_s: float | None, level: int = LEVEL) 
         has_state = has_state or program.level == 1
     stops = None
     if attempt.stop is not None and (attempt.stop.inputs or attempt.stop.results):
-        stops, values = _breakpoint_overrides(program, attempt.stop)
+        stops, values = _supplied_values(program, attempt.stop)
         inputs |= values
     return Task(
         x.id,
@@ -65,10 +86,10 @@ def task_for(ready: ReadyAttempt, deadline_s: float | None, level: int = LEVEL) 
     )
 
 
-def _breakpoint_overrides(program: Program, stop: BreakpointStop) -> tuple[TaskBreakpoints, dict[int, bytes]]:
-    """Return the inputs and results that users have supplied for steps at breakpoints."""
+def _supplied_values(program: Program, stop: BreakpointStop) -> tuple[TaskBreakpoints, dict[int, bytes]]:
+    """Return the inputs and results that users have supplied for paused steps."""
     number = program.plan.step_ids.index
-    places = {number(id): program.breakpoint_input_source(number(id)) for id in stop.inputs}
+    places = {number(id): program.paused_input_source(number(id)) for id in stop.inputs}
     edited = {step: place for step, place in places.items() if isinstance(place, int)}
     values = {override_key(number(id)): value for id, value in (stop.inputs | stop.results).items()}
     assert len(edited) == len(places), "checked when they were edited"

@@ -10,7 +10,6 @@ from typing import Final
 
 from node.coordinator.run.commands.approvals import PostApprovalMessage
 from node.coordinator.run.commands.breakers import ForceBreaker, MoveBreaker, ParkAttempts, ReleaseAttempts
-from node.coordinator.run.commands.breakpoints import Continue, RecordBreakpointProblem
 from node.coordinator.run.commands.change_requests import (
     AddChangeApproval,
     ClaimChangeRequest,
@@ -61,16 +60,6 @@ from node.coordinator.run.commands.operations import Fork, ForkAt, Pause, Resume
 from node.coordinator.run.commands.payloads import DropPayloads, PayloadStored, PinPayload
 from node.coordinator.run.commands.reads import RecordRead
 from node.coordinator.run.commands.regions import SetHome
-from node.coordinator.run.commands.releases import (
-    ApplyCanaryVerdict,
-    BeginRelease,
-    CountSlow,
-    DropReleaseCounts,
-    RollBack,
-    SetLabel,
-    SetSlowThreshold,
-    SteerRelease,
-)
 from node.coordinator.run.commands.tenants import (
     ApiTokensUsed,
     CountDroppedAttempt,
@@ -86,7 +75,6 @@ from node.coordinator.run.commands.tenants import (
 from node.coordinator.run.commands.uploads import TrackClassifiedUploads
 from node.coordinator.run.commands.workflows import (
     Configure,
-    CountRefusedStart,
     DeleteWorkflow,
     DropDefinitions,
     DropVersions,
@@ -112,23 +100,18 @@ __all__ = [
     "AddChangeApproval",
     "AdmitMember",
     "ApiTokensUsed",
-    "ApplyCanaryVerdict",
     "AttemptWithheld",
     "Batch",
     "BatchPart",
-    "BeginRelease",
     "Cancel",
     "ClaimChangeRequest",
     "CloseChangeRequest",
     "Command",
     "Completed",
     "Configure",
-    "Continue",
     "ContinueChild",
     "CountDroppedAttempt",
     "CountNodeTime",
-    "CountRefusedStart",
-    "CountSlow",
     "CreateApiToken",
     "CreateToken",
     "DeleteNamedClient",
@@ -138,7 +121,6 @@ __all__ = [
     "DrainMemberWithin",
     "DropDefinitions",
     "DropPayloads",
-    "DropReleaseCounts",
     "DropVersions",
     "EraseChangeRequestKeys",
     "ExpediteChangeRequest",
@@ -162,7 +144,6 @@ __all__ = [
     "PutDefinition",
     "PutVaultRow",
     "RaiseLevel",
-    "RecordBreakpointProblem",
     "RecordRead",
     "RedriveDeadLettersCommand",
     "RefreshRequestLogin",
@@ -176,17 +157,13 @@ __all__ = [
     "Revive",
     "RevokeApiToken",
     "RevokeToken",
-    "RollBack",
     "SetHome",
-    "SetLabel",
     "SetNamedClient",
     "SetQuota",
-    "SetSlowThreshold",
     "SetTrust",
     "Signal",
     "SkipStep",
     "Start",
-    "SteerRelease",
     "StoreChangeRequest",
     "StoreChangeResponse",
     "StorePrincipal",

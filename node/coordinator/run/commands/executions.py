@@ -15,10 +15,15 @@ from node.coordinator.run.approvals.approval_quorum import (
 from node.coordinator.run.approvals.approval_requests import remind
 from node.coordinator.run.approvals.decisions import may_still_wait, waiting_attempt_key, waiting_for
 from node.coordinator.run.approvals.initiators import record_initiator
-from node.coordinator.run.interventions.breakpoints import BREAKPOINT_TIMER, end_breakpoint
+from node.coordinator.run.extension_points import StartAdmission, TimerOwner
 from node.coordinator.run.interventions.operator_actions import return_undispatched
 from node.coordinator.run.lifecycle.activation import accept, grant_write
-from node.coordinator.run.lifecycle.admission import admit_after_rate, begin, refusal_by_budget, why_full
+from node.coordinator.run.lifecycle.admission import (
+    admission_refusal,
+    admit_after_rate,
+    begin,
+    why_full,
+)
 from node.coordinator.run.lifecycle.idempotency_keys import (
     key_limit_refusal,
     remember_key,
@@ -28,9 +33,9 @@ from node.coordinator.run.lifecycle.resolution import withdraw
 from node.coordinator.run.lifecycle.results import apply_result
 from node.coordinator.run.lifecycle.termination import end_execution, expire_execution
 from node.coordinator.run.lifecycle.triggers import TriggerStart, trigger_rows_of
+from node.coordinator.run.lifecycle.version_routing import record_routing
 from node.coordinator.run.lifecycle.waits import deliver_signal, fire_timer
 from node.coordinator.run.recordings.recorded_events import LATER, WritesGranted
-from node.coordinator.run.releases.canary_counts import enrol_in_release
 from node.coordinator.run.retries.failures import lose_attempt
 from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
@@ -73,7 +78,7 @@ class Start(Command, frozen=True, tag=1, gc=False):
     draw: int = NO_DRAW
     # If set, it fails with this message and only stores its inputs. From feature level 11 on.
     refused: str = ""
-    passes_budgets: bool = False  # it is a budget notification; from feature level 14 on
+    passes_budgets: bool = False  # it skips every `StartAdmission`; from feature level 14 on
 
     def apply(self, t: Transition) -> CommandResponse:
         state = t.state
@@ -96,7 +101,10 @@ class Start(Command, frozen=True, tag=1, gc=False):
         refused = key_limit_refusal(state, self) if self.key is not None else None
         if refused is not None:
             return refused
-        starter = self.starter
+        starter, is_unchecked = self.starter, True
+        for admission in state.extensions[StartAdmission]:
+            is_unchecked &= admission.is_idle(state)
+        is_admitted = is_unchecked or self.passes_budgets
         if starter is not None:
             start = TriggerStart(self.id, self.tenant, self.claim, self.refused)
             claimed = trigger_rows_of(state, starter).claim(t, start, starter, full)
@@ -105,9 +113,9 @@ class Start(Command, frozen=True, tag=1, gc=False):
             starter = claimed
         elif full:
             return CommandRefused("overloaded", full, limit="concurrency.max")
-        elif state.budgets and not self.passes_budgets:
+        elif not is_admitted:
             # a trigger's start waits instead, as nobody would retry it
-            refused = refusal_by_budget(t, self.tenant, self.workflow_id, self.priority)
+            refused = admission_refusal(t, self.tenant, self.workflow_id, self.priority)
             if refused is not None:
                 return refused
         if self.key is not None:
@@ -144,7 +152,7 @@ class Start(Command, frozen=True, tag=1, gc=False):
             )
             return StartAccepted(x.id, x)
         if self.label:
-            enrol_in_release(t, x, self.label, self.draw)
+            record_routing(t, x, self.label, self.draw)
         program = definition.program
         is_plain = (
             program.workflow_concurrency is None
@@ -152,10 +160,8 @@ class Start(Command, frozen=True, tag=1, gc=False):
             and starter is None
             and self.row is None
         )
-        t.recorder.begin_recording(
-            x, is_plain=is_plain and not (x.release or state.budgets or state.budgets.waiting)
-        )
-        begin(t, x, program, passes_budgets=self.passes_budgets)
+        t.recorder.begin_recording(x, is_plain=is_plain and is_unchecked and not x.release)
+        begin(t, x, program, is_admitted=is_admitted)
         if starter is not None:
             trigger_rows_of(state, starter).accepted(t, x, starter)
         return StartAccepted(x.id, x)
@@ -267,13 +273,14 @@ class AttemptWithheld(_AttemptCommand, frozen=True, tag=33):
 class TimerFired(_AttemptCommand, frozen=True, tag=5):
     """Fire the timer of an attempt or of its approval request.
 
-    Segment -1 is the execution's deadline, and other negative segments are the `…_TIMER` constants.
+    Segment -1 is the execution's deadline, and other negative segments are in state/timers.py or have a `TimerOwner`.
     """
 
     def apply(self, t: Transition) -> CommandResponse:
-        if self.segment == BREAKPOINT_TIMER:
-            end_breakpoint(t, self.id)
-            return None
+        for owner in t.state.extensions[TimerOwner]:
+            if self.segment == owner.segment:
+                owner.fire(t, self.id)
+                return None
         if self.segment == LATE_TIMER:
             x = t.state.executions.get(self.id)
             if x is not None and x.starter is not None and x.late_at:

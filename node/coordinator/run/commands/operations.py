@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Any
 
 from node.coordinator.run.approvals.initiators import record_initiator
-from node.coordinator.run.interventions.breakpoints import continue_from_breakpoint
+from node.coordinator.run.extension_points import pause_in
 from node.coordinator.run.interventions.operation_rules import (
     attribution_of,
     cannot_skip,
@@ -21,10 +21,10 @@ from node.coordinator.run.interventions.operation_rules import (
 from node.coordinator.run.interventions.operator_actions import pause_execution, supply_result, terminate
 from node.coordinator.run.lifecycle.activation import make_live
 from node.coordinator.run.lifecycle.admission import (
+    admission_refusal,
     begin,
     begin_again,
     begin_fork,
-    refusal_by_budget,
     why_full,
 )
 from node.coordinator.run.lifecycle.idempotency_keys import (
@@ -49,7 +49,6 @@ from node.coordinator.state.state import (
     PHASE_MASK,
     Execution,
     SegmentPhase,
-    Stage,
     decode_execution,
     scope_at,
     times_migrated,
@@ -204,7 +203,7 @@ class SkipStep(Command, frozen=True, tag=35):
         if self.migrations != times_migrated(x):
             return CommandRefused("conflict", f"execution {x.id} has migrated meanwhile: ask again")
         program = t.state.definitions[x.plan].program
-        refusal = cannot_skip(x, program, self.step, self.path)
+        refusal = cannot_skip(t.state, x, program, self.step, self.path)
         if refusal is not None:
             return CommandRefused("conflict", refusal)
         missing = t.state.payloads.reference_problem(x.tenant, self.value)
@@ -217,11 +216,15 @@ class SkipStep(Command, frozen=True, tag=35):
         remember_operation(x, self.key)
         attempt = scope.attempts[segment]
         is_alone = len(program.segments[segment].steps) == 1
-        if attempt.stage == Stage.BREAKPOINT and (
-            not is_alone or program.cannot_resolve(segment, scope.outputs)
+        if (
+            attempt.stop is not None
+            and attempt.stop.by
+            and (not is_alone or program.cannot_resolve(segment, scope.outputs))
         ):
             # a runner does the rest
-            continue_from_breakpoint(t, x, program, scope, attempt, attribution_of(self), result=self.value)
+            pause_in(t.state, attempt.stage).skip(
+                t, x, program, scope, attempt, self.value, attribution_of(self)
+            )
             return x
         _record_skip(t, x, program, segment, self.path, self)
         supply_result(t, x, program, scope, attempt, self.value)
@@ -259,7 +262,7 @@ class Fork(Command, frozen=True, tag=36):
             return CommandRefused("payload_unknown", missing)
         response = response_if_repeated(state, self) if self.key is not None else None
         response = response or key_limit_refusal(state, self)
-        response = response or refusal_by_budget(t, x.tenant, x.workflow_id, x.priority)
+        response = response or admission_refusal(t, x.tenant, x.workflow_id, x.priority)
         response = response or self._refusal(t, x, definition.program)
         if response is not None:
             return response

@@ -8,14 +8,12 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.run.releases.canary_counts import counts_of
-from node.coordinator.run.releases.release_progress import end_experiment
+from node.coordinator.run.extension_points import VersionRouter
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.effects import CommandRefused, CommandResponse
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.resources.releases import CanaryRelease
 from node.coordinator.state.resources.workflows import (
     DeletedWorkflow,
     MoveAuthor,
@@ -35,7 +33,6 @@ deleted_retained_max: Final = 100_000
 
 Beyond it, the tenant with the most loses its oldest.
 """
-_REFUSED_STARTS_MAX: Final = 16  # remembered per slice
 
 
 class PutDefinition(InternalCommand, frozen=True, tag=9):
@@ -93,14 +90,6 @@ def stale_version_message(
     return f"{workflow_id} has version {newest}{has}, and {expected} was expected: {advice}"
 
 
-def release_running_message(workflow_id: str, release: CanaryRelease) -> str:
-    """Return the error for moving a label during its canary release."""
-    return (
-        f"the release of {workflow_id}@{release.new} is under way ({release.share / 100:g} % of {release.label}): wait "
-        "for its end, bring it there (`workflows go-on`), or roll it back"
-    )
-
-
 class RegistrationDetails(Struct, array_like=True, frozen=True):
     """The additional fields of a registration, from feature level 10 on."""
 
@@ -138,7 +127,7 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
         if workflow is None and len(state.workflows) >= state.limits.workflows_max:
             text = f"{len(state.workflows)} workflows are registered"
             return CommandRefused("overloaded", text, limit="workflows_max")
-        if why := self.conflict_reason(workflow):
+        if why := self.conflict_reason(state, workflow):
             return CommandRefused("conflict", why)
         known = self.matching_version(workflow)
         if workflow is None:
@@ -165,8 +154,8 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
             workflow.applied = version.version
         if state.level >= LABELS_LEVEL and not details.hold and not version.is_rolled_back:
             if version.version != workflow.current.version:
-                why = f"version {version.version} was registered"
-                end_experiment(t, self.workflow_id, workflow, details.mover.by, why)
+                for router in state.extensions[VersionRouter]:
+                    router.live_moving(t, self.workflow_id, workflow, version.version, details.mover.by)
             workflow.move_label(
                 LIVE, version.version, "apply" if details.from_file else "register", details.mover, t.now
             )
@@ -214,18 +203,17 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
             )
         return version if self.how is None else replace(version, meaning=self.how.meaning)
 
-    def conflict_reason(self, workflow: StoredWorkflow | None) -> str:
-        """Return why this would interrupt a release or replace a version that the sender has not seen, or "".
+    def conflict_reason(self, state: State, workflow: StoredWorkflow | None) -> str:
+        """Return why `live` may not move, or why this would replace a version that the sender has not seen, or "".
 
         A repeated command does not conflict with its own earlier effect.
         """
         name, details = name_of(self.workflow_id)[1], self.how or RegistrationDetails()
         if workflow is None or workflow.has_applied_call(details.mover.key):
             return ""
-        if not details.hold and (release := workflow.blocking_release) is not None and release.label == LIVE:
-            return (
-                f"{release_running_message(name, release)}; with --hold (`hold`) this is registered meanwhile"
-            )
+        for router in () if details.hold else state.extensions[VersionRouter]:
+            if why := router.registration_conflict(name, workflow):
+                return f"{why}; with --hold (`hold`) this is registered meanwhile"
         seen, live = [workflow.current], workflow.effective_labels.get(LIVE)
         # the newest is staged or was rolled back
         if live is None or workflow.versions[-1].version not in live.before:
@@ -263,24 +251,6 @@ class DropVersions(InternalCommand, frozen=True, tag=300):
             state.definitions[version.plan].references -= version.version in to_drop
         workflow.versions = [each for each in workflow.versions if each.version not in to_drop]
         state.workflows[self.workflow_id] = workflow
-        return None
-
-
-class CountRefusedStart(InternalCommand, frozen=True, tag=309):
-    """Count a start that a release's new version rejected and that the old version would have accepted."""
-
-    feature_level = LABELS_LEVEL
-    workflow_id: str
-    number: int
-    start: str  # a digest of its idempotency key, or else of its id
-
-    def apply(self, t: Transition) -> CommandResponse:
-        workflow = t.state.workflows.get(self.workflow_id)
-        if workflow is not None and workflow.running is not None and workflow.running.number == self.number:
-            counts = counts_of(t.state, self.workflow_id, self.number, self.start)
-            if self.start not in counts.refused:
-                counts.refused = (*counts.refused, self.start)[-_REFUSED_STARTS_MAX:]
-                counts.new.refused += 1
         return None
 
 

@@ -1,4 +1,4 @@
-"""Manual control of executions: pausing, terminating, skipping steps, forking and breakpoints.
+"""Manual control of executions: pausing, terminating, skipping steps and forking.
 
 Read `operator_actions.py` first.
 """

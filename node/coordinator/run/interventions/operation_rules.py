@@ -7,9 +7,10 @@ from typing import Any, Final, Protocol
 
 from msgspec.structs import replace
 
+from node.coordinator.run.extension_points import pause_in
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_of
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import PHASE_MASK, Execution, SegmentPhase, Stage, scope_at
+from node.coordinator.state.state import PHASE_MASK, Execution, SegmentPhase, Stage, State, scope_at
 from node.language.analysis.state_uses import StateUse, first_state_dependency, readers_of_inputs
 
 OPERATIONS_RETAINED_MAX: Final = 16
@@ -48,7 +49,7 @@ def segment_of(program: Program, step: int) -> int:
     return program.segment_of(step)
 
 
-def cannot_skip(x: Execution, program: Program, step: int, path: tuple[int, ...]) -> str | None:
+def cannot_skip(state: State, x: Execution, program: Program, step: int, path: tuple[int, ...]) -> str | None:
     """Return why a step of a live execution cannot be skipped now, or None if it can."""
     name = program.plan.step_ids[step]
     if x.ending:
@@ -61,10 +62,10 @@ def cannot_skip(x: Execution, program: Program, step: int, path: tuple[int, ...]
     attempt = scope.attempts.get(segment)
     if attempt is None:
         phase = SegmentPhase(scope.phases[program.local[segment]] & PHASE_MASK)
-        state = (
+        status = (
             "has not been reached" if phase == SegmentPhase.UNRESOLVED else f"is {phase.name.lower()} already"
         )
-        return f"step {name}{at} {state}; only a step that waits or has failed is skipped"
+        return f"step {name}{at} {status}; only a step that waits or has failed is skipped"
     if scope.failed is not None:
         return f"the loop item of step {name}{at} has failed, and is ending"
     if attempt.stage == Stage.LOOP:
@@ -76,7 +77,7 @@ def cannot_skip(x: Execution, program: Program, step: int, path: tuple[int, ...]
         return (
             None
             if paused_step == name
-            else f"step {paused_step}{at} is held at a breakpoint, "
+            else f"step {paused_step}{at} is held at a {pause_in(state, attempt.stage).wait_kind}, "
             f"in one task with {name}: skip or continue {paused_step}"
         )
     return cannot_supply_result(program, segment, step, scope.outputs)

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from node.coordinator.run.extension_points import pause_in
 from node.coordinator.run.lifecycle.activation import make_ready
 from node.coordinator.run.lifecycle.attempts import (
     close_attempt,
     drop_edit,
     leave_active,
-    leave_breakpoints,
     park,
     unpark,
 )
@@ -177,8 +177,8 @@ def terminate(t: Transition, x: Execution, program: Program, error: StepError) -
                 close_approval(t, x, program, scope, attempt, ENDED)
             if stage == Stage.BREAKER and attempt.name is not None:
                 t.state.breakers.unpark(attempt.name, (x.number, segment, scope.path, x.id))
-            if stage == Stage.BREAKPOINT:
-                leave_breakpoints(t, x, scope, attempt)
+            if attempt.stop is not None and attempt.stop.by:
+                pause_in(t.state, stage).ended(t, x, scope, attempt)
             if stage == Stage.CHILD and attempt.name is not None:
                 children.append(attempt.name)
             t.mark_slot_changed(x, scope, segment)

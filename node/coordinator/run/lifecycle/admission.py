@@ -2,29 +2,25 @@
 
 - Trigger: An execution that a trigger started (triggers.py) needs one of the trigger's slots, and then waits for the
   trigger's dependencies.
-- Budgets: An execution that waits for a budget has no workflow slot or rate reservation, and its timeout has not
-  started. Children skip this, so that running work can finish.
+- Extensions: An execution that a `StartAdmission` delays has no workflow slot or rate reservation, and its timeout has
+  not started. Children skip this, so that running work can finish.
 - Workflow: The `concurrency` and `rate` limits of the whole workflow apply last. The execution holds its slot until it
   ends. limits.py assigns these slots in the same way as those of steps.
 """
 
 from __future__ import annotations
 
-from typing import Final
-
 from msgspec.structs import replace
 
+from node.coordinator.run.extension_points import StartAdmission, report_biased_outcome
 from node.coordinator.run.lifecycle.activation import open_segment
 from node.coordinator.run.lifecycle.resolution import reopen
 from node.coordinator.run.lifecycle.termination import end_execution, finish, leave_gate
 from node.coordinator.run.lifecycle.timeouts import start_timeout
 from node.coordinator.run.lifecycle.triggers import trigger_rows_of
-from node.coordinator.run.releases import canary_counts
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.cost.budgets import BudgetQueueKey, budget_id, raise_budget_command
 from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.executions.active_time import update_stopwatch
-from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.flow_control.keyed_state import KeyedLimitExceeded
 from node.coordinator.state.flow_control.slots import (
@@ -36,14 +32,11 @@ from node.coordinator.state.flow_control.slots import (
     owners_in,
     workflow_slot_key,
 )
-from node.coordinator.state.state import PHASE_MASK, Execution, Gate, SegmentPhase, State, budget_queue_key
+from node.coordinator.state.state import PHASE_MASK, Execution, Gate, SegmentPhase, State
 from node.coordinator.state.timers import GATE_TIMER, TimerKey, TimerSet
 from node.feature_levels import EARLY_SLOT_RELEASE_LEVEL, LEVEL_0_23
 from node.language.messages import StepError
 from node.values.policy_keys import compute_keys_or_shared
-
-BUDGET_RETRY_S_MAX: Final = 3600.0
-"""The longest retry delay suggested after a budget refusal. A budget may be raised long before its period ends."""
 
 
 def why_full(
@@ -100,38 +93,21 @@ def unavailable_slots(
     )
 
 
-def refusal_by_budget(t: Transition, tenant: str, workflow_id: str, priority: int) -> CommandRefused | None:
-    """Return the refusal of a new execution by a used-up budget, or None.
-
-    The message names no amount, because the caller may not be allowed to see costs.
-    """
-    if not t.state.budgets:
-        return None
-    for key, budget in t.state.budgets.blocking(BudgetQueueKey(tenant, workflow_id, priority), t.now):
-        if budget.terms.then == "refuse":
-            text = (
-                f"the budget {budget_id(key)} is used up for this {key[2]} (UTC), and refuses new executions (limit "
-                f"budget); an admin of the cluster can raise it: {raise_budget_command(key)}"
-            )
-            return CommandRefused("overloaded", text, "budget", min(budget.until - t.now, BUDGET_RETRY_S_MAX))
-    return None
-
-
-def begin(t: Transition, x: Execution, program: Program, *, passes_budgets: bool = False) -> None:
-    """Start an accepted execution's first steps, or make it wait for admission."""
+def begin(t: Transition, x: Execution, program: Program, *, is_admitted: bool = False) -> None:
+    """Start an accepted execution's first steps, or make it wait. `is_admitted` skips the `StartAdmission`s."""
     if x.unresolved == 0:
         finish(t, x, "completed")
     elif x.starter is not None:
         x.gate = Gate.TURN
         x.parked += 1
         update_stopwatch(x, t.now)
-    elif passes_budgets or x.parent is not None or not _wait_for_budget(t, x):
+    elif is_admitted or x.parent is not None or not _is_delayed(t, x):
         _apply_workflow_limits(t, x, program)
 
 
 def begin_fork(t: Transition, x: Execution, program: Program) -> None:
-    """Start a fork, which waits for budgets and for the limits of its workflow."""
-    if _wait_for_budget(t, x):
+    """Start a fork, which waits for extensions and for the limits of its workflow."""
+    if _is_delayed(t, x):
         x.unresolved = sum([phase & PHASE_MASK == SegmentPhase.UNRESOLVED for phase in x.phases])
     else:
         begin_again(t, x, program)
@@ -160,35 +136,31 @@ def queue_again(t: Transition, x: Execution, program: Program) -> None:
         _apply_workflow_limits(t, x, program)
 
 
-def _wait_for_budget(t: Transition, x: Execution) -> bool:
-    """Queue the execution if a budget blocks it or earlier executions are still queued. Return whether it waits."""
-    budgets = t.state.budgets
-    if not budgets and not budgets.waiting:
-        return False
-    queue_key = budget_queue_key(x)
-    blocking = budgets.blocking(queue_key, t.now)
-    if not blocking and queue_key not in budgets.waiting:
-        return False
-    x.gate = Gate.BUDGET
+def admission_refusal(t: Transition, tenant: str, workflow_id: str, priority: int) -> CommandRefused | None:
+    """Return the first `StartAdmission.refusal` of a new execution, or None."""
+    for admission in t.state.extensions[StartAdmission]:
+        if (refusal := admission.refusal(t, tenant, workflow_id, priority)) is not None:
+            return refusal
+    return None
+
+
+def _is_delayed(t: Transition, x: Execution) -> bool:
+    return any(not each.is_idle(t.state) and each.delay(t, x) for each in t.state.extensions[StartAdmission])
+
+
+def wait_at_gate(t: Transition, x: Execution, gate: Gate) -> None:
+    """Make an execution wait for a `StartAdmission`. Its timeout starts again when it passes."""
+    x.gate = gate
     x.parked += 1
     update_stopwatch(x, t.now)
-    budgets.add_waiting(queue_key, x.id, x.number)
-    canary_counts.exclude_from_release(t, x)  # its duration would say nothing about its version
+    report_biased_outcome(t, x)
     if x.deadline:
         t.fx.timers_cleared.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))
         x.deadline = 0.0
-    if blocking:
-        x.journal.append(operation_entry(t.now, "execution_held_by_budget", budget=budget_id(blocking[0][0])))
-    return True
 
 
-def may_leave_budget(state: State, x: Execution, now: float) -> bool:
-    """Return whether an execution that waits for a budget can be released.
-
-    It keeps waiting while its workflow's rate limiter is full, because it would fail there.
-    """
-    if x.gate != Gate.BUDGET or state.budgets.blocking(budget_queue_key(x), now):
-        return False
+def can_pass_gate(state: State, x: Execution, now: float) -> bool:
+    """Return False while the rate limiter of the execution's workflow is full, because it would fail there."""
     program = state.definitions[x.plan].program
     if program.workflow_rate is None or _skips_workflow_limits(state, x):
         return True
@@ -196,8 +168,8 @@ def may_leave_budget(state: State, x: Execution, now: float) -> bool:
     return not state.keyed.is_temporarily_full((x.tenant, f"policy:{key[1]}"), now, state.limits.keyed)
 
 
-def leave_budget(t: Transition, x: Execution, program: Program) -> None:
-    """Release an execution from its wait for a budget, as if it had just been accepted."""
+def pass_gate(t: Transition, x: Execution, program: Program) -> None:
+    """Release an execution from `wait_at_gate`, as if it had just been accepted."""
     leave_gate(t, x)
     start_timeout(t, x)
     if _skips_workflow_limits(t.state, x):
@@ -227,7 +199,7 @@ def admit_with_slot(t: Transition, x: Execution, program: Program) -> None:
     if previous_gate != Gate.TURN:
         _reserve_workflow_rate(t, x, program)
         return
-    if x.started_at:  # It is being retried, and has already waited for its dependencies and budgets.
+    if x.started_at:  # It is being retried, and has already waited for its dependencies and extensions.
         start_timeout(t, x)
         _apply_workflow_limits(t, x, program)
         return
@@ -245,7 +217,7 @@ def check_dependencies(t: Transition, x: Execution, program: Program) -> None:
         return
     x.gate = Gate.OPEN
     x.parked -= 1
-    if not _wait_for_budget(t, x):
+    if not _is_delayed(t, x):
         start_timeout(t, x)
         _apply_workflow_limits(t, x, program)
 

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from node.coordinator.run.approvals.approval_quorum import drop_votes
 from node.coordinator.run.encoded_values import error_for_journal
+from node.coordinator.run.extension_points import pause_in
 from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
 from node.coordinator.run.lifecycle.timeouts import resume_timeout
 from node.coordinator.run.recordings.recorded_events import LookupKind
@@ -20,7 +21,6 @@ from node.coordinator.state.executions.active_time import (
     own_active_us,
     parent_active_us,
 )
-from node.coordinator.state.executions.breakpoints import BreakpointStop
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, encode_timings
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import (
@@ -73,7 +73,7 @@ def unpark(t: Transition, x: Execution, scope: Scope, attempt: Attempt, *, fired
     if attempt.stage == Stage.BREAKER and attempt.name is not None:
         t.state.breakers.unpark(attempt.name, (x.number, attempt.segment, scope.path, x.id))
     if attempt.stop is not None and attempt.stop.by:
-        leave_breakpoints(t, x, scope, attempt)
+        pause_in(t.state, attempt.stage).ended(t, x, scope, attempt)
     if attempt.due:
         if not fired:
             key = TimerKey(x.id, attempt.segment, scope.path, attempt.number)
@@ -89,11 +89,11 @@ def unpark(t: Transition, x: Execution, scope: Scope, attempt: Attempt, *, fired
 
 
 def drop_edit(t: Transition, x: Execution, attempt: Attempt) -> None:
-    """Discard an attempt's edited input and the values supplied at breakpoints."""
+    """Discard an attempt's edited input and the values supplied while it was paused."""
     stop = attempt.stop
     if stop is not None and (stop.inputs or stop.results):
         t.count_bytes(x, -sum(map(len, stop.values())))
-        attempt.stop = BreakpointStop(stop.step, stop.by)
+        attempt.stop = replace(stop, inputs={}, results={})
     if attempt.edited is not None:
         t.count_bytes(x, -len(attempt.edited))
         attempt.edited = None
@@ -199,11 +199,3 @@ def take_dead_letter(
     attempt.dead = 0
     resume_timeout(t, x)
     return dead_letter
-
-
-def leave_breakpoints(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> None:
-    """Remove a paused attempt from its breakpoints, whether it continues or ends."""
-    assert attempt.stop is not None, "it is held"
-    t.state.breakpoints.remove_paused(x.tenant, attempt.stop.by, x.id, (attempt.segment, scope.path))
-    attempt.stop = replace(attempt.stop, by=())
-    resume_timeout(t, x)

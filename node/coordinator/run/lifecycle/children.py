@@ -12,8 +12,8 @@ from node.coordinator.run.lifecycle.activation import accept, resume_step
 from node.coordinator.run.lifecycle.admission import begin, why_full
 from node.coordinator.run.lifecycle.attempts import park_with_timeout, unpark
 from node.coordinator.run.lifecycle.resolution import report_late
+from node.coordinator.run.lifecycle.version_routing import record_routing, routing_key_of
 from node.coordinator.run.recordings.recorded_events import ChildEnded, LookupKind, WaitRefusal
-from node.coordinator.run.releases.canary_counts import enrol_in_release
 from node.coordinator.run.retries.failures import refuse_wait
 from node.coordinator.run.retries.retry_tracking import child_link, retry_state_of
 from node.coordinator.run.transition import Transition
@@ -42,7 +42,7 @@ from node.telemetry.trace_ids import execution_span, with_parent_span
 from node.tenants import key_of
 from node.values.classified_format import attach_key_row
 from node.values.encrypted_format import ENCRYPTED_MARKER, blank_opaque_values, is_opaque
-from node.values.policy_keys import KEYS_NEEDED, ROUTING_KEY_PREFIX, compute_routing_key
+from node.values.policy_keys import KEYS_NEEDED, compute_routing_key
 from node.values.references import fields_of
 from thaiyyal.api.workflows.names import VersionPin, split_name
 
@@ -111,10 +111,8 @@ def _accept_child(
         return "result_invalid", f"child: {error}", False
     workflow_id, pin, context, on_cancel, given, encrypted_with = request
     workflow = state.workflows.get(key_of(x.tenant, workflow_id))
-    release = workflow.release_of(pin) if workflow is not None else None
-    drawn_by = (
-        (ROUTING_KEY_PREFIX + release.terms.by_key,) if release is not None and release.terms.by_key else ()
-    )
+    routing_key = routing_key_of(state, workflow, pin)
+    drawn_by = (routing_key,) if routing_key else ()
     draw = _draw(x, drawn_by, context, given)
     chosen = resolve(workflow, workflow_id, pin, draw)
     link = child_link(x, state.definitions[x.plan].program, attempt.segment, scope.path)
@@ -180,7 +178,7 @@ def _accept_child(
     )
     child.started_by, child.by_admin = x.started_by, x.by_admin
     child.ancestors = ancestors
-    enrol_in_release(t, child, chosen.label, draw)
+    record_routing(t, child, chosen.label, draw)
     if row is not None:
         protection.create_child_keys(t, x, scope, child, row)
     return child_id
@@ -230,7 +228,7 @@ def _active_offset_us(t: Transition, x: Execution, child_active_us: int) -> int:
 
 
 def _draw(x: Execution, drawn_by: tuple[str, ...], context: bytes | None, given: dict[str, str]) -> int:
-    """Return the child's canary draw: the parent's, unless the child's release selects by a key in its inputs."""
+    """Return the child's draw: the parent's, unless the child is routed by a key in its inputs."""
     for text in drawn_by:
         key = (
             given.get(text, "")

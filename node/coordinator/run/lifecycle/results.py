@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from node.coordinator.run.accounting import record_usage
 from node.coordinator.run.encoded_values import WAIT_MAX_S
-from node.coordinator.run.interventions.breakpoints import hit_breakpoint, pausable_steps
+from node.coordinator.run.extension_points import AttemptPause
 from node.coordinator.run.lifecycle.activation import open_segment
 from node.coordinator.run.lifecycle.attempts import (
     close_attempt,
@@ -30,9 +30,9 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.executions.enum_constants import KIND_DONE, PHASE_DONE
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import LIVE, Attempt, Execution, Scope, is_doomed
-from node.feature_levels import BREAKPOINTS_LEVEL, ERROR_PORT_VARIABLES_LEVEL
-from node.language.messages import BREAKPOINT, SegmentResult, StepError
+from node.coordinator.state.state import LIVE, Attempt, Execution, Scope, State, is_doomed
+from node.feature_levels import ERROR_PORT_VARIABLES_LEVEL
+from node.language.messages import SegmentResult, StepError, Wait
 from node.language.v2.steps.approval_forms import REMIND_S_MIN
 from node.values.references import REFERENCE_MARKER, REFERENCE_MARKER_BYTE
 
@@ -47,7 +47,7 @@ def apply_result(
     held_us: int = 0,
 ) -> None:
     """Apply the result of an active attempt."""
-    problem = _problem(program, attempt, result, t.state.level)
+    problem = _problem(program, attempt, result, t.state)
     if problem is None:
         problem = _value_problem(t, x, scope, result)
         if problem or t.recorder.answers:
@@ -75,8 +75,8 @@ def apply_result(
     elif result.error is not None:
         if not give_more_memory(t, x, program, scope, attempt, result.error):
             fail_attempt(t, x, program, scope, attempt, result.error, result)
-    elif result.wait is not None and result.wait.kind == BREAKPOINT and t.state.level >= BREAKPOINTS_LEVEL:
-        hit_breakpoint(t, x, program, scope, attempt, result.wait)
+    elif result.wait is not None and (pause := _pause_for(t.state, result.wait)):
+        pause.reported(t, x, program, scope, attempt, result.wait)
     elif result.wait is not None:
         begin_wait(t, x, program, scope, attempt, result.wait)
     elif result.spawn is not None:
@@ -85,6 +85,13 @@ def apply_result(
         _done(t, x, program, scope, attempt, result)
     if len(x.journal) > t.state.limits.journal_max or x.retry_state is not None:
         enforce_journal_limit(t, x, program)
+
+
+def _pause_for(state: State, wait: Wait) -> AttemptPause | None:
+    for pause in state.extensions[AttemptPause]:
+        if wait.kind == pause.wait_kind and state.level >= pause.feature_level:
+            return pause
+    return None
 
 
 def _store_outputs(t: Transition, x: Execution, scope: Scope, result: SegmentResult) -> None:
@@ -137,7 +144,7 @@ def _done(
         scope_done(t, x, program, scope)
 
 
-def _problem(program: Program, attempt: Attempt, result: SegmentResult, level: int) -> str | None:
+def _problem(program: Program, attempt: Attempt, result: SegmentResult, state: State) -> str | None:
     """Return why a result is invalid, or None. Runners execute untrusted code, so every report is checked."""
     steps = program.step_sets[attempt.segment]
     if not steps.issuperset(result.outputs):
@@ -147,9 +154,9 @@ def _problem(program: Program, attempt: Attempt, result: SegmentResult, level: i
     if result.wait is not None:
         if result.wait.step not in steps:
             return "the runner reported a wait of a step that is not in its segment"
-        is_stop = result.wait.kind == BREAKPOINT and level >= BREAKPOINTS_LEVEL
-        if is_stop and result.wait.step not in pausable_steps(program, attempt):
-            return "the runner stopped at a breakpoint before a step that is past it"
+        pause = _pause_for(state, result.wait)
+        if pause is not None and (problem := pause.report_problem(program, attempt, result.wait)):
+            return problem
         ask = result.wait.ask
         if ask is not None and (len(ask.values) != len(ask.names) + 1 or 0 < ask.remind_s < REMIND_S_MIN):
             return "the runner reported a question that no approval asks"

@@ -7,11 +7,10 @@ from typing import Final
 
 from node.coordinator.run.approvals.approval_requests import archive_approval
 from node.coordinator.run.encoded_values import NIL
-from node.coordinator.run.extension_points import EndObserver
+from node.coordinator.run.extension_points import EndObserver, StartAdmission
 from node.coordinator.run.lifecycle.attempts import close_attempt, drop_edit, take_dead_letter, unpark
 from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
 from node.coordinator.run.recordings.recorded_events import LookupKind
-from node.coordinator.run.releases.canary_counts import count_ended
 from node.coordinator.run.retries.in_doubt_writes import has_used_its_key, note_doubt
 from node.coordinator.run.retries.saved_progress import (
     drop_loop,
@@ -35,7 +34,6 @@ from node.coordinator.state.state import (
     Scope,
     SegmentPhase,
     Stage,
-    budget_queue_key,
     decrement_count,
     is_doomed,
     parent_scope,
@@ -169,8 +167,6 @@ def finish(t: Transition, x: Execution, status: str) -> None:
     del state.executions[x.id]
     if x.starter is not None:
         state.drop_trigger_run(x)
-    if x.release:
-        count_ended(t, x)
     for observer in state.extensions[EndObserver]:
         observer.execution_ended(t, x)
     if x.key_rows:
@@ -315,8 +311,8 @@ def leave_gate(t: Transition, x: Execution) -> None:
     """Stop an execution's wait for admission, for example because it ends early."""
     if x.gate == Gate.OPEN:
         return
-    if x.gate == Gate.BUDGET:
-        t.state.budgets.remove_waiting(budget_queue_key(x), x.id)
+    for admission in t.state.extensions[StartAdmission]:
+        admission.gate_left(t, x)
     if x.gate_due:
         t.fx.timers_cleared.append(TimerSet(TimerKey(x.id, GATE_TIMER, (), 0), x.gate_due))
         x.gate_due = 0.0

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from node.coordinator.run.extension_points import AttemptPause
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import Attempt, Execution
@@ -16,7 +17,7 @@ def start_timeout(t: Transition, x: Execution) -> None:
 
 
 def suspend_timeout(t: Transition, x: Execution) -> None:
-    """Suspend the execution's timeout while a step waits for a person, as a dead letter or at a breakpoint."""
+    """Suspend the execution's timeout while a step waits for a person, as a dead letter or in an `AttemptPause`."""
     if x.deadline:
         t.fx.timers_cleared.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))
         x.deadline_left = max(x.deadline - t.now, 1e-3)
@@ -27,7 +28,9 @@ def resume_timeout(t: Transition, x: Execution) -> None:
     """Resume the execution's timeout, unless another step still waits for a person."""
     state = t.state
     if x.deadline_left and not (
-        x.ending or state.deadletters.has_any(x.id) or x.id in state.breakpoints.paused_counts
+        x.ending
+        or state.deadletters.has_any(x.id)
+        or any(pause.suspends_timeout(state, x) for pause in state.extensions[AttemptPause])
     ):
         x.deadline = t.now + x.deadline_left
         x.deadline_left = 0.0

@@ -7,6 +7,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from node.coordinator.run.encoded_values import error_for_journal
+from node.coordinator.run.extension_points import EndObserver
 from node.coordinator.run.interventions.operator_actions import pause_execution, resume_paused_attempts
 from node.coordinator.run.lifecycle.activation import make_ready_again
 from node.coordinator.run.lifecycle.attempts import (
@@ -21,7 +22,6 @@ from node.coordinator.run.lifecycle.resolution import propagate_resolution, scop
 from node.coordinator.run.lifecycle.termination import fail_scope
 from node.coordinator.run.lifecycle.timeouts import suspend_timeout
 from node.coordinator.run.recordings.recorded_events import LookupKind
-from node.coordinator.run.releases.canary_counts import count_dead
 from node.coordinator.run.retries.in_doubt_writes import leaves_doubt, note_doubt
 from node.coordinator.run.retries.legacy_retries import derive_retry_state
 from node.coordinator.run.retries.loop_locations import with_loop_location
@@ -70,8 +70,8 @@ def create_dead_letter(
         )
         add_journal_entry(t, x, program, scope, refused)
         return False
-    if x.release:
-        count_dead(t, x)
+    for observer in t.state.extensions[EndObserver]:
+        observer.dead_letter_created(t, x)
     note_failure(t, program, attempt, error, attempt.failures + 1)
     failures, attempt.errors = attempt.errors or [], None
     step = program.last_steps[segment] if error.node is None else error.node

@@ -19,10 +19,9 @@ from msgspec.structs import asdict
 from node.coordinator.state.auth.change_requests import ChangeRequest
 from node.coordinator.state.auth.rbac import ALL
 from node.coordinator.state.cluster.members import PauseInfo
-from node.coordinator.state.cost.budgets import budget_key
 from node.coordinator.state.resources.workflows import LabelHistoryEntry, StoredWorkflow
 from node.coordinator.state.state import State
-from node.coordinator.state.tables import encode
+from node.coordinator.state.tables import VersionedRows, encode
 from node.tenants import key_of
 
 EXECUTIONS: Final = "executions"
@@ -134,6 +133,8 @@ def _region(state: State, tenant: str, name: str) -> object:
 
 def _feature_row(state: State, tenant: str, table: str, name: str) -> object:
     """Return a feature row's revision. A row without one changes automatically, so only its pause counts."""
+    if isinstance(rows := state.more.get(table), VersionedRows):
+        return rows.target_version(tenant, name)
     row = state.more[table].get((tenant, name)) if table in state.more else None
     if row is None:
         return None
@@ -147,11 +148,6 @@ def _quota(state: State, tenant: str, name: str) -> object:
         if row is not None
         else None
     )
-
-
-def _budget(state: State, tenant: str, id: str) -> object:
-    row = state.budgets.get(budget_key(id))
-    return (row.revision, row.changed_at) if row is not None else None
 
 
 def _legal_hold(state: State, tenant: str, name: str) -> object:
@@ -189,7 +185,6 @@ _VERSION_READERS: Final[Mapping[str, Callable[[State, str, str], object]]] = {
     "marks": _classification,
     "queues": lambda state, tenant, name: _since(state.paused_queues.get(name)),
     "quotas": _quota,
-    "budgets": _budget,
     "data_classes": lambda state, tenant, name: state.classes.get((tenant, name)),
     "data_holds": _legal_hold,
     "audit_streams": _streams,

@@ -1,5 +1,5 @@
 """The data structures of running executions, apart from `Execution` itself.
 
 Read `program.py` (the lookup tables of a plan) and `journal.py` (an execution's history) first. The other modules cover
-approvals, breakpoints, dead letters, retries, recordings, triggers and timing.
+approvals, dead letters, retries, recordings, triggers and timing.
 """

@@ -372,8 +372,8 @@ class Program:
             return plan.needs[0] if plan.needs else "it gets no value of another step"
         return -1 if plan.scope else "it gets no value of another step"
 
-    def breakpoint_input_source(self, step: int) -> int | str:
-        """Return the source of a step's input at a breakpoint, in the format of `editable_input_source`.
+    def paused_input_source(self, step: int) -> int | str:
+        """Return the source of a paused step's input, in the format of `editable_input_source`.
 
         This works for any step of a segment, because the runner substitutes the value.
         """

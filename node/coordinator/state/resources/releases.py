@@ -1,31 +1,18 @@
-"""The state of a canary release, and its outcome counters.
+"""The stored form of `StoredWorkflow.release`. The rules that change it are in node/features/workflows/releases.
 
-node/coordinator/run/releases/canary_counts.py updates the counters, and
-node/coordinator/run/releases/canary_analysis.py evaluates them. Field order is the on-disk format. Fields are from
-feature level 10, unless they name another.
+Field order is the on-disk format. Fields are from feature level 10, unless they name another.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.state.tables import Rows, Table
-
 SHARE_SCALE: Final = 10_000
 """The value of a 100% share. Shares are in hundredths of a percent."""
-SLICES: Final = 16
 RUNNING: Final = "running"
 HELD: Final = "held"
-release_steps_max: Final = 10
-"""The maximum number of shares that a release steps through."""
-release_s_max: Final = 30 * 86_400.0
-"""The maximum duration of a release.
-
-After it, the label stays on the new version if that receives all starts, and is otherwise rolled back.
-"""
 _DURATION_BITS: Final = 5  # significant bits; a duration is rounded up by at most 1/16
 
 
@@ -69,22 +56,6 @@ class OutcomeTally(Struct, array_like=True):
             self.good += 1
 
 
-def sum_tallies(tallies: Iterable[OutcomeTally]) -> OutcomeTally:
-    """Return the sum of several tallies."""
-    total = OutcomeTally()
-    for each in tallies:
-        total.good += each.good
-        total.failed += each.failed
-        total.dead_letters += each.dead_letters
-        total.terminated += each.terminated
-        total.slow += each.slow
-        total.refused += each.refused
-        total.under_way += each.under_way
-        for ms, count in each.took.items():
-            total.took[ms] = total.took.get(ms, 0) + count
-    return total
-
-
 class ReleaseTerms(Struct, array_like=True, frozen=True):
     """The settings of a canary release."""
 
@@ -125,22 +96,3 @@ class CanaryRelease(Struct, array_like=True, frozen=True):
     def share(self) -> int:
         """The current share of the new version."""
         return self.terms.shares[self.step]
-
-
-class ReleaseCounts(Struct, array_like=True):
-    """The outcomes of one slice's executions during a release. The row belongs to that slice."""
-
-    old: OutcomeTally
-    new: OutcomeTally
-    refused: tuple[str, ...] = ()  # recently counted rejected starts, so that retries count once
-
-
-CountsKey = tuple[str, int, int]  # (workflow, number of the release, slice)
-
-COUNTS: Final = Table(
-    "release_counts",
-    "workflow TEXT, number INTEGER, slice INTEGER, row BLOB",
-    Rows[CountsKey, ReleaseCounts],
-    home="slice",
-    at="release_counts",
-)

@@ -4,6 +4,5 @@ Start with `spending.py`, which computes and forecasts spending. `evaluation.py`
 in `state.py`. `monitor.py` does that every ten seconds, starts `notify` workflows, and releases executions that no
 longer have to wait.
 
-Budgets are stored in node/coordinator/state/cost/budgets.py, and enforced in
-node/coordinator/run/lifecycle/admission.py.
+`table.py` stores the budgets, and `extension.py` enforces them.
 """

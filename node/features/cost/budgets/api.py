@@ -30,16 +30,6 @@ from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
-from node.coordinator.state.cost.budgets import (
-    PERIODS,
-    BudgetAction,
-    BudgetKey,
-    BudgetNotice,
-    BudgetTerms,
-    Status,
-    budget_id,
-    budget_key,
-)
 from node.coordinator.state.cost.usage import DAY_S
 from node.errors import Forbidden, NotFound
 from node.feature_levels import COST_LEVEL
@@ -53,6 +43,16 @@ from node.features.cost.budgets.queries import (
 )
 from node.features.cost.budgets.spending import BudgetForecast, billionths_of, period_days
 from node.features.cost.budgets.state import budget_not_found_message
+from node.features.cost.budgets.table import (
+    PERIODS,
+    BudgetAction,
+    BudgetKey,
+    BudgetNotice,
+    BudgetTerms,
+    Status,
+    budget_id,
+    budget_key,
+)
 from node.features.cost.money import format_fixed_point
 from thaiyyal.api.workflows.names import format_pinned_name, split_name
 

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Final
 
 from node.caller import acting_as
 from node.coordinator.leader.chunked_scan import scan_in_chunks
-from node.coordinator.state.cost.budgets import PERIODS, Budget, BudgetKey, BudgetNotice, budget_id
 from node.coordinator.state.cost.prices import price_list_of
 from node.coordinator.state.cost.usage import DAY_S
 from node.features.cost.budgets.spending import compute_spending, period_days, spent_in, status_of
 from node.features.cost.budgets.state import BudgetVerdict, RecordBudgetVerdicts, apply_verdict
+from node.features.cost.budgets.table import BUDGETS, PERIODS, Budget, BudgetKey, BudgetNotice, budget_id
 from node.features.cost.money import format_fixed_point
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ async def evaluate_budgets(leader: Coordinator, keys: Sequence[BudgetKey]) -> No
     """Compute the spending of these budgets and commit any changes. Raises the proposal's errors."""
     state, now = leader.state, leader.cluster_clock.now()
     as_of, prices = state.now, price_list_of(state)
-    before = {key: state.budgets.get(key) for key in keys}
+    before = {key: BUDGETS.of(state).get(key) for key in keys}
     currency = prices.prices.currency
     by_day = await compute_spending(state, now, keys) if currency else {}
     periods: dict[str, range] = {period: period_days(period, now) for period in PERIODS}

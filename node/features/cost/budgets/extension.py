@@ -1,8 +1,9 @@
-"""Connects budgets to the core."""
+"""Enforces budgets when the core admits an execution."""
 
 from __future__ import annotations
 
 from collections.abc import Hashable
+from typing import Final
 
 from node.coordinator.leader.chunked_scan import scan_in_chunks
 from node.coordinator.leader.reads.wait_explainer import (
@@ -11,14 +12,81 @@ from node.coordinator.leader.reads.wait_explainer import (
     format_span,
     format_utc,
 )
-from node.coordinator.state.cost.budgets import budget_id, raise_budget_command
-from node.coordinator.state.state import (
-    Attempt,
-    Execution,
-    Gate,
-    State,
+from node.coordinator.run.extension_points import StartAdmission
+from node.coordinator.run.lifecycle.admission import wait_at_gate
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.executions.journal import operation_entry
+from node.coordinator.state.state import Attempt, Execution, ExecutionIndex, Gate, State
+from node.features.cost.budgets.table import (
+    BUDGETS,
+    BudgetQueueKey,
+    budget_id,
     budget_queue_key,
+    raise_budget_command,
 )
+
+BUDGET_RETRY_S_MAX: Final = 3600.0
+"""The longest retry delay suggested after a budget refusal. A budget may be raised long before its period ends."""
+
+
+class BudgetAdmission(StartAdmission):
+    """Refuses or delays the executions whose budget is used up."""
+
+    def is_idle(self, state: State) -> bool:
+        budgets = BUDGETS.of(state)
+        return not budgets and not budgets.waiting
+
+    def refusal(self, t: Transition, tenant: str, workflow_id: str, priority: int) -> CommandRefused | None:
+        """Return the refusal of a new execution by a used-up budget, or None.
+
+        The message names no amount, because the caller may not be allowed to see costs.
+        """
+        for key, budget in BUDGETS.of(t.state).blocking(BudgetQueueKey(tenant, workflow_id, priority), t.now):
+            if budget.terms.then == "refuse":
+                text = (
+                    f"the budget {budget_id(key)} is used up for this {key[2]} (UTC), and refuses new "
+                    f"executions (limit budget); an admin of the cluster can raise it: {raise_budget_command(key)}"
+                )
+                return CommandRefused(
+                    "overloaded", text, "budget", min(budget.until - t.now, BUDGET_RETRY_S_MAX)
+                )
+        return None
+
+    def delay(self, t: Transition, x: Execution) -> bool:
+        """Queue the execution if a budget blocks it, or if earlier executions are still queued."""
+        budgets, queue_key = BUDGETS.of(t.state), budget_queue_key(x)
+        blocking = budgets.blocking(queue_key, t.now)
+        if not blocking and queue_key not in budgets.waiting:
+            return False
+        wait_at_gate(t, x, Gate.BUDGET)
+        budgets.add_waiting(queue_key, x.id, x.number)
+        if blocking:
+            x.journal.append(
+                operation_entry(t.now, "execution_held_by_budget", budget=budget_id(blocking[0][0]))
+            )
+        return True
+
+    def gate_left(self, t: Transition, x: Execution) -> None:
+        if x.gate == Gate.BUDGET:
+            BUDGETS.of(t.state).remove_waiting(budget_queue_key(x), x.id)
+
+
+class WaitingExecutionIndex(ExecutionIndex):
+    """Rebuilds and checks the index of executions that wait for a budget."""
+
+    def add_loaded(self, state: State, x: Execution) -> None:
+        if x.gate == Gate.BUDGET:
+            BUDGETS.of(state).add_waiting(budget_queue_key(x), x.id, x.number)
+
+    def check_invariants(self, state: State) -> None:
+        waiting: dict[BudgetQueueKey, dict[str, int]] = {}
+        for x in state.executions.values():
+            if x.gate == Gate.BUDGET:
+                waiting.setdefault(budget_queue_key(x), {})[x.id] = x.number
+                assert not x.attempts, "it has not begun"
+                assert not x.deadline, "its time has not begun"
+        assert waiting == BUDGETS.of(state).waiting, "what budgets hold is not what the gates say"
 
 
 class BudgetWaits(WaitExplainer):
@@ -27,7 +95,7 @@ class BudgetWaits(WaitExplainer):
     def explain_gate(self, state: State, x: Execution, now: float) -> tuple[str, str] | None:
         if x.gate != Gate.BUDGET:
             return None
-        stopping = state.budgets.blocking(budget_queue_key(x), now)
+        stopping = BUDGETS.of(state).blocking(budget_queue_key(x), now)
         if not stopping:
             return "a budget has held it and is free again: it goes on in its turn", ""
         names = " and ".join(budget_id(key) for key, _ in stopping)
@@ -43,7 +111,7 @@ class BudgetWaits(WaitExplainer):
 
     async def start_blockers(self, state: State, now: float) -> list[StartBlocker]:
         found = []
-        async for key, budget in scan_in_chunks(state.budgets.items()):
+        async for key, budget in scan_in_chunks(BUDGETS.of(state).items()):
             tenant, workflow, _ = key
             terms = budget.terms
             if terms.then == "nothing" or budget.status_at(now) != "used_up":
@@ -61,4 +129,4 @@ class BudgetWaits(WaitExplainer):
     def blocked_by(self, state: State, x: Execution, now: float) -> list[Hashable]:
         if x.gate != Gate.BUDGET:
             return []
-        return [("budget", key) for key, _ in state.budgets.blocking(budget_queue_key(x), now)]
+        return [("budget", key) for key, _ in BUDGETS.of(state).blocking(budget_queue_key(x), now)]

@@ -20,12 +20,15 @@ from node.caller import Caller
 from node.cluster.interfaces import ExecutionStarter
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.leader.chunked_scan import scan_in_chunks
-from node.coordinator.run.lifecycle.admission import may_leave_budget
-from node.coordinator.state.cost.budgets import BUDGETS, Budget, BudgetKey, BudgetNotice, budget_id
 from node.errors import ThaiyyalError
 from node.features.cost.budgets.evaluation import evaluate_budgets
 from node.features.cost.budgets.notification import build_notice_inputs
-from node.features.cost.budgets.state import RecordBudgetNotification, ReleaseBlockedExecutions
+from node.features.cost.budgets.state import (
+    RecordBudgetNotification,
+    ReleaseBlockedExecutions,
+    may_leave_budget,
+)
+from node.features.cost.budgets.table import BUDGETS, Budget, BudgetKey, BudgetNotice, budget_id
 from node.features.cost.pricing import currency_of
 
 CHECK_EVERY_S: Final = 10.0
@@ -62,7 +65,7 @@ class BudgetMonitor:
                 self._check_requested.clear()
                 with suppress(ThaiyyalError):  # The next check or the next leader retries.
                     await self.check()
-                if self._leader.is_leading and self._leader.state.budgets.waiting:
+                if self._leader.is_leading and BUDGETS.of(self._leader.state).waiting:
                     self._release_requested.set()
 
     async def _release_loop(self) -> None:
@@ -76,12 +79,12 @@ class BudgetMonitor:
     async def check(self) -> None:
         """Evaluate all budgets and send pending notifications. Raises the proposal's errors."""
         leader = self._leader
-        if not leader.is_leading or not leader.state.budgets:
+        if not leader.is_leading or not BUDGETS.of(leader.state):
             return
-        await evaluate_budgets(leader, list(leader.state.budgets))
+        await evaluate_budgets(leader, list(BUDGETS.of(leader.state)))
         pending = [
             (key, budget, notice)
-            async for key, budget in scan_in_chunks(leader.state.budgets.items())
+            async for key, budget in scan_in_chunks(BUDGETS.of(leader.state).items())
             if (notice := budget.pending_notice_at(leader.cluster_clock.now())) is not None
         ]
         for first in range(0, len(pending), _CONCURRENT_NOTIFICATIONS):
@@ -108,13 +111,13 @@ class BudgetMonitor:
             return {}
         counts = Counter(dict.fromkeys(("free", "warned", "used_up", "unpriced"), 0))
         if currency_of(state):
-            counts.update([budget.status_at(now) for budget in state.budgets.values()])
+            counts.update([budget.status_at(now) for budget in BUDGETS.of(state).values()])
         else:
-            counts["unpriced"] = len(state.budgets)
-        unsent = [budget.pending_notice_at(now) for budget in state.budgets.values()]
+            counts["unpriced"] = len(BUDGETS.of(state))
+        unsent = [budget.pending_notice_at(now) for budget in BUDGETS.of(state).values()]
         return {
             "budgets": dict(counts),
-            "budget_held": sum(map(len, state.budgets.waiting.values())),
+            "budget_held": sum(map(len, BUDGETS.of(state).waiting.values())),
             "budgets_untold": sum([bool(notice and notice.problem) for notice in unsent]),
         }
 
@@ -125,8 +128,8 @@ async def release_unblocked(leader: Coordinator) -> bool:
     Return True if there were some and all were released. Raises the proposal's errors.
     """
     lines = []
-    async for line, held in scan_in_chunks(leader.state.budgets.waiting.items()):
-        if not leader.state.budgets.blocking(line, leader.cluster_clock.now()):
+    async for line, held in scan_in_chunks(BUDGETS.of(leader.state).waiting.items()):
+        if not BUDGETS.of(leader.state).blocking(line, leader.cluster_clock.now()):
             lines.append(zip(repeat(-line.priority), list(held.values()), list(held), strict=False))
     in_order, any_still_blocked = heapq.merge(*lines), False
     while batch := [id for _, _, id in islice(in_order, RELEASES_PER_COMMAND)]:

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Any, Final
 
-from node.coordinator.state.cost.budgets import NOTICE_INPUTS, BudgetKey, BudgetNotice, BudgetTerms, budget_id
+from node.features.cost.budgets.table import NOTICE_INPUTS, BudgetKey, BudgetNotice, BudgetTerms, budget_id
 
 _ACTION_TEXTS: Final = {
     "hold": "New executions are held",

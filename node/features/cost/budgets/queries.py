@@ -15,7 +15,6 @@ from node.caller import acting_as, current_caller, resolve_actor
 from node.cluster.rpc.queries import Mutation, Query
 from node.coordinator.leader.chunked_scan import scan_in_chunks
 from node.coordinator.leader.security.authorizer import workflow_of
-from node.coordinator.state.cost.budgets import BUDGETS, Budget, BudgetKey, BudgetTerms, budget_id
 from node.errors import NotFound, RequestInvalid, ThaiyyalError
 from node.feature_levels import LEVEL_0_23
 from node.features.cost.budgets import state
@@ -29,6 +28,7 @@ from node.features.cost.budgets.spending import (
     period_days,
     spent_in,
 )
+from node.features.cost.budgets.table import BUDGETS, Budget, BudgetKey, BudgetTerms, budget_id
 from node.features.cost.money import format_fixed_point
 from node.features.cost.pricing import currency_of
 
@@ -67,7 +67,7 @@ class GetBudget(Query[BudgetSnapshot], frozen=True, tag=1):
     key: BudgetKey
 
     async def execute(self, leader: Coordinator) -> BudgetSnapshot:
-        if self.key not in leader.state.budgets or not _is_visible(leader, self.key):
+        if self.key not in BUDGETS.of(leader.state) or not _is_visible(leader, self.key):
             raise NotFound(state.budget_not_found_message(self.key))
         return await _snapshot(leader, [self.key])
 
@@ -82,7 +82,7 @@ class ListBudgets(Query[BudgetSnapshot], frozen=True, tag=2):
     limit: int
 
     async def execute(self, leader: Coordinator) -> BudgetSnapshot:
-        rows, keys = leader.state.budgets, []
+        rows, keys = BUDGETS.of(leader.state), []
         leader.authorizer.visibility_filter()  # Raises if the login is too old.
         async for key in scan_in_chunks(sorted(rows) if self.tenant is None else rows.of_tenant(self.tenant)):
             if key > self.after and _is_visible(leader, key):
@@ -101,7 +101,7 @@ class PutBudgetMutation(Mutation[BudgetSnapshot], frozen=True, tag=385):
     named: list[str]
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> BudgetSnapshot:
-        known, terms = leader.state.budgets.get(self.key), self.terms
+        known, terms = BUDGETS.of(leader.state).get(self.key), self.terms
         if known is not None:
             terms = replace(known.terms, **{name: getattr(terms, name) for name in self.named})
         elif "amount" not in self.named:
@@ -134,7 +134,7 @@ class DeleteBudgetMutation(Mutation[None], frozen=True, tag=386):
     key: BudgetKey
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
-        if not in_doubt or self.key in leader.state.budgets:
+        if not in_doubt or self.key in BUDGETS.of(leader.state):
             await leader.propose(state.DeleteBudget(self.key))
         _wake(leader)
 
@@ -165,7 +165,7 @@ def _is_visible(leader: Coordinator, key: BudgetKey) -> bool:
 async def _snapshot(leader: Coordinator, keys: list[BudgetKey]) -> BudgetSnapshot:
     now, currency = leader.cluster_clock.now(), currency_of(leader.state)
     by_day = await compute_spending(leader.state, now, keys, for_forecast=True) if keys and currency else {}
-    rows, held = leader.state.budgets, dict.fromkeys(keys, 0)
+    rows, held = BUDGETS.of(leader.state), dict.fromkeys(keys, 0)
     async for line, ids in scan_in_chunks(rows.waiting.items()):
         for key, _ in rows.blocking(line, now):
             if key in held:

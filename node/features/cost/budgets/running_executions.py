@@ -11,8 +11,8 @@ from msgspec import Struct
 from node.authorization.permissions import Permission
 from node.coordinator.leader.chunked_scan import scan_in_chunks
 from node.coordinator.leader.security.authorizer import workflow_of
-from node.coordinator.state.cost.budgets import BudgetKey
 from node.coordinator.state.state import Execution, Gate
+from node.features.cost.budgets.table import BudgetKey
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator

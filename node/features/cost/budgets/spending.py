@@ -12,9 +12,9 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.state.cost.budgets import BudgetKey, BudgetTerms, Status
 from node.coordinator.state.cost.usage import DAY_S
 from node.coordinator.state.state import State
+from node.features.cost.budgets.table import BudgetKey, BudgetTerms, Status
 from node.features.cost.calendar_days import month_containing
 from node.features.cost.money import BILLIONTHS_PER_UNIT
 from node.features.cost.pricing import compute_bill_in_chunks

@@ -7,20 +7,23 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.run.lifecycle.admission import leave_budget, may_leave_budget
+from node.coordinator.run.lifecycle.admission import can_pass_gate, pass_gate
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
-from node.coordinator.state.cost.budgets import (
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.state import Execution, Gate, State
+from node.feature_levels import COST_LEVEL
+from node.features.cost.budgets.table import (
+    BUDGETS,
     Budget,
     BudgetKey,
     BudgetNotice,
     BudgetTerms,
     Status,
     budget_id,
+    budget_queue_key,
 )
-from node.coordinator.state.refusal import Refusal
-from node.feature_levels import COST_LEVEL
 from node.tenants import key_of
 
 __all__ = [
@@ -49,7 +52,7 @@ class PutBudget(Command, frozen=True, tag=385):
     takes_over: bool = False  # `by` becomes the owner of an unchanged budget. From feature level 20 on.
 
     def apply(self, context: ApplyContext) -> Budget:
-        rows, (tenant, workflow, _) = context.state.budgets, self.key
+        rows, (tenant, workflow, _) = BUDGETS.of(context.state), self.key
         known = rows.get(self.key)
         if known is not None and known.terms == self.terms and not self.takes_over:
             return known
@@ -89,7 +92,7 @@ class DeleteBudget(Command, frozen=True, tag=386):
     key: BudgetKey
 
     def apply(self, context: ApplyContext) -> None:
-        if context.state.budgets.drop(self.key) is None:
+        if BUDGETS.of(context.state).drop(self.key) is None:
             raise Refusal("not_found", budget_not_found_message(self.key))
 
     def audit_description(self) -> AuditDescription:
@@ -130,7 +133,7 @@ class RecordBudgetVerdicts(InternalCommand, frozen=True, tag=387):
     verdicts: list[BudgetVerdict]
 
     def apply(self, context: ApplyContext) -> list[BudgetKey]:
-        rows, applied = context.state.budgets, []
+        rows, applied = BUDGETS.of(context.state), []
         for verdict in self.verdicts:
             budget = rows.get(verdict.key)
             if budget is None or budget.revision != verdict.revision or verdict.until <= context.now:
@@ -154,7 +157,7 @@ class RecordBudgetNotification(InternalCommand, frozen=True, tag=388):
     problem: str
 
     def apply(self, context: ApplyContext) -> None:
-        if (budget := context.state.budgets.get(self.key)) is None:
+        if (budget := BUDGETS.of(context.state).get(self.key)) is None:
             return
         notices = [
             replace(each, execution_id=self.execution_id, problem=self.problem)
@@ -162,7 +165,7 @@ class RecordBudgetNotification(InternalCommand, frozen=True, tag=388):
             else each
             for each in budget.notices
         ]
-        context.state.budgets[self.key] = replace(budget, notices=tuple(notices))
+        BUDGETS.of(context.state)[self.key] = replace(budget, notices=tuple(notices))
 
 
 class ReleaseBlockedExecutions(InternalCommand, frozen=True, tag=389):
@@ -177,7 +180,7 @@ class ReleaseBlockedExecutions(InternalCommand, frozen=True, tag=389):
             x = t.state.executions.get(id)
             if x is not None and may_leave_budget(t.state, x, t.now):
                 t.touch(x)
-                leave_budget(t, x, t.state.definitions[x.plan].program)
+                pass_gate(t, x, t.state.definitions[x.plan].program)
                 count += 1
         return count
 
@@ -185,3 +188,10 @@ class ReleaseBlockedExecutions(InternalCommand, frozen=True, tag=389):
 def budget_not_found_message(key: BudgetKey) -> str:
     """Return the error message for a budget that is missing or hidden."""
     return f"there is no budget {budget_id(key)}; `thaiyyal-node cost budgets` lists them"
+
+
+def may_leave_budget(state: State, x: Execution, now: float) -> bool:
+    """Return whether an execution that waits for a budget can be released."""
+    if x.gate != Gate.BUDGET or BUDGETS.of(state).blocking(budget_queue_key(x), now):
+        return False
+    return can_pass_gate(state, x, now)

@@ -34,11 +34,11 @@ from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import CHECKED_ON_LOOKUP, Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
-from node.coordinator.state.executions.breakpoints import breakpoint_s_max, held_executions_max
 from node.errors import Conflict
 from node.feature_levels import BREAKPOINTS_LEVEL
 from node.features.debugging.breakpoints import queries as q
 from node.features.debugging.breakpoints.state import BreakpointView
+from node.features.debugging.breakpoints.table import breakpoint_s_max, held_executions_max
 
 TAG: Final = "breakpoints"
 TAG_ABOUT: Final = "Holding live executions before a step"

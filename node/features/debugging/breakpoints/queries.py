@@ -20,9 +20,7 @@ from node.coordinator.leader.operations.approval_bypass import check_edit
 from node.coordinator.leader.operations.replacement_values import check_replacement_value
 from node.coordinator.leader.security.authorizer import workflow_of
 from node.coordinator.run import commands as c
-from node.coordinator.run.interventions.breakpoints import timer_of
 from node.coordinator.run.interventions.operation_rules import is_repetition
-from node.coordinator.state.executions.breakpoints import Breakpoint, breakpoint_s_max, held_executions_max
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import Execution, times_migrated
 from node.errors import (
@@ -36,7 +34,14 @@ from node.errors import (
 )
 from node.feature_levels import BREAKPOINTS_LEVEL
 from node.features.debugging.breakpoints import state
-from node.features.debugging.breakpoints.state import BreakpointView, not_found_message, view_of
+from node.features.debugging.breakpoints.pausing import timer_of
+from node.features.debugging.breakpoints.state import BreakpointView, Continue, not_found_message, view_of
+from node.features.debugging.breakpoints.table import (
+    BREAKPOINTS,
+    Breakpoint,
+    breakpoint_s_max,
+    held_executions_max,
+)
 from node.language.v2.expressions.grammar import CompiledExpression, compile_expression, references_in
 from node.language.v2.expressions.scope import ExpressionError
 from node.tenants import key_of
@@ -73,7 +78,7 @@ class ListBreakpoints(Query[list[BreakpointView]], frozen=True, tag=1):
         sees = leader.authorizer.visibility_filter()
         found = [
             view_of(leader.state, key)
-            for key, row in leader.state.breakpoints.items()
+            for key, row in BREAKPOINTS.of(leader.state).items()
             if key[0] == self.tenant
             and row.expires_at > leader.state.now
             and self.workflow_id in ("", row.workflow_id)
@@ -233,10 +238,10 @@ class ContinueExecutionMutation(Mutation[ExecutionView], frozen=True, tag=410):
             raise Conflict(f"execution {id} is {x.status} already")
         return await leader.view_of(id)
 
-    async def _command(self, leader: Coordinator, x: Execution) -> c.Continue:
+    async def _command(self, leader: Coordinator, x: Execution) -> Continue:
         by, claimed_by = leader.caller_names(self.by)
         selection = self.step, self.path, self.input
-        command = c.Continue(x.id, *selection, by, self.reason, self.key, claimed_by, times_migrated(x))
+        command = Continue(x.id, *selection, by, self.reason, self.key, claimed_by, times_migrated(x))
         if self.input is None:
             return command
         check_replacement_value(self.input, leader.settings.value_bytes_max)
@@ -248,7 +253,7 @@ class ContinueExecutionMutation(Mutation[ExecutionView], frozen=True, tag=410):
         number = program.plan.step_ids.index(step)
         await check_edit(leader.state, leader.replacements, x, number, scope.path)
         leader.authorizer.check_intervention(x.workflow_id)
-        place = program.breakpoint_input_source(number)
+        place = program.paused_input_source(number)
         if isinstance(place, int) and place >= 0:
             value = await leader.replacements.prepare_replacement_result(
                 x, program, place, self.input, scope.path
@@ -263,7 +268,7 @@ class ContinueExecutionMutation(Mutation[ExecutionView], frozen=True, tag=410):
 
 
 def _require_breakpoint(leader: Coordinator, tenant: str, id: str) -> None:
-    row = leader.state.breakpoints.get_active((tenant, id), leader.state.now)
+    row = BREAKPOINTS.of(leader.state).get_active((tenant, id), leader.state.now)
     if row is None:
         raise NotFound(not_found_message(id))
     try:

@@ -356,7 +356,7 @@ class _LedgerBuilder:
         known = self.ledger.edit(round, step, seq)
         if (known and known.value) == edited:
             return
-        place = self._program.breakpoint_input_source(self._ids.index(step))
+        place = self._program.paused_input_source(self._ids.index(step))
         if isinstance(place, int):
             source = ITEM if place < 0 else self._ids[place]
             self.ledger.edits[round, step].append(InputEdit(seq, source, edited or b""))

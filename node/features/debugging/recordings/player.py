@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import BatchTransition
-from node.coordinator.run.interventions import breakpoints, operator_actions
+from node.coordinator.run.interventions import operator_actions
 from node.coordinator.run.lifecycle import children, limits
 from node.coordinator.run.lifecycle.activation import accept
 from node.coordinator.run.lifecycle.admission import begin
@@ -43,6 +43,7 @@ from node.coordinator.state.state import (
     scope_at,
 )
 from node.features import schema
+from node.features.debugging.breakpoints import pausing as breakpoints
 from node.features.debugging.recordings.source import AnyMove
 from node.language.messages import SegmentResult, Spawn, StepError, Task
 from node.values.references import ReferenceInvalid, find_references

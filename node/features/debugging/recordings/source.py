@@ -12,6 +12,7 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.commands.approvals import PostApprovalMessage
 from node.coordinator.run.recordings import recorded_events as m
 from node.coordinator.state.executions.recordings import RecordingPart
+from node.features.debugging.breakpoints.state import Continue
 
 RecordedCommand = (
     c.Completed
@@ -25,7 +26,7 @@ RecordedCommand = (
     | c.Resume
     | c.Terminate
     | c.SkipStep
-    | c.Continue
+    | Continue
     | c.RedriveDeadLettersCommand
     | c.PurgeDeadLettersCommand
     | c.ResolveDeadLetterCommand

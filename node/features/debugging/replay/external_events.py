@@ -8,8 +8,7 @@ from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
 from node.coordinator.run.commands.approvals import PostApprovalMessage
-from node.coordinator.run.commands.breakpoints import Continue
-from node.coordinator.run.interventions import breakpoints, operator_actions
+from node.coordinator.run.interventions import operator_actions
 from node.coordinator.run.interventions.operator_actions import terminate
 from node.coordinator.run.lifecycle import limits
 from node.coordinator.run.lifecycle.admission import begin_again
@@ -29,6 +28,8 @@ from node.coordinator.state.state import (
     encode_execution,
     times_migrated,
 )
+from node.features.debugging.breakpoints import pausing as breakpoints
+from node.features.debugging.breakpoints.state import Continue
 from node.features.debugging.recordings.timeline import TimelineTurn
 from node.features.debugging.replay import startup
 from node.features.debugging.replay.recording_index import StepInRound

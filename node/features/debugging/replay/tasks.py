@@ -203,9 +203,7 @@ def _with_breakpoint_edits(context: ReplayContext, task: Task, given: dict[int, 
     for step, visit in given.items():
         if visit.is_given:
             inputs[override_key(step)] = visit.report.task.inputs[override_key(visit.step)]
-        elif visit.edited and isinstance(
-            place := context.definition.program.breakpoint_input_source(step), int
-        ):
+        elif visit.edited and isinstance(place := context.definition.program.paused_input_source(step), int):
             inputs[override_key(step)], edited[step] = visit.edited, place
     skipped = tuple([step for step, visit in given.items() if visit.is_given])
     return with_fields(task, inputs=inputs, stops=TaskBreakpoints(edited=edited, skipped=skipped))

@@ -14,8 +14,6 @@ from msgspec.structs import replace
 
 from node.analytics_query import BEHIND, CATCHING_UP, TenantScope
 from node.caller import NODE_SUBJECT, Caller, acting_as
-from node.coordinator.leader.versions.canary import verdict_to_propose
-from node.coordinator.run.releases import canary_analysis
 from node.coordinator.state.resources.releases import SHARE_SCALE, CanaryRelease
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, Forbidden, NotFound, RequestInvalid, ThaiyyalError
@@ -33,6 +31,8 @@ from node.features.optimizer.state import (
     suggestions_row,
 )
 from node.features.optimizer.suggestion import HISTORY_DAYS
+from node.features.workflows.releases import canary_analysis
+from node.features.workflows.releases.verdict_proposal import verdict_to_propose
 from node.tenants import name_of
 
 if TYPE_CHECKING:

@@ -6,10 +6,10 @@ import math
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from node.coordinator.state.cost.budgets import applicable_budget_keys, budget_id
 from node.coordinator.state.resources.releases import SHARE_SCALE, ReleaseTerms
 from node.coordinator.state.state import State
 from node.errors import Problem, RequestInvalid
+from node.features.cost.budgets.table import BUDGETS, applicable_budget_keys, budget_id
 from node.features.optimizer.experiments.evaluation import SAMPLE_SIZE_MIN, required_executions
 from node.features.optimizer.rows import EXPERIMENT_TIMEOUT_S, Suggestion
 from node.features.optimizer.suggestion import HISTORY_DAYS
@@ -54,10 +54,10 @@ def budget_objection(
 ) -> str:
     """Return why a budget blocks a suggestion that increases spending, or an empty string."""
     spending = next((each for each in suggestions if each.found.spends_more), None)
-    if spending is None:
+    if spending is None or BUDGETS.name not in state.more:
         return ""
     for name in applicable_budget_keys(*name_of(key)):
-        if (budget := state.budgets.get(name)) is None or (status := budget.status_at(now)) == "free":
+        if (budget := BUDGETS.of(state).get(name)) is None or (status := budget.status_at(now)) == "free":
             continue
         if or_warned or (status == "used_up" and budget.terms.then != "nothing"):
             how = "used up" if status == "used_up" else "nearly used up"

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from node.coordinator.run.releases import canary_analysis
 from node.coordinator.state.resources.releases import SHARE_SCALE
 from node.coordinator.state.resources.workflows import LabelHistoryEntry, StoredWorkflow
 from node.features.optimizer import rows
 from node.features.optimizer.experiments.analytics_queries import CanaryPeriod
 from node.features.optimizer.rows import Experiment, SuggestionResult
 from node.features.optimizer.state import EndExperimentRound
+from node.features.workflows.releases import canary_analysis
 from thaiyyal.api.workflows.names import LIVE
 
 _FINAL_ACTIONS: Final = (

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from node.coordinator.engine import RegistrationOptions
-from node.coordinator.leader.versions.label_moves import LabelMove, LabelMoveRequest
 from node.coordinator.leader.versions.registry import find_registered
 from node.coordinator.state.resources.releases import OutcomeTally
 from node.coordinator.state.tables import encode
@@ -16,6 +15,7 @@ from node.errors import Conflict
 from node.features.optimizer.lifecycle import TEXT_CHARS
 from node.features.optimizer.rows import Experiment, Suggestion, WorkflowSuggestions
 from node.features.optimizer.state import StartExperiment, StartExperimentRound, suggestions_row
+from node.features.workflows.releases.label_moves import LabelMove, LabelMoveRequest
 from node.tenants import name_of
 from thaiyyal.api.workflows.names import LIVE
 

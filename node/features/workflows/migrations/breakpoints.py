@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from node.coordinator.run.interventions.breakpoints import attempts_at_breakpoints, park_at_breakpoint
+from node.coordinator.run.extension_points import pause_in
 from node.coordinator.run.lifecycle.attempts import drop_edit, park, unpark
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.state import Execution, Stage, scope_at
+from node.coordinator.state.state import Execution, Stage, paused_attempts_of, scope_at
 from node.features.workflows.migrations.compatibility import MigrationFit
 from node.features.workflows.migrations.version_diff import VersionPair
 
@@ -29,7 +29,7 @@ def lift_breakpoints(
 ) -> list[LiftedBreakpoint]:
     """Make the attempts that are paused at breakpoints wait for the migration instead. This uses the old plan."""
     old, found = versions.old, []
-    for scope, attempt, stop in list(attempts_at_breakpoints(x)):
+    for scope, attempt, stop in list(paused_attempts_of(x)):
         steps = old.program.segments[attempt.segment].steps
         before = [
             (old.ids[step], scope.outputs.get(step)) for step in steps[: steps.index(old.numbers[stop.step])]
@@ -68,6 +68,5 @@ def restore_breakpoints(
                 if value is not None and new.numbers[id] not in scope.outputs:
                     scope.outputs[new.numbers[id]] = value
                     t.count_bytes(x, len(value))
-        until = max(t.state.breakpoints[x.tenant, id].expires_at for id in each.by)
         unpark(t, x, scope, attempt, fired=False)
-        park_at_breakpoint(t, x, new.program, scope, attempt, each.step, each.by, until)
+        pause_in(t.state, Stage.BREAKPOINT).restore(t, x, new.program, scope, attempt, each.step, each.by)

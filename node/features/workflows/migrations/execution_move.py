@@ -11,6 +11,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from node.coordinator.run.extension_points import report_biased_outcome
 from node.coordinator.run.interventions.operator_actions import pause_ready_attempts, resume_paused_attempts
 from node.coordinator.run.lifecycle.activation import open_segment
 from node.coordinator.run.lifecycle.admission import admit_with_slot
@@ -22,7 +23,6 @@ from node.coordinator.run.lifecycle.termination import (
     finish,
     leave_gate,
 )
-from node.coordinator.run.releases import canary_counts
 from node.coordinator.run.retries.dead_letters import redrive_dead_letter
 from node.coordinator.run.retries.retry_tracking import input_replaced
 from node.coordinator.run.retries.saved_progress import discard_loop_progress
@@ -96,7 +96,7 @@ def move_execution(
     pause_for_migration(t, x)
     t.touch(x)
     t.recorder.record_previous(x, is_migration=True)
-    canary_counts.exclude_from_release(t, x)
+    report_biased_outcome(t, x)
     skipped = {versions.old.ids[step] for step in fit.past.settled if step not in fit.past.results}
     pending = sorted(skipped.difference([versions.new.ids[step] for step in fit.layout.skipped]))
     version_fields = {"from_version": x.workflow_version, "to_version": version, "_pending": pending or None}

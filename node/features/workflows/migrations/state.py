@@ -17,9 +17,8 @@ from node.coordinator.run.interventions.operation_rules import remember_operatio
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.resources.releases import SLICES
 from node.coordinator.state.state import Execution, Stage, State, scopes_of
-from node.coordinator.state.tables import Rows, Table
+from node.coordinator.state.tables import SLICES, Rows, Table
 from node.coordinator.state.timers import ROW_TIMER, TimerKey, TimerSet
 from node.feature_levels import MIGRATIONS_LEVEL
 from node.features.workflows.migrations.compatibility import MigrationFit

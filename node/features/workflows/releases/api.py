@@ -11,13 +11,6 @@ from msgspec.structs import asdict
 
 from node.api.openapi.schema import TEXT, UPDATE_PROBLEMS, query
 from node.api.requests.bodies import ReasonText, WorkflowObject
-from node.api.requests.canary_options import (
-    ByKey,
-    CanaryInterval,
-    CanarySampleMin,
-    CanaryShares,
-    parse_canary_options,
-)
 from node.api.requests.idempotency import call_fingerprint
 from node.api.requests.workflow_names import LabelName, VersionOrLabel, check_labels_supported, workflow_id_of
 from node.api.responses.problems import invalid_query, invalid_value
@@ -27,6 +20,13 @@ from node.api.router import CHECKED_ON_LOOKUP, Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.features.workflows.releases import queries as q
+from node.features.workflows.releases.canary_options import (
+    ByKey,
+    CanaryInterval,
+    CanarySampleMin,
+    CanaryShares,
+    parse_canary_options,
+)
 from node.features.workflows.releases.render import SCHEMAS, labels_object
 from node.language.policies.placement import to_policy_fields
 from thaiyyal.api.workflows.names import LABEL_PATTERN, LABEL_RULE, LIVE

@@ -16,17 +16,18 @@ from node.caller import NODE_SUBJECT, Caller
 from node.cluster.background import BackgroundService, NodeContext
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.leader.chunked_scan import scan_in_chunks
-from node.coordinator.leader.versions.canary import verdict_to_propose
-from node.coordinator.run.commands.releases import (
+from node.coordinator.state.executions.active_time import active_s
+from node.coordinator.state.resources.releases import CanaryRelease
+from node.errors import ThaiyyalError
+from node.features.workflows.releases import canary_analysis
+from node.features.workflows.releases.state import (
     ApplyCanaryVerdict,
     CountSlow,
     DropReleaseCounts,
     SetSlowThreshold,
 )
-from node.coordinator.run.releases import canary_analysis
-from node.coordinator.state.executions.active_time import active_s
-from node.coordinator.state.resources.releases import CanaryRelease
-from node.errors import ThaiyyalError
+from node.features.workflows.releases.table import COUNTS
+from node.features.workflows.releases.verdict_proposal import verdict_to_propose
 from node.tenants import name_of
 
 log: Final = logging.getLogger(__name__)
@@ -78,7 +79,7 @@ async def check_releases(leader: Coordinator, next_scans: ScanTimes | None = Non
     }
     for ended in next_scans.keys() - running:
         del next_scans[ended]
-    obsolete = (key for key in leader.state.release_counts if key[:2] not in running)
+    obsolete = (key for key in COUNTS.of(leader.state) if key[:2] not in running)
     if batch := list(islice(obsolete, _ROWS_PER_COMMAND)):
         with suppress(ThaiyyalError):
             await leader.propose(DropReleaseCounts(batch), size=sum(len(key[0]) + 16 for key in batch))

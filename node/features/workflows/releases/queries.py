@@ -9,16 +9,15 @@ from msgspec.structs import replace
 
 from node.cluster.rpc.queries import Mutation, OnceKey, Query
 from node.coordinator.engine import Compatibility
-from node.coordinator.leader.versions.canary import verdict_to_propose
-from node.coordinator.leader.versions.label_moves import LabelMove, version_payload
-from node.coordinator.leader.versions.label_moves import LabelMoveRequest as LabelMoveRequest
 from node.coordinator.leader.versions.node_requirements import WorkflowNodeUsage, node_usage_of
 from node.coordinator.leader.versions.registry import find_registered
-from node.coordinator.run.commands import releases as state
-from node.coordinator.run.releases import canary_analysis
 from node.coordinator.state.resources.releases import CanaryRelease, OutcomeTally, ReleaseTerms
 from node.coordinator.state.resources.workflows import LabelHistoryEntry, StoredWorkflow, VersionLabel
 from node.errors import Conflict
+from node.features.workflows.releases import canary_analysis, state
+from node.features.workflows.releases.label_moves import LabelMove, version_payload
+from node.features.workflows.releases.label_moves import LabelMoveRequest as LabelMoveRequest
+from node.features.workflows.releases.verdict_proposal import verdict_to_propose
 from node.tenants import key_of, own_tenant
 from node.values.fields import Plain
 from thaiyyal.api.workflows.names import LIVE, VersionPin

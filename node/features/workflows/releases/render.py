@@ -18,9 +18,9 @@ from node.api.openapi.schema import (
     ref,
 )
 from node.api.responses.render import compatibility_object, time_text
-from node.coordinator.run.releases.canary_analysis import bad_rate_interval
 from node.coordinator.state.resources.releases import RUNNING, OutcomeTally
 from node.coordinator.state.resources.workflows import LabelHistoryEntry, VersionLabel
+from node.features.workflows.releases.canary_analysis import bad_rate_interval
 from node.features.workflows.releases.queries import LabelsView, ReleaseView
 from thaiyyal.api.workflows.names import LIVE
 

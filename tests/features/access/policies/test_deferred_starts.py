@@ -13,11 +13,11 @@ import pytest
 from node.api.shared.notifications import notification_request, start_notification
 from node.caller import Caller, acting_as
 from node.coordinator.state.auth.principals import PRINCIPALS, Principal, Principals
-from node.coordinator.state.cost.budgets import BudgetTerms
 from node.feature_levels import LEVEL_0_23
 from node.features.analytics.slos.queries import PutSloMutation
 from node.features.analytics.slos.state import SLOS, SloTerms
 from node.features.cost.budgets.queries import PutBudgetMutation
+from node.features.cost.budgets.table import BUDGETS, BudgetTerms
 from tests.support.nodes.embedded_node import Tenant
 from tests.support.rigs.approvals_rig import ApprovalsNode, approvals_node, request_as
 from thaiyyal.client import SyncClient
@@ -248,7 +248,7 @@ async def test_saving_an_unchanged_alert_takes_it_over_only_from_a_restricted_ow
                 return SLOS.of(engine.state)["default", "fast"].changed_by
             key = "default", "", "day"
             await PutBudgetMutation(key, BudgetTerms("1", notify="payout"), ["amount"]).execute(engine, False)
-            return engine.state.budgets[key].changed_by
+            return BUDGETS.of(engine.state)[key].changed_by
 
     assert [await save("bob"), await save("ada")] == ["jwt:bob", "jwt:bob"]
     await put(node, f'forbid (principal == User::"bob", {PAYOUT});')

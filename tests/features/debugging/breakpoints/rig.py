@@ -8,14 +8,13 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from node.coordinator.leader.workers.breakpoints import with_breakpoints
 from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
-from node.coordinator.run.interventions.breakpoints import attempts_at_breakpoints
-from node.coordinator.state.executions.breakpoints import Breakpoint
-from node.coordinator.state.state import times_migrated
+from node.coordinator.state.state import paused_attempts_of, times_migrated
 from node.coordinator.state.timers import ROW_TIMER
-from node.features.debugging.breakpoints.state import AddBreakpoint, RemoveBreakpoint
+from node.features.debugging.breakpoints.state import AddBreakpoint, Continue, RemoveBreakpoint
+from node.features.debugging.breakpoints.table import Breakpoint
+from node.features.debugging.breakpoints.tasks import with_breakpoints
 from node.language import codec
 from node.language.steps.base import HttpResponse
 from node.language.v2.expressions.grammar import compile_expression
@@ -92,7 +91,7 @@ class BreakpointRig(MigrationDriver):
 
     async def go_on(self, id="x", step="", path=None, input=NOTHING, key=""):
         value = None if input is NOTHING else encoded(input)
-        answer = self.do(c.Continue(id, step, path, value, "ann", "", key, "", times_migrated(self.x(id))))
+        answer = self.do(Continue(id, step, path, value, "ann", "", key, "", times_migrated(self.x(id))))
         await self.rest()
         return answer
 
@@ -107,7 +106,7 @@ class BreakpointRig(MigrationDriver):
     def held(self, id="x") -> list[str]:
         return sorted(
             stop.step + "".join(f"[{at}]" for at in scope.path)
-            for scope, _, stop in attempts_at_breakpoints(self.x(id))
+            for scope, _, stop in paused_attempts_of(self.x(id))
         )
 
     def problems(self) -> list[str]:

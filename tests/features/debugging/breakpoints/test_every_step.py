@@ -13,7 +13,8 @@ from types import SimpleNamespace
 import pytest
 
 from node.coordinator.run import commands as c
-from node.coordinator.run.interventions.breakpoints import attempts_at_breakpoints
+from node.coordinator.state.state import paused_attempts_of
+from node.features.debugging.breakpoints.table import BREAKPOINTS
 from node.features.debugging.recordings.state_at_event import StateAtEventJob
 from tests.features.debugging.breakpoints.rig import BreakpointRig
 from tests.features.workflows.migrations.test_random_workflows import (
@@ -40,13 +41,13 @@ async def played(seed, versions, act=None) -> BreakpointRig:
         else:
             assert await play.step()
     assert len(set(play.keys)) == len(play.keys)
-    assert not play.state.breakpoints.paused_counts
+    assert not BREAKPOINTS.of(play.state).paused_counts
     play.witness.check()
     return play
 
 
 def random_paused_step(play):
-    scope, _, stop = play.rng.choice(list(attempts_at_breakpoints(play.x())))
+    scope, _, stop = play.rng.choice(list(paused_attempts_of(play.x())))
     return {"step": stop.step, "path": scope.path}
 
 

@@ -8,10 +8,11 @@ from node.coordinator.leader.operations.approval_bypass import check_no_downstre
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import outstanding
 from node.coordinator.state.effects import CommandRefused
-from node.coordinator.state.executions import breakpoints as rows
 from node.coordinator.state.state import Stage, encode_execution
 from node.errors import Conflict
+from node.features.debugging.breakpoints import table as rows
 from node.features.debugging.breakpoints.state import ExtendBreakpoint
+from node.features.debugging.breakpoints.table import BREAKPOINTS
 from node.features.debugging.recordings.evaluation import EvaluateJob
 from node.features.debugging.recordings.forks.started_steps import steps_started_in
 from node.features.debugging.recordings.state_at_event import StateAtEventJob
@@ -113,7 +114,11 @@ async def test_a_breakpoint_expires_and_can_be_extended_up_to_a_day(holding):
     assert play.held() == ["charge"]
     play.timers = dict.fromkeys(outstanding(play.state)[1])  # Rebuild the timers as a new leader does.
     await play.pass_time(1)
-    assert (play.sent, play.x().status, dict(play.state.breakpoints)) == ([("charge", 1)], "completed", {})
+    assert (play.sent, play.x().status, dict(BREAKPOINTS.of(play.state))) == (
+        [("charge", 1)],
+        "completed",
+        {},
+    )
     assert [each.detail for each in play.events() if each.type == "step_continued"] == [
         {"breakpoint": id, "ended": "expired"}
     ]
@@ -126,7 +131,7 @@ async def test_a_step_with_two_breakpoints_continues_when_the_last_is_removed(ho
     await play.remove(first)
     assert (play.held(), play.view().steps[1].waits_for) == (["charge"], f"breakpoint {second}")
     await play.remove(second)
-    assert (play.sent, dict(play.state.breakpoints)) == ([("charge", 1)], {})
+    assert (play.sent, dict(BREAKPOINTS.of(play.state))) == ([("charge", 1)], {})
 
 
 async def test_the_number_of_breakpoints_per_tenant_is_limited(holding):
@@ -135,7 +140,7 @@ async def test_the_number_of_breakpoints_per_tenant_is_limited(holding):
         play.add("charge")
     assert "breakpoints_max" in play.machine.fx.answers[0].message
     play.add("charge", tenant="other")
-    assert len(play.state.breakpoints) == rows.breakpoints_max + 1
+    assert len(BREAKPOINTS.of(play.state)) == rows.breakpoints_max + 1
 
 
 @pytest.mark.parametrize(
@@ -365,7 +370,7 @@ async def test_the_edit_check_finds_approvals_in_a_child_after_a_loop_and_in_the
     play.register(ORDER, id="order")
     id = play.add(held, workflow=workflow)
     await play.begin(items=[1])
-    [x] = map(play.x, play.state.breakpoints.paused_attempts[TENANT, id])
+    [x] = map(play.x, BREAKPOINTS.of(play.state).paused_attempts[TENANT, id])
     with pytest.raises(Conflict, check=transcribed("boss")):
         check_no_downstream_approval(play.state, x, play.state.definitions[x.plan].plan.step_ids.index(held))
 
@@ -426,7 +431,7 @@ async def test_ending_an_execution_releases_it_from_its_breakpoints(holding, end
     await play.begin(items=[1, 2])
     await play.go_on(path=(0,), input=5)
     play.do(end)
-    assert (play.state.executions, play.state.breakpoints.paused_attempts, play.sent) == (
+    assert (play.state.executions, BREAKPOINTS.of(play.state).paused_attempts, play.sent) == (
         {},
         {},
         [("ship", 5)],
@@ -479,7 +484,7 @@ async def test_migrating_to_a_version_that_ends_before_the_paused_step_ends_the_
     play.add("charge")
     await play.begin()
     await play.migrate(2)
-    assert (play.x().status, play.sent, play.state.breakpoints.paused_counts) == ("completed", [], {})
+    assert (play.x().status, play.sent, BREAKPOINTS.of(play.state).paused_counts) == ("completed", [], {})
 
 
 async def test_iterations_stay_paused_through_a_migration(holding):

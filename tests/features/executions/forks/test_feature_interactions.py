@@ -10,7 +10,6 @@ from node.coordinator.operations import ForkOperation
 from node.coordinator.run import commands as c
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import InternalCommand
-from node.coordinator.state.cost.budgets import BudgetTerms
 from node.coordinator.state.state import Gate
 from node.errors import Conflict, NotRecorded
 from node.features.cost.budgets.state import (
@@ -19,6 +18,7 @@ from node.features.cost.budgets.state import (
     RecordBudgetVerdicts,
     ReleaseBlockedExecutions,
 )
+from node.features.cost.budgets.table import BUDGETS, BudgetTerms
 from node.features.debugging.recordings.process.pool import RecordingJobPool
 from node.features.executions.control.queries import operate
 from node.features.workflows.migrations.compatibility import MigrationFit
@@ -85,7 +85,7 @@ def test_a_budget_blocks_a_fork_in_the_middle_of_a_loop():
     origin = run_order(world)
 
     def apply_verdict(status):
-        verdict = BudgetVerdict(KEY, world.state.budgets[KEY].revision, status, world.now + 1000, None)
+        verdict = BudgetVerdict(KEY, BUDGETS.of(world.state)[KEY].revision, status, world.now + 1000, None)
         world.do(RecordBudgetVerdicts(world.now, [verdict]))
 
     world.do(PutBudget(KEY, BudgetTerms("1"), 0, "ann"))

@@ -6,7 +6,6 @@ import pytest
 
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import outstanding
-from node.coordinator.state.cost.budgets import BudgetTerms
 from node.coordinator.state.effects import StartAccepted
 from node.coordinator.state.state import Stage, encode_execution, scopes_of
 from node.errors import Conflict
@@ -16,6 +15,7 @@ from node.features.cost.budgets.state import (
     RecordBudgetVerdicts,
     ReleaseBlockedExecutions,
 )
+from node.features.cost.budgets.table import BUDGETS, BudgetTerms
 from node.features.workflows.migrations.reasons import CannotMigrate
 from node.features.workflows.migrations.version_diff import VersionPair, diff_plans
 from tests.features.executions.forks.test_every_event import IS_SOAK, random_workflow, with_random_change
@@ -87,7 +87,7 @@ def intervene(world, rng, id, workflow):
 
 
 def apply_verdict(world, status):
-    verdict = BudgetVerdict(KEY, world.state.budgets[KEY].revision, status, world.now + 1e6, None)
+    verdict = BudgetVerdict(KEY, BUDGETS.of(world.state)[KEY].revision, status, world.now + 1e6, None)
     world.do(RecordBudgetVerdicts(world.now, [verdict]))
 
 

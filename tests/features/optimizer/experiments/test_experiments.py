@@ -5,15 +5,15 @@ import re
 import pytest
 
 from node.coordinator.run.commands import Pause
-from node.coordinator.run.commands.releases import ApplyCanaryVerdict
-from node.coordinator.state.cost.budgets import Budget, BudgetTerms
 from node.errors import Conflict, NotLeader, Unavailable
+from node.features.cost.budgets.table import BUDGETS, Budget, BudgetTerms
 from node.features.optimizer.state import (
     EndExperimentRound,
     PassExperimentStage,
     StartExperiment,
     StartExperimentRound,
 )
+from node.features.workflows.releases.state import ApplyCanaryVerdict
 from tests.features.masking import mask_numbers
 from tests.features.optimizer.experiment_rig import FAILING, KEY, WRITE, experiment_rig, found, order
 from tests.support.rigs.approvals_rig import request_as
@@ -221,7 +221,7 @@ async def test_a_manual_rollback_ends_all_rounds_and_does_not_count_against_the_
 async def test_a_costlier_change_is_not_tried_while_a_budget_is_exhausted(rig):
     def budget(status):
         until = rig.leader.cluster_clock.now() + DAY
-        rig.leader.state.budgets["default", "order", "day"] = Budget(
+        BUDGETS.of(rig.leader.state)["default", "order", "day"] = Budget(
             BudgetTerms("5"), 1, 0.0, "", status, until
         )
 

@@ -7,12 +7,12 @@ import contextlib
 
 import pytest
 
-from node.coordinator.leader.versions.release_baseline import read_baseline
 from node.coordinator.state.invariants import check_invariants
 from node.features.backup.state import ResumeAfterRestore
 from node.features.executions.explanations.why import explain_execution
 from node.features.workflows.migrations.background import Migrator
 from node.features.workflows.migrations.state import PROGRESS
+from node.features.workflows.releases.baseline import read_baseline
 from tests.features.workflows.migrations.driver import DEAD_LETTER, signal, value
 from tests.support.rigs.approvals_rig import approvals_node, request_as
 from tests.support.rigs.classified_data import flow

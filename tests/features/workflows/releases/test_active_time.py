@@ -2,16 +2,16 @@
 
 import pytest
 
-from node.coordinator.leader.versions.release_baseline import baseline_outcome
 from node.coordinator.run import commands as c
-from node.coordinator.run.commands.releases import BeginRelease
 from node.coordinator.run.commands.workflows import RegistrationDetails
-from node.coordinator.run.releases import canary_analysis
 from node.coordinator.state.executions.active_time import active_s
 from node.coordinator.state.resources.releases import OutcomeTally, ReleaseTerms
 from node.coordinator.state.resources.workflows import MoveAuthor
 from node.coordinator.state.state import encode_execution
 from node.feature_levels import LEVEL_0_23
+from node.features.workflows.releases import canary_analysis
+from node.features.workflows.releases.baseline import baseline_outcome
+from node.features.workflows.releases.state import BeginRelease
 from node.language import codec
 from tests.support.rigs.replay_checks import StateRecorder
 from tests.unit.coordinator.plans import Machine, Seg, chain, done, failed, make_plan, retrying, waits

@@ -6,9 +6,9 @@ import pytest
 
 from node.api.router import CHECKED_ON_LOOKUP, Route
 from node.coordinator.leader.versions import registry
-from node.coordinator.state.resources.releases import release_s_max
 from node.features.workflows.releases import api, background
 from node.features.workflows.releases.background import check_releases
+from node.features.workflows.releases.table import COUNTS, release_s_max
 from tests.support.rigs.approvals_rig import approvals_node, request_as
 from tests.support.rigs.releases_rig import FAILS, HANGS, refused, workflow_calling, workflow_returning
 from tests.support.system.ssh_keys import Key
@@ -207,7 +207,7 @@ async def test_a_release_of_all_starts_is_compared_with_what_ran_before(node, ar
     release = (await art.releases.labels("order")).release
     assert (release.status, release.old.earlier, release.new.failed) == ("turned_back", 50, 3)
     assert await gets(art) == 1
-    assert not node.level2.engine.state.release_counts
+    assert not COUNTS.of(node.level2.engine.state)
 
 
 async def test_a_version_whose_executions_wait_for_an_approval_is_not_rolled_back(node, art):

@@ -3,15 +3,15 @@
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.leader.versions.canary import may_catch_up
-from node.coordinator.run.releases.canary_analysis import (
+from node.coordinator.state.resources.releases import HELD, CanaryRelease, OutcomeTally, ReleaseTerms
+from node.features.workflows.releases.canary_analysis import (
     baseline_tally,
     release_s_max,
     slow_after_s,
     verdict,
     wilson,
 )
-from node.coordinator.state.resources.releases import HELD, CanaryRelease, OutcomeTally, ReleaseTerms
+from node.features.workflows.releases.verdict_proposal import may_catch_up
 from tests.transcripts import transcribed
 
 RELEASE = CanaryRelease(

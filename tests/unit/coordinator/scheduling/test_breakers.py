@@ -15,7 +15,6 @@ from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.engine import FULL_TEST_RUN, TEST_RUN_TAG
 from node.coordinator.operations import PauseOperation, ResumeOperation, TerminateOperation
 from node.coordinator.settings import Settings
-from node.coordinator.state.executions.breakpoints import Breakpoint
 from node.coordinator.state.flow_control.breakers import (
     ANSWERED,
     CLOSED,
@@ -39,6 +38,7 @@ from node.coordinator.state.state import Stage, executions_without_next_step
 from node.errors import NotFound
 from node.feature_levels import BREAKPOINTS_LEVEL
 from node.features.debugging.breakpoints.state import AddBreakpoint
+from node.features.debugging.breakpoints.table import Breakpoint
 from node.features.executions.explanations.why import explain_execution
 from node.features.queues.queries import ForceBreakerState, ListBreakers
 from node.language.messages import BREAKPOINT, SegmentResult, StepError, Wait

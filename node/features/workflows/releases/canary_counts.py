@@ -6,40 +6,15 @@ evaluates.
 
 from __future__ import annotations
 
-from sys import intern
 from zlib import crc32
 
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.active_time import active_s
-from node.coordinator.state.resources.releases import SLICES, CanaryRelease, OutcomeTally, ReleaseCounts
+from node.coordinator.state.resources.releases import CanaryRelease, OutcomeTally
 from node.coordinator.state.state import Execution, State
-from node.feature_levels import LABELS_LEVEL
+from node.coordinator.state.tables import SLICES
+from node.features.workflows.releases.table import COUNTS, ReleaseCounts
 from node.tenants import key_of
-
-
-def enrol_in_release(t: Transition, x: Execution, label: str, draw: int) -> None:
-    """Enrol an execution in its label's running release, if any. Call this between `accept` and `begin`.
-
-    `label` is "" if the execution was started by version number.
-    """
-    state = t.state
-    if state.level < LABELS_LEVEL:
-        return
-    x.label, x.draw = intern(label), draw
-    if label and state.workflows.releasing:
-        workflow = state.workflows.get(key_of(x.tenant, x.workflow_id))
-        if workflow is None or (release := workflow.release) is None or release.ended_at:
-            return
-        if release.label == label and x.workflow_version in (release.old, release.new):
-            x.release = release.number
-            state.add_canary_pending(x)
-
-
-def exclude_from_release(t: Transition, x: Execution) -> None:
-    """Remove an execution from its release without counting it. Call this before its version changes."""
-    if x.release:
-        t.state.drop_canary_pending(x)
-        x.release = 0
 
 
 def count_ended(t: Transition, x: Execution) -> None:
@@ -67,7 +42,7 @@ def count_slow(t: Transition, x: Execution) -> None:
 def _take_tally(t: Transition, x: Execution) -> tuple[CanaryRelease, OutcomeTally] | None:
     """Mark a pending execution as counted, and return its release and tally. Return None if the release has ended."""
     state, number, key = t.state, x.release, key_of(x.tenant, x.workflow_id)
-    state.drop_canary_pending(x)
+    COUNTS.of(state).drop_pending(x)
     x.release = 0
     workflow = state.workflows.get(key)
     if (
@@ -83,7 +58,7 @@ def _take_tally(t: Transition, x: Execution) -> tuple[CanaryRelease, OutcomeTall
 
 def counts_of(state: State, key: str, number: int, execution_id: str) -> ReleaseCounts:
     """Return the release counters of this execution's slice, and mark them as changed."""
-    rows, row_key = state.release_counts, (key, number, crc32(execution_id.encode()) % SLICES)
+    rows, row_key = COUNTS.of(state), (key, number, crc32(execution_id.encode()) % SLICES)
     if row_key not in rows:
         rows[row_key] = ReleaseCounts(OutcomeTally(), OutcomeTally())
     rows.changed[row_key] = None

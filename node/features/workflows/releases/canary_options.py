@@ -10,12 +10,8 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from node.api.responses.problems import invalid_value
-from node.coordinator.state.resources.releases import (
-    SHARE_SCALE,
-    ReleaseTerms,
-    release_s_max,
-    release_steps_max,
-)
+from node.coordinator.state.resources.releases import SHARE_SCALE, ReleaseTerms
+from node.features.workflows.releases.table import release_s_max, release_steps_max
 
 CanaryShares = Annotated[
     tuple[Annotated[float, Meta(ge=0.01, le=100)], ...], Meta(max_length=release_steps_max)

@@ -7,7 +7,6 @@ earlier one.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -21,11 +20,19 @@ from node.coordinator.run.recordings.recorded_events import BreakpointEnded, Loo
 from node.coordinator.run.retries.retry_tracking import input_replaced
 from node.coordinator.run.retries.saved_progress import restart_with_edit
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.executions.breakpoints import BreakpointKey, BreakpointStop
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.state import Attempt, Execution, Scope, Stage, scope_at, scopes_of, times_migrated
+from node.coordinator.state.state import (
+    Attempt,
+    BreakpointStop,
+    Execution,
+    Scope,
+    Stage,
+    scope_at,
+    times_migrated,
+)
 from node.coordinator.state.timers import TimerKey, TimerSet
+from node.features.debugging.breakpoints.table import BREAKPOINTS, BreakpointKey
 from node.language.messages import BREAKPOINT, TRY_BITS, Wait, try_number_of
 
 BREAKPOINT_TIMER: Final = -5
@@ -36,14 +43,6 @@ CONTINUED: Final = "step_continued"
 def timer_of(key: BreakpointKey, expires_at: float) -> TimerSet:
     """Return the timer at which a breakpoint expires."""
     return TimerSet(TimerKey(f"{key[1]}/{key[0]}", BREAKPOINT_TIMER, (), 0), expires_at)
-
-
-def attempts_at_breakpoints(x: Execution) -> Iterator[tuple[Scope, Attempt, BreakpointStop]]:
-    """Yield the attempts of an execution that are paused at a breakpoint."""
-    for scope in scopes_of(x):
-        for attempt in scope.attempts.values():
-            if attempt.stop is not None and attempt.stop.by:
-                yield scope, attempt, attempt.stop
 
 
 def pausable_steps(program: Program, attempt: Attempt) -> tuple[int, ...]:
@@ -81,7 +80,7 @@ def hit_breakpoint(
 def _available_breakpoints(
     t: Transition, x: Execution, scope: Scope, attempt: Attempt, step: str, named: str
 ) -> tuple[list[str], float] | None:
-    rows, ids = t.state.breakpoints, named.split(" ")
+    rows, ids = BREAKPOINTS.of(t.state), named.split(" ")
     found = {
         id: row.expires_at
         for id, row in rows.of_workflow(x.tenant, x.workflow_id)
@@ -105,7 +104,7 @@ def park_at_breakpoint(
 ) -> None:
     """Pause the attempt before `step` while any of the breakpoints `by` exists. `until` is their current expiry."""
     attempt.stop = replace(attempt.stop or BreakpointStop(step), step=step, by=by)
-    t.state.breakpoints.add_paused(x.tenant, by, x.id, (attempt.segment, scope.path))
+    BREAKPOINTS.of(t.state).add_paused(x.tenant, by, x.id, (attempt.segment, scope.path))
     park(t, x, scope, attempt, Stage.BREAKPOINT)
     suspend_timeout(t, x)
     text, steps = f"{BREAKPOINT} {by[0]}", ((program.plan.step_ids.index(step), step),)
@@ -166,7 +165,7 @@ def end_breakpoint(t: Transition, timer: str) -> None:
     The row is deleted when the timer fires again, because no command may write to both a tenant and its executions.
     """
     id, _, tenant = timer.partition("/")
-    rows, key = t.state.breakpoints, (tenant, id)
+    rows, key = BREAKPOINTS.of(t.state), (tenant, id)
     row = rows.get(key)
     if row is None or row.expires_at > t.now:
         return
@@ -196,6 +195,6 @@ def release_from_breakpoint(
         continue_from_breakpoint(t, x, program, scope, attempt, {"ended": event.ended, "by": event.by})
         return
     location = attempt.segment, scope.path
-    t.state.breakpoints.remove_paused(x.tenant, attempt.stop.by, x.id, location)
-    t.state.breakpoints.add_paused(x.tenant, others, x.id, location)
+    BREAKPOINTS.of(t.state).remove_paused(x.tenant, attempt.stop.by, x.id, location)
+    BREAKPOINTS.of(t.state).add_paused(x.tenant, others, x.id, location)
     attempt.stop = replace(attempt.stop, by=others)

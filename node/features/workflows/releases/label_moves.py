@@ -15,8 +15,6 @@ from node.coordinator.leader.versions.callers import (
 )
 from node.coordinator.leader.versions.node_requirements import check_nodes_available
 from node.coordinator.leader.versions.registry import displayed_version, find_registered
-from node.coordinator.leader.versions.release_baseline import read_baseline
-from node.coordinator.run.commands.releases import BeginRelease, LabelCommand
 from node.coordinator.run.lifecycle.classification import classification_of
 from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.refusal import Refusal
@@ -24,6 +22,8 @@ from node.coordinator.state.resources.releases import SHARE_SCALE, OutcomeTally
 from node.coordinator.state.resources.workflows import MoveAuthor, StoredWorkflow, resolve
 from node.coordinator.state.tables import encode
 from node.errors import Conflict
+from node.features.workflows.releases.baseline import read_baseline
+from node.features.workflows.releases.state import BeginRelease, LabelCommand
 from node.language.versions.calls import declared_inputs
 from node.language.versions.fingerprint import parse_definition_json
 from node.tenants import key_of, own_tenant

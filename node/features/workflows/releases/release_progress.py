@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from node.coordinator.run.releases import canary_analysis
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.resources.releases import SHARE_SCALE, CanaryRelease
 from node.coordinator.state.resources.workflows import MoveAuthor, StoredWorkflow
 from node.coordinator.state.state import State
+from node.features.workflows.releases import canary_analysis
 
 _STATUS_BY_ACTION = {
     canary_analysis.COMPLETE: "completed",

@@ -5,21 +5,20 @@ The rows are defined in node/coordinator/state/resources/workflows.py and node/c
 
 from __future__ import annotations
 
+from typing import Final
+
 from msgspec.structs import replace
 
-from node.coordinator.run.commands.workflows import release_running_message
-from node.coordinator.run.releases import canary_analysis, release_progress
-from node.coordinator.run.releases.canary_counts import count_slow
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.effects import CommandResponse
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.resources.releases import (
     HELD,
     RUNNING,
     SHARE_SCALE,
     CanaryRelease,
-    CountsKey,
     OutcomeTally,
     ReleaseTerms,
 )
@@ -32,8 +31,13 @@ from node.coordinator.state.resources.workflows import (
 )
 from node.coordinator.state.state import State
 from node.feature_levels import LABELS_LEVEL
+from node.features.workflows.releases import canary_analysis, release_progress
+from node.features.workflows.releases.canary_counts import count_slow, counts_of
+from node.features.workflows.releases.table import COUNTS, CountsKey
 from node.tenants import name_of
 from thaiyyal.api.workflows.names import LIVE, VersionPin
+
+_REFUSED_STARTS_MAX: Final = 16  # remembered per slice
 
 
 class LabelCommand(Command, frozen=True):
@@ -328,7 +332,7 @@ class DropReleaseCounts(InternalCommand, frozen=True, tag=308):
 
     def apply(self, context: ApplyContext) -> None:
         for key in self.keys:
-            context.state.release_counts.drop(key)
+            COUNTS.of(context.state).drop(key)
 
 
 def _registered(state: State, key: str) -> StoredWorkflow:
@@ -343,3 +347,29 @@ def _running(state: State, key: str, number: int) -> CanaryRelease:
     if release is None or release.number != number:
         raise Refusal("conflict", "the release has ended")
     return release
+
+
+class CountRefusedStart(InternalCommand, frozen=True, tag=309):
+    """Count a start that a release's new version rejected and that the old version would have accepted."""
+
+    feature_level = LABELS_LEVEL
+    workflow_id: str
+    number: int
+    start: str  # a digest of its idempotency key, or else of its id
+
+    def apply(self, t: Transition) -> CommandResponse:
+        workflow = t.state.workflows.get(self.workflow_id)
+        if workflow is not None and workflow.running is not None and workflow.running.number == self.number:
+            counts = counts_of(t.state, self.workflow_id, self.number, self.start)
+            if self.start not in counts.refused:
+                counts.refused = (*counts.refused, self.start)[-_REFUSED_STARTS_MAX:]
+                counts.new.refused += 1
+        return None
+
+
+def release_running_message(workflow_id: str, release: CanaryRelease) -> str:
+    """Return the error for moving a label during its canary release."""
+    return (
+        f"the release of {workflow_id}@{release.new} is under way ({release.share / 100:g} % of {release.label}): wait "
+        "for its end, bring it there (`workflows go-on`), or roll it back"
+    )

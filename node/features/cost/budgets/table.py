@@ -1,7 +1,7 @@
 """The replicated state of budgets: their terms, their status, and the executions that they block.
 
-No costs are calculated here. The leader prices the usage and commits each budget's status (node/features/cost/budgets).
-node/coordinator/run/lifecycle/admission.py checks that status before it admits an execution.
+No costs are calculated here. The leader prices the usage and commits each budget's status.
+`extension.py` checks that status before the core admits an execution.
 """
 
 from __future__ import annotations
@@ -11,7 +11,8 @@ from typing import Final, Literal, NamedTuple, get_args
 
 from msgspec import Struct
 
-from node.coordinator.state.tables import Rows, Table
+from node.coordinator.state.state import Execution
+from node.coordinator.state.tables import Table, VersionedRows
 from node.language.versions.calls import SubWorkflowCall
 from thaiyyal.api.workflows.names import split_name
 
@@ -108,7 +109,7 @@ class BudgetQueueKey(NamedTuple):
     priority: int
 
 
-class Budgets(Rows[BudgetKey, Budget]):
+class Budgets(VersionedRows[BudgetKey, Budget]):
     """The table of budgets, with an index of the executions that wait at `Gate.BUDGET`."""
 
     __slots__ = ("_keys", "waiting")
@@ -166,6 +167,11 @@ class Budgets(Rows[BudgetKey, Budget]):
                     SubWorkflowCall("", *split_name(notify), frozenset(NOTICE_INPUTS)),
                 )
 
+    def target_version(self, tenant: str, name: str) -> object:
+        """Return the revision of the budget with the id `name`."""
+        row = self.get(budget_key(name))
+        return (row.revision, row.changed_at) if row is not None else None
+
     def check_invariants(self) -> None:
         """Assert that the index by tenant matches the rows."""
         assert all(self._keys.values())
@@ -197,5 +203,10 @@ def raise_budget_command(key: BudgetKey) -> str:
 
 
 BUDGETS: Final = Table(
-    "budgets", "tenant TEXT, workflow_id TEXT, period TEXT, row BLOB", Budgets, home="tenant", at="budgets"
+    "budgets", "tenant TEXT, workflow_id TEXT, period TEXT, row BLOB", Budgets, home="tenant"
 )
+
+
+def budget_queue_key(execution: Execution) -> BudgetQueueKey:
+    """Return the queue in which the execution would wait for a budget."""
+    return BudgetQueueKey(execution.tenant, execution.workflow_id, execution.priority)

@@ -7,7 +7,7 @@ of the state machine.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from typing import Final
 
 from msgspec import Struct
@@ -47,23 +47,6 @@ class Breakpoint(Struct, array_like=True, frozen=True):
     classes: tuple[str, ...] = ()  # data classes that `when` may read: the same as its author
     problem: str = ""  # the first error from evaluating `when`
     removed_by: str | None = None  # who removed it; `expires_at` is then the time of removal
-
-
-class BreakpointStop(Struct, array_like=True, frozen=True):
-    """The breakpoint state of an attempt, stored with the execution.
-
-    The task's steps up to and including `step` are not paused again.
-    """
-
-    step: str  # the step before which the attempt is, or was last, paused
-    by: tuple[str, ...] = ()  # the breakpoints that pause it; empty once resumed
-    inputs: dict[str, bytes] = {}  # input overrides, by step
-    results: dict[str, bytes] = {}  # result overrides, by step; these steps do not run
-
-    def values(self) -> Iterator[bytes]:
-        """Yield the inputs and results that users have supplied."""
-        yield from self.inputs.values()
-        yield from self.results.values()
 
 
 class Breakpoints(Rows[BreakpointKey, Breakpoint]):
@@ -145,6 +128,4 @@ class Breakpoints(Rows[BreakpointKey, Breakpoint]):
             assert all(len(locations) <= held_rounds_max for locations in paused.values())
 
 
-BREAKPOINTS: Final = Table(
-    "breakpoints", "tenant TEXT, id TEXT, row BLOB", Breakpoints, home="tenant", at="breakpoints"
-)
+BREAKPOINTS: Final = Table("breakpoints", "tenant TEXT, id TEXT, row BLOB", Breakpoints, home="tenant")

@@ -8,9 +8,10 @@ withholds a proposal, so these rules can change without a new cluster feature le
 from __future__ import annotations
 
 from node.coordinator.prediction.proportions import wilson
-from node.coordinator.run.releases import canary_analysis
-from node.coordinator.state.resources.releases import CanaryRelease, OutcomeTally, release_s_max
+from node.coordinator.state.resources.releases import CanaryRelease, OutcomeTally
 from node.coordinator.state.state import State
+from node.features.workflows.releases import canary_analysis
+from node.features.workflows.releases.table import release_s_max
 
 
 def verdict_to_propose(

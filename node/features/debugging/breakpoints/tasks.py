@@ -1,29 +1,27 @@
-"""Attaches breakpoints to tasks, and records the errors that runners report for their conditions."""
+"""Attaches breakpoints to tasks, with the values that their conditions read."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Final
 
 from msgspec.structs import replace
 
 from node.coordinator.leader.workers.task_builder import results_for
-from node.coordinator.run import commands as c
-from node.coordinator.run.interventions.breakpoints import pausable_steps
 from node.coordinator.run.lifecycle.classification import why_keys_unusable
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.state import Execution, State
-from node.language.messages import SegmentResult, Task, TaskBreakpoint, TaskBreakpoints
+from node.features.debugging.breakpoints.pausing import pausable_steps
+from node.features.debugging.breakpoints.table import BREAKPOINTS
+from node.language.messages import Task, TaskBreakpoint, TaskBreakpoints
 from node.worker.runtime.usage import full_size
 
 condition_inputs_bytes_max: Final = 8 * 1024 * 1024
 """Maximum size of the results that are sent with a task only for breakpoint conditions. Above it, none are sent."""
-_PROBLEM_CHARS_MAX: Final = 500
 
 
 def with_breakpoints(task: Task, ready: ReadyAttempt, state: State, now: float) -> Task:
     """Return the task with the breakpoints that could pause it, and the extra values that their conditions read."""
-    x, program, rows = ready.execution, ready.program, state.breakpoints
+    x, program, rows = ready.execution, ready.program, BREAKPOINTS.of(state)
     found = rows.of_workflow(x.tenant, x.workflow_id)
     if not found:
         return task
@@ -62,30 +60,3 @@ def _may_be_restricted(state: State, x: Execution) -> bool:
         state.holds.of_execution(x) or any(map(state.holds.is_reached, x.key_rows))
     )
     return bool(is_under_legal_hold or why_keys_unusable(state, x.key_rows))
-
-
-class BreakpointProblems:
-    """Proposes one log entry per failing breakpoint condition, however many tasks report it."""
-
-    def __init__(self) -> None:
-        self._proposed: set[tuple[str, str, float]] = set()  # (tenant, breakpoint id, creation time)
-
-    def clear(self) -> None:
-        """Forget the pending proposals, which a leadership change may have lost."""
-        self._proposed.clear()
-
-    def commands_for(
-        self, state: State, execution_id: str, result: SegmentResult
-    ) -> Iterator[c.RecordBreakpointProblem]:
-        """Yield a command for each problem in the result that is not recorded or proposed yet."""
-        x = state.executions.get(execution_id)
-        if x is None:
-            return
-        texts = dict(result.problems)
-        for id, row in state.breakpoints.of_workflow(x.tenant, x.workflow_id):
-            key = x.tenant, id, row.created_at
-            if id in texts and row.when and not row.problem and key not in self._proposed:
-                self._proposed = {each for each in self._proposed if each[:2] in state.breakpoints} | {key}
-                yield c.RecordBreakpointProblem(
-                    x.tenant, id, f"in execution {x.id}: {texts[id]}"[:_PROBLEM_CHARS_MAX]
-                )

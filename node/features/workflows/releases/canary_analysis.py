@@ -11,16 +11,10 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from node.coordinator.prediction.proportions import wilson
-from node.coordinator.state.resources.releases import (
-    HELD,
-    SHARE_SCALE,
-    SLICES,
-    CanaryRelease,
-    OutcomeTally,
-    release_s_max,
-    sum_tallies,
-)
+from node.coordinator.state.resources.releases import HELD, SHARE_SCALE, CanaryRelease, OutcomeTally
 from node.coordinator.state.state import Execution, State
+from node.coordinator.state.tables import SLICES
+from node.features.workflows.releases.table import COUNTS, release_s_max, sum_tallies
 from node.tenants import name_of
 
 SLOW_S_MIN: Final = 10.0
@@ -66,9 +60,7 @@ def release_tallies(state: State, key: str, release: CanaryRelease) -> tuple[Out
     """Return the tallies of the old and the new version since the release started."""
     if release.counted is not None:
         return release.counted
-    slices = [
-        found for each in range(SLICES) if (found := state.release_counts.get((key, release.number, each)))
-    ]
+    slices = [found for each in range(SLICES) if (found := COUNTS.of(state).get((key, release.number, each)))]
     old, new = sum_tallies(each.old for each in slices), sum_tallies(each.new for each in slices)
     old.under_way = len(pending_executions(state, key, release, release.old))
     new.under_way = len(pending_executions(state, key, release, release.new))
@@ -77,7 +69,7 @@ def release_tallies(state: State, key: str, release: CanaryRelease) -> tuple[Out
 
 def pending_executions(state: State, key: str, release: CanaryRelease, version: int) -> dict[str, Execution]:
     """Return one version's executions that have not been evaluated yet, oldest first."""
-    return state.canary_pending.get((*name_of(key), release.number, version), {})
+    return COUNTS.of(state).pending.get((*name_of(key), release.number, version), {})
 
 
 def baseline_tally(release: CanaryRelease, old: OutcomeTally) -> OutcomeTally:

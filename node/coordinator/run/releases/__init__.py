@@ -1,1 +1,0 @@
-"""Counts, evaluates and advances canary releases. Read `canary_analysis.py` first."""
