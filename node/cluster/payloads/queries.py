@@ -29,13 +29,13 @@ class GetInputClassification(Query[WorkflowClassification | None], frozen=True, 
 
     async def execute(self, leader: Coordinator) -> WorkflowClassification | None:
         if self.workflow is not None:
-            compiled = await leader._definitions.compiled(self.workflow)
+            compiled = await leader.definition_cache.compiled(self.workflow)
             classification = classified_data(leader.state).classification_of(
                 leader.state, self.tenant, self.workflow_id or compiled.workflow_id, compiled.control
             )
         else:
-            compiled = await leader._compiled_version(
-                leader._version(self.tenant, self.workflow_id, self.version)
+            compiled = await leader.workflows.compiled_version(
+                leader.workflows.version_for_start(self.tenant, self.workflow_id, self.version)
             )
             classification = classified_data(leader.state).classification_for_start(
                 leader.state, self.tenant, self.workflow_id, self.version, compiled.control
@@ -58,7 +58,7 @@ class GetValueClassification(Query[InboundEncryption | None], frozen=True, tag=2
     signal: str = ""
 
     async def execute(self, leader: Coordinator) -> InboundEncryption | None:
-        x, plan = await leader.live_or_ended(self.execution_id)
+        x, plan = await leader.executions.live_or_ended(self.execution_id)
         steps = (
             [self.step]
             if self.step

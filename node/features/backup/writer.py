@@ -116,7 +116,7 @@ async def _count_node_time(coordinator: Coordinator) -> None:
     if coordinator.is_leading and coordinator.state.level >= CountNodeTime.feature_level:
         with suppress(ThaiyyalError, TimeoutError):
             async with asyncio.timeout(_COUNT_S):
-                await coordinator.propose(CountNodeTime())
+                await coordinator.commands.propose(CountNodeTime())
 
 
 def _log_blocks(encoder: BackupEncoder, table: str, rows: list[Any]) -> list[bytes]:

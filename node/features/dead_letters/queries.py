@@ -185,7 +185,7 @@ class ChangeDeadLetter(Mutation[ExecutionView], frozen=True, tag=40):
         except NotFound:
             if not (in_doubt and await self._is_done(leader)):
                 raise
-        return await leader.view_of(self.execution_id)
+        return await leader.executions.view_by_id(self.execution_id)
 
     async def _propose(self, leader: Coordinator, dead_letter: DeadLetter) -> None:
         value = self.value
@@ -202,7 +202,7 @@ class ChangeDeadLetter(Mutation[ExecutionView], frozen=True, tag=40):
             if isinstance(step, int) and step >= 0:
                 value = await leader.replacements.prepare_replacement_result(x, program, step, value)
         if self.action == "redrive" and value is None:
-            await leader.propose(c.RedriveDeadLettersCommand([dead_letter.number]))
+            await leader.commands.propose(c.RedriveDeadLettersCommand([dead_letter.number]))
             return
         leader.authorizer.check_intervention(dead_letter.workflow_id)
         command: Wrapped
@@ -218,7 +218,9 @@ class ChangeDeadLetter(Mutation[ExecutionView], frozen=True, tag=40):
             raise RequestInvalid("a resolve needs the value that is the result", status=400)
         else:
             command = c.ResolveDeadLetterCommand(dead_letter.number, value)
-        await leader.propose(as_intervention(command, about, leader.cluster_level()), size=len(value or b""))
+        await leader.commands.propose(
+            as_intervention(command, about, leader.state.level), size=len(value or b"")
+        )
 
     async def _is_done(self, leader: Coordinator) -> bool:
         """Return whether the execution's journal shows this action for this dead letter."""
@@ -226,7 +228,7 @@ class ChangeDeadLetter(Mutation[ExecutionView], frozen=True, tag=40):
             self.action
         ]
         try:
-            x = await leader.execution(self.execution_id)
+            x = await leader.executions.find(self.execution_id)
         except NotFound:
             return False
         return any(entry.kind == kind and entry.text == self.id for entry in x.journal)
@@ -277,7 +279,7 @@ class ChangeDeadLetterChunk(Mutation[DeadLetterChunkResult], frozen=True, tag=41
         for start in range(0, len(chosen), _CHANGED_PER_COMMAND):
             batch = chosen[start : start + _CHANGED_PER_COMMAND]
             try:
-                done += len(await leader.propose(self._command(leader, batch), size=9 * len(batch)))
+                done += len(await leader.commands.propose(self._command(leader, batch), size=9 * len(batch)))
             except NotFound:  # The command's only dead letter is already gone.
                 continue
         return DeadLetterChunkResult(done, after)
@@ -286,7 +288,7 @@ class ChangeDeadLetterChunk(Mutation[DeadLetterChunkResult], frozen=True, tag=41
         if self.action == "redrive":
             return c.RedriveDeadLettersCommand(numbers)
         return as_intervention(
-            c.PurgeDeadLettersCommand(numbers), f"batch of {len(numbers)}", leader.cluster_level()
+            c.PurgeDeadLettersCommand(numbers), f"batch of {len(numbers)}", leader.state.level
         )
 
     def _check_rights(self, leader: Coordinator, workflow_id: str) -> None:

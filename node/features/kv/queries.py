@@ -96,7 +96,7 @@ class PutKvMutation(Mutation[KvView], frozen=True, tag=90):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> KvView:
         command = state.PutKv(self.tenant, self.key, self.value, self.if_revision, self.operation)
-        return _view(self.key, await leader.propose(command, size=len(self.value) + len(self.key)))
+        return _view(self.key, await leader.commands.propose(command, size=len(self.value) + len(self.key)))
 
 
 class PutClassifiedKvMutation(PutKvMutation, frozen=True, tag=220):
@@ -126,7 +126,8 @@ class PutClassifiedKvMutation(PutKvMutation, frozen=True, tag=220):
             state.KvClassification(row, self.says_subjects),
         )
         view = _view(
-            self.key, await leader.propose(command, size=len(self.value) + len(self.key) + len(self.row))
+            self.key,
+            await leader.commands.propose(command, size=len(self.value) + len(self.key) + len(self.row)),
         )
         return (
             view if row is None else replace(view, value=text_element(mask(row.classes)), classes=row.classes)
@@ -143,7 +144,7 @@ class DeleteKvMutation(Mutation[None], frozen=True, tag=91):
     operation: OnceDigest = ""
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
-        await leader.propose(state.DeleteKv(self.tenant, self.key, self.if_revision, self.operation))
+        await leader.commands.propose(state.DeleteKv(self.tenant, self.key, self.if_revision, self.operation))
 
 
 async def _decrypted_views(

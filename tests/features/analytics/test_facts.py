@@ -198,7 +198,9 @@ async def test_invalid_facts_are_rejected_on_submission_but_a_stored_version_sti
             )
             await node.register("old", payload)
         await node.register("old", payload)
-        [view] = await node.engine.start([node.rig.request("", workflow=None, workflow_id="old")], wait_s=20)
+        [view] = await node.engine.starts.start(
+            [node.rig.request("", workflow=None, workflow_id="old")], wait_s=20
+        )
     assert view.status == "completed"
     assert reader_of(payload)(await record_of(workflow(None), amount=2)).texts == {"twice": "4"}
 

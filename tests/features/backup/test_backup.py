@@ -109,10 +109,10 @@ async def backup(tmp_path: Path):
     """A backup as (file, IDs of finished executions, ID of a waiting one, ID of one with a running write)."""
     async with node(tmp_path / "a") as rig:
         ended = [(await rig.run("two", tags={"n": str(n)})).id for n in range(5)]
-        waiting = (await rig.engine.start([rig.request("wait", idempotency_key="k")]))[0].id
-        writing = (await rig.engine.start([rig.request("write")]))[0].id
-        await rig.engine.register_workflow(workflow_id="w", payload=b"two")
-        await rig.engine.create_token("any", 60.0, 1, "")
+        waiting = (await rig.engine.starts.start([rig.request("wait", idempotency_key="k")]))[0].id
+        writing = (await rig.engine.starts.start([rig.request("write")]))[0].id
+        await rig.engine.workflows.register(workflow_id="w", payload=b"two")
+        await rig.engine.cluster.create_token("any", 60.0, 1, "")
         await back_up(rig.engine, tmp_path / "file")
     return tmp_path / "file", ended, waiting, writing
 
@@ -129,8 +129,8 @@ async def test_an_execution_retried_during_a_backup_is_saved_in_its_earlier_stat
         pieces = write_backup(rig.engine)
         with (tmp_path / "file").open("wb") as file:
             file.write(await anext(pieces))
-            await rig.engine.operate(id, RetryOperation())
-            assert (await rig.engine.get(id, wait_s=10)).status == "completed"
+            await rig.engine.operations.execute(id, RetryOperation())
+            assert (await rig.engine.executions.get(id, wait_s=10)).status == "completed"
             await settled(rig.engine)
             async for piece in pieces:
                 file.write(piece)
@@ -142,7 +142,7 @@ async def test_an_execution_retried_during_a_backup_is_saved_in_its_earlier_stat
         assert left == (0,), "it is kept no longer than needed"
     assert restore_backup(tmp_path / "file", tmp_path / "b").executions_ended == 1
     async with node(tmp_path / "b") as rig:
-        assert (await rig.engine.get(id)).status == "failed"
+        assert (await rig.engine.executions.get(id)).status == "failed"
 
 
 async def test_a_restore_brings_back_everything_in_the_backup(tmp_path, backup):
@@ -151,14 +151,14 @@ async def test_a_restore_brings_back_everything_in_the_backup(tmp_path, backup):
     assert (summary.executions_live, summary.executions_ended, summary.workflows) == (2, 5, 1)
     async with node(tmp_path / "b") as rig:
         for id in ended:
-            assert (await rig.engine.get(id)).status == "completed"
-        found = await rig.engine.list(tag=("n", "3"))
+            assert (await rig.engine.executions.get(id)).status == "completed"
+        found = await rig.engine.executions.page(tag=("n", "3"))
         assert [item.id for item in found.items] == [ended[3]]
-        assert (await rig.engine.get(waiting, wait_s=5)).status == "completed", "its timer goes on"
-        (again,) = await rig.engine.start([rig.request("wait", idempotency_key="k")])
+        assert (await rig.engine.executions.get(waiting, wait_s=5)).status == "completed", "its timer goes on"
+        (again,) = await rig.engine.starts.start([rig.request("wait", idempotency_key="k")])
         assert (again.id, again.deduplicated) == (waiting, True)
-        assert rig.engine.get_workflow("w").id == "w"
-        view = await rig.engine.get(writing, wait_s=5)
+        assert rig.engine.workflows.get("w").id == "w"
+        view = await rig.engine.executions.get(writing, wait_s=5)
         assert (view.status, view.error.code) == ("failed", "outcome_unknown")
         assert (await rig.run("two")).status == "completed"
         assert rig.engine.replica.state.now > summary.header.cluster_time
@@ -167,7 +167,7 @@ async def test_a_restore_brings_back_everything_in_the_backup(tmp_path, backup):
 async def test_dead_letters_survive_a_restore_and_their_numbering_continues(tmp_path):
     async with node(tmp_path / "a") as rig:
         for number in range(1, 4):
-            await rig.engine.start([rig.request("dead")])
+            await rig.engine.starts.start([rig.request("dead")])
             await until(lambda number=number: rig.engine.replica.state.deadletters.totals.made >= number)
         await change_one(engine_of(rig.engine).call_leader, "dl-3", "purge")
         before = (await engine_of(rig.engine).call_leader(ListDeadLetters(DeadLetterFilter()))).items
@@ -187,10 +187,10 @@ async def test_dead_letters_survive_a_restore_and_their_numbering_continues(tmp_
 async def test_a_write_paused_at_a_breakpoint_is_not_in_doubt_after_a_restore_and_resumes(tmp_path):
     async with node(tmp_path / "a") as rig:
         await raise_level(rig.engine, BREAKPOINTS_LEVEL)
-        await rig.engine.propose(
+        await rig.engine.commands.propose(
             AddBreakpoint("default", "bp", Breakpoint("w", "s0", "", 1, 0, "ann", 0), 600)
         )
-        [view] = await rig.engine.start([rig.request("write")])
+        [view] = await rig.engine.starts.start([rig.request("write")])
         await until(lambda: BREAKPOINTS.of(rig.engine.state).paused_counts)
         await back_up(rig.engine, tmp_path / "file")
     restore_backup(tmp_path / "file", tmp_path / "b")
@@ -204,8 +204,8 @@ async def test_a_write_paused_at_a_breakpoint_is_not_in_doubt_after_a_restore_an
 async def test_a_restored_cluster_has_no_members_tokens_or_id_of_the_old_one(tmp_path, backup):
     restore_backup(backup[0], tmp_path / "b")
     async with node(tmp_path / "b") as rig:
-        assert rig.engine.members() == []
-        assert await rig.engine.list_tokens() == []
+        assert rig.engine.cluster.members() == []
+        assert await rig.engine.cluster.list_tokens() == []
     ids = {(tmp_path / name / "raft" / "node_id").read_text() for name in "ab"}
     assert len(ids) == 2
     restored = (tmp_path / "b" / "raft" / "node_id").read_text().strip()
@@ -225,7 +225,7 @@ async def test_the_nodes_of_the_old_cluster_are_billed_only_up_to_the_backup(tmp
         await raise_level(rig.engine, COST_LEVEL)
         state = rig.engine.state
         up_since = state.node_time.counted_at
-        await rig.engine.propose(SetPrices(prices, ""))
+        await rig.engine.commands.propose(SetPrices(prices, ""))
         await engine_of(rig.engine).call_leader(
             PutBudgetMutation(budget, BudgetTerms("5", "refuse"), ["amount", "then"])
         )
@@ -279,7 +279,7 @@ async def test_a_restore_notifies_the_tables_unless_an_older_release_may_open_th
 async def test_the_restored_state_is_the_one_of_the_backups_index(tmp_path):
     async with node(tmp_path / "a") as rig:
         for _ in range(20):
-            await rig.engine.start([rig.request("dead")])
+            await rig.engine.starts.start([rig.request("dead")])
         file = await back_up(rig.engine, tmp_path / "file")
         await settled(rig.engine)
         before = {x.id for x in rig.engine.replica.state.executions.values()}
@@ -295,7 +295,9 @@ async def test_under_load_each_acknowledged_execution_is_in_the_backup_exactly_o
 
         async def load(plan):
             while not stop.is_set():
-                (view,) = await rig.engine.start([rig.request(plan)], wait_s=0.0 if plan == "wait" else 5)
+                (view,) = await rig.engine.starts.start(
+                    [rig.request(plan)], wait_s=0.0 if plan == "wait" else 5
+                )
                 acknowledged.append(view.id)
 
         async with asyncio.TaskGroup() as group:
@@ -303,13 +305,13 @@ async def test_under_load_each_acknowledged_execution_is_in_the_backup_exactly_o
                 group.create_task(load(plan))
             await until(lambda: len(acknowledged) >= 300)
             known = list(acknowledged)
-            (last,) = await rig.engine.start([rig.request("wait")])
+            (last,) = await rig.engine.starts.start([rig.request("wait")])
             file = tmp_path / "file"
             with file.open("wb") as out:
                 async for piece in write_backup(rig.engine):
                     # After the live state and before the history, a running execution ends and is flushed.
                     if out.tell() == 0:
-                        await rig.engine.get(last.id, wait_s=5)
+                        await rig.engine.executions.get(last.id, wait_s=5)
                         target = rig.engine.replica.applied_index
                         await until(lambda target=target: rig.engine.replica.durable_index() >= target)
                     out.write(piece)

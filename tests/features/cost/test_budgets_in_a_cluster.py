@@ -38,7 +38,7 @@ def buys(task):
 async def budgeted(directory, price="0.40", **more):
     async with scheduled(directory, behave=buys, **more) as c:
         c.watching = {
-            id: BudgetMonitor(n.coordinator, n.coordinator.start) for id, n in c.cluster.nodes.items()
+            id: BudgetMonitor(n.coordinator, n.coordinator.starts.start) for id, n in c.cluster.nodes.items()
         }
         running = [asyncio.create_task(each.run()) for each in c.watching.values()]
         try:
@@ -53,7 +53,9 @@ async def budgeted(directory, price="0.40", **more):
 
 
 async def set_price(c, price):
-    await c.cluster.coordinator.propose(SetPrices(Prices("EUR", (), (MeterPrice("pages", price),)), ""))
+    await c.cluster.coordinator.commands.propose(
+        SetPrices(Prices("EUR", (), (MeterPrice("pages", price),)), "")
+    )
 
 
 async def put(c, **terms):
@@ -63,7 +65,7 @@ async def put(c, **terms):
 
 async def start(c, count=1, **fields):
     requests = [c.cluster.request(workflow=None, workflow_id="work", **fields) for _ in range(count)]
-    return await c.cluster.coordinator.start(requests)
+    return await c.cluster.coordinator.starts.start(requests)
 
 
 async def spend(c, count):
@@ -208,7 +210,7 @@ async def test_an_idle_budget_writes_no_log_entries_and_blocks_nothing_without_p
         assert await rests()
         assert ((await c.ask(GetBudget(KEY))).currency, c.told()) == ("", [])
         assert c.watching["v1"].metric_values()["budgets"]["unpriced"] == 1
-        await c.cluster.coordinator.delete_workflow("told")
+        await c.cluster.coordinator.workflows.delete("told")
         await set_price(c, "1")
         assert await rests()
         await start(c)

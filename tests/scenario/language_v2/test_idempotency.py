@@ -137,7 +137,7 @@ async def retry(node, id):
 
 
 async def child_of(node, id):
-    waits = [event.detail.get("waits_for", "") for event in await node.engine.history(id)]
+    waits = [event.detail.get("waits_for", "") for event in await node.engine.executions.history(id)]
     return next(each for each in reversed(waits) if each.startswith("child ")).removeprefix("child ")
 
 
@@ -208,7 +208,7 @@ async def test_only_a_person_continues_a_child_that_a_person_cancelled(node, ser
     await node.register("child", chain(post("charge", "sleep"), post("ship")))
     parent = await node.start(chain(call(RETRY_TWICE)))
     await until(lambda: service.effects)
-    await node.engine.cancel(await child_of(node, parent.id))
+    await node.engine.operations.cancel(await child_of(node, parent.id))
     service.may_respond.set()
     assert ((await node.end(parent.id)).error.code, service.effects) == ("cancelled", ["/charge"])
     assert (await retry(node, parent.id)).status == "completed"
@@ -229,7 +229,7 @@ async def test_a_terminated_child_is_neither_continued_nor_replaced(node, servic
 async def test_a_child_whose_record_has_expired_is_not_replaced(node, service, monkeypatch):
     await node.register("child", chain(post("charge"), post("ship", "fail=402")))
     failed = await node.run(chain(call()))
-    child_id, read = await child_of(node, failed.id), node.engine._ended
+    child_id, read = await child_of(node, failed.id), node.engine.executions.ended
 
     async def without_child(id):
         if id == child_id:
@@ -258,10 +258,12 @@ async def test_a_child_with_writes_is_continued_although_the_next_version_has_no
 async def test_a_retried_fork_keeps_the_result_of_the_child_of_its_origin(node, service):
     await node.register("child", chain(post("charge")))
     origin = await node.run(chain(call()))
-    at = next(event.seq for event in await node.engine.history(origin.id) if event.type == "step_started")
+    at = next(
+        event.seq for event in await node.engine.executions.history(origin.id) if event.type == "step_started"
+    )
     fork = await operate(node.engine, origin.id, ForkOperation("f" * 26, "", at=at, is_paused=True))
     node.engine.state.executions[fork.id].deadline = 1e-9
-    await node.engine.propose(TimerFired(fork.id, -1, (), 0))
+    await node.engine.commands.propose(TimerFired(fork.id, -1, (), 0))
     assert (await retry(node, fork.id)).status == "completed"
     assert len(service.requests) == 1
 
@@ -306,7 +308,7 @@ async def test_a_stopped_loop_keeps_its_items_if_a_retry_computes_others(node, s
     payload["edges"].append({"source": "go", "target": "other" if first == "send" else "each"})
     started = await node.start(payload)
     await until(lambda: service.effects)
-    await node.engine.signal(started.id, "go", codec.encode(None))
+    await node.engine.signals.send(started.id, "go", codec.encode(None))
     await until(lambda: len(service.effects) == 2)
     await operate(node.engine, started.id, PauseOperation())
     service.may_respond.set()
@@ -322,18 +324,18 @@ async def test_a_breakpoint_edits_the_items_of_a_retried_loop_only_until_it_has_
 ):
     await node.register("child", for_each(post("send", query, body="{{ item }}"), expression("items", "[1]")))
     failed = await node.end(await child_of(node, (await node.run(chain(call()))).id))
-    await node.engine.propose(
+    await node.engine.commands.propose(
         AddBreakpoint("default", "bp", Breakpoint("child", "each", "", 1, 0, "", 0), 60)
     )
     await operate(node.engine, failed.id, RetryOperation())
     await until(lambda: BREAKPOINTS.of(node.engine.state).paused_attempts)
     edit = Continue(failed.id, "each", None, codec.encode([2.0]), "", "", "")
     if is_accepted:
-        await node.engine.propose(edit)
+        await node.engine.commands.propose(edit)
         assert ((await node.end(failed.id)).status, service.effects) == ("completed", ["/send2"])
     else:
         with pytest.raises(Conflict):
-            await node.engine.propose(edit)
+            await node.engine.commands.propose(edit)
 
 
 @pytest.mark.parametrize(("items", "is_accepted"), [(["fail=402"], True), (["ok", "fail=402"], False)])
@@ -466,7 +468,7 @@ async def test_the_dead_letter_list_shows_the_in_doubt_write_of_a_separately_ret
 async def test_cancel_waits_for_a_running_write_and_stores_its_result(node, service):
     started = await node.start(case("cancel-during-write"))
     await until(lambda: service.effects)
-    assert (await node.engine.cancel(started.id)).status == "cancelling"
+    assert (await node.engine.operations.cancel(started.id)).status == "cancelling"
     assert node.workers.cancelled == []
     service.may_respond.set()
     cancelled = await node.end(started.id)
@@ -478,7 +480,7 @@ async def test_cancel_waits_for_a_running_write_of_a_grandchild(node, service):
     await node.register("child", chain(call(workflow_id="grandchild")))
     started = await node.start(chain(call()))
     await until(lambda: service.effects)
-    assert (await node.engine.cancel(started.id)).status == "cancelling"
+    assert (await node.engine.operations.cancel(started.id)).status == "cancelling"
     service.may_respond.set()
     assert ((await node.end(started.id)).status, node.engine.state.executions) == ("cancelled", {})
     grandchild = await node.end(await child_of(node, await child_of(node, started.id)))
@@ -500,7 +502,7 @@ async def test_terminate_records_an_interrupted_write_as_in_doubt(node, service)
     started = await node.start(case("cancel-during-write"))
     await until(lambda: service.effects)
     assert (await operate(node.engine, started.id, TerminateOperation())).status == "terminated"
-    steps = (await node.engine.get(started.id, steps=True)).steps
+    steps = (await node.engine.executions.get(started.id, steps=True)).steps
     assert [(step.status, step.in_doubt) for step in steps] == [("outcome_unknown", True), ("pending", False)]
 
 
@@ -517,7 +519,7 @@ async def test_a_received_signal_survives_the_failure_of_another_step(node, serv
     started = await node.start({"nodes": [wait, post("other", "sleep&lose=400")]})
     await until(lambda: service.effects and node.engine.state.executions[started.id].parked)
     await operate(node.engine, started.id, PauseOperation())
-    await node.engine.signal(started.id, "paid", codec.encode("yes"))
+    await node.engine.signals.send(started.id, "paid", codec.encode("yes"))
     service.may_respond.set()
     assert (await node.end(started.id)).status == "failed"
     assert results(await retry(node, started.id))["wait"]["payload"] == "yes"
@@ -585,7 +587,7 @@ async def test_an_old_cancelled_child_is_not_continued_without_its_variables(old
     await old_node.register("child", chain(expression("ten", "10"), store, post("reserve", "sleep"), pay))
     parent = await old_node.start(chain(call()))
     await until(lambda: service.effects)
-    await old_node.engine.cancel(await child_of(old_node, parent.id))
+    await old_node.engine.operations.cancel(await child_of(old_node, parent.id))
     service.may_respond.set()
     await old_node.end(parent.id)
     await raise_level(old_node.engine, LEVEL)

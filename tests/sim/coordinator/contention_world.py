@@ -53,7 +53,7 @@ class ContentionWorld(ClusterWorld):
 
     async def prepare(self) -> None:
         await self._until(
-            lambda: self.leader().coordinator.cluster_level() >= BREAKPOINTS_LEVEL,
+            lambda: self.leader().coordinator.state.level >= BREAKPOINTS_LEVEL,
             20.0,
             "the level is raised",
         )

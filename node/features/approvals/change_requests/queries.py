@@ -125,7 +125,9 @@ class SubmitChangeRequest(Mutation[ChangeRequestView], frozen=True, tag=154):
             key, sources = msgspec.msgpack.decode(self.keys, type=tuple[NewDataKey, list[bytes]])
             key = classified_data(leader.state).with_sources(leader.state, caller.tenant, key, sources)
         size = len(self.body) + len(self.encrypted_body) + len(self.target) + len(repr(self.headers)) + 1000
-        number: int = await leader.propose(c.StoreChangeRequest(caller.tenant, request, key), size=size)
+        number: int = await leader.commands.propose(
+            c.StoreChangeRequest(caller.tenant, request, key), size=size
+        )
         return view_of(leader, number, leader.state.requests[caller.tenant, number])
 
 
@@ -225,7 +227,7 @@ class ApproveChangeRequestMutation(Mutation[ChangeRequestView], frozen=True, tag
         command = c.AddChangeApproval(
             caller.tenant, self.number, agreed, lapsed_approvers(leader, view), _audit_summary(view)
         )
-        request: ChangeRequest = await leader.propose(
+        request: ChangeRequest = await leader.commands.propose(
             command, size=len(self.comment) + len(repr(caller)) + 300
         )
         return view_of(leader, self.number, request)
@@ -261,7 +263,7 @@ class ExpediteChangeRequestMutation(Mutation[ChangeRequestView], frozen=True, ta
         command = c.ExpediteChangeRequest(
             caller.tenant, self.number, self.reason, until, _audit_summary(view)
         )
-        request: ChangeRequest = await leader.propose(command, size=len(self.reason) + 300)
+        request: ChangeRequest = await leader.commands.propose(command, size=len(self.reason) + 300)
         return view_of(leader, self.number, request)
 
 
@@ -289,13 +291,13 @@ class EndChangeRequestMutation(Mutation[ChangeRequestView], frozen=True, tag=156
             _check_own(caller, view, "withdraw it")
         if self.status == "done":  # the call wrote no command that records this
             if view.status == AGREED:
-                await leader.propose(c.ClaimChangeRequest(caller.tenant, self.number))
+                await leader.commands.propose(c.ClaimChangeRequest(caller.tenant, self.number))
             return _get_view(leader, self.number)
         outcome = f"by {caller.subject}" + (f": {self.reason}" if self.reason else "")
         if self.status == "void":
             outcome = self.reason
         command = c.CloseChangeRequest(caller.tenant, self.number, self.status, outcome, _audit_summary(view))
-        request: ChangeRequest = await leader.propose(command, size=len(outcome))
+        request: ChangeRequest = await leader.commands.propose(command, size=len(outcome))
         return view_of(leader, self.number, request)
 
 
@@ -358,7 +360,7 @@ class RequireMoreApprovalsMutation(Mutation[ChangeRequestView], frozen=True, tag
         command = c.RequireMoreApprovals(
             tenant, self.number, required, counts, until, _audit_summary(view), lapsed_approvers(leader, view)
         )
-        return view_of(leader, self.number, await leader.propose(command, size=len(repr(command))))
+        return view_of(leader, self.number, await leader.commands.propose(command, size=len(repr(command))))
 
 
 class StoreCallResponseMutation(Mutation[None], frozen=True, tag=161):
@@ -371,7 +373,7 @@ class StoreCallResponseMutation(Mutation[None], frozen=True, tag=161):
     tenant: str
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
-        await leader.propose(
+        await leader.commands.propose(
             c.StoreChangeResponse(self.tenant, self.number, self.carrier, self.kept), size=len(self.kept)
         )
 
@@ -401,7 +403,9 @@ class ReportLogin(Mutation[None], frozen=True, tag=160):
             now = logins.with_latest_claims(before)
             if replace(now, issued_at=before.issued_at) != before:
                 with suppress(Conflict, NotFound):  # the request ended meanwhile
-                    await leader.propose(c.RefreshRequestLogin(tenant, number, now), size=len(repr(now)))
+                    await leader.commands.propose(
+                        c.RefreshRequestLogin(tenant, number, now), size=len(repr(now))
+                    )
 
 
 class ListUnexecutedChangeRequests(Query[list[tuple[str, int]]], frozen=True, tag=4):

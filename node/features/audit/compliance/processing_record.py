@@ -85,7 +85,9 @@ class ProcessingRecordBuilder:
             )
             leader = self._leader
             whole = (
-                await leader._definitions.compiled(await leader.fetch_plan(version.plan), version.plan)
+                await leader.definition_cache.compiled(
+                    await leader.definitions.fetch_plan(version.plan), version.plan
+                )
             ).full_plan
             assert whole is not None, "the language's compiler gives it"
             plan = await asyncio.to_thread(whole)

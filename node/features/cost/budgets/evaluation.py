@@ -50,7 +50,9 @@ async def evaluate_budgets(leader: Coordinator, keys: Sequence[BudgetKey]) -> No
             return  # The next check uses the current state and prices.
         batch = verdicts[first : first + VERDICTS_PER_COMMAND]
         with acting_as(None):
-            applied = set(await leader.propose(RecordBudgetVerdicts(as_of, batch), size=500 * len(batch)))
+            applied = set(
+                await leader.commands.propose(RecordBudgetVerdicts(as_of, batch), size=500 * len(batch))
+            )
         for verdict in batch:
             if verdict.key in applied:
                 _log(verdict)

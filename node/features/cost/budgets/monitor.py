@@ -102,7 +102,9 @@ class BudgetMonitor:
                 self._start, replace(request, passes_budgets=True), budget.changed_by
             )
             if execution_id or problem != notice.problem:
-                await self._leader.propose(RecordBudgetNotification(key, notice.id, execution_id, problem))
+                await self._leader.commands.propose(
+                    RecordBudgetNotification(key, notice.id, execution_id, problem)
+                )
 
     def metric_values(self) -> dict[str, Any]:
         """Return the budget metrics, which only the leader reports."""
@@ -138,6 +140,10 @@ async def release_unblocked(leader: Coordinator) -> bool:
         ids = [x.id for x in live if may_leave_budget(state, x, now)]
         if not ids:
             await asyncio.sleep(0)
-        count = await leader.propose(ReleaseBlockedExecutions(ids), size=sum(map(len, ids))) if ids else 0
+        count = (
+            await leader.commands.propose(ReleaseBlockedExecutions(ids), size=sum(map(len, ids)))
+            if ids
+            else 0
+        )
         any_still_blocked = any_still_blocked or count < len(live)
     return bool(lines) and not any_still_blocked

@@ -120,7 +120,9 @@ class PutBudgetMutation(Mutation[BudgetSnapshot], frozen=True, tag=385):
             and leader.state.level >= LEVEL_0_23
             and leader.deferred_starts.takes_over(self.key[0], known.changed_by, by)
         )
-        await leader.propose(state.PutBudget(self.key, terms, known.revision if known else 0, by, takes_over))
+        await leader.commands.propose(
+            state.PutBudget(self.key, terms, known.revision if known else 0, by, takes_over)
+        )
         with suppress(ThaiyyalError):  # The budget is already saved, and the next check evaluates it.
             await evaluate_budgets(leader, [self.key])
         _wake(leader)
@@ -135,7 +137,7 @@ class DeleteBudgetMutation(Mutation[None], frozen=True, tag=386):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         if not in_doubt or self.key in BUDGETS.of(leader.state):
-            await leader.propose(state.DeleteBudget(self.key))
+            await leader.commands.propose(state.DeleteBudget(self.key))
         _wake(leader)
 
 

@@ -123,7 +123,9 @@ class AddBreakpointMutation(Mutation[BreakpointView], frozen=True, tag=412):
                 "most", f"a breakpoint holds from 1 to {held_executions_max} executions at once"
             )
         steps = self._sibling_steps(leader)
-        row = Breakpoint(self.workflow_id, self.step, "", self.most, 0.0, leader.caller_names("")[0], 0.0)
+        row = Breakpoint(
+            self.workflow_id, self.step, "", self.most, 0.0, leader.commands.caller_names("")[0], 0.0
+        )
         if self.when.strip():
             if not leader.authorizer.may(Permission.READ, workflow_of(self.workflow_id)):
                 raise Forbidden(f"a condition looks at values: it takes {Permission.READ} to the workflow")
@@ -136,7 +138,7 @@ class AddBreakpointMutation(Mutation[BreakpointView], frozen=True, tag=412):
                 classes=classified_data(leader.state).readable_classes(leader, self.tenant),
             )
         command = state.AddBreakpoint(self.tenant, self.id, row, self.for_s)
-        view: BreakpointView = await leader.propose(command, size=len(self.when))
+        view: BreakpointView = await leader.commands.propose(command, size=len(self.when))
         return view
 
     def _sibling_steps(self, leader: Coordinator) -> set[str]:
@@ -169,7 +171,7 @@ class ExtendBreakpointMutation(Mutation[BreakpointView], frozen=True, tag=413):
             self.for_s,
             classified_data(leader.state).readable_classes(leader, self.tenant),
         )
-        view: BreakpointView = await leader.propose(command)
+        view: BreakpointView = await leader.commands.propose(command)
         return view
 
 
@@ -186,8 +188,8 @@ class RemoveBreakpointMutation(Mutation[BreakpointView | None], frozen=True, tag
     async def execute(self, leader: Coordinator, in_doubt: bool) -> BreakpointView | None:
         try:
             _require_breakpoint(leader, self.tenant, self.id)
-            command = state.RemoveBreakpoint(self.tenant, self.id, leader.caller_names("")[0])
-            view: BreakpointView = await leader.propose(command)
+            command = state.RemoveBreakpoint(self.tenant, self.id, leader.commands.caller_names("")[0])
+            view: BreakpointView = await leader.commands.propose(command)
         except NotFound:
             if in_doubt:
                 return None
@@ -195,7 +197,9 @@ class RemoveBreakpointMutation(Mutation[BreakpointView | None], frozen=True, tag
         if view.held:  # resume them before responding; if that fails, the timer does it
             timer = timer_of((self.tenant, self.id), 0.0).key
             with suppress(ThaiyyalError):
-                await leader.propose(c.TimerFired(timer.id, timer.segment, timer.path, timer.attempt))
+                await leader.commands.propose(
+                    c.TimerFired(timer.id, timer.segment, timer.path, timer.attempt)
+                )
         return view
 
 
@@ -224,22 +228,22 @@ class ContinueExecutionMutation(Mutation[ExecutionView], frozen=True, tag=410):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ExecutionView:
         id = self.execution_id
-        x = await leader.execution(id)
+        x = await leader.executions.find(id)
         if not x.status and not is_repetition(x, self.key):
-            leader.check_level(BREAKPOINTS_LEVEL)
+            leader.commands.check_level(BREAKPOINTS_LEVEL)
             command = await self._command(leader, x)
             try:
-                x = await leader.propose(command, size=len(command.input or b"") + len(self.reason))
+                x = await leader.commands.propose(command, size=len(command.input or b"") + len(self.reason))
             except NotFound:
-                x = await leader.execution(id)
+                x = await leader.executions.find(id)
             else:
-                return await leader.view_of(id)
+                return await leader.executions.view_by_id(id)
         if not is_repetition(x, self.key):
             raise Conflict(f"execution {id} is {x.status} already")
-        return await leader.view_of(id)
+        return await leader.executions.view_by_id(id)
 
     async def _command(self, leader: Coordinator, x: Execution) -> Continue:
-        by, claimed_by = leader.caller_names(self.by)
+        by, claimed_by = leader.commands.caller_names(self.by)
         selection = self.step, self.path, self.input
         command = Continue(x.id, *selection, by, self.reason, self.key, claimed_by, times_migrated(x))
         if self.input is None:

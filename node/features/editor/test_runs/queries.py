@@ -56,7 +56,7 @@ class GetSourceExecutionValues(Query[SourceExecutionValues], frozen=True):
     is_whole: bool = False  # raise `Forbidden` instead of masking values
 
     async def execute(self, leader: Coordinator) -> SourceExecutionValues:
-        x, plan = await leader.live_or_ended(self.execution_id)
+        x, plan = await leader.executions.live_or_ended(self.execution_id)
         requested, outputs = set(self.steps), sorted(x.outputs.items())
         is_outline = not (requested or self.inputs or self.definition)
         return SourceExecutionValues(
@@ -64,7 +64,7 @@ class GetSourceExecutionValues(Query[SourceExecutionValues], frozen=True):
             x.tags,
             {plan.step_ids[step]: value for step, value in outputs if plan.step_ids[step] in requested},
             _without_provided(x.context) if self.inputs and x.context is not None else None,
-            await leader.fetch_plan(x.plan) if self.definition else b"",
+            await leader.definitions.fetch_plan(x.plan) if self.definition else b"",
             x.workflow_id if is_outline and _is_hidden_from_viewers(leader, x.workflow_id) else "",
             *_classification_of(leader.state, x, plan),
         )

@@ -130,7 +130,7 @@ class ExperimentMonitor:
     async def end(self, command: EndExperimentRound) -> None:
         """Propose the end of a round on behalf of the cluster, as canary analysis does."""
         tenant, id = name_of(command.workflow)
-        await self._leader.propose(
+        await self._leader.commands.propose(
             command, size=len(encode(command)), caller=Caller(NODE_SUBJECT, tenant, "", "")
         )
         for each in command.results:
@@ -229,7 +229,7 @@ class ExperimentMonitor:
                 key, release.number, release.step, tuple(evaluated.results.values()) if is_last else ()
             )
             try:
-                await self._leader.propose(command, size=len(encode(command)))
+                await self._leader.commands.propose(command, size=len(encode(command)))
             except ThaiyyalError:
                 self._last_queries.pop(key, None)
                 raise

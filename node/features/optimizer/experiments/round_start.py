@@ -46,11 +46,11 @@ async def start_round(
     payload = leader.state.definitions[live.plan].payload
     edits = [edit for each in suggestions for edit in each.found.edits]
     try:
-        after = await leader._definitions.offload(len(payload), lambda: apply_edits(payload, edits))
+        after = await leader.definition_cache.offload(len(payload), lambda: apply_edits(payload, edits))
     except PatchInvalid as error:
         raise Conflict(f"the change does not fit version {live.version} of {id}: {error}") from None
     reason = _reason(experiment, suggestions)
-    staged = await leader.register_workflow(
+    staged = await leader.workflows.register(
         workflow_id=id,
         payload=after,
         name=live.name,
@@ -64,7 +64,7 @@ async def start_round(
     move.should_propose(command)
     earlier, _ = await move.prepare_release(command, force=False)
     if start_command is not None:
-        await leader.propose(start_command, size=len(encode(start_command)))
+        await leader.commands.propose(start_command, size=len(encode(start_command)))
     await move.propose(replace(command, earlier=earlier))
 
 

@@ -103,7 +103,7 @@ class RetentionSweeper:
             cost += costs[id]
             if cost >= ROWS_PER_BATCH or position == len(costs):
                 command = ExpireKeyRows(batch, leader.settings.history_keep_s)
-                expired += await leader.propose(command, size=24 * len(batch))
+                expired += await leader.commands.propose(command, size=24 * len(batch))
                 batch, cost = [], 0
         return expired
 

@@ -50,7 +50,9 @@ async def release_keys(
                 seen[owner] = merge_classes(seen.get(owner, ()), lock.classes)
     if caller is not None and seen:
         try:
-            await coordinator.propose(RecordRead(seen, caller.reason), size=64 * len(seen), caller=caller)
+            await coordinator.commands.propose(
+                RecordRead(seen, caller.reason), size=64 * len(seen), caller=caller
+            )
         except (Overloaded, StorageFull) as error:
             raise Unavailable(f"it cannot be recorded that you see marked data: {error.message}") from None
     return released

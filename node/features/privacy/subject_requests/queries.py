@@ -118,7 +118,7 @@ class GetExecutionValues(Query[ExecutionValuesPage], frozen=True, tag=3):
             await asyncio.sleep(0)
             try:
                 with acting_as(None):  # policies for `data:manage` do not refer to workflows
-                    x, plan = await leader.live_or_ended(id)
+                    x, plan = await leader.executions.live_or_ended(id)
             except NotFound:
                 found.append(ExecutionValues(id))
                 continue
@@ -147,7 +147,9 @@ class GetExecutionValues(Query[ExecutionValuesPage], frozen=True, tag=3):
 
 async def _has_unrecorded_subjects(leader: Coordinator, x: Execution, plan: ControlPlan) -> bool:
     row = leader.state.key_rows.get(x.key_rows[0]) if x.key_rows and "for_each" in plan.step_types else None
-    return row is not None and not row.inner and has_item_subjects(await leader.fetch_plan(x.plan))
+    return (
+        row is not None and not row.inner and has_item_subjects(await leader.definitions.fetch_plan(x.plan))
+    )
 
 
 class ListExecutionIds(Query[tuple[list[tuple[str, str]], str | None]], frozen=True, tag=4):

@@ -82,7 +82,9 @@ async def check_releases(leader: Coordinator, next_scans: ScanTimes | None = Non
     obsolete = (key for key in COUNTS.of(leader.state) if key[:2] not in running)
     if batch := list(islice(obsolete, _ROWS_PER_COMMAND)):
         with suppress(ThaiyyalError):
-            await leader.propose(DropReleaseCounts(batch), size=sum(len(key[0]) + 16 for key in batch))
+            await leader.commands.propose(
+                DropReleaseCounts(batch), size=sum(len(key[0]) + 16 for key in batch)
+            )
 
 
 async def _check_release(leader: Coordinator, key: str, next_scans: ScanTimes) -> None:
@@ -107,7 +109,7 @@ async def _count_slow(leader: Coordinator, key: str, release: CanaryRelease) -> 
         release.earlier, canary_analysis.release_tallies(leader.state, key, release)[0]
     )
     if slow_s != release.slow_s:
-        await leader.propose(SetSlowThreshold(key, release.number, slow_s))
+        await leader.commands.propose(SetSlowThreshold(key, release.number, slow_s))
     state, now, ids, waiting = leader.state, leader.cluster_clock.now(), [], 0
     for version in (release.old, release.new) if slow_s else ():
         running = canary_analysis.pending_executions(state, key, release, version).values()
@@ -118,7 +120,7 @@ async def _count_slow(leader: Coordinator, key: str, release: CanaryRelease) -> 
                 waiting += 1 + (x.stopwatch.children if x.stopwatch is not None else 0)
     for first in range(0, len(ids), _ROWS_PER_COMMAND):
         batch = ids[first : first + _ROWS_PER_COMMAND]
-        await leader.propose(CountSlow(batch), size=sum(map(len, batch)))
+        await leader.commands.propose(CountSlow(batch), size=sum(map(len, batch)))
     return waiting
 
 
@@ -130,7 +132,7 @@ async def _propose_verdict(
     if not action or (action in (canary_analysis.GROW, canary_analysis.COMPLETE) and not may_advance):
         return
     tenant, id = name_of(key)
-    await leader.propose(
+    await leader.commands.propose(
         ApplyCanaryVerdict(key, release.number, release.new, action),
         caller=Caller(NODE_SUBJECT, tenant, "", ""),
     )

@@ -117,7 +117,7 @@ async def test_a_rule_can_allow_a_workflow_only_as_the_child_of_another(node: Ap
 
 async def test_the_approval_of_the_parent_covers_a_child_under_the_same_rule(node: ApprovalsNode) -> None:
     id, _ = await run(node, "olga operators")
-    parent, _ = await node.level2.engine._ended(id)
+    parent, _ = await node.level2.engine.executions.ended(id)
     await put(node, f"{AGREE} forbid (principal, {START}, resource);")
     assert node.level2.engine.deferred_starts.why_no_child(parent, "payout") == ""
 
@@ -166,7 +166,9 @@ async def test_an_alert_is_denied_by_the_stored_groups_of_its_owner(node: Approv
 
     async def alert(owner: str) -> tuple[str, str]:
         by = Caller("budget:shop", "default", "", "budget")
-        return await start_notification(engine.start, notification_request("payout", {}, owner, by), owner)
+        return await start_notification(
+            engine.starts.start, notification_request("payout", {}, owner, by), owner
+        )
 
     assert [bool(each) for each in await alert("jwt:olga")] == [False, True]
     assert [bool(each) for each in await alert("jwt:ada")] == [True, False]

@@ -48,7 +48,7 @@ async def test_a_change_that_meets_its_prediction_passes_every_stage_and_stays_l
 async def test_an_execution_that_stays_paused_does_not_stall_the_comparison(rig):
     await rig.try_out(1)
     rig.leader.leader.roster.set_capacity("w1", 0)
-    await rig.leader.propose(Pause((await rig.art.start(workflow_id="order")).id, "ann", "", ""))
+    await rig.leader.commands.propose(Pause((await rig.art.start(workflow_id="order")).id, "ann", "", ""))
     await until(lambda: not any(x.active for x in rig.leader.state.executions.values()))
     rig.leader.leader.roster.set_capacity("w1", 8)
     await rig.to_the_end(a=0.45)
@@ -95,7 +95,7 @@ async def test_canary_analysis_alone_does_not_advance_an_experiment(rig):
     rig.tables.failure = Unavailable("no voter")
     await rig.step(a=0.45)
     with pytest.raises(Conflict):
-        await rig.leader.propose(ApplyCanaryVerdict(KEY, rig.workflow.release.number, 2, "grow"))
+        await rig.leader.commands.propose(ApplyCanaryVerdict(KEY, rig.workflow.release.number, 2, "grow"))
     assert (await rig.calls.suggestions("order"))["trying"]["waits_for"] == transcribed()
     rig.tables.failure, rig.tables.behind_s = None, 600.0
     await rig.step(5, a=0.45)
@@ -278,7 +278,7 @@ async def test_an_experiment_that_cannot_start_backs_off_and_can_be_declined(rig
 
     await rig.try_out(1, 3)
     attempts = []
-    monkeypatch.setattr(rig.leader, "register_workflow", unavailable)
+    monkeypatch.setattr(rig.leader.workflows, "register", unavailable)
     with pytest.raises(Unavailable):
         await rig.step(100, after_s=1, a=2)
     await rig.settle()
@@ -305,15 +305,15 @@ async def test_invalid_requests_get_a_hint_and_a_repeated_request_changes_nothin
     "lost", [StartExperiment, StartExperimentRound, PassExperimentStage, EndExperimentRound]
 )
 async def test_a_new_leader_resumes_an_experiment_at_any_point(rig, monkeypatch, lost):
-    propose = rig.leader.propose
+    propose = rig.leader.commands.propose
 
     async def dying(command, **options):
         if not isinstance(command, lost):
             return await propose(command, **options)
-        monkeypatch.setattr(rig.leader, "propose", propose)
+        monkeypatch.setattr(rig.leader.commands, "propose", propose)
         raise NotLeader("it has died")
 
-    monkeypatch.setattr(rig.leader, "propose", dying)
+    monkeypatch.setattr(rig.leader.commands, "propose", dying)
     await rig.try_out(1, steps=[50])  # The receiving node resends the request.
     assert (rig.workflow.running is None) == (lost is StartExperimentRound)
     for _ in range(5):
@@ -324,5 +324,5 @@ async def test_a_new_leader_resumes_an_experiment_at_any_point(rig, monkeypatch,
             continue
         if rig.outcomes:
             break
-    assert rig.leader.propose == propose
+    assert rig.leader.commands.propose == propose
     assert (rig.outcomes, [each.version for each in rig.workflow.versions]) == ([(1, "kept")], [1, 2])

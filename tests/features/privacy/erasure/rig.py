@@ -43,7 +43,7 @@ class MovedClock:
 
 class ErasureRig:
     def __init__(self, leader):
-        self.leader, self.state, self.do = leader, leader.state, leader.propose
+        self.leader, self.state, self.do = leader, leader.state, leader.commands.propose
         self.erasing, self.retention = ErasureDriver(leader), RetentionSweeper(leader)
 
     def wait(self, seconds):
@@ -74,8 +74,8 @@ class ErasureRig:
         await self.do(core.Completed(id.hex(), 0, (), 1, result or plans.done(PLAN, 0)))
 
     async def join(self, node):
-        _, token = await self.leader.create_token("voter", 60, 1)
-        await self.leader.admit(
+        _, token = await self.leader.cluster.create_token("voter", 60, 1)
+        await self.leader.cluster.admit(
             token.hash,
             ClusterMember(node, f"{node}:1", "", "voter", "1", 1, None, {}, level=DATA_SUBJECTS_LEVEL),
         )

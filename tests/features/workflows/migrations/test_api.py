@@ -79,13 +79,13 @@ async def test_a_dry_run_groups_by_reason_and_step_and_changes_nothing(node, cli
 
 async def test_dead_letters_complete_and_a_watcher_sees_every_event_once(node, client):
     ids = await started(node, client, 20, stuck=20)
-    events = node.level2.engine.events(ids[0])
+    events = node.level2.engine.executions.events(ids[0])
     watched = [await anext(events)]
     done = await migrated(client, from_version=1, to=2, reason="mended")
     assert (done.status, done.moved, done.effects[0].count) == ("completed", 20, 20)
     assert {(await client.wait(id)).node_results["sum"] for id in ids} == {7}
     watched += [event async for event in events]
-    assert watched == await node.level2.engine.history(ids[0])
+    assert watched == await node.level2.engine.executions.history(ids[0])
     [moved] = [event.detail for event in watched if event.type == "execution_migrated"]
     assert moved == {
         "from_version": 1,
@@ -179,7 +179,7 @@ async def test_deleting_the_target_version_stops_the_migration_and_releases_exec
     await running_for_ever(node, client, 1)
     begun = await client.migrations.start("w", from_version=1, to=2)
     await until(lambda: live(node)[0].is_migrating)
-    await node.level2.engine.delete_workflow("w")
+    await node.level2.engine.workflows.delete("w")
     assert (await client.migrations.wait("w", begun.id)).outcome == transcribed("2")
     await until(lambda: not live(node)[0].is_migrating)
 
@@ -188,7 +188,7 @@ async def test_a_restored_cluster_stops_its_migrations(node, client):
     await running_for_ever(node, client, 1)
     begun = await client.migrations.start("w", from_version=1, to=2)
     await until(lambda: live(node)[0].is_migrating)
-    await node.level2.engine.propose(ResumeAfterRestore())
+    await node.level2.engine.commands.propose(ResumeAfterRestore())
     await until(lambda: not live(node)[0].is_migrating)
     stopped = await client.migrations.get("w", begun.id)
     assert (stopped.status, "restored" in stopped.outcome) == ("stopped", True)

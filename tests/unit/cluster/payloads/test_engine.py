@@ -517,8 +517,8 @@ async def test_a_missing_tenant_key_does_not_block_starts_of_other_tenants(tmp_p
 async def test_a_start_succeeds_even_if_its_result_is_temporarily_unreadable(tmp_path: Path) -> None:
     big = manifest_of(pieces(BIG))
     async with edge(tmp_path, big.reference.encoded()) as (rig, engine):
-        await rig.engine.pin_payload(big, 100.0)
-        await rig.engine.payload_stored(big.reference.hash, 100.0)
+        await rig.engine.payload_pins.pin(big, 100.0)
+        await rig.engine.payload_pins.mark_stored(big.reference.hash, 100.0)
         (view,) = await engine.start([rig.request()], wait_s=10)
         assert isinstance(view, ExecutionView)
         assert view.status == "completed"

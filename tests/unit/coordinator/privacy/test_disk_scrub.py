@@ -67,7 +67,7 @@ async def test_erased_data_is_in_no_file_and_everything_else_survives(tmp_path, 
         await scrubbing
         assert secrets_in(tmp_path) == kept
     async with node(tmp_path, behave) as (rig, _):
-        assert (await rig.engine.get(last.id)).status == "completed"
+        assert (await rig.engine.executions.get(last.id)).status == "completed"
         assert len(rig.engine.state.key_rows.page(limit=ROWS + 1)) == ROWS
 
 

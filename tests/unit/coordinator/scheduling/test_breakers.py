@@ -252,7 +252,7 @@ def test_the_destination_is_derived_from_the_literal_part_of_the_definition(data
 
 async def open_breaker(rig, sink):
     """Start enough executions to open the breaker, and return their ids."""
-    views = await rig.engine.start([rig.request() for _ in range(6)])
+    views = await rig.engine.starts.start([rig.request() for _ in range(6)])
     await until(lambda: rig.engine.replica.state.breakers.rows)
     await settle()
     return [view.id for view in views]
@@ -264,7 +264,7 @@ async def test_a_failing_service_opens_the_breaker_and_later_attempts_are_parked
     async with service(tmp_path, sink, settings=settings) as rig:
         await open_breaker(rig, sink)
         calls = sink.calls
-        (late,) = await rig.engine.start([rig.request()])
+        (late,) = await rig.engine.starts.start([rig.request()])
         state = rig.engine.replica.state
         await until(lambda: state.breakers.count(next(iter(state.breakers.rows))) >= 1)
         assert sink.calls == calls
@@ -277,9 +277,9 @@ async def test_a_failing_service_opens_the_breaker_and_later_attempts_are_parked
         assert reason.code == "breaker"
         assert re.sub(r"\b\d+ (?!s\b)", "<n> ", reason.text) == transcribed("api.example:443", "1m0s")
         assert reason.to_change == f"thaiyyal-node breakers force {reason.detail['breaker']} closed"
-        steps = (await rig.engine.get(late.id, steps=True)).steps
+        steps = (await rig.engine.executions.get(late.id, steps=True)).steps
         assert (steps[0].status, steps[0].waits_for) == ("waiting", "breaker")
-        events = [event.type for event in await rig.engine.history(late.id)]
+        events = [event.type for event in await rig.engine.executions.history(late.id)]
         assert "step_held_by_breaker" in events
         (view,) = await engine_of(rig.engine).call_leader(ListBreakers())
         assert (view.state, view.destination, view.step_type) == ("open", "api.example:443", "http")
@@ -295,7 +295,7 @@ async def test_probes_detect_recovery_and_all_parked_attempts_run(tmp_path):
     sink = Sink()
     async with service(tmp_path, sink) as rig:
         ids = await open_breaker(rig, sink)
-        ids += [view.id for view in await rig.engine.start([rig.request() for _ in range(30)])]
+        ids += [view.id for view in await rig.engine.starts.start([rig.request() for _ in range(30)])]
         await settle()
         calls = sink.calls
         rows = rig.engine.replica.state.breakers.rows
@@ -304,7 +304,7 @@ async def test_probes_detect_recovery_and_all_parked_attempts_run(tmp_path):
         sink.down = False
         await until(lambda: not rows)
         for id in ids[6:]:
-            assert (await rig.engine.get(id, wait_s=10)).status == "completed"
+            assert (await rig.engine.executions.get(id, wait_s=10)).status == "completed"
         assert rig.engine.replica.state.breakers.parked == {}
 
 
@@ -319,10 +319,10 @@ async def test_a_step_that_stops_at_a_breakpoint_is_no_probe(tmp_path):
 
     async with service(tmp_path, behave, level=BREAKPOINTS_LEVEL) as rig:
         await open_breaker(rig, sink)
-        await rig.engine.propose(
+        await rig.engine.commands.propose(
             AddBreakpoint("default", "bp-1", Breakpoint("w", "s0", "", 10, 0, "", 0), 60)
         )
-        await rig.engine.start([rig.request() for _ in range(2)])
+        await rig.engine.starts.start([rig.request() for _ in range(2)])
         await until(lambda: len(stopped) >= 2)
         assert [row.state for row in rig.engine.state.breakers.rows.values()] == [HALF_OPEN]
 
@@ -334,7 +334,7 @@ def request_test_run(rig):
 async def test_failing_test_runs_do_not_open_a_breaker(tmp_path):
     sink = Sink()
     async with service(tmp_path, sink, settings=msgspec_settings(open_s=60.0)) as rig:
-        await rig.engine.start([request_test_run(rig) for _ in range(6)])
+        await rig.engine.starts.start([request_test_run(rig) for _ in range(6)])
         await until(lambda: sink.calls >= 6)
         await settle()
         assert await engine_of(rig.engine).call_leader(ListBreakers()) == []
@@ -345,16 +345,16 @@ async def test_a_test_run_is_parked_by_an_open_breaker_and_its_success_does_not_
     settings = Settings(breaker_calls_min=4, breaker_open_s=60.0, breaker_probe_s=600.0)
     async with service(tmp_path, sink, settings=settings) as rig:
         for id in await open_breaker(rig, sink):
-            await rig.engine.operate(id, TerminateOperation())
+            await rig.engine.operations.execute(id, TerminateOperation())
         sink.down, breakers = False, rig.engine.replica.state.breakers
-        (tried,) = await rig.engine.start([request_test_run(rig)])
+        (tried,) = await rig.engine.starts.start([request_test_run(rig)])
         await until(lambda: breakers.parked)
         rig.engine.cluster_clock.not_before(rig.engine.cluster_clock.now() + 61)
         rig.engine.leader.breakers.load_from_state()
-        assert (await rig.engine.get(tried.id, wait_s=10)).status == "completed"
+        assert (await rig.engine.executions.get(tried.id, wait_s=10)).status == "completed"
         await settle()
         assert [row.state for row in breakers.rows.values()] == [HALF_OPEN]
-        await rig.engine.start([rig.request()])
+        await rig.engine.starts.start([rig.request()])
         await until(lambda: not breakers.rows)
 
 
@@ -363,7 +363,7 @@ async def test_a_breaker_and_its_parked_attempts_survive_a_restart(tmp_path):
     settings = msgspec_settings(open_s=60.0)
     async with service(tmp_path, sink, log=log, settings=settings) as rig:
         await open_breaker(rig, sink)
-        (late,) = await rig.engine.start([rig.request()])
+        (late,) = await rig.engine.starts.start([rig.request()])
         await settle()
         rows = dict(rig.engine.replica.state.breakers.rows)
         await rig.engine.flush()
@@ -380,7 +380,7 @@ async def test_a_breaker_and_its_parked_attempts_survive_a_restart(tmp_path):
             ForceBreakerState(id, "closed", by="ann", reason="it is back")
         )
         assert (view.state, view.forced, view.by) == ("closed", True, "ann")
-        assert (await rig.engine.get(late.id, wait_s=5)).status == "completed"
+        assert (await rig.engine.executions.get(late.id, wait_s=5)).status == "completed"
         assert await engine_of(rig.engine).call_leader(ForceBreakerState(id, "auto")) == []
 
 
@@ -396,7 +396,7 @@ async def test_a_breaker_that_is_forced_open_stays_open_and_why_names_the_operat
                 ForceBreakerState(view.id, "open", by="bob", reason="repair")
             )
         assert (forced.by, forced.claimed_by) == ("local:ann", "bob")
-        (held,) = await rig.engine.start([rig.request()])
+        (held,) = await rig.engine.starts.start([rig.request()])
         await settle()
         (reason,) = (await explain_execution(rig.engine, held.id)).reasons
         assert reason.text == transcribed("api.example:443", "local:ann")
@@ -404,7 +404,7 @@ async def test_a_breaker_that_is_forced_open_stays_open_and_why_names_the_operat
         await asyncio.sleep(0.3)
         assert sink.calls == 1
         await engine_of(rig.engine).call_leader(ForceBreakerState(view.id, "auto"))
-        assert (await rig.engine.get(held.id, wait_s=5)).status == "completed"
+        assert (await rig.engine.executions.get(held.id, wait_s=5)).status == "completed"
         with pytest.raises(NotFound, check=transcribed("00")):
             await engine_of(rig.engine).call_leader(ForceBreakerState("00", "open"))
 
@@ -413,22 +413,22 @@ async def test_parked_executions_can_be_ended_and_paused(tmp_path):
     sink = Sink()
     async with service(tmp_path, sink, settings=msgspec_settings(open_s=60.0)) as rig:
         await open_breaker(rig, sink)
-        views = await rig.engine.start([rig.request() for _ in range(3)])
+        views = await rig.engine.starts.start([rig.request() for _ in range(3)])
         await settle()
         state = rig.engine.replica.state
-        await rig.engine.operate(views[0].id, TerminateOperation())
-        await rig.engine.cancel(views[1].id)
-        await rig.engine.operate(views[2].id, PauseOperation())
+        await rig.engine.operations.execute(views[0].id, TerminateOperation())
+        await rig.engine.operations.cancel(views[1].id)
+        await rig.engine.operations.execute(views[2].id, PauseOperation())
         check_invariants(state)
-        assert (await rig.engine.get(views[1].id)).status == "cancelled"
+        assert (await rig.engine.executions.get(views[1].id)).status == "cancelled"
         sink.down = False
         (id,) = state.breakers.rows
         await engine_of(rig.engine).call_leader(ForceBreakerState(id, "closed"))
         await until(lambda: not state.breakers.parked)
         check_invariants(state)
-        assert (await rig.engine.get(views[2].id)).status == "paused"
-        await rig.engine.operate(views[2].id, ResumeOperation())
-        assert (await rig.engine.get(views[2].id, wait_s=5)).status == "completed"
+        assert (await rig.engine.executions.get(views[2].id)).status == "paused"
+        await rig.engine.operations.execute(views[2].id, ResumeOperation())
+        assert (await rig.engine.executions.get(views[2].id, wait_s=5)).status == "completed"
 
 
 async def test_a_probe_that_is_lost_is_followed_by_another(tmp_path):
@@ -441,7 +441,7 @@ async def test_a_probe_that_is_lost_is_followed_by_another(tmp_path):
         await until(lambda: any(row.state == HALF_OPEN for row in rows.values()))
         await until(lambda: rig.workers.running)
         assert sink.calls == probed
-        await rig.engine.start([rig.request() for _ in range(3)])
+        await rig.engine.starts.start([rig.request() for _ in range(3)])
         await settle()
         assert len(rig.workers.running) == 1, "one probe, also where more would go"
         sink.down = False
@@ -453,7 +453,7 @@ async def test_a_breaker_without_traffic_closes(tmp_path):
     sink = Sink()
     async with service(tmp_path, sink) as rig:
         for id in await open_breaker(rig, sink):
-            await rig.engine.operate(id, TerminateOperation())
+            await rig.engine.operations.execute(id, TerminateOperation())
         state = rig.engine.replica.state
         assert state.breakers.parked == {}
         entries = len(rig.log.entries)
@@ -465,7 +465,7 @@ async def test_work_continues_when_the_breaker_limit_is_reached(tmp_path):
     sink = Sink()
     settings = Settings(breaker_calls_min=4, limits=Limits(breakers_max=0))
     async with service(tmp_path, sink, settings=settings) as rig:
-        await rig.engine.start([rig.request() for _ in range(6)])
+        await rig.engine.starts.start([rig.request() for _ in range(6)])
         await until(lambda: sink.calls >= 6)
         await settle()
         assert rig.engine.replica.state.breakers.rows == {}
