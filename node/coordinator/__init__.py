@@ -1,6 +1,6 @@
 """The coordinator: the replicated state machine of all executions, and the leader's scheduler around it.
 
-Start with coordinator.py, the engine of one node, which implements the interface in engine.py.
+Start with coordinator.py, which assembles the components of one node. engine.py has the types that the API receives.
 
 - node/coordinator/state/: the replicated state and its stores
 - node/coordinator/run/: the transitions of an execution. Its `apply` is the only way to change the state.

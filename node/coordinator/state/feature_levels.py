@@ -7,7 +7,7 @@ cluster's level to the lowest of these. Members that are down count with their l
 The level is replicated and never decreases. A version that does not support it stops before changing anything.
 
 A release that needs a new level increases it by one. New commands do so automatically (`Schema.level`). For new fields
-and rules, raise `LEVEL` and check `Coordinator.cluster_level` before using them. Name the level in
+and rules, raise `LEVEL` and check `State.level` before using them. Name the level in
 node/feature_levels.py. See docs/internals/adr/0011-versions-and-upgrades.md. This module is pure.
 """
 

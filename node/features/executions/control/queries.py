@@ -74,7 +74,7 @@ class OperateOnExecution(Mutation[ExecutionView], frozen=True, tag=30):
 async def operate(
     leader: Coordinator, execution_id: str, operation: Operation, *, key: str = ""
 ) -> ExecutionView:
-    """Fork an execution, or apply any other operation with `Coordinator.operate`."""
+    """Fork an execution, or apply any other operation with `OperationHandler.execute`."""
     if isinstance(operation, ForkOperation):
         return await fork(leader, execution_id, operation, key)
     return await leader.operations.execute(execution_id, operation, key=key)
