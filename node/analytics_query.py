@@ -20,9 +20,11 @@ from __future__ import annotations
 
 import math
 from functools import cache
-from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar, get_args
+from typing import Annotated, Any, ClassVar, Final, Generic, Protocol, TypeVar, get_args
 
 from msgspec import Struct
+
+from node.json_fields import After, Doc, Internal, Timestamp, schema_name
 
 A = TypeVar("A")
 
@@ -84,12 +86,20 @@ class TenantScope(Struct, frozen=True):
     tenant: str | None
 
 
+@schema_name("AnalyticsGap")
 class DataGap(Struct, frozen=True):
     """A period whose finished executions may be missing from the tables. `why` is a key of `GAP_REASONS`."""
 
-    since: float
-    until: float
+    since: Timestamp
+    until: Timestamp
     why: str
+
+    json_properties = ("text",)
+
+    @property
+    def text(self) -> str:
+        """The reason, as a message for the user."""
+        return GAP_REASONS.get(self.why, self.why)
 
 
 BEHIND: Final = "behind"
@@ -110,10 +120,10 @@ GAP_REASONS = {
 class Freshness(Struct, frozen=True):
     """Describes how complete a result from `node` is: it covers everything up to `complete_until`, except `gaps`."""
 
-    node: str
-    complete_until: float
+    node: Annotated[str, After("gaps"), Doc("The voter that has answered.")]
+    complete_until: Annotated[Timestamp, Doc("All that ended up to then is in the answer, but for the gaps.")]
     gaps: tuple[DataGap, ...] = ()
-    withheld: tuple[WithheldValue, ...] = ()
+    withheld: Internal[tuple[WithheldValue, ...]] = ()
 
 
 class AnalyticsResult(Struct, Generic[A], frozen=True):

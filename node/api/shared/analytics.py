@@ -8,7 +8,6 @@ from typing import Any, Final, TypeVar
 from msgspec.structs import asdict
 
 from node.analytics_query import (
-    GAP_REASONS,
     AnalyticsQuery,
     AnalyticsResult,
     Freshness,
@@ -16,7 +15,7 @@ from node.analytics_query import (
     WithheldValue,
 )
 from node.api.openapi.schema import TEXT, TIME, Json, ref
-from node.api.responses.render import time_text
+from node.api.responses.json_types import render
 from node.api.server import Call
 from node.cluster.background import BackgroundService
 from node.errors import Forbidden
@@ -66,16 +65,7 @@ async def query_analytics(
 
 def freshness_object(freshness: Freshness) -> dict[str, Any]:
     """Render the fields in `FRESHNESS_PROPERTIES`."""
-    gaps = [
-        {
-            "since": time_text(g.since),
-            "until": time_text(g.until),
-            "why": g.why,
-            "text": GAP_REASONS.get(g.why, g.why),
-        }
-        for g in freshness.gaps
-    ]
-    return {"complete_until": time_text(freshness.complete_until), "gaps": gaps, "node": freshness.node}
+    return dict(render(freshness))
 
 
 def withheld_objects(withheld: Sequence[WithheldValue]) -> list[dict[str, Any]]:

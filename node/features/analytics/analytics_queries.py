@@ -16,6 +16,7 @@ from node.analytics_query import AnalyticsQuery, WithheldValue
 from node.errors import Unavailable
 from node.features.analytics import limits
 from node.features.analytics.withheld import withheld_from_query
+from node.json_fields import Count, Internal, Timestamp
 
 if TYPE_CHECKING:
     from node.features.analytics.process.tables import AnalyticsViews
@@ -61,11 +62,11 @@ class Select(AnalyticsQuery[SqlResult], frozen=True):
 class WorkflowExtent(Struct, frozen=True):
     """The number of a workflow's executions in the tables, with their first and last end time."""
 
-    tenant: str
+    tenant: Internal[str]
     workflow: str
-    executions: int
-    since: float
-    until: float
+    executions: Count
+    since: Timestamp
+    until: Timestamp
 
 
 class ListAnalyticsWorkflows(AnalyticsQuery[list[WorkflowExtent]], frozen=True, tag="ListWorkflows"):

@@ -11,6 +11,7 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta, Struct
 
+from node.analytics_query import Freshness
 from node.api.openapi.schema import ANY, COUNT, TEXT, TEXT_OR_NULL, TIME, TIME_OR_NULL, Json, object_of, ref
 from node.api.responses.render import time_text
 from node.api.responses.replies import AnyReply, Reply, as_json
@@ -27,8 +28,8 @@ from node.api.shared.analytics import (
 from node.authorization.permissions import Permission
 from node.errors import ThaiyyalError
 from node.features.analytics import api_helpers, limits
-from node.features.analytics.analytics_queries import ListAnalyticsWorkflows, Params, Select
-from node.features.analytics.api_helpers import GAP, tables_of
+from node.features.analytics.analytics_queries import ListAnalyticsWorkflows, Params, Select, WorkflowExtent
+from node.features.analytics.api_helpers import tables_of
 from node.features.analytics.exchange import api as exchange
 from node.features.analytics.exchange.api import delete_log, export, get_file, get_files, get_logs, put_log  # noqa: F401
 from node.features.analytics.insights import api as insights
@@ -48,6 +49,7 @@ from node.features.analytics.saved_queries.api import (  # noqa: F401
 from node.features.analytics.schema import TABLES
 from node.features.analytics.slos import api as goals
 from node.features.analytics.slos.api import delete_slo, get_slo, list_slos, put_slo  # noqa: F401
+from node.json_fields import Flattened
 
 TAG: Final = api_helpers.TAG
 TAG_ABOUT: Final = "Executions that have ended, as tables: SQL, where time goes, paths, goals, export."
@@ -63,6 +65,13 @@ class SqlBody(Struct, frozen=True, forbid_unknown_fields=True):
     sql: Annotated[str, Meta(max_length=limits.query_chars_max)]
     all_tenants: bool = False
     params: Annotated[Params, Meta(max_length=limits.params_max)] = {}
+
+
+class AnalyticsWorkflows(Struct, frozen=True):
+    """The workflows and imported logs that have rows in the tables."""
+
+    workflows: list[WorkflowExtent]
+    freshness: Flattened[Freshness]
 
 
 @Route(
@@ -109,24 +118,14 @@ async def get_tables(call: Call) -> AnyReply:
     "GET /v1/analytics/workflows",
     "getAnalyticsWorkflows",
     Permission.READ,
-    {200: "AnalyticsWorkflows"},
     problems=ANALYTICS_PROBLEMS,
     resource="Some",
 )
-async def get_workflows(call: Call) -> AnyReply:
+async def get_workflows(call: Call) -> AnalyticsWorkflows:
     """List the workflows and imported logs in the tables, up to the 1,000 with the most executions."""
     call.query()
     found = await query_analytics(call, ListAnalyticsWorkflows())
-    workflows = [
-        {
-            "workflow": w.workflow,
-            "executions": w.executions,
-            "since": time_text(w.since),
-            "until": time_text(w.until),
-        }
-        for w in found.value
-    ]
-    return Reply(as_json({"workflows": workflows, **freshness_object(found.freshness)}))
+    return AnalyticsWorkflows(found.value, found.freshness)
 
 
 @Route(
@@ -176,7 +175,6 @@ SCHEMAS: Final[dict[str, Json]] = {
     **goals.SCHEMAS,
     **insights.SCHEMAS,
     **saved.SCHEMAS,
-    "AnalyticsGap": GAP,
     "AnalyticsWithheld": object_of({"workflow": TEXT, "name": TEXT, "executions": COUNT, "text": TEXT}),
     "SqlAnswer": object_of(
         {
@@ -200,12 +198,6 @@ SCHEMAS: Final[dict[str, Json]] = {
                     "columns": _list_of({"name": TEXT, "type": TEXT, "about": TEXT}),
                 }
             )
-        }
-    ),
-    "AnalyticsWorkflows": object_of(
-        {
-            "workflows": _list_of({"workflow": TEXT, "executions": COUNT, "since": TIME, "until": TIME}),
-            **FRESHNESS_PROPERTIES,
         }
     ),
     "AnalyticsStatus": object_of(

@@ -6,7 +6,7 @@ import math
 import time
 from typing import Final
 
-from node.api.openapi.schema import TEXT, TIME, object_of, query
+from node.api.openapi.schema import TEXT, query
 from node.api.responses.problems import invalid_query
 from node.api.server import Call, QueryParameters
 from node.api.shared.times import parse_time_parameter
@@ -24,7 +24,6 @@ PERIOD_PARAMETERS: Final = (
     query("since", TEXT, "Or from this time on: `2026-11-01`, `2026-11-01T08:00+01:00`; UTC unless it says."),
     query("until", TEXT, "And before this one; now without."),
 )
-GAP: Final = object_of({"since": TIME, "until": TIME, "why": TEXT, "text": TEXT})
 
 
 def tables_of(call: Call) -> AnalyticsQueryRouter:
