@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import sys
 from contextlib import closing
 from pathlib import Path
+from urllib.error import HTTPError
 
 import pytest
 
 from node.features import features
+from tests.features.test_extensions import CHILD
 from tests.seeds import some
 from tests.support.nodes.cluster_process import Cluster
 from tests.support.nodes.node_process import ROOT, NodeProcess
@@ -49,9 +52,23 @@ def run(tree: Path, *arguments: str) -> str:
     return done.stdout
 
 
+def add_the_documented_extension(tree: Path) -> None:
+    """Follow the section "Extend the core" of CONTRIBUTING.md."""
+    [(path, code)] = re.findall(
+        r'```python title="(.*?extension.py)"\n(.*?)```', (ROOT / "CONTRIBUTING.md").read_text(), re.S
+    )
+    (tree / path).write_text(code)
+    listing = tree / "node/features/__init__.py"
+    text = listing.read_text()
+    listing.unlink()  # Both are links into the real tree.
+    (listing.parent / "__pycache__").unlink(missing_ok=True)
+    listing.write_text(f'{text}\nEXTENSION_ORDER += ("notes",)\n')
+
+
 def test_a_folder_is_a_feature(tmp_path: Path):
     tree = copy_of_the_tree(tmp_path / "tree")
     shutil.copytree(EXAMPLE_FEATURE / "notes", tree / "node" / "features" / "notes")
+    add_the_documented_extension(tree)
     commands = tree / "cli/notes/commands"
     commands.mkdir(parents=True)
     for package in (commands.parent, commands):
@@ -83,6 +100,15 @@ def test_a_folder_is_a_feature(tmp_path: Path):
             each for each in first.request("GET", "/v1/audit")["records"] if each["action"] == "putNote"
         ]
         assert record["target"] == "door"
+        first.request("POST", "/v1/workflows", {"id": "child", "workflow": CHILD})
+        assert (
+            second.request("POST", "/v1/executions?wait=30", {"workflow_id": "child"})["status"]
+            == "completed"
+        )
+        first.request("PUT", "/v1/notes/freeze-child", {"text": "stocktaking"})
+        with pytest.raises(HTTPError) as refused:
+            second.request("POST", "/v1/executions", {"workflow_id": "child"})
+        assert (refused.value.code, b"child is frozen" in refused.value.read()) == (409, True)
         backup = tmp_path / "backup"
         run(tree, "cli.main", "backup", str(backup), "--node", first.address)
         first.stop()

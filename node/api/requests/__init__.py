@@ -1,6 +1,5 @@
 """Parsing and validation of API requests.
 
-Start with `bodies.py`, which decodes JSON bodies. `uploads.py` streams large bodies, and `canary_options.py` validates
-release options. `idempotency.py` and `privacy_headers.py` read headers. `short_ids.py` and `workflow_names.py` resolve
-path parameters.
+Start with `bodies.py`, which decodes JSON bodies. `uploads.py` streams large bodies. `idempotency.py` and
+`privacy_headers.py` read headers. `short_ids.py` and `workflow_names.py` resolve path parameters.
 """

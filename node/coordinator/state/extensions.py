@@ -9,7 +9,7 @@ the points that it needs in its `extension.py`, and the core calls every impleme
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 
 
@@ -48,6 +48,6 @@ class Extensions(dict[Any, Any]):
         [found] = self[point]
         return found
 
-    if TYPE_CHECKING:
+    if TYPE_CHECKING:  # mypy would reject an abstract class as a `type[E]`.
 
-        def __getitem__(self, point: type[E]) -> tuple[E, ...]: ...
+        def __getitem__(self, point: Callable[[], E]) -> tuple[E, ...]: ...

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 import msgspec
 
+from node.coordinator.state.extension_fields import missing_tables
 from node.coordinator.state.feature_levels import LEVEL, check_level_supported
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.schema import Schema
@@ -85,7 +86,15 @@ class LiveStore:
                 state.add_loaded(decode_execution(row))
         except (msgspec.DecodeError, KeyError, ValueError) as error:
             raise StoreDamaged(f"{self._path} holds what this version cannot read: {error}") from error
+        if missing := missing_tables(state):
+            raise self._missing_feature_error(missing[0])
         return state, index, term
+
+    def _missing_feature_error(self, table: str) -> StoreDamaged:
+        return StoreDamaged(
+            f"{self._path} needs the feature with the table {table!r}, which this node does not have: "
+            "start the version that wrote the data, or a newer one"
+        )
 
     def _check_known(self) -> None:
         """Raise `StoreDamaged` if an unknown table has rows, because snapshots would omit them."""
@@ -94,7 +103,7 @@ class LiveStore:
         for (name,) in names:
             query = f"SELECT 1 FROM {name} LIMIT 1"  # noqa: S608 - a name of this file
             if name not in self._stored and self._connection.execute(query).fetchone():
-                raise StoreDamaged(f"{self._path} has rows of {name!r}, which this version does not know")
+                raise self._missing_feature_error(name)
 
     def write(self, job: FlushJob) -> None:
         """Write a flush job atomically. Raises `sqlite3.Error`."""

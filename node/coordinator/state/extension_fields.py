@@ -1,0 +1,28 @@
+"""Lists the stored fields of core rows that only an extension can interpret.
+
+Such a field can be in use while its feature's table is empty. A node without the feature must refuse the data, because
+an execution would otherwise wait forever, or replicas would diverge.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from node.coordinator.state.state import Gate, State, paused_attempts_of
+
+_IS_IN_USE: Final[Mapping[str, Callable[[State], bool]]] = {
+    "breakpoints": lambda state: any(any(paused_attempts_of(x)) for x in state.executions.values()),
+    "release_counts": lambda state: (
+        bool(state.workflows.releasing) or any(x.release for x in state.executions.values())
+    ),
+    "budgets": lambda state: any(x.gate == Gate.BUDGET for x in state.executions.values()),
+    "key_rows": lambda state: any(x.key_rows for x in state.executions.values()),
+}
+"""Whether a feature's fields are in use, by the name of its table."""
+
+
+def missing_tables(state: State) -> list[str]:
+    """Return the tables of the features that the state needs, and that this node does not have."""
+    known = {table.name for table in state.tables}
+    return [name for name, is_in_use in _IS_IN_USE.items() if name not in known and is_in_use(state)]
