@@ -10,8 +10,8 @@ from statistics import fmean, median
 from typing import Final, NamedTuple
 
 from benchmarks.optimizer.public_data import Case
-from node.coordinator.prediction.remaining_time import OpenStep, RemainingTime, time_left
 from node.coordinator.prediction.run_sample import FinishedRun, TimedStepVisit, sample_runs
+from node.features.optimizer.estimates.remaining_time import OpenStep, RemainingTime, time_left
 
 DAY_S: Final = 86_400.0
 _HISTORY_SHARE: Final = 1 / 3

@@ -120,7 +120,6 @@ class Coordinator:
             packages=lambda: self.replica.state.packages.catalog,
         )
         self.authorizer = Authorizer(lambda: self.replica.state, self.clock, self.cluster_clock)
-        self.leader.eta.has_rules = self.authorizer.has_rules_or_grants
         self.deferred_starts = DeferredStarts(
             lambda: self.replica.state,
             self.authorizer,

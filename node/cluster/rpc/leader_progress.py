@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from node.cluster.rpc import wire
 from node.coordinator.coordinator import Coordinator
-from node.coordinator.leader.reads.eta import EtaRange
+from node.coordinator.leader.reads.eta_source import EtaRange
 from node.coordinator.state.state import AttemptKey
 from node.errors import NotLeader
 

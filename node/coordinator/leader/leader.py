@@ -16,7 +16,7 @@ The main components are:
 - workers/roster.py, workers/recovery.py: workers that join or leave, and attempts whose location is unknown
 - scheduling/hedging.py, scheduling/breaker_controller.py: slow attempts and failing destinations
 - scheduling/region_placement.py: regions
-- reads/eta.py: predicted end times
+- reads/duration_cache.py: historical durations of steps
 """
 
 from __future__ import annotations
@@ -34,7 +34,8 @@ from node.coordinator.leader.admission.controller import AdmissionController
 from node.coordinator.leader.admission.waiting_clients import WaitingClients
 from node.coordinator.leader.leadership import Leadership
 from node.coordinator.leader.proposer import ProposalLog, Proposer
-from node.coordinator.leader.reads.eta import EtaEstimator
+from node.coordinator.leader.reads.duration_cache import DurationCache
+from node.coordinator.leader.reads.eta_source import EtaSource
 from node.coordinator.leader.scheduling.breaker_controller import BreakerController
 from node.coordinator.leader.scheduling.dispatcher import Dispatcher
 from node.coordinator.leader.scheduling.hedging import HedgeController
@@ -52,7 +53,7 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.apply import outstanding
 from node.coordinator.settings import Settings
 from node.coordinator.state.cluster.members import MembershipTables
-from node.coordinator.state.effects import Effects
+from node.coordinator.state.effects import Effects, ReadyAttempt
 from node.coordinator.state.executions.enum_constants import STAGE_ACTIVE
 from node.coordinator.state.state import State
 from node.coordinator.state.timers import TimerSet
@@ -112,7 +113,8 @@ class Leader:
             breakers=self.breakers,
         )
         self.pool_demand = PoolDemandTracker(replica, self.scheduler, self.dispatcher, self.demand)
-        self.eta = EtaEstimator(self)
+        self.eta = EtaSource()
+        self.durations = DurationCache(cluster_clock.now)
         self.hedging = HedgeController(
             replica=replica,
             settings=settings,
@@ -121,10 +123,10 @@ class Leader:
             scheduler=self.scheduler,
             dispatcher=self.dispatcher,
             breakers=self.breakers,
-            eta=self.eta,
+            durations=self.durations,
         )
         self.dispatcher.on_hedgeable = self.hedging.on_dispatched
-        self.eta.durations.on_put = self.hedging.on_durations_fetched
+        self.durations.on_put = self.hedging.on_durations_fetched
         self.timers = TimerService(
             clock, cluster_clock, self.proposer.submit, per_tick_max=settings.timers_per_tick_max
         )
@@ -251,6 +253,16 @@ class Leader:
     def loop_time(self) -> float:
         """The event loop's current time, as used in `Worker.dispatched`."""
         return self._loop.time()
+
+    def ran_s(self, ready: ReadyAttempt) -> float:
+        """Return an upper bound of the run time. If a previous leader dispatched it, count from when it
+        became ready.
+        """
+        attempt = ready.attempt
+        key = (ready.execution.id, attempt.segment, ready.scope.path, attempt.number)
+        worker = self.scheduler.worker_of(key)
+        handed = worker.dispatched.get(key) if worker is not None else None
+        return self.loop_time - handed[0] if handed is not None else self.cluster_time - attempt.since
 
     def follow(self) -> None:
         """Stop leading: discard the in-memory state, and notify waiting clients."""

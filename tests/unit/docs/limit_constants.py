@@ -260,7 +260,7 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
             "predicting.visits_max": "Total steps of all executions in a workflow's sample",
             "predicting.sampled_steps_max": "Most time-consuming steps of a workflow that its sample tracks",
         },
-        "node.coordinator.prediction.remaining_time": {
+        "node.features.optimizer.estimates.remaining_time": {
             "predicting.open_steps_max": "Unfinished steps of an execution that are used for its ETA"
         },
     },
@@ -270,7 +270,7 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
             "usual_bytes_max": "Size of the cached durations; the least recently used are evicted",
             "usual_wanted_max": "Workflow versions that wait for their durations to be computed",
         },
-        "node.coordinator.leader.reads.eta": {
+        "node.features.optimizer.estimates.eta": {
             "expectations_per_s_max": "ETAs that the leader computes per second",
             "expectations_at_once_max": "Burst of ETAs that the leader computes; further responses have no ETA",
             "expected_tasks_max": "Running tasks on a draining node; with more, the drain has no ETA",

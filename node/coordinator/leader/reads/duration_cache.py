@@ -14,8 +14,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from msgspec import Struct, field
 
 from node.coordinator.engine import is_test_run
+from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.prediction.run_sample import RunSample
-from node.coordinator.prediction.step_stats import StepStatistics
+from node.coordinator.prediction.step_stats import DurationQuantiles, StepStatistics
+from node.coordinator.state.effects import ReadyAttempt
+from node.worker.runtime.usage import task_input_size
 
 if TYPE_CHECKING:
     from node.coordinator.state.state import Execution
@@ -85,6 +88,11 @@ def duration_key_of(x: Execution) -> DurationKey | None:
     return DurationKey(x.tenant, x.workflow_id, x.workflow_version, x.plan)
 
 
+def input_size_of(ready: ReadyAttempt) -> int:
+    """Return the size of the attempt's input, in bytes."""
+    return task_input_size(task_for(ready, None))
+
+
 class DurationCache:
     """Holds the fetched durations and the pending fetch requests. Its entries stay valid across leadership changes."""
 
@@ -111,6 +119,18 @@ class DurationCache:
             self._requested[subject] = max(use, self._requested.get(subject, use))
             self._has_requests.set()
         return None if entry is None else entry.usual
+
+    def times_of(
+        self, ready: ReadyAttempt, *, fetch: bool = True, by_size: bool = True
+    ) -> DurationQuantiles | None:
+        """Return the step's past run times, for inputs of a similar size if possible. Other steps are never used."""
+        usual = self.get(ready.execution, DurationDetail.STEPS, fetch=fetch)
+        if usual is None:
+            return None
+        step = ready.program.last_steps[ready.attempt.segment]
+        return usual.tasks.times(
+            step, "", input_size_of(ready) if by_size and step in usual.tasks.by_size else None
+        )
 
     async def next_requests(self, count_max: int) -> dict[DurationKey, DurationDetail]:
         """Wait for fetch requests, and return the oldest one together with others of its tenant.

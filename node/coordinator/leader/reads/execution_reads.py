@@ -18,7 +18,7 @@ from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionPage, Exe
 from node.coordinator.leader.command_log import CommandLog
 from node.coordinator.leader.leadership import Leadership
 from node.coordinator.leader.pending_call import PendingCall
-from node.coordinator.leader.reads.eta import FETCH_AGE_MIN_S
+from node.coordinator.leader.reads.eta_source import FETCH_AGE_MIN_S
 from node.coordinator.leader.reads.history_transfer import HistoryTransfer
 from node.coordinator.leader.reads.result_waiters import ResultWaiters
 from node.coordinator.leader.reads.views import (

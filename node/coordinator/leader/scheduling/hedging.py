@@ -6,7 +6,7 @@ stopped once the first report is committed. If one worker fails or is lost, the 
 
 Nothing here is replicated. A new leader learns of hedged attempts from the workers, keeps one copy, and stops the
 other. Until it has measured enough attempts, it uses the p95 from the history (see
-node/coordinator/leader/reads/eta.py).
+`DurationCache`).
 """
 
 from __future__ import annotations
@@ -20,8 +20,12 @@ from typing import Final
 from node.coordinator.clock import ClusterClock
 from node.coordinator.leader.leadership import Leadership
 from node.coordinator.leader.proposer import CommitReceipt
-from node.coordinator.leader.reads.duration_cache import CachedDurations, DurationKey, duration_key_of
-from node.coordinator.leader.reads.eta import EtaEstimator
+from node.coordinator.leader.reads.duration_cache import (
+    CachedDurations,
+    DurationCache,
+    DurationKey,
+    duration_key_of,
+)
 from node.coordinator.leader.scheduling.breaker_controller import BreakerController
 from node.coordinator.leader.scheduling.dispatcher import Dispatcher
 from node.coordinator.leader.scheduling.scheduler import Scheduler, is_current, key_of
@@ -77,7 +81,7 @@ class HedgeController:
         scheduler: Scheduler,
         dispatcher: Dispatcher,
         breakers: BreakerController,
-        eta: EtaEstimator,
+        durations: DurationCache,
     ) -> None:
         self._replica = replica
         self._settings = settings
@@ -86,7 +90,7 @@ class HedgeController:
         self._scheduler = scheduler
         self._dispatcher = dispatcher
         self._breakers = breakers
-        self._eta = eta
+        self._duration_cache = durations
         self._loop = asyncio.get_running_loop()
         self._steps: dict[tuple[bytes, int], RecentDurations] = {}
         self.dispatched_at: dict[AttemptKey, float] = {}
@@ -134,7 +138,7 @@ class HedgeController:
         sample_min = self._settings.hedge_sample_min
         p95_s = self._durations(ready).p95_s(sample_min)
         if p95_s is None:
-            times = self._eta.times_of(ready, fetch=fetch, by_size=False)
+            times = self._duration_cache.times_of(ready, fetch=fetch, by_size=False)
             if times is None or times.count < sample_min:
                 self._untimed[key] = ready
                 return

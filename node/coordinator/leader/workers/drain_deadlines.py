@@ -9,7 +9,7 @@
 The loss is committed before another node gets the next attempt, so a late result of the first attempt is fenced.
 
 Nothing here is durable. A new leader gets the deadline from the state or from the node's report, and step durations
-from the history (see node/coordinator/leader/reads/eta.py).
+from the history (see `DurationCache`).
 """
 
 from __future__ import annotations
@@ -103,9 +103,7 @@ class DrainDeadlines:
             for key, ready in movable.items()
             if not _writes(ready)
             and (now - recall.first_at[key] >= RECALL_TIMEOUT_S or left_s <= HANDOVER_MARGIN_S)
-            and not ends_in_time(
-                usual_s=self._usual_s(ready), ran_s=self._leader.eta.ran_s(ready), left_s=left_s
-            )
+            and not ends_in_time(usual_s=self._usual_s(ready), ran_s=self._leader.ran_s(ready), left_s=left_s)
         ]
         if late:
             receipt = CommitReceipt(lambda: self._give_up(worker.id, late))
@@ -155,7 +153,7 @@ class DrainDeadlines:
         cost_s = ready.program.costs_s[ready.attempt.segment]
         if cost_s != UNKNOWN_COST_S:
             return cost_s
-        times = self._leader.eta.times_of(ready)
+        times = self._leader.durations.times_of(ready)
         return None if times is None else times.quantile_s(0.9)
 
     def _hand_over(self, worker: Worker, keys: list[AttemptKey], reason: str, receipt: CommitReceipt) -> None:

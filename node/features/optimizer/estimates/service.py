@@ -20,7 +20,6 @@ from node.coordinator.leader.reads.duration_cache import (
     DurationKey,
     DurationStats,
 )
-from node.coordinator.leader.reads.eta import is_open_ended
 from node.coordinator.prediction.run_sample import runs_min, runs_read_max
 from node.coordinator.prediction.step_stats import attempts_min
 from node.coordinator.state.cost.usage import DAY_S, UsageKey, UsageRow
@@ -31,6 +30,7 @@ from node.features.optimizer.estimates.analytics_queries import (
     ReadTypicalDurations,
     TaskDescriptor,
 )
+from node.features.optimizer.estimates.eta import EtaEstimator, is_open_ended
 
 log = logging.getLogger(__name__)
 
@@ -104,7 +104,7 @@ def _outermost_loop(program: Program, segment: int) -> int:
 
 
 class DurationFetcher(BackgroundService):
-    """Fetches typical durations. It runs on every node that has the log, but has work only on the leader."""
+    """Fetches typical durations, and gives the leader its `EtaEstimator`. It has work only on the leader."""
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
@@ -118,12 +118,16 @@ class DurationFetcher(BackgroundService):
         self._run_query = run_query
         self._counts: Counter[str] = Counter()
         self._problem = ""
+        if coordinator is not None:
+            coordinator.leader.eta = EtaEstimator(
+                coordinator.leader, coordinator.authorizer.has_rules_or_grants
+            )
 
     async def run(self) -> None:
         """Serve the leader's requests for durations until cancelled."""
         if self._coordinator is None:
             return await super().run()
-        times = self._coordinator.leader.eta.durations
+        times = self._coordinator.leader.durations
         while True:
             took_s = await self.fetch(await times.next_requests(_BATCH_SIZE))
             await asyncio.sleep(min(took_s * _PAUSE_FACTOR, FRESH_S))
@@ -135,7 +139,7 @@ class DurationFetcher(BackgroundService):
         """
         coordinator = self._coordinator
         assert coordinator is not None, "only a leader wants any"
-        times, started_at = coordinator.leader.eta.durations, coordinator.cluster_clock.now()
+        times, started_at = coordinator.leader.durations, coordinator.cluster_clock.now()
         requests = {
             subject: each
             for subject, use in subjects.items()
@@ -168,7 +172,7 @@ class DurationFetcher(BackgroundService):
         """Return the metric values."""
         if self._coordinator is None:
             return {}
-        times = self._coordinator.leader.eta.durations
+        times = self._coordinator.leader.durations
         return {"usual_queries_total": self._counts["queries_total"], "usual_bytes": times.bytes}
 
     def _prepare_request(
@@ -178,7 +182,7 @@ class DurationFetcher(BackgroundService):
 
         This avoids starting a query process for no benefit.
         """
-        state, times = coordinator.state, coordinator.leader.eta.durations
+        state, times = coordinator.state, coordinator.leader.durations
         definition, cached = state.definitions.get(subject.plan), times.entries.get(subject)
         if definition is None or not definition.program.segments or not coordinator.is_leading:
             times.drop_request(subject)

@@ -26,7 +26,7 @@ from node.cluster.rpc.leader_progress import (
     etas_requested_max,
 )
 from node.coordinator.coordinator import Coordinator
-from node.coordinator.leader.reads.eta import EtaRange
+from node.coordinator.leader.reads.eta_source import EtaRange
 from node.coordinator.state.state import AttemptKey
 from node.errors import ThaiyyalError, Unavailable
 from node.features.regions.local_reads.topology import RegionTopology

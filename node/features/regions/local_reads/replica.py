@@ -16,7 +16,7 @@ from node.cluster.rpc.event_pages import event_pages
 from node.cluster.rpc.queries import Query, RequestType, group_by_method, request_decoder
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import TERMINAL, ExecutionView
-from node.coordinator.leader.reads.eta import FETCH_AGE_MIN_S
+from node.coordinator.leader.reads.eta_source import FETCH_AGE_MIN_S
 from node.coordinator.leader.reads.execution_reads import running_per_leader
 from node.coordinator.state.state import AttemptKey
 from node.errors import RequestInvalid, ThaiyyalError, Unavailable

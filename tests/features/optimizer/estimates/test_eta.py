@@ -11,7 +11,7 @@ import pytest
 from cli.ui.output import range_text
 from node.caller import Caller, acting_as
 from node.coordinator.engine import ExecutionView
-from node.coordinator.leader.reads import duration_cache, eta
+from node.coordinator.leader.reads import duration_cache
 from node.coordinator.leader.reads.duration_cache import (
     CachedDurations,
     DurationCache,
@@ -23,6 +23,7 @@ from node.coordinator.run import commands as c
 from node.errors import Unavailable
 from node.features.cost.budgets.running_executions import find_running_executions
 from node.features.executions.explanations.why import explain_execution
+from node.features.optimizer.estimates import eta
 from node.features.triggers.background import ScheduleService
 from node.language.messages import StepPolicy
 from tests.features.optimizer.estimates.rig import evenly, timed
@@ -95,7 +96,7 @@ async def test_waits_and_early_reads_cause_no_query_and_an_eta_error_fails_no_re
         young = await t.start("order", 8, 2)
         assert await t.left(young) is None
         await asyncio.sleep(1)
-        monkeypatch.setattr(eta, "task_input_size", None)
+        monkeypatch.setattr(duration_cache, "task_input_size", None)
         assert await t.left(young) is None
         assert (await explain_execution(t.leader, young)).reasons[0].code == "running"
         assert t.cluster.remote.empty_at("v1", None) is None

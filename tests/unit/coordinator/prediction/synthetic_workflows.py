@@ -5,8 +5,8 @@ import random
 from collections.abc import Callable
 from typing import NamedTuple
 
-from node.coordinator.prediction.remaining_time import OpenStep, time_left
 from node.coordinator.prediction.run_sample import FinishedRun, TimedStepVisit, sample_runs
+from node.features.optimizer.estimates.remaining_time import OpenStep, time_left
 
 DAY_S = 86_400.0
 AT_ONCE = 4

@@ -7,8 +7,8 @@ import random
 import msgspec
 import pytest
 
-from node.coordinator.prediction.remaining_time import OpenStep, time_left
 from node.coordinator.prediction.run_sample import FinishedRun, RunSample, TimedStepVisit, sample_runs
+from node.features.optimizer.estimates.remaining_time import OpenStep, time_left
 from tests.unit.coordinator.prediction import synthetic_workflows
 from tests.unit.coordinator.prediction.synthetic_workflows import DAY_S, ended, in_sequence
 

@@ -1,8 +1,7 @@
 """Estimates when running executions and tasks will end, from their historical durations.
 
-Every range is an 80% prediction interval in cluster time. Reads of an execution, schedules and budgets use
-`EtaEstimator.end_of`. Drains and hedging use `times_of`. Neither blocks, and both return None if there is too little
-data. Starting and running an execution needs no estimate.
+Every range is an 80% prediction interval in cluster time. No estimate blocks, and each is None if there is too little
+data.
 """
 
 from __future__ import annotations
@@ -12,9 +11,12 @@ import math
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
-from node.coordinator.leader.reads.duration_cache import DurationCache, DurationDetail, DurationStats
-from node.coordinator.leader.workers.task_builder import task_for
-from node.coordinator.prediction.remaining_time import OpenStep, open_steps_max, time_left
+from node.coordinator.leader.reads.duration_cache import (
+    DurationDetail,
+    DurationStats,
+    input_size_of,
+)
+from node.coordinator.leader.reads.eta_source import FETCH_AGE_MIN_S, EtaRange, EtaSource
 from node.coordinator.prediction.run_sample import runs_min
 from node.coordinator.prediction.step_stats import DurationQuantiles
 from node.coordinator.state.effects import ReadyAttempt
@@ -30,7 +32,7 @@ from node.coordinator.state.state import (
     State,
     scopes_of,
 )
-from node.worker.runtime.usage import task_input_size
+from node.features.optimizer.estimates.remaining_time import OpenStep, open_steps_max, time_left
 
 if TYPE_CHECKING:
     from node.coordinator.leader.leader import Leader
@@ -39,11 +41,6 @@ log = logging.getLogger(__name__)
 
 _T = TypeVar("_T")
 
-EtaRange = tuple[float, float]
-"""The earliest and the latest expected time."""
-
-FETCH_AGE_MIN_S: Final = 0.5
-"""Statistics are not fetched for anything younger than this, because it may end before they arrive."""
 expectations_per_s_max: Final = 20
 expectations_at_once_max: Final = 30
 """The burst limit for computing ETAs, which take 2 to 6 ms each. Further responses have no ETA."""
@@ -71,30 +68,24 @@ class _CachedEta(NamedTuple):
     end: EtaRange | None
 
 
-class EtaEstimator:
+class EtaEstimator(EtaSource):
     """Computes, caches and rate-limits the leader's ETAs."""
 
-    def __init__(self, leader: Leader) -> None:
+    def __init__(self, leader: Leader, has_rules: Callable[[str], bool]) -> None:
+        """Create the estimator. If a tenant `has_rules` for access, one workflow never gets the durations of others."""
+        self._has_rules = has_rules
         self._leader = leader
-        self.durations = DurationCache(lambda: leader.cluster_time)
+        self._durations = leader.durations
         self._cache: dict[str, _CachedEta] = {}
         self._tokens = float(expectations_at_once_max)
         self._refilled_at = 0.0
-        self.has_rules = _has_no_rules
-        """Returns whether a tenant has access rules. If so, one workflow's readers do not get the durations
-        of others.
-        """
 
     def end_of(self, x: Execution, wall: float) -> EtaRange | None:
-        """Return the execution's ETA. `wall` is the current wall-clock time.
-
-        Returns None if the ETA is unknown, or if the execution has ended, is ending, or is blocked until someone acts.
-        """
         leader = self._leader
         if x.status or not leader.is_leading or _is_stopped(x):
             return None
         now, state = leader.cluster_time, leader.state
-        usual = self.durations.get(x, fetch=now - x.created_at >= FETCH_AGE_MIN_S)
+        usual = self._durations.get(x, fetch=now - x.created_at >= FETCH_AGE_MIN_S)
         if usual is None or usual.executions < runs_min:
             return None
 
@@ -105,26 +96,9 @@ class EtaEstimator:
         fingerprint = x.number, len(x.journal), len(state.paused_queues)
         return self._cached_or_compute(x.id, fingerprint, compute, age_s=now - x.created_at)
 
-    def times_of(
-        self, ready: ReadyAttempt, *, fetch: bool = True, by_size: bool = True
-    ) -> DurationQuantiles | None:
-        """Return the step's past run times, for inputs of a similar size if possible. Other steps are never used."""
-        usual = self.durations.get(ready.execution, DurationDetail.STEPS, fetch=fetch)
-        if usual is None:
-            return None
-        step = ready.program.last_steps[ready.attempt.segment]
-        return usual.tasks.times(
-            step, "", _size_of(ready) if by_size and step in usual.tasks.by_size else None
-        )
-
     def longer_than(
         self, x: Execution, scope: Scope, attempt: Attempt
     ) -> tuple[float, DurationQuantiles] | None:
-        """Return the share of past attempts that ended sooner than this one, and the durations it was compared with.
-
-        The attempt is running, or waits for a signal or a child. The durations may be those of its step type, and must
-        then be presented as such.
-        """
         return _or_none(lambda: self._longer_than(x, scope, attempt))
 
     def _longer_than(
@@ -134,30 +108,32 @@ class EtaEstimator:
         program = leader.state.definitions[x.plan].program
         ready = ReadyAttempt(x, scope, attempt, attempt.number, program)
         runs = attempt.stage in _TO_RUN
-        open_s = self.ran_s(ready) if runs else leader.cluster_time - attempt.since
+        open_s = self._leader.ran_s(ready) if runs else leader.cluster_time - attempt.since
         usual = (
             None
             if open_s < FETCH_AGE_MIN_S
-            else self.durations.get(x, DurationDetail.TYPES if runs else DurationDetail.RUNS)
+            else self._durations.get(x, DurationDetail.TYPES if runs else DurationDetail.RUNS)
         )
         if usual is None:
             return None
         step, type = program.last_steps[attempt.segment], program.last_types[attempt.segment]
-        times = self.times_of(ready) if runs else usual.waits.times(step)
+        times = self._durations.times_of(ready) if runs else usual.waits.times(step)
         if times is None and runs and len(program.segments[attempt.segment].steps) == 1:
             times = usual.tasks.times(step, type)
-            if times is None and not self.has_rules(x.tenant):
+            if times is None and not self._has_rules(x.tenant):
                 times = usual.types.times(step, type)
         return None if times is None else (times.longer_than(open_s), times)
 
     def empty_at(self, worker_id: str, *, by: float | None = None) -> EtaRange | None:
-        """Return when the worker's last task is expected to end. `by` is the time at which the worker is removed."""
         worker = self._leader.scheduler.workers.get(worker_id)
         if worker is None or len(worker.running) > expected_tasks_max:
             return None
 
         def compute() -> EtaRange | None:
-            tasks = [(self.times_of(ready), self.ran_s(ready)) for ready in worker.running.values()]
+            tasks = [
+                (self._durations.times_of(ready), self._leader.ran_s(ready))
+                for ready in worker.running.values()
+            ]
             known = [(times, ran_s) for times, ran_s in tasks if times is not None]
             left = time_until_all_end(known) if known and len(known) == len(tasks) else None
             now = self._leader.cluster_time
@@ -165,18 +141,8 @@ class EtaEstimator:
             return None if left is None else (min(now + left[0], limit), min(now + left[1], limit))
 
         return self._cached_or_compute(
-            f"worker {worker_id}", (len(worker.running), by, self.durations.bytes), compute, age_s=0.0
+            f"worker {worker_id}", (len(worker.running), by, self._durations.bytes), compute, age_s=0.0
         )
-
-    def ran_s(self, ready: ReadyAttempt) -> float:
-        """Return an upper bound of the run time. If a previous leader dispatched it, count from when it
-        became ready.
-        """
-        leader, attempt = self._leader, ready.attempt
-        key = (ready.execution.id, attempt.segment, ready.scope.path, attempt.number)
-        worker = leader.scheduler.worker_of(key)
-        handed = worker.dispatched.get(key) if worker is not None else None
-        return leader.loop_time - handed[0] if handed is not None else leader.cluster_time - attempt.since
 
     def _cached_or_compute(
         self, key: str, fingerprint: object, compute: Callable[[], EtaRange | None], *, age_s: float
@@ -314,18 +280,10 @@ def _open_step(x: Execution, program: Program, attempt: Attempt, for_s: float) -
     if loop is not None and not is_open_ended(program, attempt.segment):
         return OpenStep(step, for_s, len(loop.items), loop.done, loop.max_concurrency or len(loop.items))
     if attempt.stage in _TO_RUN and attempt.resume is None and program.segments[attempt.segment].body is None:
-        return OpenStep(step, for_s, _size_of(ReadyAttempt(x, x, attempt, attempt.number, program)))
+        return OpenStep(step, for_s, input_size_of(ReadyAttempt(x, x, attempt, attempt.number, program)))
     return OpenStep(step, for_s)
 
 
 def is_open_ended(program: Program, segment: int) -> bool:
     """Return whether the segment is a loop whose number of iterations is not known in advance."""
     return program.plan.step_types[program.segments[segment].steps[0]] == "while_loop"
-
-
-def _size_of(ready: ReadyAttempt) -> int:
-    return task_input_size(task_for(ready, None))
-
-
-def _has_no_rules(tenant: str) -> bool:
-    return False

@@ -19,10 +19,10 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct
 
-from node.coordinator.prediction.loop_pace import PastLoop, items_needed_for_pace, remaining_by_pace
 from node.coordinator.prediction.quantiles import effective_sample_size, quantiles
 from node.coordinator.prediction.run_sample import PackedVisit, RunSample, runs_min
 from node.coordinator.prediction.step_stats import size_class
+from node.features.optimizer.estimates.loop_pace import PastLoop, items_needed_for_pace, remaining_by_pace
 
 similar_runs_min: Final = 9
 """Minimum number of comparable executions. With fewer, even their full range is not an 80% interval."""
