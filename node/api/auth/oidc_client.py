@@ -21,7 +21,7 @@ import secrets
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Mapping
 from itertools import product
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Annotated, Any, Final, NamedTuple, Protocol
 from urllib.parse import quote_plus, urlencode
 
 import msgspec
@@ -54,6 +54,7 @@ from node.api.auth.oidc_errors import OAuthError, client_refusal, grant_refusal,
 from node.api.auth.settings import AccessSettings
 from node.api.responses.problems import ApiError, invalid_value
 from node.errors import Forbidden, Overloaded, Unavailable
+from node.json_fields import Doc, Seconds, schema_name
 
 log = logging.getLogger(__name__)
 
@@ -97,21 +98,23 @@ class IssuerTransport(Protocol):
         ...
 
 
+@schema_name("DeviceLogin")
 class DeviceCode(Struct, frozen=True):
     """The code that the user enters in a browser, and the device code that the CLI polls with."""
 
-    device_code: str
-    user_code: str
+    device_code: Annotated[str, Doc("For `POST /v1/login/device:finish`; nobody else may see it.")]
+    user_code: Annotated[str, Doc("What somebody enters at `address`.")]
     address: str
-    address_with_code: str | None
-    expires_in_s: float
-    interval_s: float
+    address_with_code: Annotated[str | None, Doc("The same, with the code filled in.")]
+    expires_in_s: Seconds
+    interval_s: Annotated[Seconds, Doc("Between two questions whether it was entered.")]
 
 
+@schema_name("LoginWaits")
 class DeviceLoginPending(Struct, frozen=True):
     """A device login whose code has not been entered yet. `slow_down` adds 5 s to the polling interval."""
 
-    slow_down: bool
+    slow_down: Annotated[bool, Doc("Ask 5 s later than before from now on.")]
 
 
 class OidcLogin(Struct, frozen=True):

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.api.shared.approvals import approval_object
+from node.api.responses.json_types import render
 from node.api.shared.queries import GetApproval, SendSignal, SendSignalToStep
 from node.caller import Caller, acting_as
 from node.coordinator.operations import ForkOperation, SkipOperation, TerminateOperation
@@ -15,7 +15,8 @@ from node.coordinator.run.approvals.approval_requests import closed_max
 from node.coordinator.state.invariants import check_invariants
 from node.errors import Conflict, NotFound, RequestInvalid
 from node.features.approvals.change_requests.pending_approvals import pending_approvals_for
-from node.features.approvals.change_requests.render import pending_approval_object
+from node.features.approvals.change_requests.render import WaitingApproval
+from node.features.approvals.conversations.responses import ApprovalResponse
 from node.features.executions.control.queries import operate
 from node.language import codec
 from node.language.values import from_json
@@ -39,12 +40,12 @@ async def get_approval(
 ) -> dict[str, Any]:
     check_invariants(it.engine.state)
     with acting_as(who):
-        return approval_object(await GetApproval(id, step, path).execute(it.engine))
+        return render(ApprovalResponse.of(await GetApproval(id, step, path).execute(it.engine)))
 
 
 async def list_approvals(it: LanguageV2Rig, who: Caller) -> list[dict[str, Any]]:
     with acting_as(who):
-        return [pending_approval_object(view) for view in await pending_approvals_for(it.engine, who, 200)]
+        return [render(WaitingApproval.of(view)) for view in await pending_approvals_for(it.engine, who, 200)]
 
 
 async def send_decision(

@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from contextlib import suppress
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, Literal, Self
 
 from msgspec import Meta, Struct
 
-from node.api.openapi.schema import COUNT, TEXT, TEXT_OR_NULL, TIME, Json, object_of, query, ref
-from node.api.responses.render import time_text
+from node.api.responses.json_types import render
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.evaluator import AuthorizationDecision
 from node.authorization.permissions import Permission
 from node.authorization.policies import PoliciesInvalid, parse_policies, rules_bytes_max
-from node.authorization.step_evaluator import StepPolicyEvaluator
-from node.authorization.step_schema import STEP_RESOURCE_TYPES
+from node.authorization.step_evaluator import StepAction, StepPolicyEvaluator
 from node.errors import Conflict, Problem, RequestInvalid, Unavailable
 from node.feature_levels import EGRESS_LOG_LEVEL, UNANNOUNCED_LEVEL
 from node.features.access.egress_log.background import EgressLogRecorder
@@ -29,11 +28,12 @@ from node.features.access.egress_log.report import (
     merge_entries,
     suggest_policies,
 )
+from node.json_fields import Count, Doc, NullIfEmpty, Schema, Timestamp, from_fields, schema_name
 
 TAG: Final = "access"
 
 _DAY_S: Final = 86400.0
-_FLAG: Final = {"enum": ["0", "1"]}
+_NodeCount = Annotated[Count, Doc("Of those that take steps.")]
 
 
 class ReachPlanBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -43,53 +43,122 @@ class ReachPlanBody(Struct, frozen=True, forbid_unknown_fields=True):
     days: Annotated[float, Meta(gt=0, le=366)] = 30.0
 
 
+class StepAccess(Struct, frozen=True):
+    """The attempts of one step to access one resource."""
+
+    workflow: str
+    step: Annotated[NullIfEmpty[str], Doc("null: steps for which there was no room.")]
+    action: StepAction
+    thing: Annotated[NullIfEmpty[str], Doc("null: things for which there was no room.")]
+    refused: bool
+    rules: Annotated[Sequence[str], Doc("Those that decide; none: no rule speaks of it.")]
+    first_at: Timestamp
+    last_at: Timestamp
+    count: Annotated[Count, Doc("Attempts since `first_at`, roughly.")]
+    execution_id: Annotated[str, Doc("The last one.")]
+
+    @classmethod
+    def of(cls, use: EgressLogEntry, **more: Any) -> Self:
+        return from_fields(
+            cls,
+            use.row,
+            workflow=use.workflow,
+            step=use.step,
+            action=use.action,
+            refused=use.is_refused,
+            **more,
+        )
+
+
+@schema_name("StepUse")
+class LoggedAccess(StepAccess, frozen=True):
+    """An access, with the decision of the current policies."""
+
+    now: Annotated[Literal["yes", "no"] | None, Doc("By the rules in force; null: not known.")]
+    text: Annotated[str | None, Doc("A refusal in words.")]
+
+
+class ChangedAccess(StepAccess, frozen=True):
+    """An access that the proposed policies decide differently."""
+
+    after: Literal["yes", "no"]
+
+
+@schema_name("Reach")
+class EgressReport(Struct, frozen=True):
+    """The egress log of a tenant, with suggested policies."""
+
+    since: Timestamp
+    tenant: str
+    uses: list[LoggedAccess]
+    text: Annotated[str, Doc("Rules that permit what was used; refusals as comments.")]
+    behind_walls: Annotated[bool, Doc("The tenant's Python steps are.")]
+    tenants_behind_walls: Annotated[
+        Sequence[str], Doc("Other tenants only for those who may read the cluster; `*`: all.")
+    ]
+    nodes_with_walls: _NodeCount
+
+
+class SandboxChange(Struct, frozen=True):
+    """The sandbox requirement under the current and the proposed policies."""
+
+    before: bool
+    after: bool
+
+
+@schema_name("ReachPlan")
+class EgressPlan(Struct, frozen=True):
+    """The effect of proposed policies on the recorded accesses."""
+
+    since: Timestamp
+    changes: list[ChangedAccess]
+    unjudged: Annotated[Count, Doc("Uses that are not kept by their whole names.")]
+    behind_walls: SandboxChange
+    nodes_with_walls: _NodeCount
+
+
 @Route(
     "GET /v1/access/reach",
     "getReach",
     Permission.READ,
-    {200: "Reach"},
-    parameters=(
-        query("workflow", {"type": "string", "maxLength": 200}, "Only of this one; `inline`: sent along."),
-        query(
-            "since_s",
-            {"type": "number", "minimum": 1, "maximum": 31_622_400},
-            "So far back; 30 days without.",
-        ),
-        query("refused", _FLAG, "1: only what was refused."),
-        query("by_step", _FLAG, "1: connections are permitted to each step, not to its workflow."),
-    ),
+    {200: EgressReport},
     problems=(400, 409, 503),
     resource="Some",
 )
-async def get_egress_log(call: Call) -> AnyReply:
+async def get_egress_log(
+    call: Call,
+    *,
+    workflow: Annotated[str, Schema(maxLength=200), Doc("Only of this one; `inline`: sent along.")] = "",
+    since_s: Annotated[float, Meta(ge=1, le=31_622_400), Doc("So far back; 30 days without.")] = 30 * _DAY_S,
+    refused: Annotated[bool, Doc("1: only what was refused.")] = False,
+    by_step: Annotated[bool, Doc("1: connections are permitted to each step, not to its workflow.")] = False,
+) -> AnyReply:
     """List the resources that steps used or were denied, with matching policies.
 
     A first access appears almost immediately. Counts and times of last use may lag by a minute.
     """
-    parameters, tenant = call.query(), call.caller.tenant
-    within_s, by_step = parameters.number("since_s") or 30 * _DAY_S, parameters.flag("by_step")
-    only_refused = parameters.flag("refused")
-    found = await _fetch_egress_log(call, GetEgressLog(tenant, within_s, parameters.get("workflow", "")))
+    tenant = call.caller.tenant
+    found = await _fetch_egress_log(call, GetEgressLog(tenant, since_s, workflow))
 
     def document() -> bytes:
         evaluator, uses = _evaluator_for(*found.rules), merge_entries(found.uses)
         pairs = zip(uses, current_decisions(evaluator, tenant, uses), strict=True)
-        listed = {use: now for use, now in pairs if use.is_refused or not only_refused}
-        return as_json(
-            {
-                "since": time_text(found.since),
-                "tenant": tenant,
-                "uses": [
-                    _entry_json(use)
-                    | {"now": now, "text": describe_denied_entry(tenant, use) if use.is_refused else None}
-                    for use, now in listed.items()
-                ],
-                "text": suggest_policies(tenant, list(listed), list(listed.values()), by_step=by_step),
-                "behind_walls": evaluator.requires_sandbox,
-                "tenants_behind_walls": found.sandboxed_tenants,
-                "nodes_with_walls": found.sandbox_nodes,
-            }
+        listed = {use: now for use, now in pairs if use.is_refused or not refused}
+        report = EgressReport(
+            since=found.since,
+            tenant=tenant,
+            uses=[
+                LoggedAccess.of(
+                    use, now=now, text=describe_denied_entry(tenant, use) if use.is_refused else None
+                )
+                for use, now in listed.items()
+            ],
+            text=suggest_policies(tenant, list(listed), list(listed.values()), by_step=by_step),
+            behind_walls=evaluator.requires_sandbox,
+            tenants_behind_walls=found.sandboxed_tenants,
+            nodes_with_walls=found.sandbox_nodes,
         )
+        return as_json(render(report))
 
     return Reply(await asyncio.to_thread(document))
 
@@ -98,28 +167,27 @@ async def get_egress_log(call: Call) -> AnyReply:
     "POST /v1/access/reach:plan",
     "planReach",
     Permission.ACCESS,
-    {200: "ReachPlan"},
-    body=ReachPlanBody,
+    {200: EgressPlan},
     problems=(400, 409, 413, 503),
     is_dry_run=True,
 )
-async def plan_egress_policy(call: Call) -> AnyReply:
+async def plan_egress_policy(call: Call, body: ReachPlanBody) -> AnyReply:
     """Preview which recorded step accesses the given policies would block or newly allow.
 
     Whether a host is public is inferred from its name.
     """
-    fields, tenant = await call.read(ReachPlanBody), call.caller.tenant
+    tenant = call.caller.tenant
     try:
-        policies = await asyncio.to_thread(parse_policies, fields.text)
+        policies = await asyncio.to_thread(parse_policies, body.text)
     except PoliciesInvalid as error:
         problems = [Problem(place, what) for place, what in error.problems[:50]]
         raise RequestInvalid(str(error), code="invalid_value", status=400, problems=problems) from None
-    found = await _fetch_egress_log(call, GetEgressLog(tenant, fields.days * _DAY_S))
+    found = await _fetch_egress_log(call, GetEgressLog(tenant, body.days * _DAY_S))
 
     def document() -> bytes:
         old, new = (
             _evaluator_for(*found.rules),
-            _evaluator_for(found.rules[0], fields.text if policies else ""),
+            _evaluator_for(found.rules[0], body.text if policies else ""),
         )
         changes, unevaluated = [], 0
         for use in merge_entries(found.uses):
@@ -127,16 +195,10 @@ async def plan_egress_policy(call: Call) -> AnyReply:
             if after is None:
                 unevaluated += not use.is_refused
             elif _answer(before) != after.answer == ("yes" if use.is_refused else "no"):
-                changes.append(_entry_json(use) | {"after": after.answer, "rules": after.rules})
-        return as_json(
-            {
-                "since": time_text(found.since),
-                "changes": sorted(changes, key=lambda each: (each["after"] == "yes", -each["count"])),
-                "unjudged": unevaluated,
-                "behind_walls": {"before": old.requires_sandbox, "after": new.requires_sandbox},
-                "nodes_with_walls": found.sandbox_nodes,
-            }
-        )
+                changes.append(ChangedAccess.of(use, after=after.answer, rules=after.rules))
+        changes.sort(key=lambda each: (each.after == "yes", -each.count))
+        sandbox = SandboxChange(old.requires_sandbox, new.requires_sandbox)
+        return as_json(render(EgressPlan(found.since, changes, unevaluated, sandbox, found.sandbox_nodes)))
 
     return Reply(await asyncio.to_thread(document))
 
@@ -159,72 +221,3 @@ def _evaluator_for(*texts: str) -> StepPolicyEvaluator:
 
 def _answer(verdict: AuthorizationDecision | None) -> str | None:
     return None if verdict is None else verdict.answer
-
-
-def _entry_json(use: EgressLogEntry) -> dict[str, Any]:
-    row = use.row
-    return {
-        "workflow": use.workflow,
-        "step": use.step or None,
-        "action": use.action,
-        "thing": row.thing or None,
-        "refused": use.is_refused,
-        "rules": row.rules,
-        "first_at": time_text(row.first_at),
-        "last_at": time_text(row.last_at),
-        "count": row.count,
-        "execution_id": row.execution_id,
-    }
-
-
-_BOOLEAN: Final = {"type": "boolean"}
-_USE: Final[dict[str, Json]] = {
-    "workflow": TEXT,
-    "step": {**TEXT_OR_NULL, "description": "null: steps for which there was no room."},
-    "action": {"enum": list(STEP_RESOURCE_TYPES)},
-    "thing": {**TEXT_OR_NULL, "description": "null: things for which there was no room."},
-    "refused": _BOOLEAN,
-    "rules": {
-        "type": "array",
-        "items": TEXT,
-        "description": "Those that decide; none: no rule speaks of it.",
-    },
-    "first_at": TIME,
-    "last_at": TIME,
-    "count": {**COUNT, "description": "Attempts since `first_at`, roughly."},
-    "execution_id": {**TEXT, "description": "The last one."},
-}
-_NODES: Final = {**COUNT, "description": "Of those that take steps."}
-SCHEMAS: Final[dict[str, Json]] = {
-    "StepUse": object_of(
-        _USE
-        | {
-            "now": {"enum": ["yes", "no", None], "description": "By the rules in force; null: not known."},
-            "text": {**TEXT_OR_NULL, "description": "A refusal in words."},
-        }
-    ),
-    "Reach": object_of(
-        {
-            "since": TIME,
-            "tenant": TEXT,
-            "uses": {"type": "array", "items": ref("StepUse")},
-            "text": {**TEXT, "description": "Rules that permit what was used; refusals as comments."},
-            "behind_walls": {**_BOOLEAN, "description": "The tenant's Python steps are."},
-            "tenants_behind_walls": {
-                "type": "array",
-                "items": TEXT,
-                "description": "Other tenants only for those who may read the cluster; `*`: all.",
-            },
-            "nodes_with_walls": _NODES,
-        }
-    ),
-    "ReachPlan": object_of(
-        {
-            "since": TIME,
-            "changes": {"type": "array", "items": object_of(_USE | {"after": {"enum": ["yes", "no"]}})},
-            "unjudged": {**COUNT, "description": "Uses that are not kept by their whole names."},
-            "behind_walls": object_of({"before": _BOOLEAN, "after": _BOOLEAN}),
-            "nodes_with_walls": _NODES,
-        }
-    ),
-}

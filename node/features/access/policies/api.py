@@ -5,17 +5,15 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
-from typing import Annotated, Any, Final, cast
+from typing import Annotated, Final, cast
 
 from msgspec import Meta, Struct
 
-from node.api.openapi.schema import UPDATE_PROBLEMS, query
+from node.api.openapi.schema import UPDATE_PROBLEMS
 from node.api.requests.bodies import ShortText, WorkflowId
 from node.api.responses.problems import invalid_query
-from node.api.responses.render import time_text
-from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import INLINE_DECODE_BYTES_MAX, Call
 from node.authorization.evaluator import (
@@ -32,7 +30,6 @@ from node.authorization.step_schema import STEP_RESOURCE_TYPES
 from node.coordinator.state.auth.rbac import ALL, PolicyText
 from node.errors import AgreementNeeded, ThaiyyalError
 from node.features.access.policies.impact_analysis import find_changed_decisions
-from node.features.access.policies.openapi import SCHEMAS as SCHEMAS
 from node.features.access.policies.queries import (
     GRANT_S_MAX,
     ExplainAuthorization,
@@ -46,6 +43,16 @@ from node.features.access.policies.queries import (
     RevokeGrantRequest,
     validate_policy_text,
 )
+from node.features.access.policies.responses import (
+    ChangedCall,
+    ExplanationResponse,
+    GrantResponse,
+    Grants,
+    PoliciesResponse,
+    PolicyPlan,
+    PolicySummary,
+    RoleName,
+)
 from node.features.access.policies.step_explanations import (
     explain_step,
     parse_step_name,
@@ -53,6 +60,7 @@ from node.features.access.policies.step_explanations import (
     referenced_steps,
     step_policy_notes,
 )
+from node.json_fields import Doc, JsonName, Schema, from_fields
 
 TAG: Final = "access"
 
@@ -89,135 +97,101 @@ class GrantBody(Struct, frozen=True, forbid_unknown_fields=True):
     workflows: Annotated[list[WorkflowId], Meta(max_length=100)] = []
 
 
-_BUILT_IN_QUERY: Final = query("built_in", {"enum": ["0", "1"]}, "1: what the roles permit, as rules.")
-
-
-@Route(
-    "GET /v1/access/rules",
-    "getRules",
-    Permission.ACCESS,
-    {200: "Rules"},
-    parameters=(_BUILT_IN_QUERY,),
-    problems=(400, 503),
-    is_dry_run=True,
-)
-async def get_rules(call: Call) -> AnyReply:
+@Route("GET /v1/access/rules", "getRules", Permission.ACCESS, problems=(400, 503), is_dry_run=True)
+async def get_rules(
+    call: Call, *, built_in: Annotated[bool, Doc("1: what the roles permit, as rules.")] = False
+) -> PoliciesResponse:
     """Get the source text of the tenant's access policies."""
-    if call.query().flag("built_in"):
-        return await _rules_reply(call, ALL, PolicyText(BUILT_IN, 0, 0.0, ""))
-    return await _rules_reply(
+    if built_in:
+        return await _rules_response(call, ALL, PolicyText(BUILT_IN, 0, 0.0, ""))
+    return await _rules_response(
         call, call.caller.tenant, await call.call_leader(GetPolicies(call.caller.tenant))
     )
 
 
-@Route(
-    "PUT /v1/access/rules",
-    "putRules",
-    Permission.ACCESS,
-    {200: "Rules"},
-    body=RulesBody,
-    problems=UPDATE_PROBLEMS,
-    row="rules",
-)
-async def put_rules(call: Call) -> AnyReply:
+@Route("PUT /v1/access/rules", "putRules", Permission.ACCESS, problems=UPDATE_PROBLEMS, row="rules")
+async def put_rules(call: Call, body: RulesBody) -> PoliciesResponse:
     """Replace the tenant's access policies.
 
     They take effect immediately on voters, and within 5 seconds on other nodes.
     """
-    return await _put(call, call.caller.tenant)
+    return await _put(call, body, call.caller.tenant)
 
 
-async def _put(call: Call, tenant: str) -> AnyReply:
-    fields, has_external_logins = await call.read(RulesBody), call.node.authenticator.has_external_identities
+async def _put(call: Call, body: RulesBody, tenant: str) -> PoliciesResponse:
+    has_external_logins = call.node.authenticator.has_external_identities
     stored = await call.call_leader(
-        PutPoliciesRequest(tenant, fields.text, fields.if_revision, has_external_logins)
+        PutPoliciesRequest(tenant, body.text, body.if_revision, has_external_logins)
     )
-    return await _rules_reply(call, tenant, stored)
+    return await _rules_response(call, tenant, stored)
 
 
 @Route(
-    "POST /v1/access/rules:plan",
-    "planRules",
-    Permission.ACCESS,
-    {200: "RulesPlan"},
-    body=PlanBody,
-    problems=(400, 413, 503),
-    is_dry_run=True,
+    "POST /v1/access/rules:plan", "planRules", Permission.ACCESS, problems=(400, 413, 503), is_dry_run=True
 )
-async def plan_rules(call: Call) -> AnyReply:
+async def plan_rules(call: Call, body: PlanBody) -> PolicyPlan:
     """Preview which past calls the given policies would decide differently.
 
     The policies are evaluated against the calls in the audit log, which does not include permitted reads. Each user's
     groups are taken from their latest login.
     """
-    fields = await call.read(PlanBody)
-    await validate_policy_text(fields.text)
+    await validate_policy_text(body.text)
     tenant, now = call.caller.tenant, time.time()
-    past = await call.call_leader(GetPastCalls(tenant, now - fields.days * 86400.0))
+    past = await call.call_leader(GetPastCalls(tenant, now - body.days * 86400.0))
     cluster_text = (await call.call_leader(GetPolicies(ALL))).text
     known = (await call.call_leader(GetPolicies(tenant))).text
     routes = call.server.router.routes
     found = await call.server.decode(
         INLINE_DECODE_BYTES_MAX + 1,
         lambda: find_changed_decisions(
-            past, routes, tenant, [cluster_text, known], [cluster_text, fields.text], now
+            past, routes, tenant, [cluster_text, known], [cluster_text, body.text], now
         ),
     )
     callers = {each.who for each in past.calls}
-    document = {
-        "since": time_text(past.since),
-        "notes": [
-            *await asyncio.to_thread(step_policy_notes, [cluster_text, fields.text]),
-            *await _unknown_names_in_policies(call, fields.text),
+    return PolicyPlan(
+        since=past.since,
+        notes=[
+            *await asyncio.to_thread(step_policy_notes, [cluster_text, body.text]),
+            *await _unknown_names_in_policies(call, body.text),
         ],
-        "calls": sum(each.count for each in past.calls),
-        "without_groups": len({each for each in callers if each.startswith("jwt:")} - past.groups.keys()),
-        "changes": [
-            {
-                "who": each.call.who,
-                "operation": each.call.action,
-                "thing": str(each.thing),
-                "before": each.before.answer,
-                "after": each.after.answer,
-                "rules": each.after.rules or each.before.rules,
-                "count": each.call.count,
-                "last_at": time_text(each.call.last_at),
-            }
+        calls=sum(each.count for each in past.calls),
+        without_groups=len({each for each in callers if each.startswith("jwt:")} - past.groups.keys()),
+        changes=[
+            from_fields(
+                ChangedCall,
+                each.call,
+                thing=str(each.thing),
+                before=each.before.answer,
+                after=each.after.answer,
+                rules=each.after.rules or each.before.rules,
+            )
             for each in found
         ],
-    }
-    return Reply(as_json(document))
+    )
 
 
 @Route(
-    "GET /v1/cluster/rules",
-    "getClusterRules",
-    Permission.CLUSTER_ADMIN,
-    {200: "Rules"},
-    problems=(400, 503),
-    is_dry_run=True,
+    "GET /v1/cluster/rules", "getClusterRules", Permission.CLUSTER_ADMIN, problems=(400, 503), is_dry_run=True
 )
-async def get_cluster_rules(call: Call) -> AnyReply:
+async def get_cluster_rules(call: Call) -> PoliciesResponse:
     """Get the access policies that apply to all tenants and to the cluster itself."""
     call.query()
-    return await _rules_reply(call, ALL, await call.call_leader(GetPolicies(ALL)))
+    return await _rules_response(call, ALL, await call.call_leader(GetPolicies(ALL)))
 
 
 @Route(
     "PUT /v1/cluster/rules",
     "putClusterRules",
     Permission.CLUSTER_ADMIN,
-    {200: "Rules"},
-    body=RulesBody,
     problems=UPDATE_PROBLEMS,
     row="cluster_rules",
 )
-async def put_cluster_rules(call: Call) -> AnyReply:
+async def put_cluster_rules(call: Call, body: RulesBody) -> PoliciesResponse:
     """Replace the access policies that apply to all tenants."""
-    return await _put(call, ALL)
+    return await _put(call, body, ALL)
 
 
-async def _rules_reply(call: Call, owner: str, found: PolicyText) -> Reply:
+async def _rules_response(call: Call, owner: str, found: PolicyText) -> PoliciesResponse:
     rules = () if found.text == BUILT_IN else load_policies(found.text)
     notes: list[str] = []
     if any(rule.step_actions for rule in rules):
@@ -226,24 +200,16 @@ async def _rules_reply(call: Call, owner: str, found: PolicyText) -> Reply:
             notes = await asyncio.to_thread(step_policy_notes, [cluster_text, found.text])
             if owner != ALL:
                 notes += await _unknown_names_in_policies(call, found.text)
-    document = {
-        "notes": notes,
-        "text": found.text,
-        "revision": found.revision,
-        "changed_at": time_text(found.changed_at) if found.changed_at else None,
-        "changed_by": found.changed_by or None,
-        "rules": [
-            {
-                "id": rule.id,
-                "effect": "permit" if rule.permits else "forbid",
-                "agree": str(rule.agreement) if rule.agreement is not None else None,
-                "urgent_s": rule.urgent_s or None,
-                "of_steps": rule.step_actions,
-            }
-            for rule in rules
-        ],
-    }
-    return Reply(as_json(document))
+    summaries = [
+        from_fields(
+            PolicySummary,
+            rule,
+            effect="permit" if rule.permits else "forbid",
+            agree=str(rule.agreement) if rule.agreement is not None else None,
+        )
+        for rule in rules
+    ]
+    return from_fields(PoliciesResponse, found, notes=notes, rules=summaries)
 
 
 # ---- explanations ------------------------------------------------------------------------------------------
@@ -252,91 +218,94 @@ _RESOURCE_TYPES: Final = {
     "workflow": "Workflow",
     "secret": "Secret",
     "queue": "Queue",
-    "class": "Class",
+    "data_class": "Class",
     "connection": "Connection",
 }
 
 
-@Route(
-    "GET /v1/access/why",
-    "explainRights",
-    Permission.LOOK,
-    {200: "Rights"},
-    parameters=(
-        query(
-            "permission",
-            {"enum": [*map(str, PERMISSION_REQUIREMENTS), *STEP_RESOURCE_TYPES]},
-            "What somebody, or a step, would do.",
-        ),
-        query(
-            "who", {"type": "string", "maxLength": 300}, "As approvers are named; whoever asks without it."
-        ),
-        *(
-            query(name, {"type": "string", "maxLength": 200}, f"The {name} that it is done to.")
-            for name in _RESOURCE_TYPES
-        ),
-        query("role", {"enum": list(ROLES)}, "Of somebody who logs in by an issuer."),
-        query("groups", {"type": "string", "maxLength": 5000}, "The same, separated by commas."),
-        query("signers", {"type": "string"}, "Who has signed the workflow, with commas."),
-        query("intervention", {"enum": ["0", "1"]}, "1 evaluates the rules for a manual intervention."),
-        query("step", {"type": "string", "maxLength": 1000}, "WORKFLOW/STEP_ID: ask about this step."),
-        query(
-            "thing",
-            {"type": "string"},
-            "With `step`: HOST:PORT, the name of a secret or connection, an audience or a folder.",
-        ),
-    ),
-    problems=(400, 403, 503),
-)
-async def explain(call: Call) -> AnyReply:
+_ResourceName = Annotated[str, Schema(maxLength=200)]
+
+
+class ExplainParameters(Struct, frozen=True):
+    """The action to explain, and the user or step that would perform it."""
+
+    permission: Annotated[
+        str,
+        Schema(enum=[*map(str, PERMISSION_REQUIREMENTS), *STEP_RESOURCE_TYPES]),
+        Doc("What somebody, or a step, would do."),
+    ] = ""
+    who: Annotated[
+        str | None, Schema(maxLength=300), Doc("As approvers are named; whoever asks without it.")
+    ] = None
+    workflow: Annotated[_ResourceName, Doc("The workflow that it is done to.")] = ""
+    secret: Annotated[_ResourceName, Doc("The secret that it is done to.")] = ""
+    queue: Annotated[_ResourceName, Doc("The queue that it is done to.")] = ""
+    data_class: Annotated[_ResourceName, JsonName("class"), Doc("The class that it is done to.")] = ""
+    connection: Annotated[_ResourceName, Doc("The connection that it is done to.")] = ""
+    role: Annotated[RoleName, Doc("Of somebody who logs in by an issuer.")] = ""
+    groups: Annotated[str, Schema(maxLength=5000), Doc("The same, separated by commas.")] = ""
+    signers: Annotated[str, Doc("Who has signed the workflow, with commas.")] = ""
+    intervention: Annotated[bool, Doc("1 evaluates the rules for a manual intervention.")] = False
+    step: Annotated[str | None, Schema(maxLength=1000), Doc("WORKFLOW/STEP_ID: ask about this step.")] = None
+    thing: Annotated[
+        str | None,
+        Doc("With `step`: HOST:PORT, the name of a secret or connection, an audience or a folder."),
+    ] = None
+
+
+@Route("GET /v1/access/why", "explainRights", Permission.LOOK, problems=(400, 403, 503))
+async def explain(call: Call, *, parameters: ExplainParameters) -> ExplanationResponse:
     """Explain whether an action is allowed, and which policies, role and grants decide it.
 
     Anyone may check their own access. Checking another user requires permission to manage access. Checking a step
     requires permission to read its workflow.
     """
-    parameters = call.query()
-    if "step" in parameters or "thing" in parameters or parameters.get("permission") in STEP_RESOURCE_TYPES:
+    if (
+        parameters.step is not None
+        or parameters.thing is not None
+        or parameters.permission in STEP_RESOURCE_TYPES
+    ):
         return await _explain_step(call, parameters)
-    if parameters.get("permission") not in set(PERMISSION_REQUIREMENTS):
+    if parameters.permission not in set(PERMISSION_REQUIREMENTS):
         raise invalid_query("permission", f"must be one of {', '.join(PERMISSION_REQUIREMENTS)}")
-    permission = Permission(parameters["permission"])
-    if "who" in parameters:
+    permission = Permission(parameters.permission)
+    if parameters.who is not None:
         with suppress(AgreementNeeded):  # Only changes need approval.
             await call.check(Permission.ACCESS, TENANT)
     given = [
-        PolicyResource(kind, parameters[name])
+        PolicyResource(kind, value)
         for name, kind in _RESOURCE_TYPES.items()
-        if parameters.get(name)
+        if (value := getattr(parameters, name))
     ]
     if len(given) > 1:
         raise invalid_query(
             "workflow", "only one thing can be asked about: workflow, secret, connection, queue or class"
         )
     resource = given[0] if given else CLUSTER if PERMISSION_REQUIREMENTS[permission].everywhere else TENANT
-    groups = tuple(group for group in parameters.get("groups", "").split(",") if group)[:200]
-    signers = tuple(name for name in parameters.get("signers", "").split(",") if name)[:200]
-    person = parameters.get("who", ""), parameters.get("role", ""), groups
+    groups = tuple(group for group in parameters.groups.split(",") if group)[:200]
+    signers = tuple(name for name in parameters.signers.split(",") if name)[:200]
+    person = (parameters.who or ""), parameters.role, groups
     explain_query = ExplainAuthorization(
-        call.caller.tenant, permission, resource, *person, signers, parameters.flag("intervention")
+        call.caller.tenant, permission, resource, *person, signers, parameters.intervention
     )
     found = await call.call_leader(explain_query)
-    return _explanation_reply(
+    return _explanation_response(
         found.who, found.verdict, role=found.role, grants=found.grants, notes=found.notes
     )
 
 
-async def _explain_step(call: Call, parameters: Mapping[str, str]) -> Reply:
-    if parameters.get("permission") not in STEP_RESOURCE_TYPES:
+async def _explain_step(call: Call, parameters: ExplainParameters) -> ExplanationResponse:
+    if parameters.permission not in STEP_RESOURCE_TYPES:
         raise invalid_query("permission", f"of a step must be one of {', '.join(STEP_RESOURCE_TYPES)}")
-    for name in sorted(parameters.keys() - {"permission", "step", "thing"}):
+    for name in sorted(call.query().keys() - {"permission", "step", "thing"}):
         raise invalid_query(name, "is for questions about people; one about a step has `step` and `thing`")
-    action = cast(StepAction, parameters["permission"])
+    action = cast(StepAction, parameters.permission)
     try:
-        who = parse_step_name(call.caller.tenant, parameters.get("step", "")[:1000])
+        who = parse_step_name(call.caller.tenant, (parameters.step or "")[:1000])
     except ValueError as error:
         raise invalid_query("step", str(error)) from None
     try:
-        resource = parse_step_resource(action, parameters.get("thing", "")[:4096])
+        resource = parse_step_resource(action, (parameters.thing or "")[:4096])
     except ValueError as error:
         raise invalid_query("thing", str(error)) from None
     await call.check(Permission.WORKFLOWS, PolicyResource("Workflow", who.workflow or INLINE_WORKFLOW.name))
@@ -345,7 +314,7 @@ async def _explain_step(call: Call, parameters: Mapping[str, str]) -> Reply:
     ]
     found = await asyncio.to_thread(explain_step, texts, who, action, resource)
     unknown = await _unknown_name_notes(call, {who.workflow: [who.step]} if who.workflow else {})
-    return _explanation_reply(str(who), found.verdict, notes=[*unknown, *found.notes])
+    return _explanation_response(str(who), found.verdict, notes=[*unknown, *found.notes])
 
 
 async def _unknown_names_in_policies(call: Call, text: str) -> list[str]:
@@ -360,93 +329,60 @@ async def _unknown_name_notes(call: Call, named: dict[str, list[str]]) -> list[s
     return []
 
 
-def _explanation_reply(
+def _explanation_response(
     who: str,
     verdict: AuthorizationDecision,
     *,
     role: str = "",
     grants: Sequence[GrantView] = (),
     notes: Sequence[str] = (),
-) -> Reply:
-    document = {
-        "who": who,
-        "answer": verdict.answer,
-        "rules": verdict.rules,
-        "permitted_by": verdict.rules if verdict.answer == "yes" else verdict.permitted_by,
-        "max_age_s": verdict.max_age_s,
-        "signers": verdict.signers,
-        "agree": [str(each) for each in verdict.agreements],
-        "problem": verdict.problem or None,
-        "role": role,
-        "grants": [_grant_json(each) for each in grants],
-        "notes": notes,
-    }
-    return Reply(as_json(document))
+) -> ExplanationResponse:
+    return from_fields(
+        ExplanationResponse,
+        verdict,
+        who=who,
+        permitted_by=verdict.rules if verdict.answer == "yes" else verdict.permitted_by,
+        agree=[str(each) for each in verdict.agreements],
+        role=role,
+        grants=list(map(GrantResponse.of, grants)),
+        notes=notes,
+    )
 
 
 # ---- grants ------------------------------------------------------------------------------------------------------
 
 
-@Route(
-    "GET /v1/access/grants",
-    "listGrants",
-    Permission.ACCESS,
-    {200: "Grants"},
-    problems=(400, 503),
-    is_dry_run=True,
-)
-async def list_grants(call: Call) -> AnyReply:
+@Route("GET /v1/access/grants", "listGrants", Permission.ACCESS, problems=(400, 503), is_dry_run=True)
+async def list_grants(call: Call) -> Grants:
     """List temporary role grants."""
     call.query()
     found = await call.call_leader(ListGrants(call.caller.tenant))
-    return Reply(as_json({"grants": [_grant_json(each) for each in found]}))
+    return list(map(GrantResponse.of, found))
 
 
 @Route(
     "POST /v1/access/grants",
     "grantRole",
     Permission.LOOK,
-    {201: "Grant"},
-    body=GrantBody,
+    statuses=(201,),
     problems=UPDATE_PROBLEMS,
     resource="Tenant",
 )
-async def grant_role(call: Call) -> AnyReply:
+async def grant_role(call: Call, body: GrantBody) -> GrantResponse:
     """Grant a temporary role, or request one for an admin to approve."""
-    fields = await call.read(GrantBody)
     mutation = GrantRoleRequest(
         call.caller.tenant,
         f"g-{secrets.token_hex(3)}",
-        fields.who or "",
-        fields.role,
-        fields.for_s,
-        fields.reason,
-        tuple(fields.workflows),
+        body.who or "",
+        body.role,
+        body.for_s,
+        body.reason,
+        tuple(body.workflows),
     )
-    return Reply(as_json(_grant_json(await call.call_leader(mutation))), status=201)
+    return GrantResponse.of(await call.call_leader(mutation))
 
 
-@Route(
-    "DELETE /v1/access/grants/{id}", "revokeGrant", Permission.ACCESS, {204: None}, problems=UPDATE_PROBLEMS
-)
-async def revoke_grant(call: Call) -> AnyReply:
+@Route("DELETE /v1/access/grants/{id}", "revokeGrant", Permission.ACCESS, problems=UPDATE_PROBLEMS)
+async def revoke_grant(call: Call) -> None:
     """Revoke a temporary grant before it expires."""
     await call.call_leader(RevokeGrantRequest(call.caller.tenant, call.parameters["id"][:200]))
-    return Reply(b"", status=204, content_type="")
-
-
-def _grant_json(view: GrantView) -> dict[str, Any]:
-    grant = view.grant
-    return {
-        "id": view.id,
-        "who": grant.who,
-        "role": grant.role,
-        "workflows": grant.workflows,
-        "rules": grant.rules,
-        "until": time_text(grant.until),
-        "reason": grant.reason,
-        "made_at": time_text(grant.made_at),
-        "made_by": grant.made_by,
-        "used_at": time_text(grant.used_at) if grant.used_at else None,
-        "suspended": grant.suspended,
-    }

@@ -5,28 +5,20 @@ Access is revoked through the regular API calls, so their authorization checks a
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from hashlib import sha256
-from typing import Annotated, Any, Final
+from typing import Annotated, Final, Literal
 from urllib.parse import quote
 
 from msgspec import Meta, Struct
 
 from node.api.change_requests.capture import CapturedCall
 from node.api.openapi.schema import (
-    CURSOR_QUERY,
-    LIMIT_QUERY,
-    TEXT,
-    TEXT_OR_NULL,
-    TIME,
-    TIME_OR_NULL,
     VALIDATED_UPDATE_PROBLEMS,
-    Json,
-    object_of,
-    ref,
 )
+from node.api.requests.query_parameters import Cursor, Limit
 from node.api.responses.problems import invalid_value
-from node.api.responses.render import time_text
-from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.responses.replies import AnyReply, as_json
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
@@ -41,6 +33,7 @@ from node.features.access.reviews.queries import (
     ListReviewEntries,
     RecordReviewDecisions,
 )
+from node.json_fields import Doc, NullIfEmpty, Timestamp, from_fields, schema_name
 
 TAG: Final = "access"
 
@@ -54,49 +47,68 @@ class ReviewBody(Struct, frozen=True, forbid_unknown_fields=True):
     take_away: _Ids = []
 
 
-@Route(
-    "GET /v1/access/review",
-    "listReview",
-    Permission.ACCESS,
-    {200: "Review"},
-    parameters=(LIMIT_QUERY, CURSOR_QUERY),
-    problems=(400, 409, 503),
-    is_dry_run=True,
-)
-async def list_review(call: Call) -> AnyReply:
+class LastReview(Struct, frozen=True):
+    """The latest decision about a review entry."""
+
+    at: Timestamp
+    by: str
+    is_kept: bool
+
+
+@schema_name("ReviewEntry")
+class EntryResponse(Struct, frozen=True):
+    """One holder of access."""
+
+    id: str
+    kind: Literal["token", "grant", "person", "signer"]
+    who: str
+    tenant: Annotated[str, Doc("`*`: all of them.")]
+    role: Annotated[str, Doc("Empty for a signer, and where it is not known.")]
+    may: Annotated[Sequence[str], Doc("Permissions that it has for something, rules counted.")]
+    groups: Sequence[str]
+    workflows: Annotated[Sequence[str], Doc("Of a role for a time: only for these.")]
+    given_by: str
+    until: NullIfEmpty[Timestamp]
+    used_at: Annotated[
+        NullIfEmpty[Timestamp], Doc("Of a person: the last login or record. Not known of a signer.")
+    ]
+    is_own: Annotated[bool, Doc("The caller has come with it.")]
+    review: LastReview | None
+
+    @classmethod
+    def of(cls, entry: AccessReviewEntry, own_login: str) -> EntryResponse:
+        review = entry.review and from_fields(LastReview, entry.review)
+        return from_fields(cls, entry, is_own=entry.id == own_login, review=review)
+
+
+class Review(Struct, frozen=True):
+    """A page of a tenant's access review."""
+
+    tenant: str
+    entries: list[EntryResponse]
+    has_all_people: Annotated[bool, Doc("The log's last year was searched for them to its end.")]
+    other_tenants: Annotated[Sequence[str], Doc("Each has a review of its own.")]
+    cursor: str | None
+
+
+@Route("GET /v1/access/review", "listReview", Permission.ACCESS, problems=(400, 409, 503), is_dry_run=True)
+async def list_review(call: Call, *, limit: Limit = 500, cursor: Cursor = None) -> Review:
     """List everyone with access to the tenant, with their permissions, last use and last review."""
-    query = call.query()
     _check_feature_level(call)
-    found = await call.call_leader(
-        ListReviewEntries(query.get("cursor", "")[:300], query.integer("limit", 500))
-    )
-    document = {
-        "tenant": call.caller.tenant,
-        "entries": [_entry_json(entry, login_of(call.caller.subject)) for entry in found.entries],
-        "has_all_people": found.is_whole,
-        "other_tenants": found.other_tenants,
-        "cursor": found.cursor,
-    }
-    return Reply(as_json(document))
+    found = await call.call_leader(ListReviewEntries((cursor or "")[:300], limit))
+    entries = [EntryResponse.of(entry, login_of(call.caller.subject)) for entry in found.entries]
+    return Review(call.caller.tenant, entries, found.is_whole, found.other_tenants, found.cursor)
 
 
-@Route(
-    "POST /v1/access/review",
-    "answerReview",
-    Permission.ACCESS,
-    {204: None},
-    body=ReviewBody,
-    problems=VALIDATED_UPDATE_PROBLEMS,
-)
-async def answer_review(call: Call) -> AnyReply:
+@Route("POST /v1/access/review", "answerReview", Permission.ACCESS, problems=VALIDATED_UPDATE_PROBLEMS)
+async def answer_review(call: Call, body: ReviewBody) -> AnyReply | None:
     """Keep or revoke the access of review entries.
 
     Each decision is recorded in the audit log. Revoking an entry revokes the token, ends the grant, removes the
     signer's keys, or adds a policy that denies the person everything. If the request fails, the decisions before the
     failure stay in effect, and you can safely resend all of them.
     """
-    fields = await call.read(ReviewBody)
-    keep, take_away = list(dict.fromkeys(fields.keep)), list(dict.fromkeys(fields.take_away))
+    keep, take_away = list(dict.fromkeys(body.keep)), list(dict.fromkeys(body.take_away))
     if both := [id for id in keep if id in take_away]:
         raise invalid_value("take_away", f"{both[0]!r} is also to be kept")
     if login_of(call.caller.subject) in take_away:
@@ -112,7 +124,7 @@ async def answer_review(call: Call) -> AnyReply:
         if reply.status >= 400:
             return reply
         await call.call_leader(RecordReviewDecisions([entry], False))
-    return Reply(b"", status=204, content_type="")
+    return None
 
 
 async def _revocation_call(call: Call, entry: AccessReviewEntry) -> CapturedCall:
@@ -136,57 +148,3 @@ def _check_feature_level(call: Call) -> None:
         raise Conflict(
             f"reviews need feature level {COMPLIANCE_LEVEL} of the cluster: upgrade all its members first"
         )
-
-
-def _entry_json(entry: AccessReviewEntry, own_login: str) -> dict[str, Any]:
-    review = entry.review
-    return {
-        **{
-            name: getattr(entry, name)
-            for name in ("id", "kind", "who", "tenant", "role", "may", "groups", "workflows")
-        },
-        "given_by": entry.given_by,
-        "until": time_text(entry.until) if entry.until else None,
-        "used_at": time_text(entry.used_at) if entry.used_at else None,
-        "is_own": entry.id == own_login,
-        "review": review and {"at": time_text(review.at), "by": review.by, "is_kept": review.is_kept},
-    }
-
-
-_TEXTS: Final[Json] = {"type": "array", "items": TEXT}
-_FLAG: Final[Json] = {"type": "boolean"}
-
-SCHEMAS: Final[dict[str, Json]] = {
-    "Review": object_of(
-        {
-            "tenant": TEXT,
-            "entries": {"type": "array", "items": ref("ReviewEntry")},
-            "has_all_people": {
-                **_FLAG,
-                "description": "The log's last year was searched for them to its end.",
-            },
-            "other_tenants": {**_TEXTS, "description": "Each has a review of its own."},
-            "cursor": TEXT_OR_NULL,
-        }
-    ),
-    "ReviewEntry": object_of(
-        {
-            "id": TEXT,
-            "kind": {"enum": ["token", "grant", "person", "signer"]},
-            "who": TEXT,
-            "tenant": {**TEXT, "description": "`*`: all of them."},
-            "role": {**TEXT, "description": "Empty for a signer, and where it is not known."},
-            "may": {**_TEXTS, "description": "Permissions that it has for something, rules counted."},
-            "groups": _TEXTS,
-            "workflows": {**_TEXTS, "description": "Of a role for a time: only for these."},
-            "given_by": TEXT,
-            "until": TIME_OR_NULL,
-            "used_at": {
-                **TIME_OR_NULL,
-                "description": "Of a person: the last login or record. Not known of a signer.",
-            },
-            "is_own": {**_FLAG, "description": "The caller has come with it."},
-            "review": {"anyOf": [object_of({"at": TIME, "by": TEXT, "is_kept": _FLAG}), {"type": "null"}]},
-        }
-    ),
-}

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Annotated, Final
 
 import jwt
+from msgspec import Struct
 
 from node.api.auth.authentication import SESSION_PREFIX
 from node.api.auth.jwt_tokens import LEEWAY_S
 from node.api.auth.local_access import PREFIX as LOCAL_PREFIX
-from node.api.openapi.schema import TEXT, TIME, UPDATE_PROBLEMS, Json, object_of
-from node.api.responses.render import time_text
-from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.openapi.schema import UPDATE_PROBLEMS
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
@@ -19,6 +18,7 @@ from node.coordinator.state.auth import api_tokens
 from node.errors import Conflict
 from node.feature_levels import LEVEL_0_23
 from node.features.access.sessions.background import SessionService
+from node.json_fields import Doc, Envelope, Timestamp
 
 TAG: Final = "login"
 
@@ -26,16 +26,27 @@ _CLOCK_SKEW_S: Final = 300.0
 """A revocation outlasts its JWT by this time, because the clocks of the nodes differ."""
 
 
+_ExpiresAt = Annotated[Timestamp, Doc("When the session expires unless it is renewed.")]
+RenewedSession = Annotated[_ExpiresAt, Envelope("Session", "expires_at")]
+
+
+class NewSession(Struct, frozen=True):
+    """A new session with its token."""
+
+    token: Annotated[str, Doc("Send it as `Authorization: Bearer TOKEN`.")]
+    expires_at: _ExpiresAt
+
+
 @Route(
     "POST /v1/sessions",
     "createSession",
     Permission.LOOK,
-    {201: "NewSession"},
+    statuses=(201,),
     problems=UPDATE_PROBLEMS,
     is_secret=True,
     is_tenantless=True,
 )
-async def create_session(call: Call) -> AnyReply:
+async def create_session(call: Call) -> NewSession:
     """Exchange an API token or the local credential for a session token with the same permissions.
 
     The session ends after one hour without a renewal, 12 hours after the login, or when its credential ends.
@@ -46,18 +57,17 @@ async def create_session(call: Call) -> AnyReply:
     elif not credential.startswith(LOCAL_PREFIX):
         raise Conflict("only an API token or the local credential can start a session; send one of them")
     text, session = await call.node.service(SessionService).create(parsed[0] if parsed else "")
-    return Reply(as_json({"token": text, "expires_at": time_text(session.expires_at)}), status=201)
+    return NewSession(text, session.expires_at)
 
 
 @Route(
     "POST /v1/sessions/current:renew",
     "renewSession",
     Permission.LOOK,
-    {200: "Session"},
     problems=UPDATE_PROBLEMS,
     is_tenantless=True,
 )
-async def renew_session(call: Call) -> AnyReply:
+async def renew_session(call: Call) -> RenewedSession:
     """Restart the idle timeout of the session that sends this request.
 
     Other requests do not restart it, because the console also polls while its user is away.
@@ -66,18 +76,13 @@ async def renew_session(call: Call) -> AnyReply:
     if not credential.startswith(SESSION_PREFIX):
         raise Conflict("this request has no session token; get one from `POST /v1/sessions`")
     session = await call.node.service(SessionService).renew(credential)
-    return Reply(as_json({"expires_at": time_text(session.expires_at)}))
+    return session.expires_at
 
 
 @Route(
-    "DELETE /v1/sessions/current",
-    "endSession",
-    Permission.LOOK,
-    {204: None},
-    problems=UPDATE_PROBLEMS,
-    is_tenantless=True,
+    "DELETE /v1/sessions/current", "endSession", Permission.LOOK, problems=UPDATE_PROBLEMS, is_tenantless=True
 )
-async def end_session(call: Call) -> AnyReply:
+async def end_session(call: Call) -> None:
     """Log out, by revoking the session token or JWT that sends this request.
 
     Voters reject it as soon as they have the change, and workers within 5 s.
@@ -93,7 +98,6 @@ async def end_session(call: Call) -> AnyReply:
         await service.revoke_jwt(credential, left_s + LEEWAY_S + _CLOCK_SKEW_S)
     else:
         raise Conflict("this request has no session token or JWT; to end an API token, use `access revoke`")
-    return Reply(b"", status=204, content_type="")
 
 
 async def _credential(call: Call) -> str:
@@ -103,16 +107,3 @@ async def _credential(call: Call) -> str:
         await call.body()
     header = call.credentials.authorization if call.credentials is not None else None
     return (header or "").partition(" ")[2].strip()
-
-
-_EXPIRES_AT: Final[Json] = {**TIME, "description": "When the session expires unless it is renewed."}
-
-SCHEMAS: Final[dict[str, Json]] = {
-    "Session": object_of({"expires_at": _EXPIRES_AT}),
-    "NewSession": object_of(
-        {
-            "token": {**TEXT, "description": "Send it as `Authorization: Bearer TOKEN`."},
-            "expires_at": _EXPIRES_AT,
-        }
-    ),
-}

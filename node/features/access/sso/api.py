@@ -8,16 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
 from node.api.auth.authentication import CREDENTIAL_CHARS_MAX, AuthenticatedIdentity, NoRoleAssigned
-from node.api.auth.oidc_client import DeviceLoginPending, OidcClient, OidcLogin
+from node.api.auth.oidc_client import DeviceCode, DeviceLoginPending, OidcClient, OidcLogin
 from node.api.auth.origins import OriginPolicy
-from node.api.openapi.schema import SECONDS, TEXT, TEXT_OR_NULL, Json, object_of, query
+from node.api.responses.json_types import render
 from node.api.responses.problems import ApiError
-from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.responses.replies import Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
@@ -25,6 +25,7 @@ from node.caller import Caller, set_caller
 from node.coordinator.state.audit.audit_records import CLUSTER, DONE, ReportedCall
 from node.coordinator.state.auth.api_tokens import ALL_TENANTS
 from node.feature_levels import LEVEL_0_23
+from node.json_fields import Doc, Envelope, Rounded, Seconds, from_fields
 
 TAG: Final = "login"
 TAG_ABOUT: Final = "Log people in by the OpenID Connect issuer, for commands and the console"
@@ -34,9 +35,7 @@ LOGINS_PER_S_MAX: Final = 10.0
 
 _Token = Annotated[str, Meta(min_length=1, max_length=CREDENTIAL_CHARS_MAX)]
 _PROBLEMS: Final = (400, 403, 404, 408, 410, 413, 415, 429, 503)
-_FRESH: Final = query(
-    "fresh", {"enum": ["0", "1"]}, "1: the issuer asks who somebody is, even if it knows them still."
-)
+_Fresh = Annotated[bool, Doc("1: the issuer asks who somebody is, even if it knows them still.")]
 
 
 class DeviceBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -59,39 +58,51 @@ class RefreshBody(Struct, frozen=True, forbid_unknown_fields=True):
     refresh_token: _Token
 
 
-@Route("GET /v1/login", "getLogin", Permission.OPEN, {200: "LoginWays"}, problems=(400,))
-async def get_login_options(call: Call) -> AnyReply:
+class BrowserLogin(Struct, frozen=True):
+    """A browser login that has started."""
+
+    address: Annotated[str, Doc("Of the issuer, for the browser.")]
+    verifier: Annotated[str, Doc("For `POST /v1/login/browser:finish`; it stays in the tab.")]
+
+
+class Login(Struct, frozen=True):
+    """The credentials of a completed login."""
+
+    token: Annotated[str, Doc("For `Authorization: Bearer TOKEN`.")]
+    expires_in_s: Annotated[Seconds, Rounded(3)]
+    refresh_token: Annotated[str | None, Doc("For `POST /v1/login:renew`; null: log in again.")]
+    subject: str
+
+
+LoginOptions = Annotated[str | None, Envelope("LoginWays", "issuer")]
+LoginEnd = Annotated[bool, Doc("False: the issuer takes nothing back."), Envelope("LoginEnd", "revoked")]
+
+
+@Route("GET /v1/login", "getLogin", Permission.OPEN, problems=(400,))
+async def get_login_options(call: Call) -> LoginOptions:
     """Get the URL of the OpenID Connect issuer, or null if single sign-on is not configured."""
     call.query()
     issuer = call.node.issuer
-    return Reply(as_json({"issuer": None if issuer is None else issuer.address}))
+    return None if issuer is None else issuer.address
 
 
-@Route(
-    "POST /v1/login/device",
-    "beginDeviceLogin",
-    Permission.OPEN,
-    {200: "DeviceLogin"},
-    parameters=(_FRESH,),
-    problems=_PROBLEMS,
-)
-async def start_device_login(call: Call) -> AnyReply:
+@Route("POST /v1/login/device", "beginDeviceLogin", Permission.OPEN, problems=_PROBLEMS)
+async def start_device_login(call: Call, *, fresh: _Fresh = False) -> DeviceCode:
     """Start a device login (RFC 8628), in which the user enters a code in a browser."""
     # The check changes the device code, which a node of release 0.22.0 could then not poll with.
     check_fresh = call.node.level() >= LEVEL_0_23
-    code = await _issuer(call).begin_device(fresh=call.query().flag("fresh"), check_fresh=check_fresh)
-    return Reply(as_json(code))
+    return await _issuer(call).begin_device(fresh=fresh, check_fresh=check_fresh)
 
 
 @Route(
     "POST /v1/login/device:finish",
     "finishDeviceLogin",
     Permission.OPEN,
-    {200: "Login", 202: "LoginWaits"},
+    {202: DeviceLoginPending},
     body=DeviceBody,
     problems=_PROBLEMS,
 )
-async def finish_device(call: Call) -> AnyReply:
+async def finish_device(call: Call) -> Login | Reply:
     """Finish a device login. The status is 202 until the user has entered the code.
 
     A fresh login gets status 403 if the issuer did not authenticate the user again.
@@ -100,38 +111,28 @@ async def finish_device(call: Call) -> AnyReply:
     with _audit_refusals(call):
         found = await issuer.finish_device((await call.read(DeviceBody)).device_code)
     if isinstance(found, DeviceLoginPending):
-        return Reply(as_json({"slow_down": found.slow_down}), status=202)
-    return _login_reply(call, found)
+        return Reply(as_json(render(found)), status=202)
+    return _complete_login(call, found)
 
 
-@Route(
-    "POST /v1/login/browser",
-    "beginBrowserLogin",
-    Permission.OPEN,
-    {200: "BrowserLogin"},
-    parameters=(_FRESH,),
-    problems=_PROBLEMS,
-)
-async def start_browser_login(call: Call) -> AnyReply:
+@Route("POST /v1/login/browser", "beginBrowserLogin", Permission.OPEN, problems=_PROBLEMS)
+async def start_browser_login(call: Call, *, fresh: _Fresh = False) -> BrowserLogin:
     """Start a browser login with PKCE (RFC 7636), and get the URL to send the browser to.
 
     The issuer redirects back to the requesting page, which must be served by this node.
     """
-    address, verifier = await _issuer(call).begin_browser(
-        _redirect_uri(call), fresh=call.query().flag("fresh")
-    )
-    return Reply(as_json({"address": address, "verifier": verifier}))
+    address, verifier = await _issuer(call).begin_browser(_redirect_uri(call), fresh=fresh)
+    return BrowserLogin(address, verifier)
 
 
 @Route(
     "POST /v1/login/browser:finish",
     "finishBrowserLogin",
     Permission.OPEN,
-    {200: "Login"},
     body=BrowserBody,
     problems=_PROBLEMS,
 )
-async def finish_browser(call: Call) -> AnyReply:
+async def finish_browser(call: Call) -> Login:
     """Finish a browser login after the issuer's redirect."""
     issuer = _issuer(call)
     body = await call.read(BrowserBody)
@@ -139,18 +140,11 @@ async def finish_browser(call: Call) -> AnyReply:
         login = await issuer.finish_browser(
             _redirect_uri(call), code=body.code, state=body.state, verifier=body.verifier
         )
-    return _login_reply(call, login)
+    return _complete_login(call, login)
 
 
-@Route(
-    "POST /v1/login:renew",
-    "renewLogin",
-    Permission.OPEN,
-    {200: "Login"},
-    body=RefreshBody,
-    problems=_PROBLEMS,
-)
-async def renew(call: Call) -> AnyReply:
+@Route("POST /v1/login:renew", "renewLogin", Permission.OPEN, body=RefreshBody, problems=_PROBLEMS)
+async def renew(call: Call) -> Login:
     """Get a new token before the current one expires.
 
     If the response has a new refresh token, the old one is no longer valid.
@@ -158,18 +152,11 @@ async def renew(call: Call) -> AnyReply:
     issuer = _issuer(call)
     with _audit_refusals(call):
         login = await issuer.renew((await call.read(RefreshBody)).refresh_token)
-    return _login_reply(call, login)
+    return _complete_login(call, login)
 
 
-@Route(
-    "POST /v1/login:end",
-    "endLogin",
-    Permission.OPEN,
-    {200: "LoginEnd"},
-    body=RefreshBody,
-    problems=_PROBLEMS,
-)
-async def end(call: Call) -> AnyReply:
+@Route("POST /v1/login:end", "endLogin", Permission.OPEN, body=RefreshBody, problems=_PROBLEMS)
+async def end(call: Call) -> LoginEnd:
     """Log out by revoking the refresh token (RFC 7009), if the issuer supports that.
 
     The last issued token stays valid until it expires.
@@ -177,7 +164,7 @@ async def end(call: Call) -> AnyReply:
     issuer = _issuer(call)
     grants, is_revoked = await issuer.log_out((await call.read(RefreshBody)).refresh_token)
     _audit(call, grants, DONE if grants is not None else "login_expired")
-    return Reply(as_json({"revoked": is_revoked}))
+    return is_revoked
 
 
 def _issuer(call: Call) -> OidcClient:
@@ -207,9 +194,9 @@ def _redirect_uri(call: Call) -> str:
     return f"{_origins(call).redirect_origin(call.request.headers)}/"
 
 
-def _login_reply(call: Call, login: OidcLogin) -> Reply:
+def _complete_login(call: Call, login: OidcLogin) -> Login:
     _audit(call, login.grants, DONE)
-    return Reply(as_json(_login_json(login)))
+    return from_fields(Login, login, subject=login.grants.subject)
 
 
 @contextmanager
@@ -244,53 +231,3 @@ def _caller(call: Call, grants: AuthenticatedIdentity | None) -> Caller:
         call.caller.address,
         call.caller.request_id,
     )
-
-
-def _login_json(login: OidcLogin) -> dict[str, Any]:
-    return {
-        "token": login.token,
-        "expires_in_s": round(login.expires_in_s, 3),
-        "refresh_token": login.refresh_token,
-        "subject": login.grants.subject,
-    }
-
-
-SCHEMAS: Final[dict[str, Json]] = {
-    "LoginWays": object_of({"issuer": TEXT_OR_NULL}),
-    "DeviceLogin": object_of(
-        {
-            "device_code": {
-                **TEXT,
-                "description": "For `POST /v1/login/device:finish`; nobody else may see it.",
-            },
-            "user_code": {**TEXT, "description": "What somebody enters at `address`."},
-            "address": TEXT,
-            "address_with_code": {**TEXT_OR_NULL, "description": "The same, with the code filled in."},
-            "expires_in_s": SECONDS,
-            "interval_s": {**SECONDS, "description": "Between two questions whether it was entered."},
-        }
-    ),
-    "LoginWaits": object_of(
-        {"slow_down": {"type": "boolean", "description": "Ask 5 s later than before from now on."}}
-    ),
-    "BrowserLogin": object_of(
-        {
-            "address": {**TEXT, "description": "Of the issuer, for the browser."},
-            "verifier": {**TEXT, "description": "For `POST /v1/login/browser:finish`; it stays in the tab."},
-        }
-    ),
-    "Login": object_of(
-        {
-            "token": {**TEXT, "description": "For `Authorization: Bearer TOKEN`."},
-            "expires_in_s": SECONDS,
-            "refresh_token": {
-                **TEXT_OR_NULL,
-                "description": "For `POST /v1/login:renew`; null: log in again.",
-            },
-            "subject": TEXT,
-        }
-    ),
-    "LoginEnd": object_of(
-        {"revoked": {"type": "boolean", "description": "False: the issuer takes nothing back."}}
-    ),
-}

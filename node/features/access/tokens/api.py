@@ -5,36 +5,37 @@ Any node can serve them for the whole cluster. A token's secret appears only in 
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from node.api.auth.authentication import TENANT_NAME
 from node.api.openapi.schema import (
-    COUNT_OR_NULL,
-    TEXT,
-    TIME,
-    TIME_OR_NULL,
     UPDATE_PROBLEMS,
-    Json,
-    object_of,
-    ref,
 )
 from node.api.responses.problems import ApiError
-from node.api.responses.render import time_text
-from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.responses.replies import AnyReply, Reply
 from node.api.router import CHECKED_ON_LOOKUP, Route
 from node.api.server import Call
 from node.api.shared.queries import ListPermissions
 from node.authorization.permissions import ROLES, Permission, list_permissions
 from node.caller import person_of
 from node.coordinator.state.auth.access import QUOTA_ADMISSION_FIELDS, QUOTA_SCHEDULING_FIELDS, Quota
-from node.coordinator.state.auth.api_tokens import ALL_TENANTS, ApiToken
+from node.coordinator.state.auth.api_tokens import ALL_TENANTS
 from node.errors import NotFound, Problem
 from node.feature_levels import COST_LEVEL, GRAPHQL_LEVEL
 from node.features.access.tokens.background import ApiAccess
 from node.features.access.tokens.leader import needs_cost_level
 from node.features.access.tokens.queries import ConfirmApiTokenRequest, ConfirmGrantRequest
+from node.features.access.tokens.responses import (
+    ApiTokens,
+    NewApiToken,
+    QuotaResponse,
+    Quotas,
+    TokenResponse,
+    WhoAmI,
+)
+from node.json_fields import from_fields
 from node.language.policies import policy, resources
 
 TAG: Final = "access"
@@ -79,23 +80,15 @@ class QuotaBody(Struct, frozen=True, forbid_unknown_fields=True):
     share: _Share | UnsetType | None = UNSET
 
 
-@Route("GET /v1/whoami", "whoAmI", Permission.LOOK, {200: "WhoAmI"}, is_region_local=True)
-async def whoami(call: Call) -> AnyReply:
+@Route("GET /v1/whoami", "whoAmI", Permission.LOOK, is_region_local=True)
+async def whoami(call: Call) -> WhoAmI:
     """Get the caller's identity and permissions.
 
     The console shows only the features that these permissions allow.
     """
     caller = call.caller
-    document = {
-        "subject": caller.subject,
-        "person": person_of(caller.subject),
-        "method": caller.method,
-        "tenant": caller.tenant,
-        "everywhere": caller.everywhere,
-        "role": caller.role,
-        "permissions": await call.call_leader(ListPermissions()) if caller.asks else list_permissions(caller),
-    }
-    return Reply(as_json(document))
+    permissions = await call.call_leader(ListPermissions()) if caller.asks else list_permissions(caller)
+    return from_fields(WhoAmI, caller, person=person_of(caller.subject), permissions=permissions)
 
 
 @Route(
@@ -123,40 +116,38 @@ async def get_ca(call: Call) -> AnyReply:
     "POST /v1/access/tokens",
     "createApiToken",
     Permission.ACCESS,
-    {201: "NewApiToken"},
-    body=ApiTokenBody,
+    statuses=(201,),
     problems=UPDATE_PROBLEMS,
     is_secret=True,
 )
-async def create_token(call: Call) -> AnyReply:
+async def create_token(call: Call, body: ApiTokenBody) -> NewApiToken:
     """Create an API token.
 
     The token's secret is returned only in this response.
     """
-    fields = await call.read(ApiTokenBody)
-    if fields.documents_only:  # An older leader would create a token with the role's full permissions.
+    if body.documents_only:  # An older leader would create a token with the role's full permissions.
         call.check_level(GRAPHQL_LEVEL, "tokens for trusted documents")
     token, text = await call.node.service(ApiAccess).create(
-        name=fields.name,
-        tenant=fields.tenant or call.caller.tenant,
-        role=fields.role,
-        ttl_s=fields.ttl_s,
-        requests_per_s_max=fields.requests_per_s_max,
-        documents_only=fields.documents_only,
+        name=body.name,
+        tenant=body.tenant or call.caller.tenant,
+        role=body.role,
+        ttl_s=body.ttl_s,
+        requests_per_s_max=body.requests_per_s_max,
+        documents_only=body.documents_only,
     )
-    return Reply(as_json({**_token_json(token), "text": text}), status=201)
+    return from_fields(NewApiToken, token, text=text)
 
 
 @Route(
     "POST /v1/access/tokens:recover",
     "recoverAccess",
     Permission.ACCESS,
-    {201: "NewApiToken"},
+    statuses=(201,),
     problems=UPDATE_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
     is_secret=True,
 )
-async def recover(call: Call) -> AnyReply:
+async def recover(call: Call) -> NewApiToken:
     """Create an admin recovery token that bypasses policies for one hour.
 
     This requires the local credential of the user that runs the node, which is on the node's disk.
@@ -173,52 +164,30 @@ async def recover(call: Call) -> AnyReply:
         ttl_s=90 * 86400.0,
         policy_bypass_s=RECOVERY_S,
     )
-    return Reply(as_json({**_token_json(token), "text": text}), status=201)
+    return from_fields(NewApiToken, token, text=text)
 
 
-@Route(
-    "GET /v1/access/tokens",
-    "listApiTokens",
-    Permission.ACCESS,
-    {200: "ApiTokens"},
-    problems=(400, 503),
-    is_dry_run=True,
-)
-async def list_tokens(call: Call) -> AnyReply:
+@Route("GET /v1/access/tokens", "listApiTokens", Permission.ACCESS, problems=(400, 503), is_dry_run=True)
+async def list_tokens(call: Call) -> ApiTokens:
     """List the tenant's API tokens.
 
     An admin of all tenants sees all tokens.
     """
     call.query()
-    return Reply(
-        as_json({"tokens": [_token_json(token) for token in await call.node.service(ApiAccess).tokens()]})
-    )
+    return [from_fields(TokenResponse, token) for token in await call.node.service(ApiAccess).tokens()]
 
 
-@Route(
-    "DELETE /v1/access/tokens/{id}",
-    "revokeApiToken",
-    Permission.ACCESS,
-    {204: None},
-    problems=(404, 429, 503, 507),
-)
-async def revoke_token(call: Call) -> AnyReply:
+@Route("DELETE /v1/access/tokens/{id}", "revokeApiToken", Permission.ACCESS, problems=(404, 429, 503, 507))
+async def revoke_token(call: Call) -> None:
     """Revoke an API token.
 
     The revocation is durable when the response arrives. Nodes without a replica enforce it a few seconds later.
     """
     await call.node.service(ApiAccess).revoke(call.parameters["id"][:100])
-    return Reply(b"", status=204, content_type="")
 
 
-@Route(
-    "POST /v1/access/tokens/{id}/confirm",
-    "confirmApiToken",
-    Permission.ACCESS,
-    {204: None},
-    problems=UPDATE_PROBLEMS,
-)
-async def confirm_token(call: Call) -> AnyReply:
+@Route("POST /v1/access/tokens/{id}/confirm", "confirmApiToken", Permission.ACCESS, problems=UPDATE_PROBLEMS)
+async def confirm_token(call: Call) -> None:
     """Make a suspended token valid again.
 
     A restore or recovery suspends all tokens. Confirming a token that is not suspended has no effect.
@@ -226,17 +195,10 @@ async def confirm_token(call: Call) -> AnyReply:
     if call.request.body_exists:
         await call.body()
     await call.call_leader(ConfirmApiTokenRequest(call.parameters["id"][:100]))
-    return Reply(b"", status=204, content_type="")
 
 
-@Route(
-    "POST /v1/access/grants/{id}/confirm",
-    "confirmGrant",
-    Permission.ACCESS,
-    {204: None},
-    problems=UPDATE_PROBLEMS,
-)
-async def confirm_grant(call: Call) -> AnyReply:
+@Route("POST /v1/access/grants/{id}/confirm", "confirmGrant", Permission.ACCESS, problems=UPDATE_PROBLEMS)
+async def confirm_grant(call: Call) -> None:
     """Make a suspended temporary grant valid again.
 
     A restore or recovery suspends all grants. Confirming a grant that is not suspended has no effect.
@@ -244,15 +206,14 @@ async def confirm_grant(call: Call) -> AnyReply:
     if call.request.body_exists:
         await call.body()
     await call.call_leader(ConfirmGrantRequest(call.caller.tenant, call.parameters["id"][:200]))
-    return Reply(b"", status=204, content_type="")
 
 
-@Route("GET /v1/access/quotas", "listQuotas", Permission.CLUSTER, {200: "Quotas"}, problems=(400, 503))
-async def list_quotas(call: Call) -> AnyReply:
+@Route("GET /v1/access/quotas", "listQuotas", Permission.CLUSTER, problems=(400, 503))
+async def list_quotas(call: Call) -> Quotas:
     """List the tenants that have their own quotas."""
     call.query()
     found = await call.node.service(ApiAccess).quotas()
-    return Reply(as_json({"quotas": [_quota_json(tenant, quota) for tenant, quota in found.items()]}))
+    return [from_fields(QuotaResponse, quota, tenant=tenant) for tenant, quota in found.items()]
 
 
 async def _quota_before(call: Call) -> object:
@@ -264,13 +225,12 @@ async def _quota_before(call: Call) -> object:
     "PUT /v1/access/quotas/{tenant}",
     "setQuota",
     Permission.CLUSTER_ADMIN,
-    {200: "Quota"},
     body=QuotaBody,
     problems=UPDATE_PROBLEMS,
     row="quotas tenant",
     before=_quota_before,
 )
-async def set_quota(call: Call) -> AnyReply:
+async def set_quota(call: Call) -> QuotaResponse:
     """Set a tenant's quota.
 
     An empty object removes the tenant's own limits, except for CPU, memory and share. Set those to null to remove them.
@@ -288,82 +248,5 @@ async def set_quota(call: Call) -> AnyReply:
         keep += QUOTA_ADMISSION_FIELDS
     if needs_cost_level(quota, keep):
         call.check_level(COST_LEVEL, "quotas of processors and memory, and shares,")
-    return Reply(
-        as_json(_quota_json(tenant, await call.node.service(ApiAccess).set_quota(tenant, quota, keep)))
-    )
-
-
-def _token_json(token: ApiToken) -> dict[str, Any]:
-    return {
-        "id": token.id,
-        "name": token.name,
-        "tenant": token.tenant,
-        "role": token.role,
-        "created_at": time_text(token.created_at),
-        "created_by": token.created_by,
-        "expires_at": time_text(token.expires_at),
-        "used_at": time_text(token.used_at) if token.used_at else None,
-        "requests_per_s_max": token.requests_per_s_max,
-        "documents_only": token.documents_only,
-        "suspended": token.suspended,
-    }
-
-
-def _quota_json(tenant: str, quota: Quota) -> dict[str, Any]:
-    return {"tenant": tenant, **{name: getattr(quota, name) for name in quota.__struct_fields__}}
-
-
-_API_TOKEN: Final = object_of(
-    {
-        "id": TEXT,
-        "name": TEXT,
-        "tenant": {"type": "string", "description": "`*`: all of them."},
-        "role": {"enum": list(ROLES)},
-        "created_at": TIME,
-        "created_by": TEXT,
-        "expires_at": TIME,
-        "used_at": {**TIME_OR_NULL, "description": "To the minute; null: never."},
-        "requests_per_s_max": {"type": "number", "description": "On each node; 0: no limit of its own."},
-        "documents_only": {"type": "boolean", "description": "It runs trusted documents, and nothing else."},
-        "suspended": {"type": "boolean", "description": "The token is rejected until an admin confirms it."},
-    }
-)
-
-SCHEMAS: Final[dict[str, Json]] = {
-    "WhoAmI": object_of(
-        {
-            "subject": TEXT,
-            "person": {"type": "string", "description": "The same after a new login; drafts go by it."},
-            "method": {"enum": ["none", "local", "token", "jwt", "certificate", "recovery"]},
-            "tenant": TEXT,
-            "everywhere": {"type": "boolean", "description": "The role holds for every tenant."},
-            "role": {"enum": list(ROLES)},
-            "permissions": {"type": "array", "items": {"enum": [str(each) for each in Permission]}},
-        }
-    ),
-    "ApiToken": _API_TOKEN,
-    "NewApiToken": object_of(
-        {**_API_TOKEN["properties"], "text": {"type": "string", "description": "The token; shown only here."}}
-    ),
-    "ApiTokens": object_of({"tokens": {"type": "array", "items": ref("ApiToken")}}),
-    "Quota": object_of(
-        {
-            "tenant": TEXT,
-            "executions_live_max": COUNT_OR_NULL,
-            "tasks_queued_max": COUNT_OR_NULL,
-            "state_bytes_max": COUNT_OR_NULL,
-            "payload_bytes_max": COUNT_OR_NULL,
-            "millicpu_max": {
-                **COUNT_OR_NULL,
-                "description": "Thousandths of processors that its running steps have at once: what those with "
-                "`resources` reserve, and one processor for each computing step without.",
-            },
-            "memory_bytes_max": {**COUNT_OR_NULL, "description": "That its running steps reserve at once."},
-            "share": {
-                "type": ["number", "null"],
-                "description": "Its weight among tenants that wait; null: 1.",
-            },
-        }
-    ),
-    "Quotas": object_of({"quotas": {"type": "array", "items": ref("Quota")}}),
-}
+    stored = await call.node.service(ApiAccess).set_quota(tenant, quota, keep)
+    return from_fields(QuotaResponse, stored, tenant=tenant)

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Annotated, Final, Literal
 
 from msgspec import Struct
 
-from node.api.openapi.schema import TEXT, TEXT_OR_NULL, TIME, TIME_OR_NULL, Json, object_of, query
 from node.api.responses.problems import invalid_query
-from node.api.responses.render import time_text
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
@@ -19,7 +17,7 @@ from node.features.access.workload_identity.background import WorkloadIdentitySe
 from node.features.access.workload_identity.queries import PublishedWorkloadKeys, RotateWorkloadKeysRequest
 from node.features.access.workload_identity.rotation import ends_at
 from node.features.access.workload_identity.spiffe_ids import common_name, spiffe_id
-from node.features.access.workload_identity.state import WorkloadPublicKey
+from node.json_fields import Doc, JsonName, NullIfEmpty, OmitIfNone, Timestamp
 
 TAG: Final = "names"
 TAG_ABOUT: Final = "Names of steps, and the keys that others verify them by"
@@ -31,6 +29,27 @@ class RotateKeysBody(Struct, frozen=True, forbid_unknown_fields=True):
     """Key rotation options. `at_once` withdraws all keys, which invalidates every issued token and certificate."""
 
     at_once: bool = False
+
+
+class PublishedKey(Struct, frozen=True):
+    """A published key, and its place in the rotation."""
+
+    id: str
+    status: Literal["next", "signs", "old"]
+    since: Timestamp
+    until: Timestamp | None
+
+
+class Identity(Struct):
+    """The issuer and its keys. The optional fields are set on request."""
+
+    issuer: str
+    issuer_node: Annotated[NullIfEmpty[str], Doc("Whose address the issuer is, unless it was chosen.")]
+    trust_domain: str
+    keys: list[PublishedKey]
+    name: OmitIfNone[str] = None
+    common_name: OmitIfNone[str] = None
+    documents: OmitIfNone[dict[str, str]] = None
 
 
 @Route(f"GET {documents.DISCOVERY}", "getOpenIdConfiguration", Permission.OPEN, {200: ""}, problems=_PROBLEMS)
@@ -66,106 +85,67 @@ async def get_authorities(call: Call) -> AnyReply:
     return Reply(text.encode(), content_type="application/x-pem-file")
 
 
-@Route(
-    "GET /v1/access/identity",
-    "getIdentity",
-    Permission.LOOK,
-    {200: "Identity"},
-    parameters=(
-        query("workflow", TEXT, "The id of a registered workflow; without it one that is sent along."),
-        query("step", TEXT, "The id of a step: the answer has its name."),
-        query("documents", TEXT, "With any value: the answer has what stands below /.well-known."),
-    ),
-    problems=(400, 409, 422, 503),
-)
-async def get_identity(call: Call) -> AnyReply:
+@Route("GET /v1/access/identity", "getIdentity", Permission.LOOK, problems=(400, 409, 422, 503))
+async def get_identity(
+    call: Call,
+    *,
+    workflow: Annotated[
+        str | None, Doc("The id of a registered workflow; without it one that is sent along.")
+    ] = None,
+    step: Annotated[str | None, Doc("The id of a step: the answer has its name.")] = None,
+    with_documents: Annotated[
+        str | None,
+        JsonName("documents"),
+        Doc("With any value: the answer has what stands below /.well-known."),
+    ] = None,
+) -> Identity:
     """Get the issuer, trust domain and published keys for workload identity."""
-    parameters = call.query()
-    if "workflow" in parameters and "step" not in parameters:
+    if workflow is not None and step is None:
         raise invalid_query("workflow", "goes with `step`: only steps have names")
     found = await _published(call)
-    body = _identity_json(found)
-    if "step" in parameters:
-        who = StepPrincipal(call.caller.tenant, parameters.get("workflow", ""), parameters["step"])
-        body |= {"name": spiffe_id(found.names.domain, who), "common_name": common_name(who)}
-    if "documents" in parameters:
-        body["documents"] = {
+    identity = _identity(found)
+    if step is not None:
+        who = StepPrincipal(call.caller.tenant, workflow or "", step)
+        identity.name, identity.common_name = spiffe_id(found.names.domain, who), common_name(who)
+    if with_documents is not None:
+        identity.documents = {
             documents.KEYS: as_json(documents.key_set(found.names)).decode(),
             documents.BUNDLE: as_json(documents.bundle(found.names, found.notice_s)).decode(),
             documents.AUTHORITIES: documents.authorities(found.names),
             documents.DISCOVERY: as_json(documents.discovery(found.names)).decode(),
         }
-    return Reply(as_json(body))
+    return identity
 
 
 @Route(
     "POST /v1/access/identity:rotate",
     "rotateIdentityKeys",
     Permission.CLUSTER_ADMIN,
-    {200: "Identity"},
-    body=RotateKeysBody,
     body_optional=True,
     problems=(400, 408, 409, 413, 415, 429, 503, 507),
 )
-async def rotate(call: Call) -> AnyReply:
+async def rotate(call: Call, body: RotateKeysBody) -> Identity:
     """Rotate the workload identity keys.
 
     A new key is published, and starts signing after its notice period. With `at_once`, all existing keys are withdrawn
     immediately.
     """
-    fields = await call.read(RotateKeysBody)
-    await call.node.call_leader(RotateWorkloadKeysRequest(fields.at_once))
-    return Reply(as_json(_identity_json(await _published(call))))
+    await call.node.call_leader(RotateWorkloadKeysRequest(body.at_once))
+    return _identity(await _published(call))
 
 
 async def _published(call: Call) -> PublishedWorkloadKeys:
     return await call.node.service(WorkloadIdentityService).published()
 
 
-def _identity_json(found: PublishedWorkloadKeys) -> dict[str, Any]:
+def _identity(found: PublishedWorkloadKeys) -> Identity:
     issuer_state = found.names
     assert issuer_state.now is not None, "nothing is published without a key that signs"
     switch_at = issuer_state.now.since + found.key_life_s if found.key_life_s else None
     keys = []
     if issuer_state.next is not None:
         switch_at = issuer_state.next.since + found.notice_s
-        keys.append(_key_json(issuer_state.next, "next", switch_at))
-    keys.append(_key_json(issuer_state.now, "signs", switch_at))
-    keys += [_key_json(key, "old", ends_at(key)) for key in reversed(issuer_state.before)]
-    return {
-        "issuer": issuer_state.issuer,
-        "issuer_node": issuer_state.issuer_node or None,
-        "trust_domain": issuer_state.domain,
-        "keys": keys,
-    }
-
-
-def _key_json(key: WorkloadPublicKey, status: str, until: float | None) -> dict[str, Any]:
-    return {
-        "id": key.id,
-        "status": status,
-        "since": time_text(key.since),
-        "until": until and time_text(until),
-    }
-
-
-_KEY: Final = object_of(
-    {"id": TEXT, "status": {"enum": ["next", "signs", "old"]}, "since": TIME, "until": TIME_OR_NULL}
-)
-SCHEMAS: Final[dict[str, Json]] = {
-    "Identity": object_of(
-        {
-            "issuer": TEXT,
-            "issuer_node": {
-                **TEXT_OR_NULL,
-                "description": "Whose address the issuer is, unless it was chosen.",
-            },
-            "trust_domain": TEXT,
-            "keys": {"type": "array", "items": _KEY},
-            "name": TEXT,
-            "common_name": TEXT,
-            "documents": {"type": "object", "additionalProperties": TEXT},
-        },
-        optional=("name", "common_name", "documents"),
-    )
-}
+        keys.append(PublishedKey(issuer_state.next.id, "next", issuer_state.next.since, switch_at))
+    keys.append(PublishedKey(issuer_state.now.id, "signs", issuer_state.now.since, switch_at))
+    keys += [PublishedKey(key.id, "old", key.since, ends_at(key)) for key in reversed(issuer_state.before)]
+    return Identity(issuer_state.issuer, issuer_state.issuer_node, issuer_state.domain, keys)

@@ -3,19 +3,170 @@
 from __future__ import annotations
 
 import json
-from typing import Any, Final
+from collections.abc import Sequence
+from typing import Annotated, Any, Final, Literal
+
+from msgspec import UNSET, Struct, UnsetType
+from msgspec.structs import replace
 
 from node.api.change_requests.capture import CapturedCall
+from node.api.openapi.schema import Json
 from node.api.responses.render import time_text
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.features.approvals.change_requests.label_moves import LabelMovePreview
 from node.features.approvals.change_requests.pending_approvals import PendingApprovalView
 from node.features.approvals.change_requests.views import ChangeRequestView
+from node.json_fields import (
+    Count,
+    Doc,
+    JsonName,
+    NullIfEmpty,
+    OmitIfNone,
+    Timestamp,
+    from_fields,
+    schema_name,
+)
 from node.language import codec
 
 RESPONSE_BYTES_MAX: Final = 16 * 1024
 """The size limit for a response that is stored for the requester. Every voter holds it in memory."""
 _SHORT_CHARS_MAX: Final = 300
+
+
+class RequiredApproval(Struct, frozen=True):
+    """The approvals that one policy requires."""
+
+    rule: str
+    needed: Count
+    who: str
+
+
+class GivenApproval(Struct, frozen=True):
+    """The approval of one person."""
+
+    by: str
+    comment: NullIfEmpty[str]
+    at: Timestamp
+
+
+class RequestedCall(Struct, frozen=True):
+    """The HTTP request that needs approval."""
+
+    method: str
+    path: str
+    headers: Json
+    body: Any
+
+
+class RequestedLabelMove(Struct, frozen=True):
+    """The label move that a call would make."""
+
+    label: str
+    from_version: NullIfEmpty[int]
+    to_version: NullIfEmpty[int]
+    before: Annotated[Any, Doc("The definition that the label leaves; of a new label, the live one.")]
+    after: Annotated[Any, Doc("The definition that it would point to.")]
+
+    @classmethod
+    def of(cls, move: LabelMovePreview) -> RequestedLabelMove:
+        return cls(move.label, move.old, move.new, _json_or_text(move.before), _json_or_text(move.after))
+
+
+@schema_name("Decision")
+class ChangeRequestResponse(Struct, frozen=True):
+    """A change request. Lists omit the call, the previous state and the response."""
+
+    id: str
+    operation: Annotated[str, Doc("The operationId of the call.")]
+    thing: str
+    by: str
+    status: Literal["waiting", "agreed", "done", "refused", "withdrawn", "expired", "void"]
+    asked: list[RequiredApproval]
+    waits_for: list[str]
+    agreed: list[GivenApproval]
+    at: Timestamp
+    until: Timestamp
+    ended_at: NullIfEmpty[Timestamp]
+    outcome: str | None
+    urgent: Annotated[NullIfEmpty[str], Doc("Why it was carried out before all had agreed.")]
+    may_agree: bool
+    why_not: NullIfEmpty[str]
+    is_sent_again: Annotated[
+        bool,
+        JsonName("send_again"),
+        Doc("It is not carried out for whoever sent it: once it is `agreed` they send it again."),
+    ]
+    answer: Annotated[
+        Json | UnsetType | None,
+        Doc(
+            "For whoever sent it: `status` and `body` of what it has answered; `whole` is false where "
+            "only the short fields of a big body are left."
+        ),
+    ]
+    request: OmitIfNone[RequestedCall]
+    before: Annotated[Any | UnsetType, Doc("What the body would take the place of.")]
+    move: OmitIfNone[RequestedLabelMove]
+
+    @classmethod
+    def summary(cls, view: ChangeRequestView) -> ChangeRequestResponse:
+        """Build a list entry."""
+        return from_fields(
+            cls,
+            view,
+            id=f"rq-{view.number}",
+            by=view.caller.subject,
+            asked=[from_fields(RequiredApproval, each) for each in view.asked],
+            waits_for=_waits_for(view),
+            agreed=[from_fields(GivenApproval, each) for each in view.agreed],
+            outcome=view.outcome or None,
+            answer=UNSET,
+            request=None,
+            before=UNSET,
+            move=None,
+        )
+
+    @classmethod
+    def of(cls, view: ChangeRequestView, **changes: Any) -> ChangeRequestResponse:
+        """Build the full response, and replace the fields in `changes`."""
+        call = decode_stored_call(view)
+        full = replace(
+            cls.summary(view),
+            request=RequestedCall(call.method, call.target, dict(call.headers), _json_or_text(call.body)),
+            before=_json_or_text(view.before),
+            answer=_json_or_text(codec.decode(view.answer)),
+        )
+        return replace(full, **changes)
+
+
+@schema_name("WaitingApproval")
+class WaitingApproval(Struct, frozen=True):
+    """An approval step that waits for the caller."""
+
+    execution_id: str
+    workflow_id: str
+    step: str
+    signal: Annotated[str, Doc("What decides it, by `signalExecution`.")]
+    path: Annotated[Sequence[Count], Doc("In loops: for which items it asks.")]
+    title: str | None
+    at: Timestamp
+    since: Timestamp
+    until: NullIfEmpty[Timestamp]
+    agreed: Sequence[str]
+    missing: Annotated[Count, Doc("So many more have to agree.")]
+    may_answer: bool
+    may_reply: Annotated[bool, Doc("The caller has started it, and was asked back.")]
+
+    @classmethod
+    def of(cls, view: PendingApprovalView) -> WaitingApproval:
+        return from_fields(cls, view, title=codec.decode(view.title), since=view.at)
+
+
+@schema_name("Decisions")
+class ApprovalInbox(Struct, frozen=True):
+    """The change requests and approval steps that concern the caller."""
+
+    decisions: list[ChangeRequestResponse]
+    approvals: list[WaitingApproval]
 
 
 def waiting_reply(view: ChangeRequestView) -> Reply:
@@ -60,73 +211,6 @@ def encode_response(reply: AnyReply) -> bytes:
 
 def _waits_for(view: ChangeRequestView) -> list[str]:
     return list(dict.fromkeys(f"{each.needed} of {each.who}" for each in view.missing))
-
-
-def request_object(view: ChangeRequestView, *, whole: bool) -> dict[str, Any]:
-    """Return the API view of a change request. `whole` adds the call, the previous state and the response."""
-    document: dict[str, Any] = {
-        "id": f"rq-{view.number}",
-        "operation": view.operation,
-        "thing": view.thing,
-        "by": view.caller.subject,
-        "status": view.status,
-        "asked": [{"rule": each.rule, "needed": each.needed, "who": each.who} for each in view.asked],
-        "waits_for": _waits_for(view),
-        "agreed": [
-            {"by": each.by, "comment": each.comment or None, "at": time_text(each.at)} for each in view.agreed
-        ],
-        "at": time_text(view.at),
-        "until": time_text(view.until),
-        "ended_at": time_text(view.ended_at) if view.ended_at else None,
-        "outcome": view.outcome or None,
-        "urgent": view.urgent or None,
-        "may_agree": view.may_agree,
-        "why_not": view.why_not or None,
-        "send_again": view.is_sent_again,
-    }
-    if whole:
-        stored_call = decode_stored_call(view)
-        document |= {
-            "request": {
-                "method": stored_call.method,
-                "path": stored_call.target,
-                "headers": dict(stored_call.headers),
-                "body": _json_or_text(stored_call.body),
-            },
-            "before": _json_or_text(view.before),
-            "answer": _json_or_text(codec.decode(view.answer)),
-        }
-    return document
-
-
-def move_object(move: LabelMovePreview) -> dict[str, Any]:
-    """Return the API view of a label move."""
-    return {
-        "label": move.label,
-        "from_version": move.old or None,
-        "to_version": move.new or None,
-        "before": _json_or_text(move.before),
-        "after": _json_or_text(move.after),
-    }
-
-
-def pending_approval_object(view: PendingApprovalView) -> dict[str, Any]:
-    """Return the API view of a pending approval."""
-    return {
-        "execution_id": view.execution_id,
-        "workflow_id": view.workflow_id,
-        "step": view.step,
-        "signal": view.signal,
-        "path": view.path,
-        "title": codec.decode(view.title),
-        "at": time_text(view.at),
-        "since": time_text(view.at),
-        "until": time_text(view.until) if view.until else None,
-        "agreed": view.agreed,
-        "missing": view.missing,
-        "may_answer": view.may_answer,
-        "may_reply": view.may_reply,
-    }
 
 
 def _json_or_text(body: Any) -> Any:

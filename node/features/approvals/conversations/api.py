@@ -10,19 +10,18 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 
 from node.api.change_requests.body_classification import execution_field_classifier
-from node.api.openapi.schema import UPDATE_PROBLEMS, Json
+from node.api.openapi.schema import UPDATE_PROBLEMS
 from node.api.requests.bodies import LoopPath, ShortText, encode_json_value
 from node.api.requests.idempotency import idempotency_key_of
 from node.api.requests.short_ids import execution_id_of
 from node.api.responses.problems import invalid_value
-from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import CHECKED_ON_LOOKUP, Route
 from node.api.server import Call
-from node.api.shared.approvals import APPROVAL_SCHEMA, approval_object
 from node.api.shared.queries import GetApproval
 from node.authorization.permissions import Permission
 from node.coordinator.state.executions.approval_request import CLARIFICATION_REQUESTED, DELEGATED, REPLIED
 from node.features.approvals.conversations.queries import PostApprovalMessageMutation
+from node.features.approvals.conversations.responses import ApprovalResponse
 from node.language.v2.steps.approval_decisions import approver_chars_max
 
 TAG: Final = "decisions"
@@ -51,13 +50,11 @@ class SaidBody(Struct, frozen=True, forbid_unknown_fields=True):
     key: ShortText | None = None
 
 
-def _conversation_route(action: str, name: str, permission: Permission, body: type[Struct]) -> Route:
+def _conversation_route(action: str, name: str, permission: Permission) -> Route:
     return Route(
         f"POST {_APPROVAL_PATH}/{action}",
         name,
         permission,
-        {200: "Question"},
-        body=body,
         classify_body=execution_field_classifier("text"),
         problems=UPDATE_PROBLEMS,
         resource=CHECKED_ON_LOOKUP,
@@ -65,43 +62,37 @@ def _conversation_route(action: str, name: str, permission: Permission, body: ty
     )
 
 
-@_conversation_route("hand-on", "handOnQuestion", Permission.OPERATE, HandOnBody)
-async def delegate(call: Call) -> AnyReply:
+@_conversation_route("hand-on", "handOnQuestion", Permission.OPERATE)
+async def delegate(call: Call, body: HandOnBody) -> ApprovalResponse:
     """Delegate an approval that the caller may decide. With several approvers, the delegate acts for the caller."""
-    fields = await call.read(HandOnBody)
-    to = fields.to.strip()
+    to = body.to.strip()
     if not to or not to.isprintable():
         raise invalid_value("to", "must be a name as `approvers` has them, such as ann or group:finance")
-    return await _post_message(call, DELEGATED, to, fields)
+    return await _post_message(call, DELEGATED, to, body)
 
 
-@_conversation_route("ask-back", "askBack", Permission.OPERATE, SaidBody)
-async def request_details(call: Call) -> AnyReply:
+@_conversation_route("ask-back", "askBack", Permission.OPERATE)
+async def request_details(call: Call, body: SaidBody) -> ApprovalResponse:
     """Ask the person who started the execution for more information. The approval stays open."""
-    return await _post_message(call, CLARIFICATION_REQUESTED, "", await call.read(SaidBody))
+    return await _post_message(call, CLARIFICATION_REQUESTED, "", body)
 
 
-@_conversation_route("reply", "replyToQuestion", Permission.START, SaidBody)
-async def reply(call: Call) -> AnyReply:
+@_conversation_route("reply", "replyToQuestion", Permission.START)
+async def reply(call: Call, body: SaidBody) -> ApprovalResponse:
     """Reply to an approver's request for information about an execution that the caller started."""
-    return await _post_message(call, REPLIED, "", await call.read(SaidBody))
+    return await _post_message(call, REPLIED, "", body)
 
 
-async def _post_message(call: Call, kind: str, to: str, fields: HandOnBody | SaidBody) -> AnyReply:
-    message = (fields.text or "").strip()
+async def _post_message(call: Call, kind: str, to: str, body: HandOnBody | SaidBody) -> ApprovalResponse:
+    message = (body.text or "").strip()
     if not message and kind != DELEGATED:
         raise invalid_value("text", "must not be empty")
-    id, path = await execution_id_of(call), tuple(fields.path)
+    id, path = await execution_id_of(call), tuple(body.path)
     text, key = (
         encode_json_value(message, "text") if message else None,
-        idempotency_key_of(call, fields.key) or "",
+        idempotency_key_of(call, body.key) or "",
     )
     await call.call_leader(
         PostApprovalMessageMutation(id, call.parameters["step"], path, kind, to, text, key)
     )
-    return Reply(
-        as_json(approval_object(await call.call_leader(GetApproval(id, call.parameters["step"], path))))
-    )
-
-
-SCHEMAS: Final[dict[str, Json]] = {"Question": APPROVAL_SCHEMA}
+    return ApprovalResponse.of(await call.call_leader(GetApproval(id, call.parameters["step"], path)))

@@ -6,37 +6,33 @@ import asyncio
 import re
 import unicodedata
 import zlib
+from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
-from typing import Final, get_args
+from typing import Annotated, Final
+
+from msgspec import Struct
 
 from node.api.auth.authentication import TENANT_NAME
 from node.api.openapi.schema import (
-    COUNT,
-    COUNT_OR_NULL,
     TEXT,
-    TEXT_OR_NULL,
-    TIME,
-    TIME_OR_NULL,
     Json,
-    object_of,
     query,
-    ref,
 )
 from node.api.responses.problems import ApiError, invalid_query
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call, QueryParameters
 from node.authorization.permissions import Permission, permits
-from node.coordinator.run.commands.interventions import InterventionKind
 from node.coordinator.state.audit.audit_records import DONE, ReportedCall
 from node.errors import Conflict
 from node.feature_levels import COMPLIANCE_LEVEL, UNANNOUNCED_LEVEL
-from node.features.audit.compliance.checks import CHECKS
+from node.features.audit.compliance.checks import CHECKS, ComplianceCheck
 from node.features.audit.compliance.findings import DAY_MS
 from node.features.audit.compliance.queries import GenerateComplianceReport
-from node.features.audit.compliance.report import RESULTS, ReportPeriod
+from node.features.audit.compliance.report import ComplianceReport, ReportPeriod
 from node.features.audit.compliance.standards import STANDARDS
+from node.json_fields import Doc, Schema, schema_name
 
 TAG: Final = "compliance"
 TAG_ABOUT: Final = "What the audit log and the state show of a period, by the controls of a standard"
@@ -56,22 +52,50 @@ _PERIOD: Final = (
 _PROBLEMS: Final = (400, 404, 409, 429, 503)
 
 
-@Route("GET /v1/compliance/standards", "listStandards", Permission.AUDIT, {200: "Standards"}, problems=(400,))
-async def list_standards(call: Call) -> AnyReply:
+_Progress = Annotated[float, Schema(minimum=0, maximum=1)]
+
+
+class StandardSummary(Struct, frozen=True):
+    """A standard for which reports can be generated."""
+
+    id: str
+    title: str
+
+
+class Standards(Struct, frozen=True):
+    """The supported standards, and the checks that map to their controls."""
+
+    standards: list[StandardSummary]
+    checks: Sequence[ComplianceCheck]
+
+
+@schema_name("ReportAnswer")
+class ReportProgress(Struct, frozen=True):
+    """A report, or the progress of its generation."""
+
+    progress: _Progress
+    report: ComplianceReport | None
+
+
+class ReportFiles(Struct, frozen=True):
+    """The signed files of a report, or the progress of their generation."""
+
+    progress: _Progress
+    files: Annotated[dict[str, str] | None, Doc("Texts by name.")]
+
+
+@Route("GET /v1/compliance/standards", "listStandards", Permission.AUDIT, problems=(400,))
+async def list_standards(call: Call) -> Standards:
     """List the supported standards, and all checks with the controls that they map to."""
     call.query()
-    standards = [{"id": id, "title": standard.title} for id, standard in STANDARDS.items()]
-    checks = [
-        {name: getattr(check, name) for name in ("id", "says", "basis", "controls")} for check in CHECKS
-    ]
-    return Reply(as_json({"standards": standards, "checks": checks}))
+    return Standards([StandardSummary(id, each.title) for id, each in STANDARDS.items()], CHECKS)
 
 
 @Route(
     "GET /v1/compliance/reports/{standard}",
     "getReport",
     Permission.AUDIT,
-    {200: "ReportAnswer"},
+    {200: ReportProgress},
     parameters=_PERIOD,
     problems=_PROBLEMS,
 )
@@ -87,7 +111,7 @@ async def get_report(call: Call) -> AnyReply:
     "GET /v1/compliance/reports/{standard}/files",
     "exportReport",
     Permission.AUDIT,
-    {200: "ReportFiles"},
+    {200: ReportFiles},
     parameters=_PERIOD,
     problems=_PROBLEMS,
 )
@@ -101,6 +125,7 @@ async def export_report(call: Call) -> AnyReply:
 
 
 async def _report_reply(call: Call, name: str, *, as_files: bool) -> Reply:
+    """Build the reply from the JSON that the leader has already encoded, because a report can be large."""
     standard, parameters = call.parameters["standard"], call.query()
     if standard not in STANDARDS:
         raise ApiError("not_found", f"there is no report {standard[:50]!r}; there are {', '.join(STANDARDS)}")
@@ -154,154 +179,3 @@ def _visible_tenant(call: Call, parameters: QueryParameters) -> str | None:
     if requested not in (None, caller.tenant):
         raise ApiError("not_found", f"there is no tenant {requested!r} that you may see the records of")
     return caller.tenant
-
-
-def _list(item: Json) -> Json:
-    return {"type": "array", "items": item}
-
-
-_TEXTS: Final = _list(TEXT)
-_BASIS: Final[Json] = {"enum": ["log", "state", "none"]}
-_PROGRESS: Final[Json] = {"type": "number", "minimum": 0, "maximum": 1}
-
-SCHEMAS: Final[dict[str, Json]] = {
-    "Standards": object_of(
-        {
-            "standards": _list(object_of({"id": TEXT, "title": TEXT})),
-            "checks": _list(
-                object_of(
-                    {
-                        "id": TEXT,
-                        "says": TEXT,
-                        "basis": _BASIS,
-                        "controls": {"type": "object", "additionalProperties": _TEXTS},
-                    }
-                )
-            ),
-        }
-    ),
-    "ReportAnswer": object_of(
-        {"progress": _PROGRESS, "report": {"anyOf": [ref("Report"), {"type": "null"}]}}
-    ),
-    "ReportFiles": object_of(
-        {
-            "progress": _PROGRESS,
-            "files": {
-                "type": ["object", "null"],
-                "additionalProperties": TEXT,
-                "description": "Texts by name.",
-            },
-        }
-    ),
-    "Report": object_of(
-        {
-            "organization": {**TEXT_OR_NULL, "description": "The name that the request gave, or null."},
-            "author": {**TEXT, "description": "The login that generated the report."},
-            "coverage": object_of(
-                {
-                    "is_whole": {"type": "boolean"},
-                    "text": {
-                        **TEXT,
-                        "description": "Says whether the audit log covers the period.",
-                    },
-                    "first": COUNT_OR_NULL,
-                    "last": COUNT_OR_NULL,
-                    "hash": {**TEXT_OR_NULL, "description": "Of the chain, behind the last record."},
-                }
-            ),
-            "standard": {"enum": list(STANDARDS)},
-            "title": TEXT,
-            "cluster": TEXT,
-            "tenant": {**TEXT_OR_NULL, "description": "null: all, and the cluster itself."},
-            "from": _DAY,
-            "to": _DAY,
-            "state_of": {**TEXT_OR_NULL, "description": "The day on which the state was looked at."},
-            "notes": _TEXTS,
-            "counts": object_of({str(result): COUNT for result in RESULTS}),
-            "checks": _list(ref("ReportCheck")),
-            "controls": _list(object_of({"id": TEXT, "about": TEXT, "checks": _TEXTS})),
-            "processing": {"type": ["array", "null"], "items": ref("ProcessingActivity")},
-            "interventions_count": {
-                **COUNT,
-                "description": "All manual interventions, including unlisted ones.",
-            },
-            "interventions": _list(ref("ManualIntervention")),
-        }
-    ),
-    "ManualIntervention": object_of(
-        {
-            "record": {**COUNT, "description": "The number of the audit record."},
-            "at": TIME,
-            "tenant": TEXT,
-            "who": TEXT,
-            "kind": {"enum": list(get_args(InterventionKind))},
-            "execution": {
-                **TEXT_OR_NULL,
-                "description": "The execution that was changed or created. Null for a migration or a bulk purge.",
-            },
-            "what": TEXT,
-            "approved_by": {**_TEXTS, "description": "Empty if no second person approved the intervention."},
-        }
-    ),
-    "ExceptionGroup": object_of(
-        {
-            "what": TEXT,
-            "tenant": TEXT,
-            "who": TEXT,
-            "count": COUNT,
-            "first_at": TIME_OR_NULL,
-            "last_at": TIME_OR_NULL,
-            "records": {
-                **_list(COUNT),
-                "description": "Audit record numbers. There may be fewer than `count`.",
-            },
-            "targets": {**_TEXTS, "description": "The objects that the listed records are about."},
-        }
-    ),
-    "ReportCheck": object_of(
-        {
-            "id": TEXT,
-            "topic": TEXT,
-            "says": TEXT,
-            "result": {"enum": list(RESULTS)},
-            "basis": _BASIS,
-            "evidence": {
-                **TEXT,
-                "description": "From what, and how much was looked at; or who has to show it.",
-            },
-            "limit": {**TEXT, "description": "What it does not show."},
-            "shown_by": TEXT,
-            "controls": _TEXTS,
-            "looked_at": COUNT,
-            "exceptions_count": {**COUNT, "description": "May be more than are named."},
-            "exceptions": _list(
-                object_of(
-                    {
-                        "record": {**COUNT_OR_NULL, "description": "Its number in the audit log."},
-                        "at": TIME_OR_NULL,
-                        "tenant": TEXT,
-                        "who": TEXT,
-                        "what": TEXT,
-                    }
-                )
-            ),
-            "exception_groups": {
-                **_list(ref("ExceptionGroup")),
-                "description": "The exceptions, with the repetitions of each combined into one entry.",
-            },
-        }
-    ),
-    "ProcessingActivity": object_of(
-        {
-            "tenant": TEXT,
-            "workflow": TEXT,
-            "version": COUNT,
-            "purpose": TEXT,
-            "data_class": TEXT,
-            "subjects": _TEXTS,
-            "seen_by": _TEXTS,
-            "goes_to": _TEXTS,
-            "kept": TEXT,
-        }
-    ),
-}

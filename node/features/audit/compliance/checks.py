@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, Literal, NamedTuple
 
+from node.json_fields import Internal
+
 EvidenceBasis = Literal["log", "state", "none"]
 
 OPERATOR: Final = "whoever runs the cluster"
@@ -24,14 +26,14 @@ class ComplianceCheck(NamedTuple):
     """
 
     id: str
-    topic: str
+    topic: Internal[str]
     says: str
     basis: EvidenceBasis
     controls: Mapping[str, tuple[str, ...]]
-    counts: str = ""
-    limit: str = ""
-    of_cluster: bool = False
-    shown_by: str = ""
+    counts: Internal[str] = ""
+    limit: Internal[str] = ""
+    of_cluster: Internal[bool] = False
+    shown_by: Internal[str] = ""
 
 
 def _controls(**controls: str) -> dict[str, tuple[str, ...]]:

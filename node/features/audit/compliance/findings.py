@@ -9,6 +9,7 @@ from typing import Final
 from msgspec import Struct
 
 from node.coordinator.state.audit.audit_records import AuditRecord
+from node.json_fields import Count, schema_name
 
 HOUR_MS: Final = 3_600_000
 DAY_MS: Final = 24 * HOUR_MS
@@ -58,12 +59,13 @@ ComplianceFindings = defaultdict[str, ComplianceFinding]
 """Findings by check ID."""
 
 
+@schema_name("ProcessingActivity")
 class ProcessingActivity(Struct, frozen=True):
     """An entry in the record of processing activities: one data class in one workflow."""
 
     tenant: str
     workflow: str
-    version: int
+    version: Count
     purpose: str
     data_class: str
     subjects: list[str]

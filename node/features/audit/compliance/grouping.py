@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Annotated, Final
 
 from msgspec import Struct, field
 
 from node.api.responses.render import time_text
 from node.features.audit.compliance.findings import TARGET, ComplianceFinding, ExceptionCase, exceptions_max
+from node.json_fields import Count, Doc, TimeText, schema_name
 
 _TARGETS_IN_TEXT_MAX: Final = 3
 
 
+@schema_name("ExceptionGroup")
 class ExceptionGroup(Struct, frozen=True):
     """The exceptions of one caller in one tenant that are equal, or differ only in their target.
 
@@ -21,11 +23,11 @@ class ExceptionGroup(Struct, frozen=True):
     what: str
     tenant: str
     who: str
-    count: int
-    first_at: str | None
-    last_at: str | None
-    records: list[int]
-    targets: list[str]
+    count: Count
+    first_at: TimeText | None
+    last_at: TimeText | None
+    records: Annotated[list[Count], Doc("Audit record numbers. There may be fewer than `count`.")]
+    targets: Annotated[list[str], Doc("The objects that the listed records are about.")]
 
 
 class _Tally(Struct):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Annotated, Final
 
 from msgspec import Struct
 
@@ -10,6 +10,7 @@ from node.api.responses.render import time_text
 from node.coordinator.run.commands.interventions import InterventionKind, affected_execution
 from node.coordinator.state.audit.audit_records import AuditRecord
 from node.features.audit.compliance.findings import TARGET
+from node.json_fields import Count, Doc, TimeText, schema_name
 
 interventions_max: Final = 1000
 """Maximum interventions that a report lists. Further ones are counted."""
@@ -25,17 +26,20 @@ _DESCRIPTIONS: Final[dict[InterventionKind, str]] = {
 }
 
 
+@schema_name("ManualIntervention")
 class Intervention(Struct, frozen=True):
     """One manual intervention. `approved_by` is empty if no second person approved it by the end of the period."""
 
-    record: int
-    at: str
+    record: Annotated[Count, Doc("The number of the audit record.")]
+    at: TimeText
     tenant: str
     who: str
     kind: InterventionKind
-    execution: str | None
+    execution: Annotated[
+        str | None, Doc("The execution that was changed or created. Null for a migration or a bulk purge.")
+    ]
     what: str
-    approved_by: list[str]
+    approved_by: Annotated[list[str], Doc("Empty if no second person approved the intervention.")]
 
 
 class InterventionLog:

@@ -6,7 +6,7 @@ This module is pure: equal findings give equal reports.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final, Literal
+from typing import Annotated, Final, Literal, TypedDict, cast
 
 import msgspec
 from msgspec import Struct
@@ -23,8 +23,10 @@ from node.features.audit.compliance.findings import (
 from node.features.audit.compliance.grouping import ExceptionGroup, groups_of
 from node.features.audit.compliance.interventions import Intervention, InterventionLog
 from node.features.audit.compliance.standards import STANDARDS
+from node.json_fields import After, Convert, Count, Doc, Schema, TimeText, schema_name
 
-CheckStatus = Literal["holds", "exceptions", "nothing_to_test", "not_ours"]
+DayText = Annotated[str, Schema(format="date")]
+CheckStatus = Literal["exceptions", "holds", "nothing_to_test", "not_ours"]
 RESULTS: Final[Mapping[CheckStatus, str]] = {
     "exceptions": "Exceptions",
     "holds": "Holds",
@@ -56,10 +58,10 @@ class AuditLogCoverage(Struct, frozen=True):
     """
 
     is_whole: bool
-    text: str
-    first: int | None
-    last: int | None
-    hash: str | None
+    text: Annotated[str, Doc("Says whether the audit log covers the period.")]
+    first: Count | None
+    last: Count | None
+    hash: Annotated[str | None, Doc("Of the chain, behind the last record.")]
 
 
 class ReportEvidence(Struct, frozen=True):
@@ -83,13 +85,14 @@ class ReportEvidence(Struct, frozen=True):
 class ReportedException(Struct, frozen=True):
     """The public form of an `ExceptionCase`."""
 
-    record: int | None
-    at: str | None
+    record: Annotated[Count | None, Doc("Its number in the audit log.")]
+    at: TimeText | None
     tenant: str
     who: str
     what: str
 
 
+@schema_name("ReportCheck")
 class ComplianceCheckOutcome(Struct, frozen=True):
     """The outcome of one check. `evidence` states the source and the number of examined items, or who must
     provide it.
@@ -100,14 +103,16 @@ class ComplianceCheckOutcome(Struct, frozen=True):
     says: str
     result: CheckStatus
     basis: EvidenceBasis
-    evidence: str
-    limit: str
+    evidence: Annotated[str, Doc("From what, and how much was looked at; or who has to show it.")]
+    limit: Annotated[str, Doc("What it does not show.")]
     shown_by: str
     controls: tuple[str, ...]
-    looked_at: int
-    exceptions_count: int
+    looked_at: Count
+    exceptions_count: Annotated[Count, Doc("May be more than are named.")]
     exceptions: list[ReportedException]
-    exception_groups: list[ExceptionGroup] = []
+    exception_groups: Annotated[
+        list[ExceptionGroup], Doc("The exceptions, with the repetitions of each combined into one entry.")
+    ] = []
 
     @property
     def ungrouped_count(self) -> int:
@@ -123,28 +128,42 @@ class ComplianceControl(Struct, frozen=True):
     checks: list[str]
 
 
+class ResultCounts(TypedDict):
+    """The number of checks with each result."""
+
+    exceptions: Count
+    holds: Count
+    nothing_to_test: Count
+    not_ours: Count
+
+
+def _as_result_counts(counts: dict[CheckStatus, int]) -> ResultCounts:
+    return cast(ResultCounts, counts)
+
+
+@schema_name("Report")
 class ComplianceReport(Struct, frozen=True, kw_only=True, rename={"first_day": "from", "last_day": "to"}):
     """A compliance report. `state_of` is the day on which the state was examined. Only GDPR reports have `processing`.
 
     The fields with defaults are missing in the reports of releases up to 0.22, which `compliance verify` still reads.
     """
 
-    organization: str | None = None
-    first_day: str
-    last_day: str
-    author: str = ""
+    organization: Annotated[str | None, Doc("The name that the request gave, or null.")] = None
+    first_day: Annotated[DayText, After("tenant")]
+    last_day: Annotated[DayText, After("from")]
+    author: Annotated[str, Doc("The login that generated the report.")] = ""
     coverage: AuditLogCoverage
-    standard: str
+    standard: Annotated[str, Schema(enum=list(STANDARDS))]
     title: str
     cluster: str
-    tenant: str | None
-    state_of: str | None
+    tenant: Annotated[str | None, Doc("null: all, and the cluster itself.")]
+    state_of: Annotated[str | None, Doc("The day on which the state was looked at.")]
     notes: list[str]
-    counts: dict[CheckStatus, int]
+    counts: Annotated[dict[CheckStatus, int], Convert(_as_result_counts)]
     checks: list[ComplianceCheckOutcome]
     controls: list[ComplianceControl]
     processing: list[ProcessingActivity] | None
-    interventions_count: int = 0
+    interventions_count: Annotated[Count, Doc("All manual interventions, including unlisted ones.")] = 0
     interventions: list[Intervention] = []
 
     @property

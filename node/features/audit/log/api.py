@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
+from msgspec import Meta
 
 from node.api.openapi.schema import (
     COUNT,
-    CURSOR_QUERY,
-    LIMIT_QUERY,
     TEXT,
     TEXT_OR_NULL,
     Json,
     object_of,
-    query,
     ref,
 )
+from node.api.requests.query_parameters import Limit, Parse, parse_integer
 from node.api.requests.short_ids import execution_id_of
 from node.api.responses.problems import ApiError
 from node.api.responses.replies import AnyReply, Reply, StreamReply
@@ -37,14 +36,14 @@ from node.features.audit.log.queries import (
     ProveAuditRecord,
     stream_export,
 )
+from node.features.audit.log.status import AuditStatus
+from node.json_fields import Doc, JsonName
 
 TAG: Final = "audit"
 
 
-_AUDIT_TIMES: Final = (
-    query("since", {"type": "number", "minimum": 0, "maximum": 99_999_999_999}, "Unix time; not earlier."),
-    query("until", {"type": "number", "minimum": 0, "maximum": 99_999_999_999}, "Unix time; earlier."),
-)
+_Since = Annotated[float, Meta(ge=0, le=99_999_999_999), Doc("Unix time; not earlier.")]
+_Until = Annotated[float, Meta(ge=0, le=99_999_999_999), Doc("Unix time; earlier.")]
 
 
 @Route(
@@ -52,36 +51,35 @@ _AUDIT_TIMES: Final = (
     "listAudit",
     Permission.AUDIT,
     {200: "AuditPage"},
-    parameters=(
-        query("tenant", TEXT, "Only those of this tenant."),
-        query("who", TEXT, "Only callers whose subject has this in it."),
-        query("action", TEXT, "Only this operation of the API, by its operationId."),
-        query("target", TEXT, "Only what was done to this id or name."),
-        query("refused", {"enum": ["0", "1"]}, "1: only what was denied or refused."),
-        *_AUDIT_TIMES,
-        LIMIT_QUERY,
-        CURSOR_QUERY,
-    ),
     problems=(400, 404, 503),
     is_counted=True,
 )
-async def list_records(call: Call) -> AnyReply:
+async def list_records(
+    call: Call,
+    *,
+    tenant: Annotated[str | None, Doc("Only those of this tenant.")] = None,
+    who: Annotated[str, Doc("Only callers whose subject has this in it.")] = "",
+    action: Annotated[str, Doc("Only this operation of the API, by its operationId.")] = "",
+    target: Annotated[str, Doc("Only what was done to this id or name.")] = "",
+    refused: Annotated[bool, Doc("1: only what was denied or refused.")] = False,
+    since: _Since = 0.0,
+    until: _Until = 0.0,
+    limit: Limit = 50,
+    below: Annotated[int, JsonName("cursor"), Parse(parse_integer), Doc("From the page before.")] = 0,
+) -> AnyReply:
     """List audit records, newest first.
 
     Each record shows who did what, from where, when, and with which outcome. Records are returned in their canonical
     form.
     """
-    query = call.query()
-    limit = query.integer("limit", 50)
-    below = query.integer("cursor", 0)
     audit_filter = AuditFilter(
-        tenant=_visible_tenant(call, query),
-        who=query.get("who", ""),
-        action=query.get("action", ""),
-        target=query.get("target", ""),
-        refused=query.flag("refused"),
-        since=query.number("since"),
-        until=query.number("until"),
+        tenant=_visible_tenant(call, tenant),
+        who=who,
+        action=action,
+        target=target,
+        refused=refused,
+        since=since,
+        until=until,
     )
     page = await call.call_leader(ListAudit(audit_filter, below or NEWEST, limit))
     cursor = b"null" if page.cursor is None else b'"%d"' % page.cursor
@@ -93,34 +91,36 @@ async def list_records(call: Call) -> AnyReply:
     "exportAudit",
     Permission.AUDIT,
     {200: ""},
-    parameters=(query("tenant", TEXT, "As this tenant may see it."), *_AUDIT_TIMES),
     problems=(400, 404, 503),
     content="application/x-ndjson",
     is_audited=True,
 )
-async def export(call: Call) -> AnyReply:
+async def export(
+    call: Call,
+    *,
+    tenant: Annotated[str | None, Doc("As this tenant may see it.")] = None,
+    since: _Since = 0.0,
+    until: _Until = 0.0,
+) -> AnyReply:
     """Export the audit log as hash-chained JSON lines, signed at both ends.
 
     Records are ordered oldest first. An interrupted export has no closing seal. Use `thaiyyal-node audit verify` to
     verify an export offline.
     """
-    query = call.query()
-    audit_filter = AuditFilter(
-        tenant=_visible_tenant(call, query), since=query.number("since"), until=query.number("until")
-    )
+    audit_filter = AuditFilter(tenant=_visible_tenant(call, tenant), since=since, until=until)
     return await _stream_export(call, ExportAudit(audit_filter))
 
 
-@Route("GET /v1/audit/status", "getAuditStatus", Permission.AUDIT, {200: "AuditStatus"}, problems=(400, 503))
-async def get_status(call: Call) -> AnyReply:
+@Route("GET /v1/audit/status", "getAuditStatus", Permission.AUDIT, problems=(400, 503))
+async def get_status(call: Call) -> AuditStatus:
     """Get the status of the audit log: its segments, missing records and latest external timestamp.
 
     The status of the disk, archive and timestamp authority is included only if the caller may see the records of all
     tenants.
     """
     _check_feature_level(call)
-    status = await call.call_leader(GetAuditStatus(_visible_tenant(call, call.query()) is None))
-    return Reply(msgspec.json.encode(status) + b"\n")
+    call.query()
+    return await call.call_leader(GetAuditStatus(_visible_tenant(call, None) is None))
 
 
 @Route(
@@ -140,9 +140,8 @@ async def prove(call: Call) -> AnyReply:
     number = call.parameters["number"]
     if not (number.isascii() and number.isdigit() and len(number) < 19):
         raise ApiError("not_found", f"there is no record {number[:100]!r}: records have numbers, from 1")
-    return Reply(
-        await call.call_leader(ProveAuditRecord(int(number), _visible_tenant(call, call.query()))) + b"\n"
-    )
+    call.query()
+    return Reply(await call.call_leader(ProveAuditRecord(int(number), _visible_tenant(call, None))) + b"\n")
 
 
 @Route(
@@ -194,9 +193,8 @@ def _check_feature_level(call: Call) -> None:
         )
 
 
-def _visible_tenant(call: Call, query: dict[str, str]) -> str | None:
+def _visible_tenant(call: Call, requested: str | None) -> str | None:
     """Return the tenant to filter by, or None for all. Raises `ApiError` if the caller may not see that tenant."""
-    requested = query.get("tenant")
     # A role in one tenant is not enough.
     if call.caller.everywhere and permits(call.caller, Permission.AUDIT):
         return requested
@@ -205,62 +203,8 @@ def _visible_tenant(call: Call, query: dict[str, str]) -> str | None:
     return call.caller.tenant
 
 
-def _or_null(fields: dict[str, Json]) -> Json:
-    return {"oneOf": [object_of(fields), {"type": "null"}]}
-
-
-_PROBLEM: Final = {**TEXT_OR_NULL, "description": "Why it has failed the last time that it was tried."}
-
+# Records, segments and proofs are hashed or signed, so the routes send them in their canonical form.
 SCHEMAS: Final[dict[str, Json]] = {
-    "AuditStatus": object_of(
-        {
-            "records": {**COUNT, "description": "The number of the newest."},
-            "segments": COUNT,
-            "sealed": {**COUNT, "description": "The number of the last record that is in a segment."},
-            "gone": {
-                "type": "array",
-                "items": {"type": "array", "items": COUNT},
-                "description": "First and last number of the records that nobody has any more.",
-            },
-            "outside_time": {
-                "type": ["integer", "null"],
-                "description": "Of the last time stamp, in milliseconds since 1970.",
-            },
-            "outside_record": {**COUNT, "description": "It covers the records up to this one."},
-            "disk": _or_null(
-                {
-                    "bytes": {**COUNT, "description": "Of segments on the leader's disk."},
-                    "bytes_max": COUNT,
-                    "unarchived_bytes": COUNT,
-                    "reaches_s": {
-                        "type": ["number", "null"],
-                        "description": "How long `bytes_max` last at the rate of the last day.",
-                    },
-                    "keep_s": {"type": "number"},
-                    "lost_at": {
-                        "type": ["integer", "null"],
-                        "description": "When records were last lost before their time.",
-                    },
-                    "problem": _PROBLEM,
-                }
-            ),
-            "archive": _or_null(
-                {
-                    "address": TEXT,
-                    "segments": COUNT,
-                    "behind": {**COUNT, "description": "Sealed records that it does not have yet."},
-                    "problem": _PROBLEM,
-                }
-            ),
-            "stamps": _or_null(
-                {
-                    "address": TEXT,
-                    "behind": {**COUNT, "description": "Segments since the last stamp."},
-                    "problem": _PROBLEM,
-                }
-            ),
-        }
-    ),
     "AuditSegment": object_of(
         dict.fromkeys(("format", "previous", "hash", "root"), TEXT)
         | dict.fromkeys(("number", "first", "last", "since", "until"), COUNT)

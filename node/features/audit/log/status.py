@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Annotated, Any
 
 from msgspec import Struct
 
@@ -10,8 +10,12 @@ from node.coordinator.state.audit.audit_segments import AuditSegment
 from node.feature_levels import AUDIT_LOG_LEVEL
 from node.features.audit.log.maintenance import AuditMaintenance
 from node.features.audit.storage.reader import AuditLog
+from node.json_fields import Count, Doc
 
 _DAY_MS = 86_400_000
+
+
+_Problem = Annotated[str | None, Doc("Why it has failed the last time that it was tried.")]
 
 
 class AuditDiskStatus(Struct, frozen=True):
@@ -21,41 +25,43 @@ class AuditDiskStatus(Struct, frozen=True):
     premature loss of records was last detected.
     """
 
-    bytes: int
-    bytes_max: int
-    unarchived_bytes: int
-    reaches_s: float | None
+    bytes: Annotated[Count, Doc("Of segments on the leader's disk.")]
+    bytes_max: Count
+    unarchived_bytes: Count
+    reaches_s: Annotated[float | None, Doc("How long `bytes_max` last at the rate of the last day.")]
     keep_s: float
-    lost_at: int | None
-    problem: str | None
+    lost_at: Annotated[int | None, Doc("When records were last lost before their time.")]
+    problem: _Problem
 
 
 class ArchiveStatus(Struct, frozen=True):
     """The status of the archive. `behind` counts the finalized records that are not yet archived."""
 
     address: str
-    segments: int
-    behind: int
-    problem: str | None
+    segments: Count
+    behind: Annotated[Count, Doc("Sealed records that it does not have yet.")]
+    problem: _Problem
 
 
 class TimestampStatus(Struct, frozen=True):
     """The status of timestamping. `behind` counts the segments since the last timestamp."""
 
     address: str
-    behind: int
-    problem: str | None
+    behind: Annotated[Count, Doc("Segments since the last stamp.")]
+    problem: _Problem
 
 
 class AuditStatus(Struct, frozen=True):
     """The audit log status. Locations and errors are shown only to callers who may see the records of all tenants."""
 
-    records: int
-    segments: int
-    sealed: int
-    gone: list[tuple[int, int]]
-    outside_time: int | None
-    outside_record: int
+    records: Annotated[Count, Doc("The number of the newest.")]
+    segments: Count
+    sealed: Annotated[Count, Doc("The number of the last record that is in a segment.")]
+    gone: Annotated[
+        list[tuple[Count, Count]], Doc("First and last number of the records that nobody has any more.")
+    ]
+    outside_time: Annotated[int | None, Doc("Of the last time stamp, in milliseconds since 1970.")]
+    outside_record: Annotated[Count, Doc("It covers the records up to this one.")]
     disk: AuditDiskStatus | None = None
     archive: ArchiveStatus | None = None
     stamps: TimestampStatus | None = None

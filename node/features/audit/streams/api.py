@@ -7,27 +7,15 @@ manages only that tenant's streams.
 from __future__ import annotations
 
 import re
-from typing import Annotated, Any, Final, Literal, get_args
+from typing import Annotated, Final, Literal
 
 from msgspec import Meta, Struct
 
 from node.api.openapi.schema import (
-    COUNT,
     CREATE_PROBLEMS,
-    SECONDS,
-    TEXT,
-    TEXT_OR_NULL,
-    TIME,
-    TIME_OR_NULL,
     UPDATE_PROBLEMS,
-    Json,
-    object_of,
-    query,
-    ref,
 )
 from node.api.responses.problems import ApiError, invalid_query, invalid_value
-from node.api.responses.render import time_text
-from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization import evaluator
@@ -45,7 +33,8 @@ from node.features.audit.streams.queries import (
 )
 from node.features.audit.streams.source import backlog_per_s_max
 from node.features.audit.streams.state import AuditStreamSpec, StreamFormat, StreamKey
-from node.features.audit.streams.views import StreamState, StreamView
+from node.features.audit.streams.views import StreamView
+from node.json_fields import Doc, Envelope
 
 TAG: Final = "audit"
 
@@ -55,8 +44,9 @@ _SECRET: Final = re.compile(r"AUDIT_[A-Za-z0-9_]{1,94}")
 _RESERVED_HEADERS: Final = re.compile(
     r"content-.*|host|connection|transfer-encoding|trailer|expect|upgrade|te", re.IGNORECASE
 )
-_OF: Final = query("of", TEXT, "For an admin of all tenants: the tenant whose stream it is.")
 
+_Of = Annotated[str | None, Doc("For an admin of all tenants: the tenant whose stream it is.")]
+AuditStreams = Annotated[list[StreamView], Envelope("AuditStreams", "streams")]
 Word = Annotated[str, Meta(pattern=r"^[A-Za-z0-9._-]{1,100}$(?!\n)")]
 
 
@@ -86,109 +76,75 @@ class StreamBody(Struct, frozen=True, forbid_unknown_fields=True, rename={"form"
     backlog_per_s: Annotated[int, Meta(ge=10, le=backlog_per_s_max)] = 5000
 
 
-@Route(
-    "GET /v1/audit/streams",
-    "listAuditStreams",
-    Permission.AUDIT,
-    {200: "AuditStreams"},
-    parameters=(_OF,),
-    problems=(400, 404, 503),
-)
-async def list_streams(call: Call) -> AnyReply:
+@Route("GET /v1/audit/streams", "listAuditStreams", Permission.AUDIT, problems=(400, 404, 503))
+async def list_streams(call: Call, *, of: _Of = None) -> AuditStreams:
     """List audit streams with their destinations and lag.
 
     An admin of all tenants sees all streams.
     """
-    owner = _owner(call)
-    found = [] if _is_level_too_low(call) else await call.call_leader(ListAuditStreams(owner or None))
-    return Reply(as_json({"streams": list(map(_stream_json, found))}))
+    owner = _owner(call, of)
+    return [] if _is_level_too_low(call) else await call.call_leader(ListAuditStreams(owner or None))
 
 
-@Route(
-    "GET /v1/audit/streams/{name}",
-    "getAuditStream",
-    Permission.AUDIT,
-    {200: "AuditStream"},
-    parameters=(_OF,),
-    problems=(400, 404, 409, 503),
-)
-async def get_stream(call: Call) -> AnyReply:
+@Route("GET /v1/audit/streams/{name}", "getAuditStream", Permission.AUDIT, problems=(400, 404, 409, 503))
+async def get_stream(call: Call, *, of: _Of = None) -> StreamView:
     """Get an audit stream, including its backlog and undelivered records."""
-    return Reply(as_json(_stream_json(await call.call_leader(GetAuditStream(*_key(call))))))
+    return await call.call_leader(GetAuditStream(*_key(call, of)))
 
 
 @Route(
     "PUT /v1/audit/streams/{name}",
     "putAuditStream",
     Permission.ACCESS,
-    {200: "AuditStream"},
     body=StreamBody,
-    parameters=(_OF,),
     problems=(*CREATE_PROBLEMS, 404),
     row="audit_streams name",
 )
-async def put_stream(call: Call) -> AnyReply:
+async def put_stream(call: Call, *, of: _Of = None) -> StreamView:
     """Create or update an audit stream.
 
     An existing stream keeps its position unless `since` is given.
     """
-    owner, name = await _writable_key(call)
+    owner, name = await _writable_key(call, of)
     body = await call.read(StreamBody)
     spec = _validated_spec(body, owner, owner or call.caller.tenant, by_operator=_is_operator(call))
-    return Reply(
-        as_json(_stream_json(await call.call_leader(PutAuditStreamRequest(owner, name, spec, body.since))))
-    )
+    return await call.call_leader(PutAuditStreamRequest(owner, name, spec, body.since))
 
 
 @Route(
     "POST /v1/audit/streams/{name}/pause",
     "pauseAuditStream",
     Permission.ACCESS,
-    {200: "AuditStream"},
-    parameters=(_OF,),
     problems=UPDATE_PROBLEMS,
     row="audit_streams name",
 )
-async def pause_stream(call: Call) -> AnyReply:
+async def pause_stream(call: Call, *, of: _Of = None) -> StreamView:
     """Pause an audit stream, keeping its position."""
-    return Reply(
-        as_json(
-            _stream_json(await call.call_leader(PauseAuditStreamRequest(*await _writable_key(call), True)))
-        )
-    )
+    return await call.call_leader(PauseAuditStreamRequest(*await _writable_key(call, of), True))
 
 
 @Route(
     "POST /v1/audit/streams/{name}/resume",
     "resumeAuditStream",
     Permission.ACCESS,
-    {200: "AuditStream"},
-    parameters=(_OF,),
     problems=UPDATE_PROBLEMS,
     row="audit_streams name",
 )
-async def resume_stream(call: Call) -> AnyReply:
+async def resume_stream(call: Call, *, of: _Of = None) -> StreamView:
     """Resume an audit stream from its position."""
-    return Reply(
-        as_json(
-            _stream_json(await call.call_leader(PauseAuditStreamRequest(*await _writable_key(call), False)))
-        )
-    )
+    return await call.call_leader(PauseAuditStreamRequest(*await _writable_key(call, of), False))
 
 
 @Route(
     "DELETE /v1/audit/streams/{name}",
     "deleteAuditStream",
     Permission.ACCESS,
-    {204: None},
-    parameters=(_OF,),
     problems=(400, 404, 409, 429, 503, 507),
     row="audit_streams name",
 )
-async def delete_stream(call: Call) -> AnyReply:
+async def delete_stream(call: Call, *, of: _Of = None) -> None:
     """Delete an audit stream and its position."""
-    await call.call_leader(DeleteAuditStreamRequest(*await _writable_key(call)))
-    return Reply(b"", status=204, content_type="")
+    await call.call_leader(DeleteAuditStreamRequest(*await _writable_key(call, of)))
 
 
 def _is_operator(call: Call) -> bool:
@@ -200,8 +156,7 @@ def _is_level_too_low(call: Call) -> bool:
     return UNANNOUNCED_LEVEL < call.node.level() < AUDIT_LOG_LEVEL
 
 
-def _owner(call: Call) -> str:
-    of = call.query().get("of")
+def _owner(call: Call, of: str | None) -> str:
     if of is not None and not _NAME.fullmatch(of):
         raise invalid_query("of", "is the name of a tenant")
     if _is_operator(call):
@@ -211,7 +166,7 @@ def _owner(call: Call) -> str:
     return call.caller.tenant
 
 
-def _key(call: Call) -> StreamKey:
+def _key(call: Call, of: str | None) -> StreamKey:
     if not _NAME.fullmatch(call.parameters["name"]):
         raise invalid_value("name", "has 1 to 64 letters, digits, `.`, `-` and `_`, and begins with no sign")
     if _is_level_too_low(call):
@@ -219,12 +174,12 @@ def _key(call: Call) -> StreamKey:
             f"streams need feature level {AUDIT_LOG_LEVEL} of the cluster: upgrade all its members first "
             "(`thaiyyal-node members` shows their versions)"
         )
-    return _owner(call), call.parameters["name"]
+    return _owner(call, of), call.parameters["name"]
 
 
-async def _writable_key(call: Call) -> StreamKey:
+async def _writable_key(call: Call, of: str | None) -> StreamKey:
     """Return the stream's key after checking that the caller may read the records that the stream exposes."""
-    key = _key(call)
+    key = _key(call, of)
     await call.check(Permission.AUDIT, evaluator.TENANT)
     if _is_operator(call):
         await call.check(Permission.CLUSTER_ADMIN, evaluator.CLUSTER)
@@ -277,84 +232,3 @@ def _certificates(pem: str | None) -> str:
     if pem is not None and not found:
         raise invalid_value("ca", "has no certificate in PEM (-----BEGIN CERTIFICATE-----)")
     return "".join(f"{each}\n" for each in found)
-
-
-def _stream_json(view: StreamView) -> dict[str, Any]:
-    spec = view.spec
-    return {
-        "name": view.name,
-        "of": view.owner or None,
-        "to": spec.to,
-        "as": spec.form,
-        "only": "refused" if spec.only_refused else None,
-        "actions": spec.actions,
-        "tenant": spec.tenant,
-        "ca": spec.ca or None,
-        "certificate_secret": spec.certificate_secret or None,
-        "header": spec.header,
-        "header_secret": spec.header_secret or None,
-        "backlog_per_s": spec.backlog_per_s,
-        "changed_at": time_text(view.changed_at),
-        "state": view.state,
-        "problem": view.problem or None,
-        "failing_since": time_text(view.since) if view.since else None,
-        "behind_records": view.behind,
-        "behind_s": round(view.behind_s, 3),
-        "first": view.first,
-        "up_to": view.up_to,
-        "confirmed_up_to": view.confirmed_up_to,
-        "sent": view.sent,
-        "owed": view.owed,
-        "refused": [
-            {"first": each.first, "last": each.last, "count": each.count, "why": each.why}
-            for each in view.refused
-        ],
-        "refused_total": view.refused_total,
-        "gone": view.gone,
-        "gone_total": view.gone_total,
-    }
-
-
-def _ranges(description: str) -> Json:
-    pair = {"type": "array", "items": COUNT, "minItems": 2, "maxItems": 2}
-    return {"type": "array", "items": pair, "description": f"{description}: pairs of first and last number."}
-
-
-SCHEMAS: Final[dict[str, Json]] = {
-    "AuditStreams": object_of({"streams": {"type": "array", "items": ref("AuditStream")}}),
-    "AuditStream": object_of(
-        {
-            "name": TEXT,
-            "of": {**TEXT_OR_NULL, "description": "The tenant whose stream it is; null: the cluster's."},
-            "to": TEXT,
-            "as": {"enum": list(get_args(StreamFormat))},
-            "only": {"enum": ["refused", None]},
-            "actions": {"type": "array", "items": TEXT},
-            "tenant": TEXT_OR_NULL,
-            "ca": TEXT_OR_NULL,
-            "certificate_secret": TEXT_OR_NULL,
-            "header": TEXT,
-            "header_secret": TEXT_OR_NULL,
-            "backlog_per_s": COUNT,
-            "changed_at": TIME,
-            "state": {"enum": list(get_args(StreamState)), "description": "`down` after 30 s of `retrying`."},
-            "problem": TEXT_OR_NULL,
-            "failing_since": TIME_OR_NULL,
-            "behind_records": {**COUNT, "description": "Records that it has not looked at yet."},
-            "behind_s": {**SECONDS, "description": "The age of the oldest of them."},
-            "first": {**COUNT, "description": "The number of the record with which it began."},
-            "up_to": {**COUNT, "description": "It has come to this record, but for what is `owed`."},
-            "confirmed_up_to": {**COUNT, "description": "No record up to this one is sent again."},
-            "sent": {**COUNT, "description": "Different records that the receiver has got."},
-            "owed": _ranges("Its backlog"),
-            "refused": {
-                "type": "array",
-                "items": object_of({"first": COUNT, "last": COUNT, "count": COUNT, "why": TEXT}),
-                "description": "The latest refusals of the receiver: `count` of the records `first` to `last`.",
-            },
-            "refused_total": COUNT,
-            "gone": _ranges("The latest records that nobody had any more"),
-            "gone_total": COUNT,
-        }
-    ),
-}

@@ -13,6 +13,8 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.json_fields import Count
+
 backlog_ranges_max: Final = 16
 """The maximum number of backlog ranges. At the limit, a stream continues in order instead of skipping forward."""
 listed_ranges_max: Final = 20
@@ -28,9 +30,9 @@ class RejectedRecords(Struct, frozen=True, array_like=True, gc=False):
     The range is a single record, unless a collector did not identify the records that it rejected.
     """
 
-    first: int
-    last: int
-    count: int
+    first: Count
+    last: Count
+    count: Count
     why: str
 
 

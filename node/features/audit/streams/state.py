@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final, Literal
+from typing import Annotated, Final, Literal
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -14,6 +14,7 @@ from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
 from node.feature_levels import AUDIT_LOG_LEVEL
 from node.features.audit.streams.progress import StreamProgress
+from node.json_fields import After, Convert, Count, Internal, JsonName, NullIfEmpty
 
 # `apply` depends on these three limits, so changing one requires a new feature level.
 cluster_streams_max: Final = 16
@@ -25,23 +26,27 @@ StreamKey = tuple[str, str]  # (owning tenant or CLUSTER, name)
 StreamFormat = Literal["plain", "ocsf"]
 
 
+def _only_filter(only_refused: bool) -> Literal["refused"] | None:
+    return "refused" if only_refused else None
+
+
 class AuditStreamSpec(Struct, frozen=True, array_like=True, kw_only=True):
     """The user's configuration of a stream. Secrets are referenced by name, in the tenant `secrets_of`."""
 
     to: str
-    form: StreamFormat = "plain"
-    tenant: str | None = None
+    form: Annotated[StreamFormat, JsonName("as")] = "plain"
+    tenant: Annotated[str | None, After("actions")] = None
     """The tenant whose records are sent, or None for all tenants."""
     actions: tuple[str, ...] = ()
-    only_refused: bool = False
-    ca: str = ""
+    only_refused: Annotated[bool, JsonName("only"), After("as"), Convert(_only_filter)] = False
+    ca: NullIfEmpty[str] = ""
     """The trusted CA certificates in PEM format. If empty, the system's CAs are used."""
-    secrets_of: str = ""
-    certificate_secret: str = ""
+    secrets_of: Internal[str] = ""
+    certificate_secret: NullIfEmpty[str] = ""
     header: str = "Authorization"
-    header_secret: str = ""
-    backlog_per_s: int = 5000
-    by_operator: bool = False
+    header_secret: NullIfEmpty[str] = ""
+    backlog_per_s: Count = 5000
+    by_operator: Internal[bool] = False
     """Whether the operator created the stream, which exempts it from the URL restrictions of `http` steps."""
 
 
