@@ -50,7 +50,6 @@ from node.coordinator.state.cost import usage
 from node.coordinator.state.executions import deadletters, journal
 from node.coordinator.state.flow_control import breakers, keyed_state
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.privacy import data_classes
 from node.coordinator.state.resources import payloads, vault, workflows
 from node.coordinator.state.resources.connections import StoredConnection
 from node.coordinator.state.resources.packages import StoredPackage
@@ -102,7 +101,8 @@ from node.features.kv import queries as values
 from node.features.kv import state as kv
 from node.features.optimizer.estimates import analytics_queries as expecting
 from node.features.privacy.classification import candidates, payload_cleanup, recipes
-from node.features.privacy.protection import key_release
+from node.features.privacy.protection import data_classes
+from node.features.privacy.protection.state import ClassifiedDataRead
 from node.features.regions.drills import protocol
 from node.features.regions.local_reads import wire as near
 from node.features.templates import storage as catalogues
@@ -292,7 +292,7 @@ FAMILIES: Final[dict[str, Family]] = {
     ),
     "marked": Family(
         (ASKED["engine.marked"],),
-        (classified_data.InboundEncryption, classified_data.ReleasedKeys, key_release.ClassifiedDataRead),
+        (classified_data.InboundEncryption, classified_data.ReleasedKeys, ClassifiedDataRead),
     ),
     "resealing": Family(
         (),

@@ -12,6 +12,7 @@ from node.coordinator.leader.proposer import Proposer
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.state.resources.payloads import DROPPED_PER_COMMAND_MAX, PayloadView
+from node.coordinator.state.retention_rules import unretained_payloads
 from node.values.references import HASH_BYTES, PayloadManifest
 
 _PAYLOAD_SCAN_SLICE: Final = 20_000  # Unreferenced payloads checked at once, in about 3 ms.
@@ -57,6 +58,6 @@ class PayloadPins:
         after = self._cursor if self._cursor < len(table.idle) else 0
         self._cursor = after + _PAYLOAD_SCAN_SLICE
         expired = table.expired(self._cluster_clock.now(), after=after, count=_PAYLOAD_SCAN_SLICE)
-        names = list(islice(self._replica.state.unheld_payloads(expired), DROPPED_PER_COMMAND_MAX))
+        names = list(islice(unretained_payloads(self._replica.state, expired), DROPPED_PER_COMMAND_MAX))
         if names:
             self._proposer.submit(c.DropPayloads(names), size=HASH_BYTES * len(names))

@@ -36,6 +36,9 @@ class ValueProtection(Extension):
         """Store the key of a value that belongs to no execution, and that is needed up to the time `until`."""
         raise NotImplementedError(UNSUPPORTED)
 
+    def forget_value_keys(self, state: State, id: bytes) -> None:
+        """Delete a key that `create_value_keys` has stored."""
+
     def count_users(self, t: Transition, x: Execution, change: int) -> None:
         """Handle an execution with keys that becomes live again (1) or ends (-1)."""
 

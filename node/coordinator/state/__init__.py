@@ -9,7 +9,6 @@ defines log entries, and `feature_levels.py` says which of them the cluster may 
 - `cluster/`: Members, regions and trust.
 - `auth/`: API tokens, quotas, access policies and change requests.
 - `audit/`: The audit log.
-- `privacy/`: Data classes, key rows and legal holds.
 - `cost/`: Usage and prices.
 - `store/`: The two SQLite databases of a node.
 """

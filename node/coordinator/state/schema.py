@@ -23,9 +23,6 @@ from node.coordinator.state.extensions import Extension, Extensions
 from node.coordinator.state.feature_levels import LEVEL as LEVEL_OF_CORE
 from node.coordinator.state.flow_control.breakers import BREAKERS
 from node.coordinator.state.flow_control.keyed_state import CACHE, RATES
-from node.coordinator.state.privacy.data_classes import CLASSES, STORED_CLASSIFICATIONS
-from node.coordinator.state.privacy.key_rows import KEY_ROWS, SUBJECTS
-from node.coordinator.state.privacy.legal_holds import HELD_PAYLOADS, HOLDS
 from node.coordinator.state.resources.packages import PACKAGES
 from node.coordinator.state.resources.payloads import PAYLOADS
 from node.coordinator.state.resources.vault import VAULT
@@ -63,12 +60,6 @@ CORE: Final[Tables] = (
     RULE_TEXTS,
     GRANTS,
     REQUESTS,
-    CLASSES,
-    STORED_CLASSIFICATIONS,
-    HOLDS,
-    HELD_PAYLOADS,
-    KEY_ROWS,
-    SUBJECTS,
     SEGMENTS,
     DELETED,
     PACKAGES,

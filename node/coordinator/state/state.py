@@ -46,9 +46,6 @@ from node.coordinator.state.flow_control.slots import (
     slot_locations,
 )
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.privacy.data_classes import DataClasses
-from node.coordinator.state.privacy.key_rows import KeyRows
-from node.coordinator.state.privacy.legal_holds import LegalHolds
 from node.coordinator.state.resources.packages import StoredPackages
 from node.coordinator.state.resources.payloads import PayloadTable
 from node.coordinator.state.resources.vault import VaultTable
@@ -63,7 +60,7 @@ from node.coordinator.state.tables import (
     encode,
 )
 from node.feature_levels import BASE_LEVEL
-from node.language.messages import ControlPlan, ResourceSize, Spawn, StepError, WorkflowClassification
+from node.language.messages import ControlPlan, ResourceSize, Spawn, StepError
 
 ScopeKey = tuple[int, tuple[int, ...]]  # (body, loop path)
 AttemptKey = tuple[str, int, tuple[int, ...], int]  # (execution, segment, loop path, attempt)
@@ -414,9 +411,7 @@ class Execution(_ScopeBase, array_like=True, kw_only=True):
     )
     by_admin: bool = False  # an initiator can create API tokens, and so may have several logins
     closed: list[ApprovalRequest] | None = None  # its most recent closed approval requests, oldest first
-    key_rows: list[bytes] | None = (
-        None  # its own, then those of its fork origins; None if nothing is classified
-    )
+    key_rows: list[bytes] | None = None  # its own, then those of its fork origins; None if it needs no keys
     label: str = ""  # the label it was started by; this and the next two need feature level 10
     draw: int = NO_DRAW  # selects its and its children's version in releases; default: from its id
     release: int = 0  # number of the canary release that has not counted it yet
@@ -485,7 +480,6 @@ class State(TableOwner):
         "audit_segments",
         "breakers",
         "changed",
-        "classes",
         "deadletters",
         "dedupe",
         "dedupe_counts",
@@ -497,13 +491,10 @@ class State(TableOwner):
         "frozen",
         "granted",
         "held",
-        "holds",
         "images",
-        "key_rows",
         "keyed",
         "level",
         "limits",
-        "marks",
         "membership",
         "node_time",
         "now",
@@ -529,6 +520,8 @@ class State(TableOwner):
         self.tables = tables
         self.extensions = extensions
         self.more = {each.name: each.rows() for each in tables if isinstance(each, Table) and not each.at}
+        for rows in self.more.values():
+            rows.link(self)
         self.now: float = 0.0  # cluster time of the last applied batch
         self.accepted: int = 0  # executions ever accepted
         self.executions: dict[str, Execution] = {}  # in order of acceptance
@@ -554,10 +547,6 @@ class State(TableOwner):
         self.deadletters = DeadLetters()
         self.breakers = Breakers()
         self.vault = VaultTable()
-        self.key_rows = KeyRows()
-        self.holds = LegalHolds(self.key_rows)
-        self.classes = DataClasses()
-        self.marks: Rows[tuple[str, str], WorkflowClassification] = Rows()
         self.audit = AuditChain()
         self.audit_segments = AuditSegments()
         self.usage = UsageTable()
@@ -655,13 +644,6 @@ class State(TableOwner):
     def runs_of(self, table: str, tenant: str, name: str) -> Mapping[str, Execution]:
         """Return the live executions that a trigger has started, oldest first."""
         return self.runs.get((table, tenant, name), {})
-
-    def unheld_payloads(self, names: Iterable[bytes]) -> Iterator[bytes]:
-        """Yield those of the named payloads that exist and are not under legal hold."""
-        for name in names:
-            row = self.payloads.rows.get(name)
-            if row is not None and not self.holds.may_retain_payload(row.tenant, name):
-                yield name
 
     def before_change(self, execution: Execution) -> None:
         """Mark an execution as changed. Call this before modifying it.

@@ -67,6 +67,9 @@ class Rows(dict[K, R]):
     pop = popitem = clear = update = setdefault = __ior__ = None  # type: ignore[assignment]
     """The `dict` methods above are disabled, because they would bypass change tracking."""
 
+    def link(self, state: TableOwner) -> None:
+        """Look up the other feature tables that this one needs. All of them exist, and are still empty."""
+
     def load(self, rows: Iterable[tuple[K, R]]) -> None:
         """Load rows from the store into an empty table. Subclasses rebuild their indexes here."""
         super().update(rows)
@@ -149,12 +152,33 @@ class PackedRows(Rows[K, R]):
 
 
 class VersionedRows(Rows[K, R]):
-    """Rows that compute their own version for change requests, because they are not keyed by (tenant, name)."""
+    """Rows that compute their own version for change requests."""
 
     __slots__ = ()
 
     def target_version(self, tenant: str, name: str) -> object:
         """Return a value that changes when a user changes the named row, or None if there is no such row."""
+        raise NotImplementedError
+
+
+SqlReader = Callable[..., list[Any]]
+"""Runs a query with the given parameters, and returns all its rows."""
+
+
+class OnDiskRows(Rows[K, R]):
+    """Rows that are too many for memory, and are read from `live.db` on demand. The mapping itself stays empty.
+
+    Their `Table` must override `take` and `load`.
+    """
+
+    __slots__ = ()
+
+    def use_reader(self, read: SqlReader) -> None:
+        """Receive access to `live.db` as of the last flush. A state without a store never calls this."""
+        raise NotImplementedError
+
+    def flushed(self) -> None:
+        """Record that the result of the last `Table.take` has been written."""
         raise NotImplementedError
 
 

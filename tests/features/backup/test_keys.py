@@ -14,6 +14,7 @@ from node.features.backup.format import BACKUP_MAGIC, BackupDecoder, BackupInval
 from node.features.backup.keys import KeyCoverage, find_newer_key_file, key_file_path
 from node.features.backup.restore import check_backup, restore_backup
 from node.features.backup.writer import write_backup
+from node.features.privacy.protection.key_rows import key_rows_of
 from node.values.class_keys import derive_key_part
 from node.values.key_row_format import KeyRow
 from tests.features.backup.test_backup import node
@@ -58,7 +59,7 @@ async def two(tmp_path: Path) -> tuple[Path, Path]:
     """Two backups, taken before and after each key row was changed."""
     async with node(tmp_path / "a") as rig:
         await add_classification_key(rig)
-        rows = rig.engine.state.key_rows
+        rows = key_rows_of(rig.engine.state)
         for id in (STAYS, ERASED, EXPIRED, FORGOTTEN, BATCH):
             rows.add(id, row_of(id, users=int(id in (STAYS, ERASED))))
         rows.add(BARRED, row_of(BARRED, follows=BATCH))
@@ -80,7 +81,7 @@ async def test_newer_keys_decrypt_everything_except_data_removed_since_the_backu
     found = restore_backup(first, tmp_path / "b", key_file_path(second))
     assert found.opened == KeyCoverage(whole=2, erased=3, without_key=1, barred=1, live_closed=1)
     async with node(tmp_path / "b") as rig:
-        rows = rig.engine.state.key_rows
+        rows = key_rows_of(rig.engine.state)
         assert rows.get(STAYS) == row_of(STAYS, users=1, hosts=("bank",))
         assert rows.get(ERASED).erased == {"payment": 7, "personal": 7}
         assert rows.get(LATER) is None
@@ -107,7 +108,7 @@ async def test_older_keys_do_not_restore_data_that_the_backup_records_as_erased(
         whole=3, without_key=1
     )
     async with node(tmp_path / "b") as rig:
-        rows = rig.engine.state.key_rows
+        rows = key_rows_of(rig.engine.state)
         assert [id for id, row in rows.page() if row.seed] == [STAYS, BARRED]
         assert list(rows.get(EXPIRED).parts) == ["personal"]
         assert rows.ids_for_subject(row_of(ERASED).subjects) == []

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 from node.coordinator.state.effects import CommandRefused
 from node.features.kv.state import KvClassification, PutKv
+from node.features.privacy.protection.key_rows import key_rows_of
 from node.language.messages import NewDataKey
 from node.values.class_keys import ClassKeys, hash_subjects
 from node.values.classified_format import KeyScope
@@ -25,7 +26,7 @@ def put_classified(number, if_revision=None, operation=""):
 
 def rows_after(machine, command):
     machine.do(command)
-    return [id[0] for id in machine.state.key_rows.ids_for_subject(ANN)]
+    return [id[0] for id in key_rows_of(machine.state).ids_for_subject(ANN)]
 
 
 def test_a_row_lives_as_long_as_its_value():
@@ -35,13 +36,13 @@ def test_a_row_lives_as_long_as_its_value():
     assert rows_after(machine, put_classified(3, if_revision=0)) == [1], "refused"
     assert rows_after(machine, put_classified(4)) == [4]
     assert rows_after(machine, delete()) == []
-    assert machine.state.key_rows.page() == []
+    assert key_rows_of(machine.state).page() == []
 
 
 def test_a_plain_value_can_replace_a_classified_one_only_after_its_erasure():
     machine = Machine()
     machine.do(put_classified(1))
     assert isinstance(machine.do(put()).answers[-1], CommandRefused)
-    machine.state.key_rows.erase(b"\1" * 13, 1.0)
+    key_rows_of(machine.state).erase(b"\1" * 13, 1.0)
     assert not isinstance(machine.do(put()).answers[-1], CommandRefused)
-    assert machine.state.key_rows.page() == []
+    assert key_rows_of(machine.state).page() == []

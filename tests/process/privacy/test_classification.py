@@ -13,7 +13,7 @@ from contextlib import closing, suppress
 
 import pytest
 
-from node.coordinator.state.privacy.key_rows import execution_of
+from node.features.privacy.protection.key_rows import execution_of
 from node.values.key_row_format import decode_row
 from tests.process.privacy.test_encryption import found_in_files, found_in_memory
 from tests.support.nodes.cluster_process import running_cluster

@@ -17,14 +17,15 @@ from node.coordinator.leader.security.value_guard import ValueGuard
 from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
-from node.coordinator.run.lifecycle.classification import classification_of
 from node.coordinator.state.effects import Effects, ReadyAttempt, StartAccepted
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.state import Execution, Stage, encode_execution
 from node.coordinator.state.timers import TimerSet
 from node.features import schema
+from node.features.privacy.protection.data_classes import STORED_CLASSIFICATIONS
 from node.features.privacy.protection.inbound import inbound_encryption_for
 from node.features.privacy.protection.task_classifier import TaskClassifier
+from node.features.privacy.protection.workflow_classification import classification_of
 from node.language import codec
 from node.language.messages import SegmentResult, WorkflowClassification
 from node.language.plan import Plan
@@ -95,7 +96,7 @@ class Run:
             self._do(c.PutDefinition(compiled.plan, compiled.payload, compiled.control_bytes))
             self._do(c.RegisterWorkflow(key_in(TENANT, name), compiled.plan, name, ""))
         if kept is not None:
-            state.marks[TENANT, "main"] = kept
+            STORED_CLASSIFICATIONS.of(state)[TENANT, "main"] = kept
         main, given = plans["main"][0], codec.encode(from_json(dict(inputs)))
         classification = classification_of(state, TENANT, "main", main.control)
         context, row = (

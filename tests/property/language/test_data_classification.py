@@ -12,6 +12,7 @@ import msgspec
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
+from node.features.privacy.protection.key_rows import key_rows_of
 from node.language import codec
 from node.language.classification.propagation import classified_flow_of
 from node.language.messages import BUILT_IN_CLASSES
@@ -123,7 +124,7 @@ def check_predicted_classes(case: Case, run: Run) -> None:
 def keys_of(run: Run, *, without: str = "") -> ClassKeys:
     """Build the keys for all data classes except `without` from the state's key rows, as a reader would get them."""
     rows = {lock.row for done in run.done for _, value in values_of(done) for lock in key_scopes_in(value)}
-    known, names = run.state.key_rows, [name for name in BUILT_IN_CLASSES if name != without]
+    known, names = key_rows_of(run.state), [name for name in BUILT_IN_CLASSES if name != without]
     return ClassKeys(TENANT_KEY, parts={row: {name: known.part(row, name) for name in names} for row in rows})
 
 

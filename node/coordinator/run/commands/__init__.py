@@ -58,7 +58,6 @@ from node.coordinator.run.commands.members import (
 )
 from node.coordinator.run.commands.operations import Fork, ForkAt, Pause, Resume, Revive, SkipStep, Terminate
 from node.coordinator.run.commands.payloads import DropPayloads, PayloadStored, PinPayload
-from node.coordinator.run.commands.reads import RecordRead
 from node.coordinator.run.commands.regions import SetHome
 from node.coordinator.run.commands.tenants import (
     ApiTokensUsed,
@@ -72,7 +71,6 @@ from node.coordinator.run.commands.tenants import (
     StorePrincipal,
     SuspendAccess,
 )
-from node.coordinator.run.commands.uploads import TrackClassifiedUploads
 from node.coordinator.run.commands.workflows import (
     Configure,
     DeleteWorkflow,
@@ -144,7 +142,6 @@ __all__ = [
     "PutDefinition",
     "PutVaultRow",
     "RaiseLevel",
-    "RecordRead",
     "RedriveDeadLettersCommand",
     "RefreshRequestLogin",
     "RegisterWorkflow",
@@ -170,7 +167,6 @@ __all__ = [
     "SuspendAccess",
     "Terminate",
     "TimerFired",
-    "TrackClassifiedUploads",
     "Withdrawn",
     "encode",
 ]

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from node.caller import Caller
 from node.coordinator.run.approvals.decisions import login_of
 from node.coordinator.run.transition import Transition
+from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.auth.change_requests import (
     AGREED,
     DONE,
@@ -27,8 +28,7 @@ from node.coordinator.state.effects import CommandRefused, CommandResponse
 from node.coordinator.state.refusal import Refusal
 from node.feature_levels import CHANGE_REQUESTS_LEVEL, DATA_SUBJECTS_LEVEL
 from node.language.messages import NewDataKey
-from node.values.classified_format import encode_classes, key_scope_of
-from node.values.key_row_format import KeyRow
+from node.values.classified_format import key_scope_of
 
 
 class StoreChangeRequest(Command, frozen=True, tag=150):
@@ -43,9 +43,10 @@ class StoreChangeRequest(Command, frozen=True, tag=150):
         request, key = replace(self.request, at=t.now), self.key
         number = t.state.requests.add(self.tenant, request, t.state.limits.requests)
         if key is not None and t.state.requests[self.tenant, number] is request:
-            ended = int(request.until + DUE_S)  # no data class expires while it can be executed
-            row = KeyRow(self.tenant, encode_classes(key.classes), key.seed, key.subjects, ended=ended)
-            t.state.key_rows.add(key.id, replace(row, kept=f"rq-{number}", follows=key.follows))
+            until = int(request.until + DUE_S)  # the key must not expire while the request can be executed
+            t.state.extensions.only(ValueProtection).create_value_keys(
+                t.state, self.tenant, f"rq-{number}", key, until=until
+            )
         return number
 
     def audit_description(self) -> AuditDescription:
@@ -53,7 +54,7 @@ class StoreChangeRequest(Command, frozen=True, tag=150):
 
 
 class EraseChangeRequestKeys(InternalCommand, frozen=True, tag=222):
-    """Erase the classified data and the key rows of change requests that have ended or expired."""
+    """Erase the encrypted bodies and the keys of change requests that have ended or expired."""
 
     feature_level = DATA_SUBJECTS_LEVEL
     requests: list[tuple[str, int]]
@@ -66,7 +67,7 @@ class EraseChangeRequestKeys(InternalCommand, frozen=True, tag=222):
                 and request.is_over(t.now)
                 and (lock := key_scope_of(request.encrypted_body))
             ):
-                t.state.key_rows.forget(lock.row)
+                t.state.extensions.only(ValueProtection).forget_value_keys(t.state, lock.row)
                 status = EXPIRED if request.is_open else request.status
                 ended_at = request.ended_at or request.until
                 t.state.requests[key] = replace(

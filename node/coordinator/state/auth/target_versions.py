@@ -107,11 +107,6 @@ def _breaker(state: State, tenant: str, id: str) -> object:
     return (row.state, row.since) if row is not None and row.forced else None
 
 
-def _classification(state: State, tenant: str, workflow: str) -> object:
-    row = state.marks.get((tenant, workflow))
-    return (row.subjects, row.inputs, row.steps) if row is not None else None
-
-
 def _members(state: State, tenant: str, name: str) -> object:
     """Return the drain and pause state of the members that match an id prefix or an address."""
     members = state.membership.members
@@ -150,11 +145,6 @@ def _quota(state: State, tenant: str, name: str) -> object:
     )
 
 
-def _legal_hold(state: State, tenant: str, name: str) -> object:
-    row = state.holds.get((tenant, name))
-    return (row.at, row.why) if row is not None else None
-
-
 def _streams(state: State, tenant: str, name: str) -> object:
     """Return the settings revisions of the cluster's and the tenant's audit stream with this name, ignoring
     progress.
@@ -182,14 +172,11 @@ _VERSION_READERS: Final[Mapping[str, Callable[[State, str, str], object]]] = {
     "breakers": _breaker,
     "members": _members,
     "regions": _region,
-    "marks": _classification,
+    "marks": lambda state, tenant, name: _feature_row(state, tenant, "data_marks", name),  # a stored alias
     "queues": lambda state, tenant, name: _since(state.paused_queues.get(name)),
     "quotas": _quota,
-    "data_classes": lambda state, tenant, name: state.classes.get((tenant, name)),
-    "data_holds": _legal_hold,
     "audit_streams": _streams,
     "catalogues": _catalogues,
-    "erasures": lambda state, tenant, id: None,  # the command itself refuses a started erasure
 }
 """The version function of each table. Other tables belong to features, and are keyed by (tenant, name)."""
 _ROWS_BY_OPERATION: Final = {"putRules": (RULES, ""), "putClusterRules": (CLUSTER_RULES, "")}

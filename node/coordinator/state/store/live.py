@@ -19,9 +19,9 @@ from node.coordinator.state.limits import Limits
 from node.coordinator.state.schema import Schema
 from node.coordinator.state.state import EXECUTIONS, State, decode_execution
 from node.coordinator.state.store.flush import FlushJob
-from node.coordinator.state.store.key_row_reader import LiveKeyRowReader
+from node.coordinator.state.store.live_reader import LiveReader
 from node.coordinator.state.store.sqlite import StoreDamaged, insert_rows, open_database, open_reader
-from node.coordinator.state.tables import SqliteTable
+from node.coordinator.state.tables import OnDiskRows, SqliteTable
 from node.feature_levels import BASE_LEVEL
 
 _FORMAT: Final = 2  # format 1 had no members, tokens or HTTP clients; they load as empty
@@ -55,11 +55,11 @@ class LiveStore:
         }
         statements = ";".join([table.schema for table in self._stored.values()])
         self._connection = open_database(path, statements, version=_FORMAT, reads=_FORMATS_READ)
-        self.key_row_reader = LiveKeyRowReader(path)
+        self.reader = LiveReader(path)
 
     def close(self) -> None:
         """Close the file."""
-        self.key_row_reader.close()
+        self.reader.close()
         self._connection.close()
 
     def load(self) -> tuple[State, int, int]:
@@ -72,7 +72,9 @@ class LiveStore:
         check_level_supported(level, self._level)  # before anything is read that this version may not know
         self._check_known()
         state = self.schema.state()
-        state.key_rows.reader = self.key_row_reader
+        for rows in state.more.values():
+            if isinstance(rows, OnDiskRows):
+                rows.use_reader(self.reader.read)
         meta = self._connection.execute(_META.select).fetchone()
         if meta is None:
             return state, 0, 0

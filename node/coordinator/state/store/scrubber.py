@@ -37,7 +37,7 @@ async def scrub_stores(stores: Stores, *, wait_s: float) -> None:
                 "the disk became full while the stores were written anew; free some space"
             ) from error
         raise Unavailable(f"the stores could not be written anew: {error}; look at the disk") from error
-    live.key_row_reader.close()
+    live.reader.close()
     await stores.read_history(lambda reader: reader.drop_cache())
 
 

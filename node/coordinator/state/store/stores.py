@@ -31,7 +31,7 @@ from node.coordinator.state.store.recording_rows import RecordingsGap, Recording
 from node.coordinator.state.store.recordings import RecordingLimits
 from node.coordinator.state.store.retention import PLAN_REFRESH_S
 from node.coordinator.state.store.retention_exemptions import RetentionExemptions
-from node.coordinator.state.tables import encode
+from node.coordinator.state.tables import OnDiskRows, encode
 from node.errors import Unavailable
 from node.feature_levels import RECORDING_LEVEL
 
@@ -365,7 +365,9 @@ class Stores:
         self._accepted_at_flush = state.accepted
         for finished in ended:
             plan, definition = finished.execution.plan, finished.definition
-            name = plan if definition.plan.marks is None else plan + b" marked"  # it may be classified later
+            name = (
+                plan if definition.plan.marks is None else plan + b" marked"
+            )  # a stored plan may gain `marks`
             if state.now - self._plans_known.get(name, float("-inf")) > PLAN_REFRESH_S:
                 self._plans_known[name] = state.now
                 self._job.plans[plan] = (encode(definition.plan), definition.payload)
@@ -399,7 +401,9 @@ class Stores:
             self.problem = None
         self._job = None
         self._live_index = job.index
-        state.key_rows.flushed()
+        for rows in state.more.values():
+            if isinstance(rows, OnDiskRows):
+                rows.flushed()
         for finished in job.ended:
             if self._by_id.get(finished.execution.id) is finished:  # else it was retried, and has ended again
                 del self._by_id[finished.execution.id]

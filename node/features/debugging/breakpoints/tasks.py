@@ -6,10 +6,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from node.cluster.classified_data import classified_data
 from node.coordinator.leader.workers.task_builder import results_for
-from node.coordinator.run.lifecycle.classification import why_keys_unusable
 from node.coordinator.state.effects import ReadyAttempt
-from node.coordinator.state.state import Execution, State
+from node.coordinator.state.state import State
 from node.features.debugging.breakpoints.pausing import pausable_steps
 from node.features.debugging.breakpoints.table import BREAKPOINTS
 from node.language.messages import Task, TaskBreakpoint, TaskBreakpoints
@@ -34,7 +34,8 @@ def with_breakpoints(task: Task, ready: ReadyAttempt, state: State, now: float) 
     ]
     if not found:
         return task
-    is_restricted = _may_be_restricted(state, x)
+    # Restricted data is never decrypted for a condition.
+    is_restricted = classified_data(state).may_be_restricted(state, x)
     before = [
         TaskBreakpoint(id, remaining_steps[row.step], row.when, () if is_restricted else row.classes)
         for id, row in found
@@ -50,13 +51,3 @@ def with_breakpoints(task: Task, ready: ReadyAttempt, state: State, now: float) 
     return replace(
         task, inputs=task.inputs | lent, state=x.shared if lends_state else task.state, stops=stops
     )
-
-
-def _may_be_restricted(state: State, x: Execution) -> bool:
-    """Return whether the data may be retained only for a legal hold. Such data is never decrypted for a condition."""
-    if not x.key_rows:
-        return False
-    is_under_legal_hold = bool(state.holds) and (
-        state.holds.of_execution(x) or any(map(state.holds.is_reached, x.key_rows))
-    )
-    return bool(is_under_legal_hold or why_keys_unusable(state, x.key_rows))

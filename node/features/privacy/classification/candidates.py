@@ -22,6 +22,8 @@ from node.features.privacy.classification.data_flow import DataFlowAnalyzer
 from node.features.privacy.classification.recipes import ReencryptionRecipe, build_recipe
 from node.features.privacy.classification.records import inputs_of
 from node.features.privacy.classification.state import ReencryptExecution
+from node.features.privacy.protection.data_classes import STORED_CLASSIFICATIONS
+from node.features.privacy.protection.key_rows import key_rows_of
 from node.values.classified_format import ROW_BYTES, key_scopes_in, merge_classes
 from node.values.classified_inputs import classes_of_input
 from node.values.fields import Plain
@@ -130,7 +132,7 @@ class ReencryptionCandidateFinder:
     async def _live_candidates(self) -> list[str]:
         """Check that the workflow has a classification, and return the ids of live executions that lack it."""
         registered = self._analyzer.registered(self._workflow)
-        if (self._tenant, self._workflow) not in self._leader.state.marks:
+        if (self._tenant, self._workflow) not in STORED_CLASSIFICATIONS.of(self._leader.state):
             if registered is None:
                 raise NotFound(f"no workflow {self._workflow!r} is registered, and no marks are kept for one")
             recipe = await self._recipe(registered.current.plan)
@@ -148,7 +150,7 @@ class ReencryptionCandidateFinder:
         return found
 
     async def _lacks_classification(self, x: Execution) -> bool:
-        row = self._leader.state.key_rows.get(x.key_rows[0]) if x.key_rows else None
+        row = key_rows_of(self._leader.state).get(x.key_rows[0]) if x.key_rows else None
         if row is None or not self._is_own(x):
             return row is None
         recipe = await self._recipe(x.plan)
@@ -205,7 +207,7 @@ class ReencryptionCandidateFinder:
     async def _candidate(self, x: Execution) -> ReencryptionCandidate:
         ancestor, keys, record = (
             await self._included_ancestor(x),
-            self._leader.state.key_rows,
+            key_rows_of(self._leader.state),
             encode_execution(x),
         )
         rows = {id: row for id in x.key_rows or [row_id_of(x)] if (row := keys.get(id)) is not None}

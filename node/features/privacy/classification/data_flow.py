@@ -11,11 +11,12 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 from node.coordinator.definition_cache import CompiledDefinition
-from node.coordinator.run.lifecycle.classification import declared_classification
 from node.coordinator.state.resources.workflows import StoredVersion, StoredWorkflow
 from node.coordinator.state.state import decode_control
 from node.errors import Conflict, RequestInvalid
 from node.feature_levels import CLASSIFICATION_LEVEL
+from node.features.privacy.protection.data_classes import CLASSES, STORED_CLASSIFICATIONS
+from node.features.privacy.protection.workflow_classification import declared_classification
 from node.language.classification.declarations import EVERY_INPUT, built_in_of
 from node.language.classification.propagation import ClassifiedDataFlow, ClassPropagator
 from node.language.definition import DeclaredClassification, ValidationIssue
@@ -88,11 +89,14 @@ class DataFlowAnalyzer:
 
     def stored_classification(self, workflow: str) -> WorkflowClassification:
         """Return the stored classification of a workflow, or an empty one."""
-        return self._leader.state.marks.get((self._tenant, workflow)) or WorkflowClassification()
+        return (
+            STORED_CLASSIFICATIONS.of(self._leader.state).get((self._tenant, workflow))
+            or WorkflowClassification()
+        )
 
     def shortest_retention_s(self, classes: DataClasses) -> float | None:
         """Return the shortest retention period of the data classes, or None if all last as long as the history."""
-        found = [self._leader.state.classes.named(self._tenant, name) for name in classes]
+        found = [CLASSES.of(self._leader.state).named(self._tenant, name) for name in classes]
         return min((each.keep_s for each in found if each and each.keep_s is not None), default=None)
 
     def registered(self, workflow: str) -> StoredWorkflow | None:

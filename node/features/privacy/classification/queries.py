@@ -29,6 +29,7 @@ from node.features.privacy.classification.validation import (
     classification_warnings,
 )
 from node.features.privacy.classification.views import DataFlowViewBuilder
+from node.features.privacy.protection.data_classes import CLASSES, STORED_CLASSIFICATIONS
 from node.language.messages import WorkflowClassification
 from node.language.plan import Plan
 from node.values.classified_format import DataClasses
@@ -55,7 +56,7 @@ class GetClassification(Query[ClassificationView], frozen=True, tag=1):
     workflow: str
 
     async def execute(self, leader: Coordinator) -> ClassificationView:
-        marks = leader.state.marks.get((self.tenant, self.workflow))
+        marks = STORED_CLASSIFICATIONS.of(leader.state).get((self.tenant, self.workflow))
         if marks is None:
             raise NotFound(f"no marks are kept for the workflow {self.workflow!r}")
         analyzer = DataFlowAnalyzer(leader, self.tenant)
@@ -75,7 +76,7 @@ class PutClassificationMutation(Mutation[ClassificationView], frozen=True, tag=2
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ClassificationView:
         analyzer, marks, analysis = DataFlowAnalyzer(leader, self.tenant), self.marks, None
         plan = await analyzer.current_plan(self.workflow)
-        check_classes(leader.state.classes, self.tenant, marks, plan)
+        check_classes(CLASSES.of(leader.state), self.tenant, marks, plan)
         if plan is not None:
             await _check_names(analyzer, self.workflow, marks, plan)
             analysis = await analyzer.analyze(plan, marks)

@@ -16,7 +16,6 @@ from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.effects import FinishedExecution
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.privacy.key_rows import KeyRows
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import (
     Execution,
@@ -27,6 +26,9 @@ from node.coordinator.state.state import (
 )
 from node.coordinator.state.tables import Rows, Table, encode
 from node.feature_levels import CLASSIFICATION_LEVEL
+from node.features.privacy.protection.data_classes import CLASSES, STORED_CLASSIFICATIONS
+from node.features.privacy.protection.key_rows import KeyRows, key_rows_of
+from node.features.privacy.protection.legal_holds import HOLDS
 from node.language.messages import WorkflowClassification
 from node.values.classified_format import key_scope_of
 from node.values.classified_inputs import classes_in
@@ -51,15 +53,16 @@ class PutClassification(Command, frozen=True, tag=210):
     def apply(self, context: ApplyContext) -> None:
         state, key = context.state, (self.tenant, self.workflow)
         for name in classes_in(self.marks):
-            if state.classes.named(self.tenant, name) is None:
+            if CLASSES.of(state).named(self.tenant, name) is None:
                 raise Refusal("conflict", f"the class {name} was removed meanwhile; make it again")
         if (
-            key not in state.marks
-            and sum(each == self.tenant for each, _ in state.marks) >= marks_per_tenant_max
+            key not in STORED_CLASSIFICATIONS.of(state)
+            and sum(each == self.tenant for each, _ in STORED_CLASSIFICATIONS.of(state))
+            >= marks_per_tenant_max
         ):
             text = f"this tenant keeps marks for {marks_per_tenant_max} workflows; remove some"
             raise Refusal("overloaded", text, limit="marks_per_tenant_max")
-        state.marks[key] = self.marks
+        STORED_CLASSIFICATIONS.of(state)[key] = self.marks
 
     def audit_description(self) -> AuditDescription:
         classes = classes_in(self.marks)
@@ -74,7 +77,7 @@ class DeleteClassification(Command, frozen=True, tag=211):
     workflow: str
 
     def apply(self, context: ApplyContext) -> None:
-        if context.state.marks.drop((self.tenant, self.workflow)) is None:
+        if STORED_CLASSIFICATIONS.of(context.state).drop((self.tenant, self.workflow)) is None:
             raise Refusal("not_found", f"no marks are kept for the workflow {self.workflow!r}")
 
     def audit_description(self) -> AuditDescription:
@@ -122,7 +125,11 @@ class ReencryptExecution(InternalCommand, frozen=True, tag=212):
     def apply(self, context: ApplyContext) -> None:
         state, x = context.state, decode_execution(self.record)
         id = x.key_rows[0] if x.key_rows else b""
-        if not id or x.id in state.executions or key_row_digest(state.key_rows.get(id)) != self.instead_of:
+        if (
+            not id
+            or x.id in state.executions
+            or key_row_digest(key_rows_of(state).get(id)) != self.instead_of
+        ):
             raise Refusal("conflict", f"execution {x.id} has changed meanwhile")
         definition = state.definitions.get(x.plan)
         if definition is None and self.definition is not None:
@@ -132,7 +139,7 @@ class ReencryptExecution(InternalCommand, frozen=True, tag=212):
             raise Refusal("definition_unknown", "the definition is not stored; send it along")
         if not all(name in state.payloads.rows for name in set(x.payloads or ()).difference(self.payloads)):
             raise Refusal("conflict", f"a big value of execution {x.id} is not stored any more")
-        self._put_rows(state.key_rows, id)
+        self._put_rows(key_rows_of(state), id)
         self._move_payloads(context, x)
         for name in self.cached:
             found = state.keyed.cache.get((x.tenant, name))
@@ -160,7 +167,7 @@ class ReencryptExecution(InternalCommand, frozen=True, tag=212):
         for value in values_of(x):
             payloads.add_references(x.tenant, named, value)
         payloads.release(named, x.finished_at + context.state.limits.payloads.history_keep_s)
-        context.state.holds.retain_payloads(x, context.now)
+        HOLDS.of(context.state).retain_payloads(x, context.now)
         for name in self.payloads:
             if name not in named and name in payloads.rows and payloads.rows[name].tenant == x.tenant:
                 REPLACED_PAYLOADS.of(context.state)[x.tenant, name] = context.now

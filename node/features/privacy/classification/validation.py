@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection
 from difflib import get_close_matches
 
-from node.coordinator.state.privacy.data_classes import DataClasses
 from node.errors import Problem, RequestInvalid
 from node.features.privacy.classification.data_flow import LEGACY_VERSION_WARNING, DataFlowAnalysis
 from node.features.privacy.classification.views import literal_value_warnings
+from node.features.privacy.protection.data_classes import DataClasses
 from node.language.classification.declarations import EVERY_INPUT, workflow_classes_max
 from node.language.messages import WorkflowClassification
 from node.language.plan import Plan

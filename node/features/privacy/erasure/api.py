@@ -26,7 +26,6 @@ from node.api.router import CHECKED_ON_LOOKUP, Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.caller import acting_as
-from node.coordinator.state.privacy.data_classes import DataClass
 from node.errors import NotFound
 from node.features.privacy.erasure import openapi
 from node.features.privacy.erasure import queries as q
@@ -36,6 +35,7 @@ from node.features.privacy.erasure.subject_digests import (
     require_approval,
     subject_fingerprint,
 )
+from node.features.privacy.protection.data_classes import DataClass
 from node.language.classification.declarations import CLASS_NAME, NONE
 
 TAG: Final = "erasure"

@@ -16,7 +16,6 @@ from typing import Any, Final, Self
 from node.beat import until_beat
 from node.cluster.background import BackgroundService, NodeContext
 from node.coordinator.coordinator import Coordinator
-from node.coordinator.state.privacy.legal_holds import LegalHolds
 from node.coordinator.state.store.retention_exemptions import ALL_EXEMPT, NO_EXEMPTIONS, RetentionExemptions
 from node.errors import NotFound, NotLeader, StorageFull, ThaiyyalError
 from node.features.privacy.erasure import state as c
@@ -29,6 +28,7 @@ from node.features.privacy.erasure.rows import ERASURES, SCRUBS, is_scrubbed, re
 from node.features.privacy.erasure.scrub_failures import ScrubFailure
 from node.features.privacy.erasure.survey import resolve_legal_holds
 from node.features.privacy.erasure.views import is_overdue, status_of
+from node.features.privacy.protection.legal_holds import HOLDS, LegalHolds
 from node.tenants import key_of
 from thaiyyal._backoff import backoff_s
 
@@ -89,12 +89,12 @@ class ErasureService(BackgroundService):
         return {
             "open": {status: statuses.count(status) for status in set(statuses)},
             "overdue": sum(is_overdue(state, each, now) for each in unfinished),
-            "holds": len(state.holds),
+            "holds": len(HOLDS.of(state)),
             "expired_total": self._expired_total,
         }
 
     def _retention_exemptions(self) -> RetentionExemptions:
-        holds = self._coordinator.state.holds
+        holds = HOLDS.of(self._coordinator.state)
         if not holds:
             return NO_EXEMPTIONS
         if not holds.advance_index(ROWS_PER_BATCH):
@@ -117,7 +117,7 @@ class ErasureService(BackgroundService):
         pauses = failed == scrub.number and coordinator.clock.monotonic() < pause_end
         if not scrub.has_confirmed(self._node.node_id, scrub.number) and not pauses:
             due["scrub"] = self._scrub
-        if not state.holds.advance_index(1):
+        if not HOLDS.of(state).advance_index(1):
             due["holds"] = lambda: resolve_legal_holds(coordinator)
         if not coordinator.is_leading:
             self._leader_jobs = None
@@ -130,7 +130,7 @@ class ErasureService(BackgroundService):
             due["standby"] = self._confirm_keyless_standbys
         if retention.is_due():
             due["retention"] = lambda: self._sweep(retention)
-        if state.holds.unsearched and coordinator.history_complete:
+        if HOLDS.of(state).unsearched and coordinator.history_complete:
             due["payloads"] = self._find_payloads
         return due
 
@@ -175,7 +175,7 @@ class ErasureService(BackgroundService):
         self._expired_total += await retention.sweep()
 
     async def _find_payloads(self) -> None:
-        holds = self._coordinator.state.holds
+        holds = HOLDS.of(self._coordinator.state)
         for key in [(tenant, name) for tenant, names in holds.unsearched.items() for name in names]:
             if (hold := holds.get(key)) is not None:
                 with suppress(NotFound):

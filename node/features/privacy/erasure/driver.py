@@ -25,6 +25,7 @@ from node.features.privacy.erasure.rows import (
     replica_nodes,
 )
 from node.features.privacy.erasure.survey import ErasureSurvey, survey_subject
+from node.features.privacy.protection.legal_holds import HOLDS
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -91,7 +92,7 @@ class ErasureDriver:
             erasure.key,
             erasure.now_at,
             erasure.takes_shared,
-            self._leader.state.holds.changes,
+            HOLDS.of(self._leader.state).changes,
         )
 
     def _is_due(self, key: ErasureKey, erasure: Erasure, pause_s: float) -> bool:

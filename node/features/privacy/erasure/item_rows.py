@@ -11,8 +11,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.state.privacy.key_rows import LAST, KeyRows
-from node.coordinator.state.privacy.legal_holds import has_keys
+from node.features.privacy.protection.key_rows import LAST, KeyRows
+from node.features.privacy.protection.legal_holds import has_keys
 from node.values.classified_format import ROW_BYTES
 from node.values.data_subjects import DIGEST_BYTES
 from node.values.key_row_format import KeyRow

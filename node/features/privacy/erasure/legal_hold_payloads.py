@@ -12,10 +12,10 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from node.caller import NODE_SUBJECT, Caller, acting_as
-from node.coordinator.state.privacy.legal_holds import HoldKey, LegalHold
 from node.errors import NotFound
 from node.features.privacy.erasure.state import AddLegalHoldPayloads
 from node.features.privacy.erasure.survey import resolve_legal_holds
+from node.features.privacy.protection.legal_holds import HOLDS, HoldKey, LegalHold
 from node.values.references import HASH_BYTES
 
 if TYPE_CHECKING:
@@ -51,7 +51,9 @@ async def record_hold_payloads(leader: Coordinator, key: HoldKey, hold: LegalHol
 async def _executions(leader: Coordinator, tenant: str, hold: LegalHold) -> AsyncIterator[str]:
     if not hold.workflow:
         await resolve_legal_holds(leader)
-        for id in [hold.execution] if hold.execution else leader.state.holds.executions_about(hold.subject):
+        for id in (
+            [hold.execution] if hold.execution else HOLDS.of(leader.state).executions_about(hold.subject)
+        ):
             yield id
         return
     cursor: str | None = None

@@ -9,8 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from node.coordinator.state.privacy.key_rows import execution_of
 from node.coordinator.state.state import State
+from node.features.privacy.protection.data_classes import CLASSES
+from node.features.privacy.protection.key_rows import execution_of, key_rows_of
+from node.features.privacy.protection.legal_holds import HOLDS
 from node.values.classified_format import ROW_BYTES
 from node.values.key_row_format import KeyRow
 
@@ -47,7 +49,7 @@ class ObstacleFinder:
 
     def obstacles_of(self, id: bytes) -> ErasureObstacles:
         """Return the obstacles of a key row. This reads every row that it feeds."""
-        keys, pending = self.state.key_rows, [id]
+        keys, pending = key_rows_of(self.state), [id]
         rows: dict[bytes, KeyRow] = {}
         beyond: dict[bytes, ErasureObstacles] = {}
         while pending:
@@ -71,13 +73,13 @@ class ObstacleFinder:
         id = id[:ROW_BYTES]
         if self._last_retention_start[0] != id:
             found = self.obstacles_of(id)
-            stays = found.holds or found.is_used or self.state.holds.is_reached(id)
+            stays = found.holds or found.is_used or HOLDS.of(self.state).is_reached(id)
             self._last_retention_start = id, None if stays else found.ended
         return self._last_retention_start[1]
 
     def _combine(self, rows: dict[bytes, KeyRow], beyond: dict[bytes, ErasureObstacles]) -> ErasureObstacles:
         state, far = self.state, beyond.values()
-        holds = {name for id, row in rows.items() for name in state.holds.of_row(id, row)}
+        holds = {name for id, row in rows.items() for name in HOLDS.of(state).of_row(id, row)}
         used = [id for id, row in rows.items() if _is_used(state, id, row)]
         ends = [None if row.users else row.ended for row in rows.values()] + [each.ended for each in far]
         return ErasureObstacles(
@@ -93,7 +95,7 @@ class ObstacleFinder:
 
 def retention_s_of(state: State, tenant: str, name: str, history_keep_s: float) -> float:
     """Return how long a data class is retained after an execution ends."""
-    found = state.classes.get((tenant, name))
+    found = CLASSES.of(state).get((tenant, name))
     return history_keep_s if found is None or found.keep_s is None else found.keep_s
 
 

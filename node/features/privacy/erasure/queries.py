@@ -15,8 +15,6 @@ from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission
 from node.caller import RECOVERY, acting_as, current_caller, resolve_actor
 from node.cluster.rpc.queries import Mutation, OnceKey, Query
-from node.coordinator.state.privacy.data_classes import DataClass
-from node.coordinator.state.privacy.legal_holds import LegalHold
 from node.errors import NotFound, Overloaded
 from node.features.privacy.erasure import state as c
 from node.features.privacy.erasure.obstacles import ObstacleFinder
@@ -31,6 +29,9 @@ from node.features.privacy.erasure.views import (
     preview_object,
     scrub_object,
 )
+from node.features.privacy.protection.data_classes import CLASSES, DataClass
+from node.features.privacy.protection.key_rows import key_rows_of
+from node.features.privacy.protection.legal_holds import HOLDS, LegalHold
 from node.language.messages import BUILT_IN_CLASSES
 from node.tenants import key_of
 from node.values.classified_format import ROW_BYTES
@@ -93,7 +94,7 @@ class CountExpiring(Query[ExpiringCounts], frozen=True, tag=2):
         for _ in range(_SLICES_PER_QUERY):
             await resolve_legal_holds(leader)
             page, finder = (
-                leader.state.key_rows.page(after, limit=ROWS_PER_SLICE),
+                key_rows_of(leader.state).page(after, limit=ROWS_PER_SLICE),
                 ObstacleFinder(leader.state),
             )
             for id, row in page:
@@ -130,12 +131,12 @@ class DeleteDataClassMutation(Mutation[None], frozen=True, tag=181):
     name: str
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
-        if not in_doubt or (self.tenant, self.name) in leader.state.classes:
+        if not in_doubt or (self.tenant, self.name) in CLASSES.of(leader.state):
             await leader.commands.propose(c.DeleteDataClass(self.tenant, self.name))
 
 
 def _class_object(leader: Coordinator, tenant: str, name: str) -> ViewObject:
-    row, caller = leader.state.classes.named(tenant, name) or DataClass(), current_caller()
+    row, caller = CLASSES.of(leader.state).named(tenant, name) or DataClass(), current_caller()
     may_read = (
         caller is None
         or caller.method == RECOVERY
@@ -165,7 +166,7 @@ class ListLegalHolds(Query[ErasureViewPage], frozen=True, tag=3):
     after: str
 
     async def execute(self, leader: Coordinator) -> ErasureViewPage:
-        holds = leader.state.holds
+        holds = HOLDS.of(leader.state)
         names = sorted(name for tenant, name in holds if tenant == self.tenant and name > self.after)
         items = [hold_object(name, holds[self.tenant, name]) for name in names[: self.limit]]
         return ErasureViewPage(items, names[self.limit - 1] if len(names) > self.limit else None)
@@ -214,7 +215,7 @@ class ReleaseLegalHoldMutation(Mutation[None], frozen=True, tag=184):
     name: str
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
-        if not in_doubt or (self.tenant, self.name) in leader.state.holds:
+        if not in_doubt or (self.tenant, self.name) in HOLDS.of(leader.state):
             await leader.commands.propose(c.ReleaseLegalHold(self.tenant, self.name))
 
 

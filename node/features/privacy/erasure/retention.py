@@ -10,11 +10,13 @@ import asyncio
 import math
 from typing import TYPE_CHECKING, Final
 
-from node.coordinator.state.privacy.legal_holds import has_keys
 from node.features.privacy.erasure.item_rows import ITEM_LOOKUP_COST, ROWS_PER_BATCH
 from node.features.privacy.erasure.obstacles import ObstacleFinder, retention_s_of
 from node.features.privacy.erasure.state import ExpireKeyRows
 from node.features.privacy.erasure.survey import resolve_legal_holds
+from node.features.privacy.protection.data_classes import CLASSES
+from node.features.privacy.protection.key_rows import key_rows_of
+from node.features.privacy.protection.legal_holds import HOLDS, has_keys
 from node.values.classified_format import ROW_BYTES
 from node.values.key_row_format import KeyRow
 
@@ -44,7 +46,7 @@ class RetentionSweeper:
         leader = self._leader
         if not leader.state.vault.has_class_keys:
             return False
-        if self._conditions != (leader.state.classes, leader.state.holds.changes):
+        if self._conditions != (CLASSES.of(leader.state), HOLDS.of(leader.state).changes):
             return True
         is_changed = self._index != leader.replica.applied_index
         due = min(self._due, self._due_if_changed) if is_changed else self._due
@@ -56,18 +58,18 @@ class RetentionSweeper:
         Raises any error from proposing a command.
         """
         leader, history_keep_s = self._leader, self._leader.settings.history_keep_s
-        classes, changes = dict(leader.state.classes), leader.state.holds.changes
+        classes, changes = dict(CLASSES.of(leader.state)), HOLDS.of(leader.state).changes
         index, started_at = leader.replica.applied_index, leader.cluster_clock.now()
         next_due, after, seen, expired = math.inf, b"", 0, 0
         emptied: dict[bytes, None] = {}  # executions with expired items; each is deleted after its last item
-        while page := leader.state.key_rows.page(after, limit=ROWS_PER_SLICE):
+        while page := key_rows_of(leader.state).page(after, limit=ROWS_PER_SLICE):
             await resolve_legal_holds(leader)
             now, expiring, finder = (
                 leader.cluster_clock.now(),
                 dict[bytes, int](),
                 ObstacleFinder(leader.state),
             )
-            owner_id, owner = page[0][0][:ROW_BYTES], leader.state.key_rows.owner(page[0][0])
+            owner_id, owner = page[0][0][:ROW_BYTES], key_rows_of(leader.state).owner(page[0][0])
             for id, row in page:
                 if not id.startswith(owner_id):
                     owner_id, owner = id[:ROW_BYTES], row
@@ -136,6 +138,6 @@ def _expiry_times(
 
 
 def _retention_start(finder: ObstacleFinder, id: bytes, row: KeyRow) -> int | None:
-    if row.feeds or row.inner or finder.state.holds:
+    if row.feeds or row.inner or HOLDS.of(finder.state):
         return finder.retention_start(id)
     return None if row.users else row.ended

@@ -15,10 +15,10 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.state.privacy.legal_holds import has_keys
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
-from node.coordinator.state.tables import Rows, Table
+from node.coordinator.state.tables import Rows, Table, VersionedRows
+from node.features.privacy.protection.legal_holds import has_keys
 from node.values.classified_format import ROW_BYTES, merge_classes
 from node.values.key_row_format import KeyRow
 
@@ -95,7 +95,7 @@ class Erasure(Struct, array_like=True, frozen=True):
     parted: dict[bytes, tuple[str, bytes]] = {}
 
 
-class ErasureTable(Rows[ErasureKey, Erasure]):
+class ErasureTable(VersionedRows[ErasureKey, Erasure]):
     """The erasures of all tenants. Each tenant has its own sequence of numbers."""
 
     __slots__ = ("unfinished",)
@@ -141,6 +141,10 @@ class ErasureTable(Rows[ErasureKey, Erasure]):
         for erasure in self.values():
             assert erasure.status == WITHDRAWN or bool(erasure.subject) == (erasure.status == OPEN)
             assert bool(erasure.receipt) == (erasure.status == DONE)
+
+    def target_version(self, tenant: str, name: str) -> object:
+        """Return None, because the command itself refuses to change an erasure that has started."""
+        return None
 
 
 class ScrubState(Struct, array_like=True, frozen=True):

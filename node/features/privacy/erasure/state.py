@@ -19,9 +19,6 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.executions.journal import operation_entry
-from node.coordinator.state.privacy.data_classes import DataClass
-from node.coordinator.state.privacy.key_rows import LAST
-from node.coordinator.state.privacy.legal_holds import LegalHold, has_keys
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
 from node.feature_levels import DATA_SUBJECTS_LEVEL
@@ -46,6 +43,9 @@ from node.features.privacy.erasure.rows import (
     is_scrubbed,
     replica_nodes,
 )
+from node.features.privacy.protection.data_classes import CLASSES, STORED_CLASSIFICATIONS, DataClass
+from node.features.privacy.protection.key_rows import LAST, key_rows_of
+from node.features.privacy.protection.legal_holds import HOLDS, LegalHold, has_keys
 from node.language.messages import BUILT_IN_CLASSES, StepError
 from node.tenants import name_of
 from node.values.classified_format import ROW_BYTES, merge_classes
@@ -67,7 +67,7 @@ class PutDataClass(Command, frozen=True, tag=180):
         names, limit = class_names(context.state, self.tenant), context.state.limits.data.classes_max
         if self.name not in names and len(names) >= limit:
             raise Refusal("conflict", f"there are {len(names)} classes (limit data.classes_max); delete one")
-        context.state.classes[self.tenant, self.name] = self.row
+        CLASSES.of(context.state)[self.tenant, self.name] = self.row
 
     def audit_description(self) -> AuditDescription:
         keep = "as the history" if self.row.keep_s is None else f"{self.row.keep_s:.0f} s"
@@ -86,13 +86,13 @@ class DeleteDataClass(Command, frozen=True, tag=181):
     def apply(self, context: ApplyContext) -> None:
         if self.name in BUILT_IN_CLASSES:
             raise Refusal("conflict", f"the class {self.name} is built in: it can be changed, not deleted")
-        if (self.tenant, self.name) not in context.state.classes:
+        if (self.tenant, self.name) not in CLASSES.of(context.state):
             raise Refusal("not_found", f"there is no class {self.name!r}")
         if users := _workflows_with(context.state, self.tenant, self.name):
             named = ", ".join(users[:5]) + (" …" if len(users) > 5 else "")
             text = f"the class {self.name} is used by {named}; delete these workflows, or their marks, first"
             raise Refusal("conflict", text)
-        del context.state.classes[self.tenant, self.name]
+        del CLASSES.of(context.state)[self.tenant, self.name]
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription("deleteClass", self.name)
@@ -119,7 +119,7 @@ class ExpireKeyRows(InternalCommand, frozen=True, tag=182):
         return sum([len(id) == ROW_BYTES for id in lost])
 
     def _expire(self, context: ApplyContext, finder: ObstacleFinder, id: bytes) -> bool:
-        keys = context.state.key_rows
+        keys = key_rows_of(context.state)
         row, owner, ended = keys.get(id), keys.owner(id), finder.retention_start(id)
         if row is None or owner is None or ended is None or _may_be_held(context.state, row):
             return False
@@ -146,7 +146,7 @@ class ExpireKeyRows(InternalCommand, frozen=True, tag=182):
 
 def class_names(state: State, tenant: str) -> tuple[str, ...]:
     """Return the sorted names of the tenant's data classes, including the built-in ones."""
-    return merge_classes(BUILT_IN_CLASSES, [name for owner, name in state.classes if owner == tenant])
+    return merge_classes(BUILT_IN_CLASSES, [name for owner, name in CLASSES.of(state) if owner == tenant])
 
 
 def _workflows_with(state: State, tenant: str, name: str) -> list[str]:
@@ -159,7 +159,7 @@ def _workflows_with(state: State, tenant: str, name: str) -> list[str]:
     return sorted(
         {
             id
-            for (owner, id), marks in [*own, *state.marks.items()]
+            for (owner, id), marks in [*own, *STORED_CLASSIFICATIONS.of(state).items()]
             if owner == tenant and name in classes_in(marks)
         }
     )
@@ -167,7 +167,7 @@ def _workflows_with(state: State, tenant: str, name: str) -> list[str]:
 
 def _may_be_held(state: State, row: KeyRow) -> bool:
     """Return whether the row has uploads while the payloads of a new legal hold are still unknown."""
-    return bool(row.uploads) and row.tenant in state.holds.unsearched
+    return bool(row.uploads) and row.tenant in HOLDS.of(state).unsearched
 
 
 def _drop_uploads(context: ApplyContext, names: Iterable[bytes]) -> None:
@@ -176,7 +176,7 @@ def _drop_uploads(context: ApplyContext, names: Iterable[bytes]) -> None:
     An upload that a live execution also uses is deleted with that execution.
     """
     payloads = context.state.payloads
-    unheld = [name for name in names if name not in context.state.holds.payloads.counts]
+    unheld = [name for name in names if name not in HOLDS.of(context.state).payloads.counts]
     payloads.drop(unheld, float("inf"))
 
 
@@ -192,7 +192,7 @@ class PutLegalHold(Command, frozen=True, tag=183):
     hold: LegalHold
 
     def apply(self, context: ApplyContext) -> LegalHold:
-        holds, new = context.state.holds, self.hold
+        holds, new = HOLDS.of(context.state), self.hold
         known, limit = holds.get((self.tenant, self.name)), context.state.limits.data.holds_max
         if known is None:
             if len(holds) >= limit and sum(owner == self.tenant for owner, _ in holds) >= limit:
@@ -221,9 +221,9 @@ class ReleaseLegalHold(Command, frozen=True, tag=184):
     name: str
 
     def apply(self, context: ApplyContext) -> None:
-        if (self.tenant, self.name) not in context.state.holds:
+        if (self.tenant, self.name) not in HOLDS.of(context.state):
             raise Refusal("not_found", f"there is no hold {self.name!r}")
-        context.state.holds.release((self.tenant, self.name))
+        HOLDS.of(context.state).release((self.tenant, self.name))
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription("releaseHold", self.name)
@@ -240,7 +240,7 @@ class AddLegalHoldPayloads(InternalCommand, frozen=True, tag=185):
     is_last: bool
 
     def apply(self, context: ApplyContext) -> None:
-        holds, key = context.state.holds, (self.tenant, self.name)
+        holds, key = HOLDS.of(context.state), (self.tenant, self.name)
         hold = holds.get(key)
         if hold is None or hold.at != self.since:
             raise Refusal("not_found", f"the hold {self.name} has ended")
@@ -379,7 +379,7 @@ class _RowEraser:
 
     def __init__(self, context: ApplyContext, erasure: Erasure) -> None:
         self.gone, self.parted = erasure.gone, dict(erasure.parted)
-        self._context, self._erasure, self._keys = context, erasure, context.state.key_rows
+        self._context, self._erasure, self._keys = context, erasure, key_rows_of(context.state)
         self._finder = ObstacleFinder(context.state)
         self._erased: set[bytes] = set()  # keys of `ErasureObstacles.beyond` that are done
         self._items_left = ROWS_PER_BATCH
@@ -446,7 +446,7 @@ class TerminateForErasure(_ErasureCommand, InternalCommand, frozen=True, tag=189
         reason, finder = f"its data is erased (er-{self.number})", ObstacleFinder(t.state)
         for id, row in self.executions:
             x, found = t.state.executions.get(id), finder.obstacles_of(row)
-            if x is None or t.state.holds.of_execution(x):
+            if x is None or HOLDS.of(t.state).of_execution(x):
                 continue
             if found.holds or (found.is_shared and not erasure.takes_shared):
                 continue
@@ -483,7 +483,7 @@ class ForgetSubject(_ErasureCommand, InternalCommand, frozen=True, tag=191):
         state = context.state
         erasure = self._erasure(state, self.status)
         if erasure.status == OPEN:
-            if state.key_rows.ids_for_subject(erasure.subject, limit=1):
+            if key_rows_of(state).ids_for_subject(erasure.subject, limit=1):
                 raise Refusal("conflict", f"er-{self.number} has rows left")
             scrub = SCRUBS.of(state).schedule(
                 context.now + (0.0 if erasure.now_at else state.limits.data.scrub_after_s)

@@ -9,12 +9,12 @@ import asyncio
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
-from node.coordinator.state.privacy.key_rows import execution_of
-from node.coordinator.state.privacy.legal_holds import has_keys
 from node.coordinator.state.state import Execution, State
 from node.features.privacy.erasure.item_rows import ROWS_PER_BATCH
 from node.features.privacy.erasure.obstacles import ErasureObstacles, ObstacleFinder
 from node.features.privacy.erasure.rows import ErasureCounts
+from node.features.privacy.protection.key_rows import execution_of, key_rows_of
+from node.features.privacy.protection.legal_holds import HOLDS, has_keys
 from node.values.classified_format import ROW_BYTES
 from node.values.key_row_format import KeyRow
 
@@ -47,7 +47,7 @@ class ErasureSurvey:
         self, state: State, id: bytes, row: KeyRow, found: ErasureObstacles, *, takes_shared: bool
     ) -> None:
         """Add a key row that still has keys."""
-        owner = found.rows.get(id[:ROW_BYTES]) or state.key_rows.owner(id) or row
+        owner = found.rows.get(id[:ROW_BYTES]) or key_rows_of(state).owner(id) or row
         self.found = self.found.plus(id, row, owner)
         if row.is_barred:
             self.barred.append(id)
@@ -71,12 +71,12 @@ async def survey_subject(leader: Coordinator, subject: bytes, *, takes_shared: b
     """Survey all key rows that list the data subject, and all rows that they feed."""
     survey = ErasureSurvey()
     await resolve_legal_holds(leader)
-    ids = leader.state.key_rows.ids_for_subject(subject)
+    ids = key_rows_of(leader.state).ids_for_subject(subject)
     seen, seen_wide, finder = set(ids), set[bytes](), ObstacleFinder(leader.state)
     for position, id in enumerate(ids, start=1):  # `ids` grows during the loop
         if finder.state is not leader.state:
             finder = ObstacleFinder(leader.state)
-        found, row = finder.obstacles_of(id), leader.state.key_rows.get(id)
+        found, row = finder.obstacles_of(id), key_rows_of(leader.state).get(id)
         for rows in found.rows, *[each.rows for wide, each in found.beyond.items() if wide not in seen_wide]:
             ids += [each for each in rows if each not in seen]
             seen.update(rows)
@@ -91,7 +91,7 @@ async def survey_subject(leader: Coordinator, subject: bytes, *, takes_shared: b
 
 async def resolve_legal_holds(coordinator: Coordinator) -> None:
     """Find all rows that legal holds on data subjects cover, in slices, so that no later lookup blocks the loop."""
-    while not coordinator.state.holds.advance_index(ROWS_PER_BATCH):  # noqa: ASYNC110 - each call does a slice of work
+    while not HOLDS.of(coordinator.state).advance_index(ROWS_PER_BATCH):  # noqa: ASYNC110 - each call does a slice of work
         await asyncio.sleep(0)
 
 
@@ -103,7 +103,7 @@ async def _live_executions_using(leader: Coordinator, rows: set[bytes]) -> list[
     users: dict[str, tuple[Execution, bytes]] = {}
     has_others = False
     for position, id in enumerate(rows, start=1):
-        if (row := leader.state.key_rows.get(id)) is not None:
+        if (row := key_rows_of(leader.state).get(id)) is not None:
             x = leader.state.executions.get(execution_of(id, row))
             if x is not None:
                 users[x.id] = x, id

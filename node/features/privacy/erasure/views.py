@@ -7,12 +7,12 @@ from typing import Any, Final
 import msgspec
 
 from node.api.responses.render import time_or_null, time_text
-from node.coordinator.state.privacy.legal_holds import LegalHold
 from node.coordinator.state.state import State
 from node.features.privacy.erasure.receipts import counts_object
 from node.features.privacy.erasure.rows import OPEN, SCRUBBING, SCRUBS, Erasure, replica_nodes
 from node.features.privacy.erasure.scrub_failures import ScrubFailure
 from node.features.privacy.erasure.survey import ErasureSurvey, listed_max
+from node.features.privacy.protection.legal_holds import LegalHold
 
 ViewObject = dict[str, Any]
 ScrubFailures = dict[str, ScrubFailure]

@@ -9,14 +9,9 @@ import msgspec
 
 from node.cluster.classified_data import ClassifiedData, InboundEncryption, ReleasedKeys
 from node.coordinator.operations import ForkOperation
-from node.coordinator.run.lifecycle.classification import (
-    classification_for_start,
-    classification_of,
-    declared_classification,
-    why_keys_unusable,
-)
 from node.coordinator.state.state import Execution, State
 from node.features.privacy.protection import forks
+from node.features.privacy.protection.data_classes import CLASSES
 from node.features.privacy.protection.inbound import (
     check_classification,
     classes_of_inputs,
@@ -24,6 +19,13 @@ from node.features.privacy.protection.inbound import (
     with_sources,
 )
 from node.features.privacy.protection.key_release import readable_classes, release_keys
+from node.features.privacy.protection.key_rows import key_rows_of, why_keys_unusable
+from node.features.privacy.protection.legal_holds import HOLDS
+from node.features.privacy.protection.workflow_classification import (
+    classification_for_start,
+    classification_of,
+    declared_classification,
+)
 from node.language.messages import ControlPlan, NewDataKey, WorkflowClassification
 from node.values.classified_format import DataClasses, KeyScope
 from node.values.key_row_format import KeyRow
@@ -68,13 +70,13 @@ class ClassifiedDataAccess(ClassifiedData):
         return inbound_encryption_for(state, x, plan, steps)
 
     def key_row(self, state: State, id: bytes) -> KeyRow | None:
-        return state.key_rows.get(id)
+        return key_rows_of(state).get(id)
 
     def add_key_row(self, state: State, id: bytes, row: KeyRow) -> None:
-        state.key_rows.add(id, row)
+        key_rows_of(state).add(id, row)
 
     def forget_key_row(self, state: State, id: bytes) -> None:
-        state.key_rows.forget(id)
+        key_rows_of(state).forget(id)
 
     def with_sources(
         self, state: State, tenant: str, key: NewDataKey, sources: Iterable[bytes]
@@ -106,20 +108,20 @@ class ClassifiedDataAccess(ClassifiedData):
         return forks.forked_key(state, origin, fork, given)
 
     def is_under_legal_hold(self, state: State, id: bytes, row: KeyRow) -> bool:
-        return bool(state.holds.of_row(id, row))
+        return bool(HOLDS.of(state).of_row(id, row))
 
     def may_be_restricted(self, state: State, x: Execution) -> bool:
         if not x.key_rows:
             return False
-        holds = state.holds
+        holds = HOLDS.of(state)
         is_under_legal_hold = bool(holds) and (
             holds.of_execution(x) or any(map(holds.is_reached, x.key_rows))
         )
         return bool(is_under_legal_hold or why_keys_unusable(state, x.key_rows))
 
     def legal_hold_times(self, state: State) -> dict[tuple[str, str], float]:
-        return {key: hold.at for key, hold in state.holds.items()}
+        return {key: hold.at for key, hold in HOLDS.of(state).items()}
 
     def class_retention_s(self, state: State, tenant: str, name: str) -> float | None:
-        row = state.classes.named(tenant, name)
+        row = CLASSES.of(state).named(tenant, name)
         return row.keep_s if row is not None else None

@@ -6,9 +6,6 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from node.coordinator.run.lifecycle.classification import (
-    classification_of,
-)
 from node.coordinator.state.state import Execution, State, values_of
 from node.errors import Conflict, Forbidden
 from node.features.privacy.protection.inbound import (
@@ -16,6 +13,10 @@ from node.features.privacy.protection.inbound import (
     classification_changed,
 )
 from node.features.privacy.protection.key_release import first_forbidden_class
+from node.features.privacy.protection.key_rows import key_rows_of
+from node.features.privacy.protection.workflow_classification import (
+    classification_of,
+)
 from node.language.messages import ControlPlan, NewDataKey, WorkflowClassification
 from node.values.classified_format import merge_classes
 from node.values.data_subjects import merge_digests
@@ -72,7 +73,7 @@ def check_fork_values(
                 "run `thaiyyal-node data reseal` first"
             )
         return
-    row = state.key_rows.get(origin.key_rows[0])
+    row = key_rows_of(state).get(origin.key_rows[0])
     if (
         has_results
         and key is not None
@@ -100,7 +101,7 @@ def forked_key(state: State, origin: Execution, fork: Execution, key: NewDataKey
             f"execution {origin.id} holds values of {fork_origins_max} others: fork an earlier one"
         )
     fork.key_rows = list(origin.key_rows)
-    row = state.key_rows.get(origin.key_rows[0])
+    row = key_rows_of(state).get(origin.key_rows[0])
     return replace(
         key, follows=origin.key_rows[0], classes=merge_classes(key.classes, row.classes if row else ())
     )

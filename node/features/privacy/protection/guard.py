@@ -15,19 +15,21 @@ from node.coordinator.leader.security.value_guard import (
     invalid_declarations,
 )
 from node.coordinator.leader.versions.definition_checks import check_requirement
-from node.coordinator.run.lifecycle.classification import (
-    classification_for_start,
-    classification_of,
-    predates_classification,
-)
 from node.coordinator.state.state import Attempt, Execution, State
 from node.errors import Problem, RequestInvalid
 from node.feature_levels import CLASSIFICATION_LEVEL
+from node.features.privacy.protection.data_classes import STORED_CLASSIFICATIONS
 from node.features.privacy.protection.inbound import (
     check_classification,
     classification_changed,
     inbound_encryption_for,
     with_sources,
+)
+from node.features.privacy.protection.key_rows import key_rows_of
+from node.features.privacy.protection.workflow_classification import (
+    classification_for_start,
+    classification_of,
+    predates_classification,
 )
 from node.language.classification.declarations import workflow_classes_max
 from node.language.messages import ControlPlan, WorkflowClassification
@@ -75,7 +77,7 @@ class ClassificationGuard(ValueGuard):
             plan.marks is not None
             or request.marks is not None
             or request.extra_classification is not None
-            or bool(state.marks)
+            or bool(STORED_CLASSIFICATIONS.of(state))
             # The release's other version may be classified.
             or (is_drawn and state.vault.has_class_keys)
         )
@@ -130,7 +132,7 @@ class ClassificationGuard(ValueGuard):
         """Return the keys that are sent with the attempt's task."""
         ids = x.key_rows or []
         lent = attached_key_row(attempt.resume) if attempt.resume is not None else None
-        rows = {id: state.key_rows.get(id) for id in (ids if lent is None else [*ids, lent])}
+        rows = {id: key_rows_of(state).get(id) for id in (ids if lent is None else [*ids, lent])}
         seeds = {
             id: row.seed
             for id, row in rows.items()
@@ -161,7 +163,7 @@ def _check_class_count(state: State, workflow_id: str, plan: bytes, own: Workflo
     workflow = state.workflows.get(key_of(own_tenant(), workflow_id))
     if workflow is not None and any(each.plan == plan for each in workflow.versions):
         return
-    count = len(classes_in(own, state.marks.get((own_tenant(), workflow_id))))
+    count = len(classes_in(own, STORED_CLASSIFICATIONS.of(state).get((own_tenant(), workflow_id))))
     if count > workflow_classes_max:
         text = (
             f"with its kept marks the workflow has {count} classes (limit: {workflow_classes_max}); let some values "

@@ -8,9 +8,11 @@ from msgspec.structs import replace
 
 from node.cluster.classified_data import InboundEncryption
 from node.coordinator.leader.security.value_guard import SignalEncryption
-from node.coordinator.run.lifecycle.classification import classification_of, why_keys_unusable
 from node.coordinator.state.state import Execution, State
 from node.errors import Conflict, RequestInvalid
+from node.features.privacy.protection.data_classes import CLASSES
+from node.features.privacy.protection.key_rows import key_rows_of, why_keys_unusable
+from node.features.privacy.protection.workflow_classification import classification_of
 from node.language.messages import ControlPlan, NewDataKey, WorkflowClassification
 from node.values.classified_format import (
     DataClasses,
@@ -30,7 +32,7 @@ async def check_classification(
     not run.
     """
     for name in classes_in(classification):
-        if state.classes.named(tenant, name) is None:
+        if CLASSES.of(state).named(tenant, name) is None:
             raise RequestInvalid(
                 f"there is no class {name!r}: take personal, payment or health, or make it by `thaiyyal-node data "
                 f"class put {name}`",
@@ -60,7 +62,7 @@ def inbound_encryption_for(
     if not x.key_rows:
         return None
     id = x.key_rows[0]
-    row = state.key_rows.get(id)
+    row = key_rows_of(state).get(id)
     if row is None or not row.seed:
         raise Conflict(f"execution {x.id} cannot go on: {why_keys_unusable(state, [id])}")
     classification = classification_of(state, x.tenant, x.workflow_id, plan) or WorkflowClassification()
@@ -70,7 +72,7 @@ def inbound_encryption_for(
         declared = {name for step in steps for name in (*own.get(step, ()), *row.steps.get(step, ()))}
         # A name that the row lacks is an editor's key.
         classes = merge_classes(declared.intersection(row.classes))
-    parts = {name: state.key_rows.part(id, name) for name in classes}
+    parts = {name: key_rows_of(state).part(id, name) for name in classes}
     return InboundEncryption(
         KeyScope(id, classes),
         parts,
@@ -97,7 +99,7 @@ def with_sources(state: State, tenant: str, key: NewDataKey, sources: Iterable[b
     """Return a key row for copied values that is erased whenever one of the source rows is. Raises Conflict."""
     subjects, batches = key.subjects, {}
     for id in sources:
-        row = state.key_rows.get(id)
+        row = key_rows_of(state).get(id)
         if row is None or row.tenant != tenant or row.is_barred or not (row.seed or row.parts):
             raise Conflict("this takes values of an execution whose data is erased, or is to be")
         subjects = merge_digests(subjects, row.subjects)

@@ -13,19 +13,18 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from node.coordinator.run.lifecycle.classification import (
+from node.coordinator.run.transition import Transition
+from node.coordinator.run.value_protection import ValueProtection
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.state import Execution, Scope, State, scope_at
+from node.feature_levels import CLASSIFICATION_LEVEL
+from node.features.privacy.protection.key_rows import execution_of, key_rows_of, why_keys_unusable
+from node.features.privacy.protection.workflow_classification import (
     classification_for_start,
     classification_of,
     declared_classification,
     stored_classification,
-    why_keys_unusable,
 )
-from node.coordinator.run.transition import Transition
-from node.coordinator.run.value_protection import ValueProtection
-from node.coordinator.state.executions.program import Program
-from node.coordinator.state.privacy.key_rows import execution_of
-from node.coordinator.state.state import Execution, Scope, State, scope_at
-from node.feature_levels import CLASSIFICATION_LEVEL
 from node.language.messages import (
     ControlPlan,
     NewDataKey,
@@ -62,11 +61,14 @@ class KeyRowLifecycle(ValueProtection):
 
     def create_value_keys(self, state: State, tenant: str, name: str, key: NewDataKey, *, until: int) -> None:
         row = KeyRow(tenant, encode_classes(key.classes), key.seed, key.subjects, ended=until)
-        state.key_rows.add(key.id, replace(row, kept=name, follows=key.follows))
+        key_rows_of(state).add(key.id, replace(row, kept=name, follows=key.follows))
+
+    def forget_value_keys(self, state: State, id: bytes) -> None:
+        key_rows_of(state).forget(id)
 
     def count_users(self, t: Transition, x: Execution, change: int) -> None:
         """Update the use counts of an execution's key rows when it becomes live again (1) or ends (-1)."""
-        rows = t.state.key_rows
+        rows = key_rows_of(t.state)
         for id in x.key_rows or ():
             if (row := rows.get(id)) is not None:
                 rows.put(id, replace(row, users=max(row.users + change, 0), ended=int(t.now)))
@@ -81,7 +83,7 @@ class KeyRowLifecycle(ValueProtection):
         if x.key_rows == [] and len(report.seed) == SEED_BYTES:
             t.recorder.request_image(x, is_within_event=True)
             _create_rows_with_ancestors(t, x, report.seed)
-        rows = t.state.key_rows
+        rows = key_rows_of(t.state)
         row = rows.get(x.key_rows[0]) if x.key_rows else None
         if not x.key_rows or row is None or not row.seed:
             return ""
@@ -111,8 +113,8 @@ class KeyRowLifecycle(ValueProtection):
             classification_of(t.state, x.tenant, x.workflow_id, program.plan) if x.key_rows else None
         )
         host = classification.hosts.get(program.last_steps[segment]) if classification is not None else None
-        if host and x.key_rows and (row := t.state.key_rows.get(x.key_rows[0])) is not None:
-            t.state.key_rows.put(x.key_rows[0], replace(row, hosts=_with_hosts(row.hosts, [host])))
+        if host and x.key_rows and (row := key_rows_of(t.state).get(x.key_rows[0])) is not None:
+            key_rows_of(t.state).put(x.key_rows[0], replace(row, hosts=_with_hosts(row.hosts, [host])))
 
     def cache_hit(self, state: State, x: Execution, scope: Scope, value: bytes, hit: bytes) -> bytes | None:
         """Treat a classified value as a miss, unless the step may use its keys."""
@@ -140,7 +142,7 @@ class KeyRowLifecycle(ValueProtection):
         is_whole = len(key.id) == ROW_BYTES and len(key.seed) == SEED_BYTES and not key.uploads
         is_own = bool(x.key_rows) and key.follows[:ROW_BYTES] in (b"", *(x.key_rows or ()))
         is_plain = _are_subjects(key.subjects) and _are_classes(key.classes)
-        if is_whole and is_own and is_plain and state.key_rows.get(key.id) is None:
+        if is_whole and is_own and is_plain and key_rows_of(state).get(key.id) is None:
             return ""
         return "the runner reported keys that no execution can have"
 
@@ -157,7 +159,7 @@ def create_key_row(
 
     The row inherits the subjects of `enclosing_row`. Set `feeds` if that row belongs to the parent.
     """
-    rows = t.state.key_rows
+    rows = key_rows_of(t.state)
     own = declared_classification(
         t.state, x.tenant, x.workflow_id, x.plan, t.state.definitions[x.plan].plan.marks
     )
@@ -231,7 +233,7 @@ def may_use_cached(state: State, x: Execution, scope: Scope, id: bytes) -> bool:
         return False
     if id in (x.key_rows[0], *enclosing_item_rows(scope.item)):
         return True
-    theirs, ours = state.key_rows.get(id), state.key_rows.get(key_row_of(x, scope))
+    theirs, ours = key_rows_of(state).get(id), key_rows_of(state).get(key_row_of(x, scope))
     if theirs is None or ours is None or theirs.tenant != x.tenant or (theirs.inner and theirs.is_shared):
         return False
     setter = state.executions.get(execution_of(id, theirs)) if len(id) == ROW_BYTES else None

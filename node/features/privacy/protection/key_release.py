@@ -13,10 +13,11 @@ from node.authorization.evaluator import TENANT, PolicyResource
 from node.authorization.permissions import Permission, permits
 from node.caller import LINK, RECOVERY, Caller, current_caller
 from node.cluster.classified_data import NO_KEY, ReleasedKeys
-from node.coordinator.run.commands.reads import READ_LOG_PREFIX, ClassifiedDataRead, RecordRead
-from node.coordinator.state.privacy.key_rows import execution_of
 from node.coordinator.state.store.history import NUMBER_MAX
 from node.errors import Overloaded, StorageFull, Unavailable
+from node.features.privacy.protection.data_classes import CLASSES
+from node.features.privacy.protection.key_rows import execution_of, key_rows_of
+from node.features.privacy.protection.state import READ_LOG_PREFIX, ClassifiedDataRead, RecordRead
 from node.language.messages import BUILT_IN_CLASSES
 from node.values.classified_format import ROW_BYTES, DataClasses, KeyScope, merge_classes
 
@@ -34,7 +35,7 @@ async def release_keys(
 
     The locks in `recorded` need no new access record. Raises Unavailable if the record cannot be written.
     """
-    caller, rows = current_caller(), coordinator.state.key_rows
+    caller, rows = current_caller(), key_rows_of(coordinator.state)
     if caller is not None and caller.tenant != tenant:
         caller = replace(caller, tenant=tenant, role=caller.role if caller.everywhere else "")
     released = ReleasedKeys([], {})
@@ -62,11 +63,11 @@ def _why_withheld(
     coordinator: Coordinator, caller: Caller | None, tenant: str, lock: KeyScope, *, has_keys: bool
 ) -> str | None:
     state = coordinator.state
-    row = state.key_rows.get(lock.row)
+    row = key_rows_of(state).get(lock.row)
     if row is None or row.tenant != tenant:
         return NO_KEY
     if not has_keys:
-        erased = (state.key_rows.owner(lock.row) or row).erased | row.erased
+        erased = (key_rows_of(state).owner(lock.row) or row).erased | row.erased
         at = min([erased[name] for name in lock.classes if name in erased] or erased.values(), default=0)
         return f"erased {datetime.fromtimestamp(at, UTC):%Y-%m-%d}" if at else NO_KEY
     if caller is None:
@@ -83,7 +84,7 @@ def _why_withheld(
         for name in lock.classes
     ):
         return ""
-    classes = [state.classes.get((tenant, name)) for name in lock.classes]
+    classes = [CLASSES.of(state).get((tenant, name)) for name in lock.classes]
     return (
         "reason needed" if not caller.reason and any(each and each.needs_reason for each in classes) else None
     )
@@ -93,7 +94,7 @@ def first_forbidden_class(coordinator: Coordinator, rows: Collection[bytes]) -> 
     """Return a data class of these key rows that the caller may not read, or ""."""
     caller = current_caller()
     names = merge_classes(
-        *[row.classes for id in rows if (row := coordinator.state.key_rows.get(id)) is not None]
+        *[row.classes for id in rows if (row := key_rows_of(coordinator.state).get(id)) is not None]
     )
     for name in names:
         if caller is not None and not _may(
@@ -105,7 +106,7 @@ def first_forbidden_class(coordinator: Coordinator, rows: Collection[bytes]) -> 
 
 def readable_classes(coordinator: Coordinator, tenant: str) -> DataClasses:
     """Return the tenant's data classes that the caller may read in this request."""
-    caller, classes = current_caller(), coordinator.state.classes
+    caller, classes = current_caller(), CLASSES.of(coordinator.state)
     names = sorted({*BUILT_IN_CLASSES, *[name for owner, name in classes if owner == tenant]})
     if caller is None:
         return tuple(names)
@@ -135,7 +136,7 @@ def _may(coordinator: Coordinator, caller: Caller, permission: Permission, thing
 
 
 def _owner(coordinator: Coordinator, id: bytes) -> str:
-    row = coordinator.state.key_rows.owner(id)
+    row = key_rows_of(coordinator.state).owner(id)
     return (execution_of(id, row) if row is not None else "") or id[:ROW_BYTES].hex()
 
 

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from node.cluster.classified_data import ReleasedKeys
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.run import commands
 from node.features.privacy.protection.key_release import release_keys
+from node.features.privacy.protection.state import TrackClassifiedUploads
 from node.values.classified_format import KeyScope
 from node.values.fields import Plain
 
@@ -37,6 +37,4 @@ class RegisterUploads(Mutation[None], frozen=True, tag=221):
     names: list[Plain]
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
-        await leader.propose(
-            commands.TrackClassifiedUploads(self.row, self.names), size=sum(map(len, self.names))
-        )
+        await leader.propose(TrackClassifiedUploads(self.row, self.names), size=sum(map(len, self.names)))

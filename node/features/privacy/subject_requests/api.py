@@ -25,9 +25,9 @@ from node.api.server import Call
 from node.authorization.evaluator import TENANT
 from node.authorization.permissions import Permission, permits
 from node.caller import acting_as
-from node.coordinator.run.commands.reads import ClassifiedDataRead
 from node.errors import Conflict, Overloaded, ThaiyyalError
 from node.feature_levels import DATA_SUBJECTS_LEVEL
+from node.features.privacy.protection.state import ClassifiedDataRead
 from node.features.privacy.subject_requests import unclassified
 from node.features.privacy.subject_requests.archive import ExportArchive
 from node.features.privacy.subject_requests.document import ByteStream, ExportDocument

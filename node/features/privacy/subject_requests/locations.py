@@ -11,9 +11,10 @@ from node.authorization.evaluator import TENANT
 from node.authorization.permissions import Permission
 from node.coordinator.leader.security.authorizer import workflow_of
 from node.coordinator.state.auth.change_requests import ChangeRequest
-from node.coordinator.state.privacy.key_rows import LAST, KeyRows, execution_of
 from node.coordinator.state.state import State
 from node.errors import Unavailable
+from node.features.privacy.protection.data_classes import CLASSES
+from node.features.privacy.protection.key_rows import LAST, KeyRows, execution_of, key_rows_of
 from node.features.privacy.subject_requests.execution_values import has_item_subjects, kv_table
 from node.tenants import key_of
 from node.values.classified_format import ROW_BYTES, key_scope_of
@@ -133,7 +134,7 @@ async def find_locations(
 
     Raises Unavailable.
     """
-    rows, limit = leader.state.key_rows, min(limit, rows_per_query_max)
+    rows, limit = key_rows_of(leader.state), min(limit, rows_per_query_max)
     ids = rows.ids_for_subject(digest, after=after, limit=limit)
     named = {id[:ROW_BYTES] for id in ids}
     locations: dict[bytes, DataLocation] = {}
@@ -180,7 +181,7 @@ def _location_of(leader: Coordinator, id: bytes, row: KeyRow, digest: bytes) -> 
         classes=_expiry_times(leader, row, row.classes),
         erased=row.erased,
         hosts=row.hosts,
-        is_shared=ownership_of(state.key_rows, id, digest) != "own",
+        is_shared=ownership_of(key_rows_of(state), id, digest) != "own",
     )
     if request is not None:
         location.is_call, location.presence, location.since = True, "live", request.at
@@ -200,7 +201,7 @@ def _location_of(leader: Coordinator, id: bytes, row: KeyRow, digest: bytes) -> 
 def _expiry_times(leader: Coordinator, row: KeyRow, names: tuple[str, ...]) -> dict[str, float]:
     times = dict.fromkeys(names, 0.0)
     for name in () if row.users else names:
-        known = leader.state.classes.named(row.tenant, name)
+        known = CLASSES.of(leader.state).named(row.tenant, name)
         if known is not None and known.keep_s is not None:
             times[name] = row.ended + known.keep_s
     return times

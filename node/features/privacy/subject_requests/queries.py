@@ -15,12 +15,14 @@ from node.caller import acting_as, current_caller, person_of
 from node.cluster.payloads.value_crypto import callers_tenant
 from node.cluster.rpc.queries import Query
 from node.coordinator.run.approvals.decisions import names_of_login
-from node.coordinator.run.commands.reads import ClassifiedDataRead
 from node.coordinator.state.audit.audit_records import record_of
 from node.errors import Forbidden, NotFound, RequestInvalid
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.record_filter import AuditRecordFilter
+from node.features.privacy.protection.data_classes import CLASSES
 from node.features.privacy.protection.key_release import recorded_reads_of
+from node.features.privacy.protection.key_rows import key_rows_of
+from node.features.privacy.protection.state import ClassifiedDataRead
 from node.features.privacy.subject_requests.execution_values import (
     ExecutionValues,
     LocatedValue,
@@ -88,7 +90,7 @@ class GetRowOwnership(Query[list[Ownership]], frozen=True, tag=2):
     rows: list[Plain]
 
     async def execute(self, leader: Coordinator) -> list[Ownership]:
-        return [ownership_of(leader.state.key_rows, id, self.digest) for id in self.rows]
+        return [ownership_of(key_rows_of(leader.state), id, self.digest) for id in self.rows]
 
 
 class ExecutionValuesPage(Struct, frozen=True, array_like=True):
@@ -146,7 +148,9 @@ class GetExecutionValues(Query[ExecutionValuesPage], frozen=True, tag=3):
 
 
 async def _has_unrecorded_subjects(leader: Coordinator, x: Execution, plan: ControlPlan) -> bool:
-    row = leader.state.key_rows.get(x.key_rows[0]) if x.key_rows and "for_each" in plan.step_types else None
+    row = (
+        key_rows_of(leader.state).get(x.key_rows[0]) if x.key_rows and "for_each" in plan.step_types else None
+    )
     return (
         row is not None and not row.inner and has_item_subjects(await leader.definitions.fetch_plan(x.plan))
     )
@@ -195,7 +199,7 @@ class GetValueByKeyRow(Query[list[LocatedValue]], frozen=True, tag=9):
     row: Plain
 
     async def execute(self, leader: Coordinator) -> list[LocatedValue]:
-        row = leader.state.key_rows.get(self.row)
+        row = key_rows_of(leader.state).get(self.row)
         if row is None or row.tenant != callers_tenant():
             return []
         if (request := change_request_of(leader.state, self.row, row)) is not None:
@@ -242,7 +246,7 @@ class AuthorizeExport(Query[RetentionPeriods], frozen=True, tag=6):
             raise Forbidden(
                 "the export would lack data that is kept only because of a hold: a rule has to permit data:held"
             )
-        named = {name: leader.state.classes.named(callers_tenant(), name) for name in self.classes}
+        named = {name: CLASSES.of(leader.state).named(callers_tenant(), name) for name in self.classes}
         known = {name: each for name, each in named.items() if each is not None}
         needing_reason = [name for name, each in known.items() if each.needs_reason]
         if needing_reason and caller is not None and not caller.reason:
@@ -269,7 +273,7 @@ class GetDataReads(Query[list[list[ClassifiedDataRead]]], frozen=True, tag=8):
         require_complete_history(leader)
         found: list[list[ClassifiedDataRead]] = []
         for id in self.rows:
-            row = leader.state.key_rows.get(id)
+            row = key_rows_of(leader.state).get(id)
             is_there = row is not None and row.tenant == callers_tenant()
             found.append(await recorded_reads_of(leader, id, reads_max + 1) if is_there else [])
             if sum(map(len, found)) >= reads_max:

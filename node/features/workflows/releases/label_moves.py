@@ -8,6 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.caller import DRY_RUN, acting_as, current_caller
+from node.cluster.classified_data import classified_data
 from node.coordinator.engine import BrokenCaller, Compatibility
 from node.coordinator.leader.pending_call import refusal_error
 from node.coordinator.leader.versions.callers import (
@@ -15,7 +16,6 @@ from node.coordinator.leader.versions.callers import (
 )
 from node.coordinator.leader.versions.node_requirements import check_nodes_available
 from node.coordinator.leader.versions.registry import displayed_version, find_registered
-from node.coordinator.run.lifecycle.classification import classification_of
 from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.resources.releases import SHARE_SCALE, OutcomeTally
@@ -123,7 +123,7 @@ def _check_subjects(leader: Coordinator, command: BeginRelease, workflow: Stored
     Inputs are encrypted according to the classification of both versions, so every start would have to supply it.
     """
     old, new = [
-        classification_of(
+        classified_data(leader.state).classification_of(
             leader.state, own_tenant(), command.id, leader.state.definitions[workflow[number].plan].plan
         )
         for number in (command.seen_at, command.version)

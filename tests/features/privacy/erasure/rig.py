@@ -11,13 +11,14 @@ from node.coordinator.run import commands as core
 from node.coordinator.settings import Settings
 from node.coordinator.state.cluster.members import ClusterMember
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.privacy.legal_holds import LegalHold
 from node.feature_levels import DATA_SUBJECTS_LEVEL
 from node.features.privacy.erasure import queries as q
 from node.features.privacy.erasure import state as c
 from node.features.privacy.erasure.driver import ErasureDriver
 from node.features.privacy.erasure.retention import RetentionSweeper
 from node.features.privacy.erasure.rows import SCRUBS
+from node.features.privacy.protection.key_rows import key_rows_of
+from node.features.privacy.protection.legal_holds import HOLDS, LegalHold
 from node.language.messages import NewDataKey, RetryPolicy, StepPolicy
 from node.values.class_keys import hash_subjects, new_seed
 from node.values.classified_format import encode_classes
@@ -52,7 +53,7 @@ class ErasureRig:
     def ended(self, subjects, workflow="w", **more):
         """Add the key row of an execution that has just ended, and return its ID."""
         id, now = next(_numbers).to_bytes(13, "big"), int(self.leader.cluster_clock.now())
-        self.state.key_rows.add(
+        key_rows_of(self.state).add(
             id, KeyRow(TENANT, encode_classes(CLASSES), new_seed(), subjects, workflow, now, **more)
         )
         return id
@@ -61,7 +62,7 @@ class ErasureRig:
         """Add a batch with one item per person. Return the ID of its key row, followed by those of the items."""
         id = self.ended(b"")
         for each in people:
-            self.state.key_rows.add(id + each[:8], KeyRow(TENANT, subjects=each, feeds=(id,)))
+            key_rows_of(self.state).add(id + each[:8], KeyRow(TENANT, subjects=each, feeds=(id,)))
         return id, *[id + each[:8] for each in people]
 
     async def start(self, subjects, **more):
@@ -98,17 +99,17 @@ class ErasureRig:
         self.wait(10)
         await self.erasing.step()
         check_invariants(self.state)
-        self.state.holds.check_invariants()
+        HOLDS.of(self.state).check_invariants()
         return await q.GetErasure(TENANT, number).execute(self.leader)
 
     async def confirm(self, node):
         await self.do(c.ConfirmScrub(node, SCRUBS.of(self.state).last.number))
 
     def opens(self, *ids, name="personal"):
-        return [bool(self.state.key_rows.part(id, name)) for id in ids]
+        return [bool(key_rows_of(self.state).part(id, name)) for id in ids]
 
     def barred(self, *ids):
-        return [self.state.key_rows.get(id).is_barred for id in ids]
+        return [key_rows_of(self.state).get(id).is_barred for id in ids]
 
 
 def waits(erasure):

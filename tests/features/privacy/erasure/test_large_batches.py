@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from node.coordinator.state.privacy.data_classes import DataClass
-from node.coordinator.state.privacy.key_rows import KeyRows
 from node.errors import NotLeader
 from node.features.privacy.erasure import state as c
 from node.features.privacy.erasure.item_rows import ROWS_PER_BATCH
+from node.features.privacy.protection.data_classes import DataClass
+from node.features.privacy.protection.key_rows import KeyRows, key_rows_of
+from node.features.privacy.protection.legal_holds import HOLDS
 from tests.features.privacy.erasure.rig import ANN, DAY, TENANT, waits
 
 PEOPLE = [b"m" + n.to_bytes(3, "big") + bytes(7) for n in range(3 * ROWS_PER_BATCH)]
@@ -33,11 +34,11 @@ def reads(office, monkeypatch):
 
 async def test_a_subject_is_erased_from_a_large_batch_in_small_steps_and_other_keys_remain(office, reads):
     batch, of_ann, *others = office.batch(ANN, *PEOPLE)
-    before = [office.state.key_rows.part(each, "payment") for each in others]
+    before = [key_rows_of(office.state).part(each, "payment") for each in others]
     await office.leader.flush()
     erased = (await office.erase(ANN, shared=True))["erased"]
     assert (erased["executions"], erased["items"], office.opens(batch, of_ann)) == (1, 1, [False, False])
-    assert [office.state.key_rows.part(each, "payment") for each in others] == before
+    assert [key_rows_of(office.state).part(each, "payment") for each in others] == before
     assert reads() < 2 * ROWS_PER_BATCH
 
 
@@ -70,10 +71,10 @@ async def test_a_large_batch_expires_in_small_steps_even_after_a_leader_stopped(
             await office.retention.sweep()
     assert not any(office.opens(*rows))
     await office.retention.sweep()
-    assert [row.subjects for _, row in office.state.key_rows.page(limit=len(rows))] == [b""] * len(rows)
+    assert [row.subjects for _, row in key_rows_of(office.state).page(limit=len(rows))] == [b""] * len(rows)
     office.wait(29 * DAY)
     await office.retention.sweep()
-    assert office.state.key_rows.page() == []
+    assert key_rows_of(office.state).page() == []
     assert reads() < 2 * ROWS_PER_BATCH
 
 
@@ -92,7 +93,7 @@ async def test_mutually_linked_sub_workflows_do_not_cause_quadratic_reads(office
         await office.hold("case", subject=ANN)
     for _ in range(300):
         rows.append(office.ended(ANN, feeds=(rows[0],), follows=rows[0]))
-        office.state.holds.advance_index()
+        HOLDS.of(office.state).advance_index()
     if how == "expired":
         office.wait(31 * DAY)
         await office.retention.sweep()

@@ -22,6 +22,7 @@ from node.features.privacy.erasure.item_rows import ROWS_PER_BATCH
 from node.features.privacy.erasure.receipts import verify_receipt
 from node.features.privacy.erasure.rows import ERASURES, OPEN, SCRUBS
 from node.features.privacy.erasure.subject_digests import mentions_subject
+from node.features.privacy.protection.key_rows import key_rows_of
 from node.identity.chain_signatures import SignedHeadInvalid
 from node.identity.identity import bootstrap_cluster
 from tests.features.privacy.erasure.rig import ANN, BOB, CEM, DAY, TENANT, waits
@@ -34,7 +35,7 @@ async def test_erasures_of_one_day_share_a_scrub_and_retain_no_subject_digest(of
     assert waits(await office.erase(ANN)) == {"scrub": []}
     assert office.opens(*rows) == [False, False, True]
     assert ANN not in encode(
-        [dict(ERASURES.of(office.state).items())[TENANT, 1], office.state.key_rows.page()]
+        [dict(ERASURES.of(office.state).items())[TENANT, 1], key_rows_of(office.state).page()]
     )
     office.wait(DAY / 2)
     assert waits(await office.erase(BOB)) == {"scrub": []}

@@ -6,14 +6,15 @@ import pytest
 
 from node.coordinator.run import commands as core
 from node.coordinator.state.limits import DataLimits, Limits
-from node.coordinator.state.privacy.data_classes import DataClass
-from node.coordinator.state.privacy.legal_holds import LegalHold
 from node.errors import Conflict
 from node.features.privacy.erasure import queries as q
 from node.features.privacy.erasure import state as c
 from node.features.privacy.erasure.legal_hold_payloads import record_hold_payloads
 from node.features.privacy.erasure.obstacles import ObstacleFinder
 from node.features.privacy.erasure.rows import ERASURES, SCRUBS
+from node.features.privacy.protection.data_classes import DataClass
+from node.features.privacy.protection.key_rows import key_rows_of
+from node.features.privacy.protection.legal_holds import HOLDS, LegalHold
 from node.values.references import PayloadManifest
 from tests.features.privacy.erasure.rig import ANN, BOB, CEM, DAY, TENANT, erasure_rig, waits
 from tests.transcripts import transcribed
@@ -50,7 +51,7 @@ async def test_each_data_class_expires_on_time_and_the_key_row_expires_with_the_
     assert SCRUBS.of(office.state).last.due
     await sweep_after(office, 28)
     await office.do(c.ExpireKeyRows(list(needed), 1.0))
-    assert office.state.key_rows.get(ended) is None
+    assert key_rows_of(office.state).get(ended) is None
     assert all(office.opens(*needed, name="payment"))
 
 
@@ -74,7 +75,7 @@ async def test_items_that_outlive_their_batch_follow_its_retention_even_beyond_t
     assert office.opens(item) + office.opens(item, name="payment") == [False, True]
     await office.leader.flush()
     await sweep_after(office, 60)
-    assert office.state.key_rows.page() == office.state.key_rows.ids_for_subject(BOB) == []
+    assert key_rows_of(office.state).page() == key_rows_of(office.state).ids_for_subject(BOB) == []
 
 
 async def test_there_is_no_sweep_until_something_can_be_due(office):
@@ -170,9 +171,9 @@ async def test_a_legal_hold_retains_large_payloads_until_it_is_released(office, 
 async def test_data_shared_with_a_subject_under_legal_hold_stays_until_the_last_hold_ends(office):
     for name in "one", "two":
         await office.hold(name, subject=BOB)
-    assert not office.state.holds.executions()
+    assert not HOLDS.of(office.state).executions()
     batch, *_, of_ann, of_bob = office.batch(*[b"m" + bytes([n]) * 10 for n in range(9)], ANN, BOB)
-    assert office.state.holds.executions() == {batch.hex()}
+    assert HOLDS.of(office.state).executions() == {batch.hex()}
     rows = batch, office.ended(b"", follows=batch), of_ann, of_bob, office.ended(ANN)
     await office.erase(ANN, shared=True)
     await office.release("one")
@@ -219,7 +220,7 @@ async def test_legal_holds_and_erasures_survive_a_restart(tmp_path):
         await office.leader.flush()
     async with erasure_rig(tmp_path, log=log) as office:
         assert waits(await office.step()) == {"holds": ["case"]}
-        assert office.state.holds.executions() == {batch.hex()}
+        assert HOLDS.of(office.state).executions() == {batch.hex()}
 
 
 async def test_legal_holds_and_data_classes_are_limited_and_scoped_to_their_tenant(office):

@@ -11,13 +11,14 @@ from msgspec.structs import astuple
 from node.coordinator.compiler import language_compiler
 from node.coordinator.operations import TerminateOperation
 from node.coordinator.run import commands as c
-from node.coordinator.run.lifecycle.classification import classification_of
 from node.coordinator.state.state import decode_control
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, RequestInvalid
 from node.features.privacy.classification.data_flow import LEGACY_VERSION_WARNING, DataFlowAnalyzer
 from node.features.privacy.classification.state import PutClassification
 from node.features.privacy.classification.validation import classification_warnings
+from node.features.privacy.protection.key_rows import key_rows_of
+from node.features.privacy.protection.workflow_classification import classification_of
 from node.language.messages import NewDataKey, WorkflowClassification
 from node.worker.messages import AttemptLoss
 from tests.support.rigs.classified_data import flow, step
@@ -112,7 +113,7 @@ async def test_the_host_of_a_lost_attempt_is_recorded_from_the_stored_classifica
         await settle()
         rig.workers.finish(rig.workers.seen[0], AttemptLoss("runner_died", "gone", True, True))
         await settle()
-        assert rig.engine.state.key_rows.get(row.id).hosts == ("bank.example",)
+        assert key_rows_of(rig.engine.state).get(row.id).hosts == ("bank.example",)
 
 
 async def test_classification_applies_only_to_the_workflow_that_is_registered_again(tmp_path):

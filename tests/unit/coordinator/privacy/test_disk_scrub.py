@@ -20,6 +20,7 @@ from node.coordinator.state.store import scrubber as store_scrubbing
 from node.coordinator.state.store.sqlite import open_database, open_reader
 from node.coordinator.state.store.vacuum import rebuild
 from node.errors import StorageFull, Unavailable
+from node.features.privacy.protection.key_rows import key_rows_of
 from node.values.key_row_format import KeyRow
 from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import Rig
@@ -41,12 +42,12 @@ async def with_erased_rows(rig: Rig, count: int) -> set[bytes]:
         for number in range(count)
     }
     for id, row in rows.items():
-        rig.engine.state.key_rows.add(id, row)
+        key_rows_of(rig.engine.state).add(id, row)
     await rig.run("two")
     await rig.engine.replica.wait_durable(30)
     await rig.log.snapshot()
     for id in list(rows)[::10]:
-        rig.engine.state.key_rows.erase(id, 1.0)
+        key_rows_of(rig.engine.state).erase(id, 1.0)
         del rows[id]
     await rig.run("two")
     return {secret for row in rows.values() for secret in (row.seed[:11], row.subjects)}
@@ -68,7 +69,7 @@ async def test_erased_data_is_in_no_file_and_everything_else_survives(tmp_path, 
         assert secrets_in(tmp_path) == kept
     async with node(tmp_path, behave) as (rig, _):
         assert (await rig.engine.executions.get(last.id)).status == "completed"
-        assert len(rig.engine.state.key_rows.page(limit=ROWS + 1)) == ROWS
+        assert len(key_rows_of(rig.engine.state).page(limit=ROWS + 1)) == ROWS
 
 
 async def test_open_readers_and_a_full_disk_postpone_the_scrub_with_an_error(tmp_path, monkeypatch):

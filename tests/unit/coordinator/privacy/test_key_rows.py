@@ -7,10 +7,10 @@ from contextlib import closing
 
 import pytest
 
-from node.coordinator.state.privacy.key_rows import KeyRows
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
 from node.features import schema
+from node.features.privacy.protection.key_rows import KeyRows, key_rows_of
 from node.values.classified_format import encode_classes
 from node.values.key_row_format import KeyRow
 
@@ -61,7 +61,7 @@ def seen(rows):
 def test_rows_on_disk_and_in_memory_are_one_table(tmp_path, seed):
     with closing(LiveStore(tmp_path / "live.db", schema())) as store:
         state, flushes, job = store.load()[0], random.Random(-seed - 1), None
-        both = [(rows, random.Random(seed), []) for rows in (state.key_rows, KeyRows())]
+        both = [(rows, random.Random(seed), []) for rows in (key_rows_of(state), KeyRows())]
         for index in range(1, 80):
             for each in both:
                 change(*each)

@@ -1,6 +1,6 @@
 """Tenants' data classes, and the classifications stored outside workflow definitions. From feature level 8 on.
 
-The commands that change them are in node/features. They are consulted when an execution starts or is read.
+The commands that change them are in the other components. They apply when an execution starts or is read.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.state.tables import Rows, Table
+from node.coordinator.state.tables import Table, VersionedRows
 from node.language.messages import BUILT_IN_CLASSES, WorkflowClassification
 
 
@@ -21,7 +21,7 @@ class DataClass(Struct, array_like=True, frozen=True):
     about: str = ""
 
 
-class DataClasses(Rows[tuple[str, str], DataClass]):
+class DataClasses(VersionedRows[tuple[str, str], DataClass]):
     """The table of data classes, by tenant and name. A built-in class has a row only once it is changed."""
 
     __slots__ = ()
@@ -30,17 +30,24 @@ class DataClasses(Rows[tuple[str, str], DataClass]):
         """Return the tenant's data class with this name, or None."""
         return self.get((tenant, name)) or (_DEFAULT_CLASS if name in BUILT_IN_CLASSES else None)
 
+    def target_version(self, tenant: str, name: str) -> object:
+        return self.get((tenant, name))
+
+
+class StoredClassifications(VersionedRows[tuple[str, str], WorkflowClassification]):
+    """The table of classifications, by tenant and workflow."""
+
+    __slots__ = ()
+
+    def target_version(self, tenant: str, name: str) -> object:
+        row = self.get((tenant, name))
+        return (row.subjects, row.inputs, row.steps) if row is not None else None
+
 
 _DEFAULT_CLASS: Final = DataClass()
 
-CLASSES: Final = Table(
-    "data_classes", "tenant TEXT, name TEXT, row BLOB", DataClasses, home="tenant", at="classes"
-)
+CLASSES: Final = Table("data_classes", "tenant TEXT, name TEXT, row BLOB", DataClasses, home="tenant")
 STORED_CLASSIFICATIONS: Final = Table(
-    "data_marks",
-    "tenant TEXT, workflow TEXT, row BLOB",
-    Rows[tuple[str, str], WorkflowClassification],
-    home="tenant",
-    at="marks",
+    "data_marks", "tenant TEXT, workflow TEXT, row BLOB", StoredClassifications, home="tenant"
 )
 """Classifications that apply in addition to those in the workflow definition."""

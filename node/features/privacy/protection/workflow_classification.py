@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 from msgspec.structs import replace
 
 from node.coordinator.state.state import State
 from node.feature_levels import CLASSIFICATION_LEVEL
+from node.features.privacy.protection.data_classes import CLASSES, STORED_CLASSIFICATIONS
 from node.language.messages import ControlPlan, WorkflowClassification
 from node.tenants import key_of
 from node.values.classified_inputs import merge_classifications
@@ -61,7 +60,7 @@ def declared_classification(
     steps = {
         id: known
         for id, classes in written.steps.items()
-        if (known := tuple([name for name in classes if state.classes.named(tenant, name) is not None]))
+        if (known := tuple([name for name in classes if CLASSES.of(state).named(tenant, name) is not None]))
     }
     return replace(written, steps=steps) if steps else None
 
@@ -77,17 +76,8 @@ def predates_classification(state: State, tenant: str, workflow_id: str, plan: b
 
 def stored_classification(state: State, tenant: str, workflow_id: str) -> WorkflowClassification | None:
     """Return the classification stored for a workflow id. It also applies to inline and draft runs with that id."""
-    if not state.marks:
+    if not STORED_CLASSIFICATIONS.of(state):
         return None
-    return state.marks.get((tenant, workflow_id.removesuffix(" (inline)").removesuffix(" (draft)")))
-
-
-def why_keys_unusable(state: State, ids: Iterable[bytes]) -> str:
-    """Return why values encrypted with these rows may no longer be processed, or "" if they may."""
-    for id in ids:
-        row = state.key_rows.get(id)
-        if row is None or not row.seed:
-            return "marked data of it is erased, or has had its time; start the workflow anew"
-        if row.is_barred:
-            return "its data is to be erased, and is kept only for a hold"
-    return ""
+    return STORED_CLASSIFICATIONS.of(state).get(
+        (tenant, workflow_id.removesuffix(" (inline)").removesuffix(" (draft)"))
+    )

@@ -8,18 +8,22 @@ when each one flushed. See docs/internals/adr/0043-per-execution-keys.md.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.state.tables import Columns, Rows, Table
+from node.coordinator.state.tables import (
+    Columns,
+    OnDiskRows,
+    Rows,
+    SqlReader,
+    Table,
+    TableOwner,
+)
 from node.values.class_keys import derive_item_key_part, derive_key_part
 from node.values.classified_format import ITEM_BYTES, ROW_BYTES, encode_classes
 from node.values.data_subjects import DIGEST_BYTES, merge_digests, split_digests
 from node.values.key_row_format import KEY_ROWS_TABLE, SUBJECTS_TABLE, KeyRow, decode_row, encode_row
-
-if TYPE_CHECKING:
-    from node.coordinator.state.state import State
 
 _INNER_MAX: Final = 5  # one more than the kinds of subjects, which proves that there are several people
 
@@ -29,20 +33,27 @@ def execution_of(id: bytes, owner: KeyRow) -> str:
     return "" if owner.kept else owner.execution or id[:ROW_BYTES].hex()
 
 
-class KeyRowReader(Protocol):
+class KeyRowReader:
     """Reads the key rows as of the last flush. Reading takes a few microseconds per row."""
+
+    def __init__(self, read: SqlReader) -> None:
+        self._read = read
 
     def row(self, id: bytes) -> bytes | None:
         """Return the encoded row, or None."""
-        ...
+        found = self._read("SELECT row FROM key_rows WHERE id = ?", id)
+        return found[0][0] if found else None
 
     def rows(self, after: bytes, up_to: bytes, limit: int) -> list[tuple[bytes, bytes]]:
         """Return (id, encoded row) pairs, sorted by id."""
-        ...
+        return self._read(
+            "SELECT id, row FROM key_rows WHERE id > ? AND id <= ? ORDER BY id LIMIT ?", after, up_to, limit
+        )
 
     def about(self, subject: bytes, after: bytes = b"", limit: int = 1 << 62) -> list[bytes]:
         """Return the sorted ids of the rows that are indexed under this digest."""
-        ...
+        query = "SELECT id FROM key_subjects WHERE subject = ? AND id > ? ORDER BY id LIMIT ?"
+        return [id for (id,) in self._read(query, subject, after, limit)]
 
 
 LAST: Final = b"\xff" * (ROW_BYTES + ITEM_BYTES)
@@ -51,7 +62,7 @@ LAST: Final = b"\xff" * (ROW_BYTES + ITEM_BYTES)
 class KeyRows:
     """The key rows and their index by data subject. Without a `reader`, all rows stay in memory."""
 
-    __slots__ = ("_added", "_added_before", "_changed", "_flushing", "_indexed", "none", "on_row", "reader")
+    __slots__ = ("_added", "_added_before", "_changed", "_flushing", "_indexed", "on_row", "reader")
 
     def __init__(self) -> None:
         self.reader: KeyRowReader | None = None
@@ -63,8 +74,6 @@ class KeyRows:
             tuple[str, bytes], list[bytes]
         ] = {}  # "items" and "followers" of a row, in `_changed`
         self._added_before: dict[tuple[str, bytes], list[bytes]] = {}  # the same in `_flushing`
-        self.none: Rows[bytes, KeyRow] = Rows()
-        """An empty placeholder for the in-memory rows of both tables."""
         self.on_row: Callable[[bytes, KeyRow], None] | None = None
         """A callback for each added or replaced row. legal_holds.py uses it to follow subjects and `feeds`."""
 
@@ -259,25 +268,55 @@ class KeyRows:
         ]
 
 
-class _KeyRowTable(Table[Rows[bytes, KeyRow]]):
-    def take(self, state: State) -> tuple[list[Columns], list[Columns]]:
-        return state.key_rows.take_rows()
+class _StoredKeyRows(OnDiskRows[bytes, KeyRow]):
+    """Connects a state's `KeyRows` to its store."""
 
-    def load(self, state: State, found: Iterable[Columns]) -> None:
+    __slots__ = ("key_rows",)
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.key_rows = KeyRows()
+
+    def use_reader(self, read: SqlReader) -> None:
+        self.key_rows.reader = KeyRowReader(read)
+
+    def flushed(self) -> None:
+        self.key_rows.flushed()
+
+
+class _KeyRowTable(Table[_StoredKeyRows]):
+    def take(self, state: TableOwner) -> tuple[list[Columns], list[Columns]]:
+        return key_rows_of(state).take_rows()
+
+    def load(self, state: TableOwner, found: Iterable[Columns]) -> None:
         """Do nothing, because the rows stay on disk."""
 
 
 class _SubjectTable(Table[Rows[tuple[bytes, bytes], None]]):
-    def take(self, state: State) -> tuple[list[Columns], list[Columns]]:
-        return state.key_rows.take_subjects()
+    def take(self, state: TableOwner) -> tuple[list[Columns], list[Columns]]:
+        return key_rows_of(state).take_subjects()
 
-    def load(self, state: State, found: Iterable[Columns]) -> None:
+    def load(self, state: TableOwner, found: Iterable[Columns]) -> None:
         """Do nothing, because the index stays on disk."""
 
 
-KEY_ROWS: Final = _KeyRowTable(
-    KEY_ROWS_TABLE, "id BLOB, row BLOB", Rows[bytes, KeyRow], home="slice", at="key_rows.none"
-)
+KEY_ROWS: Final = _KeyRowTable(KEY_ROWS_TABLE, "id BLOB, row BLOB", _StoredKeyRows, home="slice")
 SUBJECTS: Final = _SubjectTable(
-    SUBJECTS_TABLE, "subject BLOB, id BLOB", Rows[tuple[bytes, bytes], None], home="slice", at="key_rows.none"
+    SUBJECTS_TABLE, "subject BLOB, id BLOB", Rows[tuple[bytes, bytes], None], home="slice"
 )
+
+
+def key_rows_of(state: TableOwner) -> KeyRows:
+    """Return the key rows of a state."""
+    return KEY_ROWS.of(state).key_rows
+
+
+def why_keys_unusable(state: TableOwner, ids: Iterable[bytes]) -> str:
+    """Return why values encrypted with these rows may no longer be processed, or "" if they may."""
+    for id in ids:
+        row = key_rows_of(state).get(id)
+        if row is None or not row.seed:
+            return "marked data of it is erased, or has had its time; start the workflow anew"
+        if row.is_barred:
+            return "its data is to be erased, and is kept only for a hold"
+    return ""

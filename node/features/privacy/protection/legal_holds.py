@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
-from node.coordinator.state.privacy.key_rows import KeyRows, execution_of
-from node.coordinator.state.tables import Rows, Table
+from node.coordinator.state.tables import Rows, Table, TableOwner, VersionedRows
+from node.features.privacy.protection.key_rows import KeyRows, execution_of, key_rows_of
 from node.values.classified_format import ROW_BYTES
 from node.values.data_subjects import split_digests
 from node.values.key_row_format import KeyRow
@@ -78,7 +78,7 @@ class HeldPayloads(Rows[PayloadKey, float]):
                 del self.counts[key[2]]
 
 
-class LegalHolds(Rows[HoldKey, LegalHold]):
+class LegalHolds(VersionedRows[HoldKey, LegalHold]):
     """The legal holds of all tenants.
 
     `changes` increases when a hold changes. `revision` also increases when holds reach more executions. Neither is
@@ -99,19 +99,25 @@ class LegalHolds(Rows[HoldKey, LegalHold]):
         "unsearched",
     )
 
-    def __init__(self, keys: KeyRows) -> None:
+    def __init__(self) -> None:
         super().__init__()
-        self._keys = keys
         self._names: dict[tuple[str, str, str | bytes], set[str]] = {}  # (tenant, kind, target) -> hold names
         self._reached: dict[bytes, tuple[bytes, ...]] = {}  # row -> the held subjects that reach it
         self._executions: dict[bytes, str] = {}  # reached row -> its execution
         self._followed: set[tuple[bytes, bytes]] = set()  # (subject, row) whose followers were read
         self._new_subjects: set[bytes] = set()  # not looked up yet
         self._new_rows: list[tuple[bytes, bytes]] = []  # (subject, row) not followed yet
-        self.payloads = HeldPayloads()
         self.unsearched: dict[str, set[str]] = {}
         """The names of the holds whose payloads have not been collected yet, by tenant."""
         self.changes = self.revision = 0
+
+    def link(self, state: TableOwner) -> None:
+        self._keys: KeyRows = key_rows_of(state)
+        self.payloads: HeldPayloads = HELD_PAYLOADS.of(state)
+
+    def target_version(self, tenant: str, name: str) -> object:
+        row = self.get((tenant, name))
+        return (row.at, row.why) if row is not None else None
 
     # ---- part of `apply` --------------------------------------------------------------------------------------
 
@@ -270,11 +276,7 @@ def _targets(hold: LegalHold) -> set[tuple[str, str | bytes]]:
     return {(kind, target) for kind, target in named if target}
 
 
-HOLDS: Final = Table("data_holds", "tenant TEXT, name TEXT, row BLOB", LegalHolds, home="tenant", at="holds")
+HOLDS: Final = Table("data_holds", "tenant TEXT, name TEXT, row BLOB", LegalHolds, home="tenant")
 HELD_PAYLOADS: Final = Table(
-    "held_payloads",
-    "tenant TEXT, hold TEXT, hash BLOB, since REAL",
-    HeldPayloads,
-    home="tenant",
-    at="holds.payloads",
+    "held_payloads", "tenant TEXT, hold TEXT, hash BLOB, since REAL", HeldPayloads, home="tenant"
 )

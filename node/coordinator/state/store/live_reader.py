@@ -1,0 +1,32 @@
+"""Reads `OnDiskRows` directly from `live.db`."""
+
+from __future__ import annotations
+
+import sqlite3
+from pathlib import Path
+from typing import Any
+
+from node.coordinator.state.store.sqlite import open_reader
+
+
+class LiveReader:
+    """Reads through its own connection, which is opened on first use.
+
+    No read transaction outlasts a call.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._connection: sqlite3.Connection | None = None
+
+    def close(self) -> None:
+        """Close the connection and drop its cached pages. The next read opens it again."""
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+
+    def read(self, query: str, *values: object) -> list[Any]:
+        """Run a query, and return all its rows."""
+        if self._connection is None:
+            self._connection = open_reader(self._path)
+        return self._connection.execute(query, values).fetchall()
