@@ -12,8 +12,6 @@ from msgspec import Meta, Struct
 from node.api.openapi.schema import UPDATE_PROBLEMS
 from node.api.requests.idempotency import call_fingerprint
 from node.api.responses.problems import ApiError
-from node.api.responses.render import time_text
-from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
@@ -22,8 +20,9 @@ from node.errors import NotFound, Problem
 from node.feature_levels import REGIONS_LEVEL
 from node.features.regions import queries as q
 from node.features.regions.background import RegionService
-from node.features.regions.overview.render import SCHEMAS as SCHEMAS
-from node.features.regions.overview.render import drain_object, drill_object, regions_object
+from node.features.regions.drain_status import RegionDrainView
+from node.features.regions.drills.views import DrillView
+from node.features.regions.overview.responses import RegionsResponse
 from node.language.policies.regions import checked_region
 
 TAG: Final = "regions"
@@ -42,83 +41,68 @@ class DrillBody(Struct, frozen=True, forbid_unknown_fields=True):
     for_s: Annotated[float, Meta(ge=drill_s_min, le=drill_s_max)]
 
 
-@Route(
-    "GET /v1/regions",
-    "getRegions",
-    Permission.CLUSTER,
-    {200: "Regions"},
-    problems=(400, 503),
-    is_region_local=True,
-)
-async def view(call: Call) -> AnyReply:
+@Route("GET /v1/regions", "getRegions", Permission.CLUSTER, problems=(400, 503), is_region_local=True)
+async def view(call: Call) -> RegionsResponse:
     """Get the regions with their nodes, voters, round-trip times, fault tolerance, drains and drills.
 
     If no leader responds within three seconds, the response shows the local node's view.
     """
     call.query()
     collector = call.node.service(RegionService).collector
-    document = regions_object(*await collector.collect(call.node.admin))
-    here = {"answered_by": collector.node_id, "answered_in": collector.region, "time": time_text(time.time())}
-    return Reply(as_json(document | here))
+    overview, observed = await collector.collect(call.node.admin)
+    return RegionsResponse.of(overview, observed, collector.node_id, collector.region, time.time())
 
 
 @Route(
     "POST /v1/regions/{name}/drain",
     "drainRegion",
     Permission.CLUSTER_OPERATE,
-    {202: "RegionDrain"},
-    body=RegionDrainBody,
+    statuses=(202,),
     body_optional=True,
     problems=UPDATE_PROBLEMS,
     row="regions name",
 )
-async def drain(call: Call) -> AnyReply:
+async def drain(call: Call, body: RegionDrainBody) -> RegionDrainView:
     """Drain or undrain a region.
 
     A drain moves the leader out of the region, and gives its nodes no new tasks. Draining the last region returns 409.
     """
-    fields = await call.read(RegionDrainBody)
     with _with_region_advice():
-        view = await call.call_leader(q.DrainRegionMutation(_region(call), fields.on))
-    return Reply(as_json(drain_object(view)), status=202)
+        return await call.call_leader(q.DrainRegionMutation(_region(call), body.on))
 
 
 @Route(
     "POST /v1/regions/{name}/drill",
     "drillRegion",
     Permission.CLUSTER_ADMIN,
-    {202: "Drill"},
-    body=DrillBody,
+    statuses=(202,),
     problems=UPDATE_PROBLEMS,
     row="regions name",
 )
-async def drill(call: Call) -> AnyReply:
+async def drill(call: Call, body: DrillBody) -> DrillView:
     """Start a failover drill, which isolates a region's nodes for a time after their writes have finished.
 
     Returns 409 if the cluster would not survive that now. The response is sent while the drill is being prepared. Its
     phases and its report appear under `drills` in `GET /v1/regions`.
     """
-    fields = await call.read(DrillBody)
     with _with_region_advice():
-        view = await call.call_leader(
-            q.StartDrillMutation(_region(call), fields.for_s, call_fingerprint(call, fields))
+        return await call.call_leader(
+            q.StartDrillMutation(_region(call), body.for_s, call_fingerprint(call, body))
         )
-    return Reply(as_json(drill_object(view)), status=202)
 
 
 @Route(
     "DELETE /v1/regions/{name}/drill",
     "endDrill",
     Permission.CLUSTER_OPERATE,
-    {202: "Drill"},
+    statuses=(202,),
     problems=(400, 404, 409, 429, 503, 507),
     row="regions name",
 )
-async def end_drill(call: Call) -> AnyReply:
+async def end_drill(call: Call) -> DrillView:
     """End a region's drill early. Send this request to a node in another region."""
     with _with_region_advice():
-        view = await call.call_leader(q.StopDrillMutation(_region(call)))
-    return Reply(as_json(drill_object(view)), status=202)
+        return await call.call_leader(q.StopDrillMutation(_region(call)))
 
 
 def _region(call: Call) -> str:

@@ -2,28 +2,30 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Annotated
 
 from msgspec import Struct
 
 from node.coordinator.state.cluster.regions import members_in
+from node.json_fields import Count, Doc, Timestamp, schema_name
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 
+@schema_name("RegionDrain")
 class RegionDrainView(Struct, frozen=True, array_like=True):
     """A region's drain. Times are Unix seconds."""
 
     region: str
     draining: bool
-    since: float | None = None
+    since: Timestamp | None = None
     by: str = ""
-    drained: bool = False  # Complete: the leader is elsewhere and no task is left.
+    drained: Annotated[bool, Doc("It does not lead, and no task is left there.")] = False
     leads: bool = False
-    tasks_left: int | None = None  # None if there is no leader to count them.
-    steps_waiting: int | None = None  # Steps that can run nowhere else, and wait for `undrain`.
-    detail: str = ""  # A summary for users.
+    tasks_left: Annotated[Count | None, Doc("null, as below: nobody counts.")] = None
+    steps_waiting: Annotated[Count | None, Doc("That may run nowhere else.")] = None
+    detail: Annotated[str, Doc("The same in words.")] = ""
 
 
 def drain_view(node: Coordinator, region: str) -> RegionDrainView:

@@ -16,6 +16,7 @@ from msgspec.structs import replace as changed
 
 from cli.doctor.cluster_checks import HealthFacts, examine
 from cli.regions import output as lines
+from node.api.responses.json_types import render
 from node.coordinator.state.auth.target_versions import version_of
 from node.coordinator.state.cluster.regions import Drill as DrillRow
 from node.coordinator.state.cluster.regions import RegionDrain
@@ -23,7 +24,7 @@ from node.features import schema
 from node.features.regions.autopilot.resilience_report import ResilienceReport
 from node.features.regions.drain_status import RegionDrainView
 from node.features.regions.drills.views import DrillView
-from node.features.regions.overview.render import regions_object
+from node.features.regions.overview.responses import RegionsResponse
 from node.features.regions.overview.summary import RegionNode, RegionObservations, build_overview
 from node.sites import MAY_BE_CUT_OFF, Site
 from tests.transcripts import transcribed
@@ -70,8 +71,8 @@ def answer(
     outlook: ResilienceReport | None = WELL,
     here: str = "eu-west",
 ) -> Any:
-    document = regions_object(build_overview(stands, seen, outlook, here=here), seen)
-    return json.loads(msgspec.json.encode(document | {"answered_in": here}))
+    document = RegionsResponse.of(build_overview(stands, seen, outlook, here=here), seen, "n1", here, 0.0)
+    return json.loads(msgspec.json.encode(render(document)))
 
 
 class ScriptedConnection:

@@ -2,39 +2,47 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Annotated, Final, get_args
 
 from msgspec import Struct
 
 from node.coordinator.state.cluster.regions import Drill, DrillOutcome, DrillPhase
 from node.features.regions.drills.controller import drill_controller_of
+from node.json_fields import Count, Doc, NullIfEmpty, Rounded, Schema, Seconds, Timestamp, schema_name
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 
+@schema_name("Drill")
 class DrillView(Struct, frozen=True, array_like=True):
     """The fields of a `Drill` that users see. Times are Unix seconds."""
 
-    number: int
+    number: Count
     region: str
-    for_s: float
+    for_s: Seconds
     by: str
     phase: DrillPhase
-    asked_at: float
-    silent_at: float | None
-    until: float | None
-    returned_at: float | None
-    ended_at: float | None
-    outcome: DrillOutcome
-    reason: str
+    asked_at: Timestamp
+    silent_at: Timestamp | None
+    until: Annotated[Timestamp | None, Doc("When the silence is to end.")]
+    returned_at: Timestamp | None
+    ended_at: Timestamp | None
+    outcome: Annotated[
+        NullIfEmpty[DrillOutcome],
+        Schema(enum=[each or None for each in get_args(DrillOutcome)]),
+        Doc(
+            "stopped: by a person. ended_early: as when another region faltered. called_off: nobody fell silent."
+        ),
+    ]
+    reason: Annotated[str, Doc("Of the outcome.")]
     leader_before: str
-    pause_s: float | None
-    took_over: str
+    pause_s: Annotated[float | None, Rounded(3), Doc("For how long nobody decided. null: not measured.")]
+    took_over: Annotated[str, Doc("The node that led after the pause; empty: the leader stayed.")]
     took_over_region: str
-    tasks_repeated: int
-    not_as_before: tuple[str, ...]
-    detail: str  # What the drill is waiting for, or its final report.
+    tasks_repeated: Annotated[Count, Doc("That its nodes had when they fell silent.")]
+    not_as_before: Annotated[tuple[str, ...], Doc("At its end, in words.")]
+    detail: Annotated[str, Doc("What it waits for, or its report.")]
 
 
 def drill_view(node: Coordinator, drill: Drill) -> DrillView:
