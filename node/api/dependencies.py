@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from node.api.auth.authentication import Authenticator
 from node.api.auth.oidc_client import OidcClient
+from node.api.auth.policy_checks import PolicyChecker
 from node.api.auth.settings import AccessSettings
+from node.api.settings import ApiSettings
 from node.cluster.admin import ClusterAdmin
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.package_cache import PackageCache
@@ -23,11 +25,6 @@ from node.coordinator.state.feature_levels import LEVEL
 from node.errors import Unavailable
 from node.telemetry.tracing import Tracer
 from node.worker.python_steps.module_inventory import StepModule
-
-if TYPE_CHECKING:
-    from node.api.auth.policy_checks import PolicyChecker
-    from node.api.change_requests.capture import ChangeRequestHandler
-    from node.api.server import ApiSettings
 
 T = TypeVar("T")
 
@@ -61,7 +58,6 @@ class ApiDependencies:
     access: AccessSettings = field(default_factory=AccessSettings)
     tracer: Tracer | None = None
     policies: PolicyChecker | None = None  # evaluates tenant policies and grants, if supported
-    change_requests: ChangeRequestHandler | None = None  # stores the calls that need approval
     issuer: OidcClient | None = None  # set if SSO login is configured
     step_modules: Sequence[StepModule] = ()  # the modules that --load imported
 

@@ -6,18 +6,17 @@ consistency. All other reads go to the leader.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from node.api.dependencies import ApiDependencies
+from node.api.requests.request import ApiRequest
 from node.api.responses.problems import ApiError
 from node.api.responses.replies import AnyReply, Reply, StreamReply
+from node.api.route_spec import RouteSpec
 from node.cluster.read_context import RegionalRequest
 from node.cluster.topology import Topology
 from node.coordinator.engine import ReplicaFreshness
 from node.errors import ThaiyyalError, Unavailable
-
-if TYPE_CHECKING:
-    from node.api.router import Route
-    from node.api.server import ApiRequest, Call
 
 CONSISTENCY_HEADER: Final = "X-Thaiyyal-Consistency"
 """The header that requests `strong` consistency for all reads of a request.
@@ -27,9 +26,9 @@ Unlike the query parameter, it is not rejected by routes or releases that do not
 _STRONG: Final = ("strong", "linearizable")
 
 
-def stale_read_headers(call: Call, stale: bool) -> bytes:
+def stale_read_headers(node: ApiDependencies, stale: bool) -> bytes:
     """Return the header lines that give the age of a stale response, or nothing for a fresh one."""
-    return _freshness_headers(call.node.engine.freshness() if stale else None)
+    return _freshness_headers(node.engine.freshness() if stale else None)
 
 
 def _freshness_headers(freshness: ReplicaFreshness | None) -> bytes:
@@ -39,7 +38,7 @@ def _freshness_headers(freshness: ReplicaFreshness | None) -> bytes:
 
 
 def read_context_of(
-    request: ApiRequest, route: Route, outer: RegionalRequest | None, *, is_inner: bool
+    request: ApiRequest, route: RouteSpec, outer: RegionalRequest | None, *, is_inner: bool
 ) -> RegionalRequest:
     """Decide whether a request may read locally. `outer` belongs to the enclosing request. Raises `ApiError`."""
     header = request.headers.get(CONSISTENCY_HEADER)
@@ -69,9 +68,9 @@ def add_topology_header(reply: AnyReply, topology: Topology) -> None:
         reply.headers += topology.response_header
 
 
-def check_not_cut_off(call: Call) -> None:
+def check_not_cut_off(node: ApiDependencies) -> None:
     """Raise `Unavailable` if this node is cut off. Routes that report errors inside a success need this."""
-    vicinity = call.node.watch.vicinity
+    vicinity = node.watch.vicinity
     if vicinity is not None and (reason := vicinity.cut_off()):
         raise Unavailable(reason)
 

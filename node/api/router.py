@@ -7,24 +7,21 @@ from __future__ import annotations
 
 import difflib
 import re
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from functools import wraps
 from types import NoneType
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote
 
-from msgspec import Struct
-
-from node.api.openapi.schema import Json
+from node.api.change_requests.capture import BodyClassification
 from node.api.requests.consistency import STRONG_ONLY
 from node.api.responses.problems import ApiError
 from node.api.responses.replies import AnyReply
+from node.api.route_spec import RouteSpec
 from node.api.signatures import HandlerSignature
-from node.authorization.permissions import Permission
 
 if TYPE_CHECKING:
-    from node.api.change_requests.body_classification import BodyClassifier
     from node.api.server import Call
 
 _REDUNDANT_ESCAPES: Final = re.compile("%(?:3[Aa]|2[DdEe]|5[Ff]|7[Ee]|3[0-9]|[46][1-9A-Fa-f]|[57][0-9Aa])")
@@ -33,20 +30,15 @@ _REDUNDANT_ESCAPES: Final = re.compile("%(?:3[Aa]|2[DdEe]|5[Ff]|7[Ee]|3[0-9]|[46
 Many clients send these escapes, which are equivalent to the plain characters (RFC 3986, 2.3).
 """
 
-CHECKED_ON_LOOKUP: Final = "found"
-"""The `Route.resource` for a resource that is authorized by the code that looks it up.
-
-See node/coordinator/leader/security/authorizer.py.
-"""
-
 STRONG_QUERY: Final = STRONG_ONLY.describe()
 
 Handler = Callable[["Call"], Awaitable[AnyReply]]
+BodyClassifier = Callable[["Call", bytes], Awaitable[BodyClassification]]
 
 
 @dataclass(slots=True)
-class Route:
-    """One API operation and its OpenAPI description.
+class Route(RouteSpec):
+    """An API operation with its handler.
 
     Use it to decorate the handler, whose signature declares the body, query parameters and response (`signatures.py`):
 
@@ -54,81 +46,15 @@ class Route:
         async def get_value(call: Call, *, consistency: Consistency = "strong") -> KvView:
     """
 
-    request: str
-    """The method and path. The handler gets the segments in braces as `call.parameters`."""
-    name: str
-    """The OpenAPI `operationId`, which is also the action in the audit log."""
-    permission: Permission
-    """The permission that a caller needs (node/authorization/permissions.py). Every route must have one."""
-    responses: Mapping[int, Any] = field(default_factory=dict)
-    """The type or schema name for each status, for the replies that the handler builds itself.
-
-    An empty name allows any body, and None means no body.
-    """
-    statuses: tuple[int, ...] = ()
-    """The statuses that have the handler's return type, usual one first. The default is 200, or 204 for None."""
-    tag: str = ""
-    """The OpenAPI tag, if it differs from the feature's `TAG`."""
-    body: type[Struct] | None = None
-    """The type of the body. Set it only if the handler reads the body itself."""
-    body_optional: bool = False
-    text_body: str = ""
-    """A text content type that is accepted in addition to JSON."""
-    any_body: bool = False
-    parameters: tuple[Json, ...] = ()
-    """The headers, and any query parameters that the handler reads itself."""
-    problems: tuple[int, ...] = ()
-    """The error statuses that the route can return."""
-    default_response: Json | None = None
-    """The OpenAPI response for all other statuses, if it is not a problem document."""
-    content: str = "application/json"
-    resource: str = ""
-    """The resource against which policies check the permission.
-
-    It is a kind and a path parameter (`Workflow id`), `Tenant`, `Some` (any of the tenant's workflows), or
-    `CHECKED_ON_LOOKUP`. The default is the tenant or the cluster, and no resource for routes that every caller may
-    read.
-    """
-    row: str = ""
-    """The row that the route changes, other than a workflow, as a table and a path parameter (`kv key`).
-
-    A change request becomes void if that row changes while it waits (node/coordinator/state/auth/target_versions.py).
-    """
     before: Callable[[Call], Awaitable[Any]] | None = None
     """Returns the target's current state in the form of a request body, so that approvers can see a diff."""
     classify_body: BodyClassifier | None = None
     """Finds the classified data in the body, which is encrypted while a change request waits."""
-    is_secret: bool = False
-    """The request or response contains a secret, so the requester must resend the call after approval."""
-    has_secret_body: bool = False
-    """The body contains a secret, so a change request neither stores nor shows it."""
     redact_body: Callable[[Call, bytes], Awaitable[bytes]] | None = None
     """Returns the JSON to store and show instead of a secret body. Approval covers calls with the same JSON."""
-    is_node_local: bool = False
-    """The call targets the node that receives it, so the requester must resend it after approval."""
-    is_dry_run: bool = False
-    """The route needs a write permission, but only previews or saves a draft, so it never needs approval."""
-    is_audited: bool = False
-    """The server audits each successful call, because it produces no command or reads all of the state."""
-    is_counted: bool = False
-    """Audits a read that the console repeats. A caller's identical reads share records (`audit/activity.py`)."""
-    is_envelope: bool = False
-    """The route only carries calls to other routes, which are authorized and audited individually."""
-    is_tenantless: bool = False
-    """The route concerns only the caller's credential, so a user with several tenants need not name one."""
-    is_region_local: bool = False
-    """A region-local replica may serve the reads (`regions.py`). This adds the `consistency` parameter."""
     socket: Route | None = None
     """The route to use instead if the request opens a websocket."""
-    method: str = field(init=False)
-    path: str = field(init=False)
-    permission_name: str = field(init=False)
-    """The permission as the string that `Caller` carries."""
     handler: Handler = field(init=False)
-
-    def __post_init__(self) -> None:
-        self.method, _, self.path = self.request.partition(" ")
-        self.permission_name = str(self.permission)
 
     def __call__(self, handler: Callable[..., Awaitable[Any]]) -> Route:
         """Attach the handler, add the declarations of its signature, and return this route."""

@@ -1,4 +1,4 @@
-"""The API server: aiohttp's low-level server, with all of the API's time and size limits.
+"""The API server: aiohttp's low-level server, and the `Call` that it passes to handlers.
 
 `ApiServer.serve` gives each request an id, finds its route, and admits the caller (`auth/request_guard.py`). It then
 calls the handler, and converts exceptions to problem responses. There is no middleware, because the few checks that all
@@ -16,25 +16,24 @@ import socket
 import ssl
 import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, Protocol, TypeVar, cast, runtime_checkable
 from urllib.parse import parse_qsl
 
-from aiohttp import HttpVersion11, web
+from aiohttp import web
 
 from node.api.audit.activity import CallerActivityRecorder
 from node.api.audit.call_reports import audit_report_of, is_read_only_route
-from node.api.auth.authentication import RequestCredentials
+from node.api.auth.authentication import AuthenticatedIdentity, RequestCredentials
 from node.api.auth.origins import OriginPolicy
 from node.api.auth.policy_checks import enforce_policy
 from node.api.auth.rate_limits import CallerRateLimiter
 from node.api.auth.request_guard import RequestGuard
-from node.api.change_requests.capture import CapturedCall
+from node.api.change_requests.capture import CallReplayer, CapturedCall
 from node.api.change_requests.replay import ReplayedRequest
-from node.api.connections import HttpServer, describe_http_error, error_reply
+from node.api.connections import HttpServer, error_reply
 from node.api.counters import RequestCounters
 from node.api.dependencies import ApiDependencies
 from node.api.regions import (
@@ -44,8 +43,10 @@ from node.api.regions import (
     with_failover_hint,
 )
 from node.api.requests.bodies import Body, check_depth, reader_of
+from node.api.requests.body_receiver import BodyReceiver
 from node.api.requests.consistency import STRONG_ONLY
 from node.api.requests.query_parameters import EXACT_INTEGER_MAX, parse_flag, parse_integer, parse_number
+from node.api.requests.request import ApiRequest
 from node.api.responses.problems import ApiError, invalid_query
 from node.api.responses.replies import AnyReply, DisconnectedReply, Reply, StreamReply, add_headers
 from node.api.router import STRONG_QUERY, Route, Router
@@ -60,7 +61,6 @@ from node.errors import (
     Conflict,
     Forbidden,
     NotFound,
-    Overloaded,
     ThaiyyalError,
     without_frames,
 )
@@ -74,57 +74,6 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ApiSettings:
-    """The settings of the HTTP API. A request that exceeds a limit gets an error that names the limit."""
-
-    host: str = "127.0.0.1"
-    """Address on which the HTTP API listens. The default is loopback, so remote access is opt-in."""
-    port: int = 7410
-    """TCP port of the HTTP API; 0 selects a free port."""
-    public_urls: tuple[str, ...] = ()
-    """URLs at which browsers reach this node through a reverse proxy."""
-    request_line_bytes_max: int = 8190
-    """Maximum size of a request's path and query; longer ones get HTTP 414. Send long values in the body."""
-    header_bytes_max: int = 20 * 1024
-    """Maximum size of one request header, enough for a 16 KiB credential. Larger headers get HTTP 431."""
-    head_bytes_max: int = 64 * 1024
-    """Maximum total size of a request's headers, checked as they arrive. Larger requests are rejected."""
-    body_bytes_max: int = 10 * 1024 * 1024
-    """Maximum size of a request body, as in the original Thaiyyal server. Larger bodies get HTTP 413."""
-    open_body_bytes_max: int = 5 * 1024 * 1024
-    """Maximum body size on routes without a login, such as webhooks; sized for photos and scans. Larger bodies get HTTP
-    413."""
-    bodies_bytes_total_max: int = 256 * 1024 * 1024
-    """Maximum total size of the request bodies being received at once. Further requests get HTTP 429."""
-    json_depth_max: int = 104
-    """Maximum JSON nesting depth; deeper bodies get HTTP 400. Fits a 100-level payload three levels down in a batch."""
-    connections_max: int = 4096
-    """Maximum open API connections, about 20 kB each when idle. Further connections are closed with HTTP 429."""
-    streams_max: int = 1024
-    """Maximum open event streams, each of which costs an async task and a subscription. Further streams get HTTP
-    429."""
-    backups_max: int = 1
-    """Maximum concurrent backups through this node, as each reads all state and history. Further requests get HTTP
-    429."""
-    body_timeout_s: float = 30.0
-    """Time limit for receiving a request body, enough for 10 MiB at 3 Mbit/s. Slower requests get HTTP 408."""
-    idle_timeout_s: float = 130.0
-    """Time after which an idle connection is closed. Must exceed a proxy's keep-alive (Caddy: 120 s), or the proxy
-    reuses closed connections."""
-    stall_timeout_s: float = 30.0
-    """Time after which a client that reads nothing from a streamed response is disconnected."""
-    heartbeat_s: float = 15.0
-    """Interval between keep-alive messages on event streams, because proxies close silent streams after 30 to 60 s."""
-    shutdown_timeout_s: float = 5.0
-    """Time that running requests get to finish at shutdown. Streams are closed immediately."""
-    compat_execution_timeout_s: float = 60.0
-    """Time that the original Thaiyyal server's routes wait for a result. They then return HTTP 500, and the execution
-    continues."""
-
-
-INLINE_DECODE_BYTES_MAX: Final = 32 * 1024
-"""The largest body that is decoded on the event loop: about 4 ms for typical JSON, and 15 ms at worst."""
 STREAM_REAUTHORIZE_S: Final = 10.0
 """The interval at which a stream's caller is authorized again, before the next chunk.
 
@@ -133,30 +82,6 @@ Together with `heartbeat_s` and a worker's cache, this ends a revoked stream wit
 HSTS: Final = {"Strict-Transport-Security": "max-age=31536000; includeSubDomains"}
 HANDSHAKE_TIMEOUT_S: Final = 10.0
 """The time limit for a TLS handshake, which needs only one round trip. A slower one wastes a connection."""
-
-
-class ApiRequest(web.BaseRequest):
-    """An aiohttp request with a request id."""
-
-    request_id: str = ""
-    taken: bytes | None = None
-    """The body, once it has been read."""
-
-    def peer_certificate(self) -> Mapping[str, Any] | None:
-        """Return the verified client certificate, or None if there is none or the connection has no TLS."""
-        transport = self.transport
-        ssl_object = transport.get_extra_info("ssl_object") if transport is not None else None
-        return ssl_object.getpeercert() if ssl_object is not None else None
-
-    def invite_body(self) -> None:
-        """Send `100 Continue` if the client expects it. An HTTP/1.0 client would mistake it for the response."""
-        waits = self.headers.get("Expect", "").lower() == "100-continue" and self.version >= HttpVersion11
-        if waits and self.transport is not None:
-            self.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
-
-    def get(self, key: Any, default: Any = None) -> Any:
-        """Expose `request_id` to the reply classes, which do not know this class."""
-        return self.request_id if key == "request_id" else default
 
 
 @dataclass(slots=True)
@@ -192,7 +117,7 @@ class Call:
         content_type = request.headers.get("Content-Type")
         if content_type is not None and content_type != "application/json":
             _check_content_type(content_type)
-        return await self.server.read_body(request)
+        return await self.server.bodies.read(request)
 
     async def read(self, kind: type[Body]) -> Body:
         """Decode the body as a struct, or raise `ApiError`. An empty optional body yields the defaults."""
@@ -203,7 +128,7 @@ class Call:
 
     async def any_body(self) -> bytes:
         """Read the whole body, whatever its content type. Routes without authentication have a lower size limit."""
-        return await self.server.read_body(self.request, is_open=self.route.permission is Permission.OPEN)
+        return await self.server.bodies.read(self.request, is_open=self.route.permission is Permission.OPEN)
 
     async def check(self, permission: Permission, thing: PolicyResource) -> None:
         """Check a permission in addition to that of the route. Raises `Forbidden` or `AgreementNeeded`."""
@@ -283,6 +208,30 @@ def _check_content_type(content_type: str) -> None:
     )
 
 
+@runtime_checkable
+class ChangeRequestHandler(Protocol):
+    """Stores calls as change requests until they are approved."""
+
+    def open(self, api: CallReplayer) -> None:
+        """Connect the handler to the server, once that is listening."""
+        ...
+
+    async def hold(self, call: Call, error: AgreementNeeded) -> AnyReply:
+        """Create a change request, and return a 202 reply with its location.
+
+        If the call is resent after approval, return its own reply instead. Raises the error that rejects the call.
+        """
+        ...
+
+    def is_news(self, login: AuthenticatedIdentity) -> bool:
+        """Return whether an SSO login must go to `pass_on`. A requester or approver may have lost a permission."""
+        ...
+
+    async def pass_on(self, login: AuthenticatedIdentity) -> None:
+        """Report an SSO login to the leader. This never raises."""
+        ...
+
+
 _REQUEST_ID: Final = re.compile(r"(?!rq-[0-9]+\Z)[A-Za-z0-9._:-]{1,100}", re.ASCII)
 """The request IDs that a client may choose. `rq-N` is reserved, because it marks an approved call in the audit log."""
 
@@ -290,11 +239,18 @@ _REQUEST_ID: Final = re.compile(r"(?!rq-[0-9]+\Z)[A-Za-z0-9._:-]{1,100}", re.ASC
 class ApiServer:
     """Owns the listening socket, the connections and the request metrics."""
 
-    def __init__(self, node: ApiDependencies, routes: Sequence[Route], document: Callable[[], bytes]) -> None:
+    def __init__(
+        self,
+        node: ApiDependencies,
+        routes: Sequence[Route],
+        document: Callable[[], bytes],
+        change_requests: ChangeRequestHandler | None = None,
+    ) -> None:
         """Create the server. `document` returns the OpenAPI document, and takes about 0.1 s the first time."""
         self.node = node
         self.router = Router(routes)
         self.document = document
+        self.change_requests = change_requests
         self.counters = RequestCounters()
         # for callers, and for anonymous requests to features
         self.rate_limiter = CallerRateLimiter(time.monotonic)
@@ -302,13 +258,14 @@ class ApiServer:
         self._settings = settings = node.settings
         self._common_headers = HSTS if node.access.hsts else {}
         self._origins = OriginPolicy(settings.public_urls)
-        self.guard = RequestGuard(node, self.rate_limiter, self._activity, self._origins, self.run)
+        self.guard = RequestGuard(
+            node, self.rate_limiter, self._activity, self._origins, self._report_sso_login
+        )
         self._server: HttpServer | None = None
         self._listener: TcpListener | None = None
         self._id_prefix = os.urandom(4).hex()
         self._request_number = 0
-        self._bodies_bytes = 0
-        self._reader = ThreadPoolExecutor(1, thread_name_prefix="bodies")
+        self.bodies = BodyReceiver(settings)
         self.stopping = asyncio.Event()
         self.tracer = node.tracer
         self._singletons: dict[type, Any] = {}
@@ -370,7 +327,7 @@ class ApiServer:
         if self._background:
             await asyncio.wait(self._background)
         self._activity.close()
-        self._reader.shutdown(wait=False, cancel_futures=True)
+        self.bodies.close()
 
     def run(self, work: Coroutine[Any, Any, None], *, name: str) -> None:
         """Run a background task that belongs to no request or caller. `close` waits for it."""
@@ -503,11 +460,15 @@ class ApiServer:
             self._origins.check_origin(request.headers)
         return route, parameters
 
+    def _report_sso_login(self, login: AuthenticatedIdentity) -> None:
+        if self.change_requests is not None and self.change_requests.is_news(login):
+            self.run(self.change_requests.pass_on(login), name="api.login_seen")
+
     async def _create_change_request(
         self, request: ApiRequest, route: Route | None, parameters: Mapping[str, str], error: AgreementNeeded
     ) -> AnyReply:
         """Store a write as a change request, and return a 202 reply with its location."""
-        change_requests, caller = self.node.change_requests, current_caller()
+        change_requests, caller = self.change_requests, current_caller()
         if change_requests is None or route is None or caller is None or is_read_only_route(route):
             return error_reply(error, request.request_id)
         try:
@@ -598,80 +559,6 @@ class ApiServer:
             error=str(status) if status >= 500 else "",
         )
 
-    async def read_body(self, request: ApiRequest, *, is_open: bool = False) -> bytes:
-        """Read a body within the size and time limits. Raises `ApiError` or `Overloaded`."""
-        content = request.content
-        limit = "open_body_bytes_max" if is_open else "body_bytes_max"
-        if content.is_eof():
-            request.taken = data = content.read_nowait(-1)
-            if len(data) > getattr(self._settings, limit):
-                raise self._too_large(limit)
-            if "Content-Encoding" in request.headers:
-                refuse_encoding(request)
-            return data
-        refuse_encoding(request)
-        declared = request.content_length or 0
-        if declared > getattr(self._settings, limit):
-            raise self._too_large(limit)
-        request.invite_body()
-        request.taken = data = await self._read_in_chunks(request, declared, limit)
-        return data
-
-    async def _read_in_chunks(self, request: ApiRequest, declared: int, limit: str) -> bytes:
-        body = bytearray()
-        reserved = 0
-        try:
-            async with asyncio.timeout(self._settings.body_timeout_s):
-                reserved = self._reserve(declared)
-                while chunk := await request.content.readany():
-                    body += chunk
-                    if len(body) > getattr(self._settings, limit):
-                        raise self._too_large(limit)
-                    if len(body) > reserved:
-                        reserved += self._reserve(len(body) - reserved)
-        except TimeoutError:
-            raise ApiError(
-                "request_timeout",
-                f"the body did not arrive within {self._settings.body_timeout_s:g} s (limit: body_timeout_s)",
-            ) from None
-        except web.RequestPayloadError as error:
-            raise ApiError(
-                "malformed_http",
-                f"the body's transfer is broken: {describe_http_error(error.__cause__ or error)}",
-            ) from None
-        finally:
-            self._bodies_bytes -= reserved
-        return bytes(body)
-
-    def _reserve(self, size: int) -> int:
-        limit = self._settings.bodies_bytes_total_max
-        if self._bodies_bytes + size > limit:
-            raise Overloaded(
-                f"the bodies being received fill {limit} bytes (limit: bodies_bytes_total_max)",
-                limit="bodies_bytes_total_max",
-            )
-        self._bodies_bytes += size
-        return size
-
-    def _too_large(self, limit: str) -> ApiError:
-        text = f"the body is larger than {getattr(self._settings, limit)} bytes (limit: {limit})"
-        return ApiError("too_large", text)
-
-    async def decode(self, size: int, work: Callable[[], T]) -> T:
-        """Run `work`, which decodes `size` bytes of a body, and return its result. Raises `Overloaded`.
-
-        Large bodies are decoded in a single thread, because that thread competes with the event loop for the CPU. They
-        run one at a time, even if a client disconnects during its turn.
-        """
-        if size <= INLINE_DECODE_BYTES_MAX:
-            return work()
-        reserved = self._reserve(size)
-        try:
-            context = contextvars.copy_context()
-            return await asyncio.get_running_loop().run_in_executor(self._reader, context.run, work)
-        finally:
-            self._bodies_bytes -= reserved
-
 
 def _internal_error_reply(request_id: str, route: Route | None) -> Reply:
     """Log the exception that is being handled, and return a 500 reply."""
@@ -681,17 +568,6 @@ def _internal_error_reply(request_id: str, route: Route | None) -> Reply:
     )
     fault = ApiError("internal", "the node met an unexpected error and logged it under this request id")
     return error_reply(fault, request_id)
-
-
-def refuse_encoding(request: ApiRequest) -> None:
-    """Raise `ApiError` if the request body is compressed."""
-    encoding = request.headers.get("Content-Encoding", "identity")
-    if encoding.lower() != "identity":
-        raise ApiError(
-            "unsupported_media_type",
-            f"the body is compressed ({encoding[:50]}); send it as it is",
-            headers={"Accept-Encoding": "identity"},
-        )
 
 
 def _family(host: str) -> socket.AddressFamily:

@@ -12,7 +12,7 @@ from node.api.openapi.document import build_openapi_document
 from node.api.openapi.schema import Json
 from node.api.openapi.type_schemas import response_schema_name
 from node.api.router import Route
-from node.api.server import ApiServer
+from node.api.server import ApiServer, ChangeRequestHandler
 from node.authorization.permissions import Permission
 from node.features import Feature, features, merge_unique
 
@@ -23,12 +23,12 @@ class Api(ApiServer):
     It must be created inside a running event loop. Raises `ValueError` if two features conflict.
     """
 
-    def __init__(self, node: ApiDependencies) -> None:
+    def __init__(self, node: ApiDependencies, change_requests: ChangeRequestHandler | None = None) -> None:
         table = routes()
         describe = partial(
             build_openapi_document, table, schemas(), tags(), version=str(node.facts()["version"])
         )
-        super().__init__(node, table, cache(lambda: msgspec_json.encode(describe()) + b"\n"))
+        super().__init__(node, table, cache(lambda: msgspec_json.encode(describe()) + b"\n"), change_requests)
 
 
 def routes_of(feature: Feature) -> list[Route]:

@@ -13,7 +13,7 @@ from typing import Final
 
 from node.api.auth.authentication import SessionSource, TokenSource
 from node.api.auth.policy_checks import PolicyChecker
-from node.api.change_requests.capture import ChangeRequestHandler
+from node.api.server import ChangeRequestHandler
 from node.caller import Caller
 from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.control import ClusterControl

@@ -122,7 +122,7 @@ class Peer:
         local_node = await self._establish()
         node = NodeAssembly(settings, local_node, user_types, lifecycle)
         network, endpoint, voter = node.links, node.api_endpoint, node.voter
-        api = Api(self._api_parts(node, user_types, modules))
+        api = Api(self._api_parts(node, user_types, modules), node.holding)
         if node.holding is not None:
             node.holding.open(api)
         lifecycle.push_async_callback(api.close, ABORT_S)
@@ -226,7 +226,6 @@ class Peer:
             level=node.cluster_level,
             tracer=node.tracer,
             policies=node.policy_checker,
-            change_requests=node.holding,
             issuer=OidcClient(access, jwt) if jwt is not None and access.oidc_client_id is not None else None,
         )
 

@@ -2,7 +2,7 @@
 
 `NodeSettings` has the data directory, the slots, the shutdown times, and groups such as these:
 - `cluster`: `ClusterSettings`, in this file
-- `api`: node/api/server.py
+- `api`: node/api/settings.py
 - `access`: node/api/auth/settings.py
 - `names`: node/cluster/workload_identity_settings.py
 - `worker`: node/worker/settings.py
@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, Final, Literal
 
 from node.api.auth.settings import AccessSettings, is_loopback
-from node.api.server import ApiSettings
+from node.api.settings import ApiSettings
 from node.cluster.workload_identity_settings import NameSettings
 from node.coordinator.settings import Settings as CoordinatorSettings
 from node.coordinator.settings import with_limits

@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
+from node.api.requests.request import ApiRequest
 from node.api.responses.replies import AnyReply, Reply
-from node.api.router import Route
+from node.api.route_spec import RouteSpec
 from node.authorization.permissions import Permission
 from node.caller import Caller, current_caller
 from node.coordinator.state.audit.audit_records import CLUSTER, DONE, ReportedCall
-
-if TYPE_CHECKING:
-    from node.api.server import ApiRequest
 
 _READ_ONLY_PERMISSIONS: Final = frozenset(
     {
@@ -27,7 +25,7 @@ _READ_ONLY_PERMISSIONS: Final = frozenset(
 """Routes with these permissions change nothing, whatever their method."""
 
 
-def is_read_only_route(route: Route) -> bool:
+def is_read_only_route(route: RouteSpec) -> bool:
     """Return whether a route only reads."""
     return route.permission in _READ_ONLY_PERMISSIONS or route.method == "GET" or route.is_envelope
 
@@ -40,7 +38,7 @@ _problem_of: Final = msgspec.json.Decoder(_Problem).decode
 
 
 def audit_report_of(
-    request: ApiRequest, route: Route, parameters: Mapping[str, str], reply: AnyReply
+    request: ApiRequest, route: RouteSpec, parameters: Mapping[str, str], reply: AnyReply
 ) -> ReportedCall | None:
     """Return the audit report for a call, or None if it needs none.
 

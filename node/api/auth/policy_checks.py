@@ -12,7 +12,7 @@ from typing import Protocol, runtime_checkable
 
 from msgspec.structs import replace
 
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP, RouteSpec
 from node.authorization.evaluator import CLUSTER, TENANT, AuthorizationDecision, PolicyResource
 from node.authorization.permissions import PERMISSION_REQUIREMENTS, Permission
 from node.caller import DRY_RUN, Caller
@@ -42,7 +42,7 @@ class PolicyChecker(Protocol):
         ...
 
 
-def caller_for_route(caller: Caller, route: Route) -> Caller:
+def caller_for_route(caller: Caller, route: RouteSpec) -> Caller:
     """Return the caller with the route's permission attached. A dry run counts as already approved."""
     if route.is_dry_run:
         return replace(caller, asks=route.permission_name, agreed=(DRY_RUN,))
@@ -59,7 +59,7 @@ async def enforce_policy(
         raise_denied(caller, permission, thing, verdict)
 
 
-def resource_of_route(route: Route, parameters: Mapping[str, str]) -> PolicyResource | None:
+def resource_of_route(route: RouteSpec, parameters: Mapping[str, str]) -> PolicyResource | None:
     """Return the resource that a route's permission applies to, or None if there is none to check up front."""
     if route.resource == CHECKED_ON_LOOKUP:
         return None

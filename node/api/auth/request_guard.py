@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Coroutine, Mapping
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from collections.abc import Callable, Mapping
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -21,16 +21,14 @@ from node.api.auth.policy_checks import caller_for_route, enforce_policy, resour
 from node.api.auth.rate_limits import CallerRateLimiter
 from node.api.dependencies import ApiDependencies
 from node.api.requests.privacy_headers import MASKS_HEADER, REASON_HEADER, apply_privacy_headers
-from node.api.requests.short_ids import resolve_execution_id
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.requests.request import ApiRequest
+from node.api.route_spec import CHECKED_ON_LOOKUP, RouteSpec
+from node.api.shared.execution_ids import resolve_execution_id
 from node.authorization.permissions import Permission, describe_missing_permission, permits
 from node.caller import DEFAULT_TENANT, RECOVERY, Caller, masked_reads, set_caller
 from node.cluster.access_freshness import CUT_OFF_S_MAX, LAG_S_MAX
 from node.coordinator.state.auth.api_tokens import ALL_TENANTS
 from node.errors import Forbidden, NotFound, ThaiyyalError
-
-if TYPE_CHECKING:
-    from node.api.server import ApiRequest
 
 FAILED_LOGINS_PER_S_MAX: Final = 20.0
 """The rate limit for failed logins from one address.
@@ -48,12 +46,6 @@ class DocumentsOnly(Forbidden):
     )
 
 
-class _Run(Protocol):
-    """See `ApiServer.run`."""
-
-    def __call__(self, work: Coroutine[Any, Any, None], *, name: str) -> None: ...
-
-
 class RequestGuard:
     """Authenticates, rate-limits and authorizes the requests of one server."""
 
@@ -63,19 +55,19 @@ class RequestGuard:
         rate_limiter: CallerRateLimiter,
         activity: CallerActivityRecorder,
         origins: OriginPolicy,
-        run: _Run,
+        report_sso_login: Callable[[AuthenticatedIdentity], None],
     ) -> None:
         self._node = node
         self._authenticator = node.authenticator
         self._rate_limiter = rate_limiter
         self._activity = activity
         self._origins = origins
-        self._run = run
+        self._report_sso_login = report_sso_login
 
     async def admit(
         self,
         request: ApiRequest,
-        route: Route,
+        route: RouteSpec,
         parameters: Mapping[str, str],
         headers: Mapping[str, str] | None = None,
     ) -> tuple[Caller, RequestCredentials | None]:
@@ -107,13 +99,13 @@ class RequestGuard:
                 )
             raise
         except NoRoleAssigned as error:
-            self._report_login(error.identity)
+            self._report_sso_login(error.identity)
             set_caller(
                 Caller(error.identity.subject, "", "", error.identity.method, address, request.request_id)
             )
             raise
         if identity.method == "jwt":
-            self._report_login(identity)
+            self._report_sso_login(identity)
         if identity.requests_per_s_max:
             self._rate_limiter.take(identity.subject, identity.requests_per_s_max, limit="requests_per_s_max")
         if route.is_tenantless and credentials.tenant is None and ALL_TENANTS not in identity.roles:
@@ -143,12 +135,7 @@ class RequestGuard:
         ):
             self._rate_limiter.take(identity.subject, identity.requests_per_s_max, limit="requests_per_s_max")
 
-    def _report_login(self, login: AuthenticatedIdentity) -> None:
-        change_requests = self._node.change_requests
-        if change_requests is not None and change_requests.is_news(login):
-            self._run(change_requests.pass_on(login), name="api.login_seen")
-
-    async def authorize(self, caller: Caller, route: Route, parameters: Mapping[str, str]) -> Caller:
+    async def authorize(self, caller: Caller, route: RouteSpec, parameters: Mapping[str, str]) -> Caller:
         """Authorize a call, and return the caller to continue with, or raise `Forbidden`.
 
         The tenant's policies and temporary grants decide if there are any. Otherwise, the role does.
@@ -174,7 +161,7 @@ class RequestGuard:
     async def is_still_authorized(
         self,
         credentials: RequestCredentials | None,
-        route: Route,
+        route: RouteSpec,
         parameters: Mapping[str, str],
         headers: Mapping[str, str],
     ) -> bool:

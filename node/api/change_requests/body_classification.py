@@ -2,39 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Any
 
 from msgspec import UNSET, Raw, UnsetType
 
+from node.api.change_requests.capture import BodyClassification
 from node.api.requests.bodies import encode_raw_inputs, reader_of
 from node.api.requests.short_ids import execution_id_of
 from node.api.responses.problems import ApiError
+from node.api.router import BodyClassifier
 from node.cluster.payloads.queries import GetValueClassification
 from node.errors import RequestInvalid
 from node.language.messages import WorkflowClassification
-from node.values.classified_format import ROW_BYTES, DataClasses
+from node.values.classified_format import ROW_BYTES
 from node.values.classified_inputs import classes_of_input, encrypt_classified_inputs
 from node.values.data_subjects import SubjectInvalid
 from node.values.references import fields_of, text_of_element
 
 if TYPE_CHECKING:
     from node.api.server import Call
-
-
-class BodyClassification(NamedTuple):
-    """The data classes and data subjects of a request body.
-
-    `places` maps field paths to data classes, where `()` is the whole body. The body concerns the digests in
-    `subjects`, and all subjects of the rows in `sources`.
-    """
-
-    places: Mapping[tuple[str, ...], DataClasses] = {}
-    subjects: bytes = b""
-    sources: tuple[bytes, ...] = ()
-
-
-BodyClassifier = Callable[["Call", bytes], Awaitable[BodyClassification]]
 
 
 def decode_if_classifiable(call: Call, body: bytes) -> Any:

@@ -1,22 +1,23 @@
-"""Captures API calls that need approval, and defines how the server and the change request feature interact."""
+"""Captures API calls that need approval, so that they can be executed later."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Mapping
 from hashlib import sha256
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
+from node.api.requests.body_receiver import BodyReceiver
+from node.api.requests.request import ApiRequest
 from node.api.responses.problems import ApiError
+from node.api.route_spec import RouteSpec
 from node.errors import TooLarge
+from node.values.classified_format import DataClasses
 
 if TYPE_CHECKING:
-    from node.api.auth.authentication import AuthenticatedIdentity
     from node.api.dependencies import ApiDependencies
     from node.api.responses.replies import AnyReply
-    from node.api.server import Call
     from node.caller import Caller
-    from node.errors import AgreementNeeded
 
 CAPTURED_BYTES_MAX: Final = 1024 * 1024
 """The largest body of a change request. Every voter holds it in memory."""
@@ -46,17 +47,28 @@ class CapturedCall(NamedTuple):
         return sha256(text.encode("utf-8", "replace") + self.body).hexdigest()
 
 
-async def capture_call(call: Call) -> CapturedCall:
+class BodyClassification(NamedTuple):
+    """The data classes and data subjects of a request body.
+
+    `places` maps field paths to data classes, where `()` is the whole body. The body concerns the digests in
+    `subjects`, and all subjects of the rows in `sources`.
+    """
+
+    places: Mapping[tuple[str, ...], DataClasses] = {}
+    subjects: bytes = b""
+    sources: tuple[bytes, ...] = ()
+
+
+async def capture_call(request: ApiRequest, route: RouteSpec, bodies: BodyReceiver) -> CapturedCall:
     """Capture a call for later execution. Raises `TooLarge`, `ApiError`, and the errors of reading a body."""
-    request = call.request
-    body = request.taken if request.taken is not None else await call.server.read_body(request)
+    body = request.taken if request.taken is not None else await bodies.read(request)
     if len(body) > CAPTURED_BYTES_MAX:
         text = f"the body has {len(body)} bytes; a call that waits for others may have {CAPTURED_BYTES_MAX}"
         raise TooLarge(f"{text} (limit: kept_bytes_max)")
     headers: Mapping[str, str] = request.headers
     captured = CapturedCall(
-        call.route.name,
-        call.route.method,
+        route.name,
+        route.method,
         request.raw_path,
         headers.get("Content-Type", ""),
         body,
@@ -83,28 +95,4 @@ class CallReplayer(Protocol):
 
     async def before(self, captured: CapturedCall, caller: Caller) -> Any:
         """Return the current state of the call's target (see `Route.before`), or None if absent or unknown."""
-        ...
-
-
-@runtime_checkable
-class ChangeRequestHandler(Protocol):
-    """Stores calls as change requests until they are approved."""
-
-    def open(self, api: CallReplayer) -> None:
-        """Connect the handler to the server, once that is listening."""
-        ...
-
-    async def hold(self, call: Call, error: AgreementNeeded) -> AnyReply:
-        """Create a change request, and return a 202 reply with its location.
-
-        If the call is resent after approval, return its own reply instead. Raises the error that rejects the call.
-        """
-        ...
-
-    def is_news(self, login: AuthenticatedIdentity) -> bool:
-        """Return whether an SSO login must go to `pass_on`. A requester or approver may have lost a permission."""
-        ...
-
-    async def pass_on(self, login: AuthenticatedIdentity) -> None:
-        """Report an SSO login to the leader. This never raises."""
         ...

@@ -31,7 +31,8 @@ Renderer = Callable[[Any], Any]
 
 def render(value: Any, kind: Any = None) -> Any:
     """Convert a value to data for msgspec's JSON encoder. `kind` is its declared type, by default its class."""
-    return _renderer(kind or type(value))(value)
+    own_class: Any = type(value)
+    return _renderer(kind or own_class)(value)
 
 
 def _unchanged(value: Any) -> Any:

@@ -13,15 +13,16 @@ from node.api.change_requests.body_classification import execution_field_classif
 from node.api.openapi.schema import VALIDATED_UPDATE_PROBLEMS, Json
 from node.api.requests.bodies import AnyValue, encode_raw_json
 from node.api.requests.query_parameters import Cursor, IfInvalid, Limit
-from node.api.requests.short_ids import resolve_execution_id
 from node.api.responses.json_types import render
 from node.api.responses.problems import ApiError
 from node.api.responses.render import (
     execution_reply,
 )
 from node.api.responses.replies import AnyReply, StreamReply, as_json
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.api.server import Call
+from node.api.shared.execution_ids import resolve_execution_id
 from node.authorization.permissions import Permission
 from node.errors import NotFound, Problem
 from node.features.dead_letters.queries import (

@@ -21,10 +21,11 @@ from node.api.change_requests.capture import CapturedCall
 from node.api.change_requests.replay import ReplayedRequest
 from node.api.connections import error_reply
 from node.api.requests.idempotency import idempotency_key_chars_max, idempotency_key_of
+from node.api.requests.request import ApiRequest
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
-from node.api.server import ApiRequest, ApiServer, Call
+from node.api.server import ApiServer, Call
 from node.authorization.permissions import Permission
 from node.caller import acting_as
 from node.errors import OutcomeUnknown, ThaiyyalError, TooLarge, Unavailable

@@ -10,7 +10,7 @@ from msgspec import Meta, Struct, field, msgpack
 from msgspec import json as msgspec_json
 from msgspec.structs import asdict, replace
 
-from node.api.change_requests.body_classification import BodyClassification
+from node.api.change_requests.capture import BodyClassification
 from node.api.openapi.schema import (
     CREATE_PROBLEMS,
 )
@@ -78,7 +78,7 @@ async def _read(call: Call, leader_query: Query[A], consistency: Consistency) ->
     if consistency == "stale":
         with contextlib.suppress(NotLeader):  # the leader must audit each read of a classified value
             found = await call.call_leader(leader_query, stale=True)
-            return Response(found, headers=stale_read_headers(call, stale=True))
+            return Response(found, headers=stale_read_headers(call.node, stale=True))
     return Response(await call.call_leader(leader_query))
 
 

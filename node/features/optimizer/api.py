@@ -19,7 +19,8 @@ from node.api.requests.idempotency import call_fingerprint
 from node.api.requests.workflow_names import workflow_id_of
 from node.api.responses.problems import invalid_value
 from node.api.responses.replies import AnyReply, Reply, as_json
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.api.server import Call
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission

@@ -46,7 +46,7 @@ async def search_response(call: Call, catalogue: str, search_filter: TemplateFil
 async def template_response(call: Call, catalogue: str, name: str) -> bytes:
     """Return a template's details as JSON. Raises the same errors as `template_for`."""
     found, available = await template_for(call, catalogue, name), await _available_to(call)
-    return await call.server.decode(
+    return await call.server.bodies.decode(
         sum(map(len, found.files.values())), lambda: as_json(_template_details(found, available))
     )
 

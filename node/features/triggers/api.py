@@ -25,7 +25,8 @@ from node.api.requests.query_parameters import Cursor, IfInvalid, Limit
 from node.api.responses.problems import ApiError, invalid_query, invalid_value
 from node.api.responses.render import execution_reply
 from node.api.responses.replies import AnyReply
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.api.server import Call
 from node.api.signatures import Response
 from node.authorization.permissions import Permission, permits

@@ -17,7 +17,8 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.authorization.permissions import PERMISSION_REQUIREMENTS, ROLES, Permission
 from node.features.api import routes
 from tests.seeds import some

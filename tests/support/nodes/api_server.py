@@ -20,7 +20,8 @@ from unittest.mock import patch
 import aiohttp
 
 from node.api.auth.authentication import Authenticator
-from node.api.server import ApiServer, ApiSettings
+from node.api.server import ApiServer
+from node.api.settings import ApiSettings
 from node.cluster.admin import ClusterAdmin
 from node.cluster.rpc.forwarding import ClusterEngine
 from node.coordinator.engine import ExecutionView, StartRequest
@@ -195,7 +196,7 @@ async def serve(
         facts=lambda: {**parts.facts(), **(facts or {})},
         report_call=lambda call: audited.append(call) or parts.report_call(call),
     )
-    api = node.call(ApiServer, spied, own_api.router.routes, own_api.document)
+    api = node.call(ApiServer, spied, own_api.router.routes, own_api.document, own_api.change_requests)
     host, port = node.call(api.start, tls=tls)
     try:
         for directory in credential_directories():  # A killed node may have left a credential for this port.

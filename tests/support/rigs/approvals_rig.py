@@ -20,7 +20,7 @@ from urllib.request import Request, urlopen
 
 from node.api.auth.authentication import AuthenticatedIdentity, Authenticator
 from node.api.dependencies import ApiDependencies
-from node.api.server import ApiSettings
+from node.api.settings import ApiSettings
 from node.cluster.rpc.queries import LeaderCaller
 from node.coordinator.payload_validation import check_payload
 from node.coordinator.state.audit.audit_records import ReportedCall
@@ -127,8 +127,8 @@ async def approvals_node(data_dir: Path, *, level: int = LEVEL, **parts: Any) ->
                 background={"rules": rights, "decisions": decisions, **parts},
                 level=it.engine.cluster_level,
                 policies=rights,
-                change_requests=decisions,
-            )
+            ),
+            decisions,
         )
         decisions.open(api)
         host, port = await api.start()

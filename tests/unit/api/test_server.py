@@ -21,7 +21,8 @@ from node.api.auth.authentication import Authenticator
 from node.api.auth.local_access import LocalCredential
 from node.api.auth.origins import normalize_origin
 from node.api.connections import describe_http_error
-from node.api.server import INLINE_DECODE_BYTES_MAX, ApiSettings
+from node.api.requests.body_receiver import INLINE_DECODE_BYTES_MAX
+from node.api.settings import ApiSettings
 from tests.support.nodes.api_server import HOLD, Served, serve
 from tests.support.nodes.embedded_node import Tenant
 from tests.transcripts import transcribed
@@ -216,7 +217,7 @@ async def test_a_disconnect_during_the_body_logs_no_warning(
     port = int(served.address.rsplit(":", 1)[1])
     _, writer = await asyncio.open_connection("127.0.0.1", port)
     writer.write(b"POST /v1/executions HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\n{")
-    await until(lambda: served.api._bodies_bytes)
+    await until(lambda: served.api.bodies._bodies_bytes)
     writer.transport.abort()
     await until(lambda: served.api.counters.by_route.get(("/v1/executions", 499)))
     assert not [each for each in caplog.records if each.levelno >= logging.WARNING]
@@ -233,7 +234,7 @@ async def test_the_total_size_of_concurrent_bodies_is_limited(tenant: Tenant) ->
         port = int(served.address.rsplit(":", 1)[1])
         _, holding = await asyncio.open_connection("127.0.0.1", port)
         holding.write(head)
-        await until(lambda: served.api._bodies_bytes)
+        await until(lambda: served.api.bodies._bodies_bytes)
         answer = await raw(served, head + b"x" * 10)
         assert answer.startswith(b"HTTP/1.1 429 ")
         assert b"bodies_bytes_total_max" in answer
@@ -248,11 +249,11 @@ async def test_big_bodies_are_read_one_at_a_time_also_when_a_client_leaves(serve
         begun.set()
         has_met.append(other_begun.wait(0.1))
 
-    reading = asyncio.create_task(served.api.decode(INLINE_DECODE_BYTES_MAX + 1, read))
+    reading = asyncio.create_task(served.api.bodies.decode(INLINE_DECODE_BYTES_MAX + 1, read))
     await until(begun.is_set)
     reading.cancel()
     await asyncio.wait([reading])
-    await served.api.decode(INLINE_DECODE_BYTES_MAX + 1, other_begun.set)
+    await served.api.bodies.decode(INLINE_DECODE_BYTES_MAX + 1, other_begun.set)
     assert has_met == [False]
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from node.api.requests import short_ids
+from node.api.shared import execution_ids
 from node.api.shared.queries import ListExecutions
 from node.coordinator.engine import ExecutionPage
 from node.features.dead_letters.queries import (
@@ -67,7 +67,7 @@ async def test_a_truncated_search_resolves_only_long_suffixes(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     newest = max(await started(served, 3))  # IDs are unordered within a millisecond
-    monkeypatch.setattr(short_ids, "pages_max", 1)
+    monkeypatch.setattr(execution_ids, "pages_max", 1)
 
     async def one_at_a_time(asked: ListExecutions) -> ExecutionPage:
         page: ExecutionPage = await served.engine.real.call_leader(replace(asked, text=None, limit=1))

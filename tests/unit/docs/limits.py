@@ -21,7 +21,7 @@ import msgspec
 
 from gossip.settings import GossipSettings
 from node.api.auth.settings import AccessSettings
-from node.api.server import ApiSettings
+from node.api.settings import ApiSettings
 from node.cluster.control_settings import ControlSettings
 from node.cluster.membership.autopilot import AutopilotSettings
 from node.cluster.payloads.service import PayloadSettings

@@ -13,9 +13,10 @@ from msgspec import Meta, Struct
 
 from node.api.openapi.schema import UPDATE_PROBLEMS
 from node.api.requests.bodies import ShortText, WorkflowId
+from node.api.requests.body_receiver import INLINE_DECODE_BYTES_MAX
 from node.api.responses.problems import invalid_query
 from node.api.router import Route
-from node.api.server import INLINE_DECODE_BYTES_MAX, Call
+from node.api.server import Call
 from node.authorization.evaluator import (
     CLUSTER,
     INLINE_WORKFLOW,
@@ -141,7 +142,7 @@ async def plan_rules(call: Call, body: PlanBody) -> PolicyPlan:
     cluster_text = (await call.call_leader(GetPolicies(ALL))).text
     known = (await call.call_leader(GetPolicies(tenant))).text
     routes = call.server.router.routes
-    found = await call.server.decode(
+    found = await call.server.bodies.decode(
         INLINE_DECODE_BYTES_MAX + 1,
         lambda: find_changed_decisions(
             past, routes, tenant, [cluster_text, known], [cluster_text, body.text], now

@@ -12,7 +12,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.api.auth.policy_checks import resource_of_route
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.authorization.evaluator import SOME, TENANT, AuthorizationDecision, PolicyEvaluator, PolicyResource
 from node.caller import Caller, acting_as
 from node.coordinator.leader.security.authorizer import workflow_of

@@ -15,7 +15,8 @@ from node.api.openapi.schema import (
 )
 from node.api.responses.problems import ApiError
 from node.api.responses.replies import AnyReply, Reply
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.api.server import Call
 from node.api.shared.queries import ListPermissions
 from node.authorization.permissions import ROLES, Permission, list_permissions

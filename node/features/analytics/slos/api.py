@@ -28,7 +28,8 @@ from node.api.requests.bodies import WorkflowId
 from node.api.responses.problems import invalid_value
 from node.api.responses.render import time_text
 from node.api.responses.replies import AnyReply, Reply, as_json
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.api.server import Call
 from node.api.shared.analytics import (
     ANALYTICS_PROBLEMS,

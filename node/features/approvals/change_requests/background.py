@@ -22,9 +22,9 @@ from node.api.audit.call_reports import describe_failed_reply, is_internal_error
 from node.api.auth.authentication import AuthenticatedIdentity
 from node.api.change_requests.capture import CallReplayer, CapturedCall, capture_call
 from node.api.requests.idempotency import idempotency_key_chars_max
-from node.api.requests.short_ids import resolve_execution_id
 from node.api.responses.replies import AnyReply
 from node.api.server import Call
+from node.api.shared.execution_ids import resolve_execution_id
 from node.beat import until_beat
 from node.caller import DRY_RUN, Caller, acting_as
 from node.cluster.background import BackgroundService, NodeContext
@@ -94,7 +94,9 @@ class ChangeRequestService(BackgroundService):
 
     async def hold(self, call: Call, error: AgreementNeeded) -> AnyReply:
         """Store a call as a change request, or execute it if it is an approved call that was sent again."""
-        stored_call, row = await self._with_target_row(call, await capture_call(call))
+        stored_call, row = await self._with_target_row(
+            call, await capture_call(call.request, call.route, call.server.bodies)
+        )
         route, key = (
             call.route,
             call.request.headers.get("Idempotency-Key") or _idempotency_key_in(call, stored_call.body),

@@ -12,8 +12,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from node.api.change_requests.body_classification import BodyClassification
-from node.api.change_requests.capture import CapturedCall
+from node.api.change_requests.capture import BodyClassification, CapturedCall
 from node.api.ids import new_execution_id
 from node.api.server import Call
 from node.caller import DRY_RUN, acting_as

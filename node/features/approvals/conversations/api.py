@@ -15,7 +15,8 @@ from node.api.requests.bodies import LoopPath, ShortText, encode_json_value
 from node.api.requests.idempotency import idempotency_key_of
 from node.api.requests.short_ids import execution_id_of
 from node.api.responses.problems import invalid_value
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.api.server import Call
 from node.api.shared.queries import GetApproval
 from node.authorization.permissions import Permission

@@ -195,7 +195,7 @@ async def _send(call: Call, claims: LinkClaims) -> None:
         return payload, hmac.digest(token.encode(), signed, "sha256").hex()[:32]
 
     try:
-        payload, digest = await call.server.decode(len(body), read)
+        payload, digest = await call.server.bodies.decode(len(body), read)
     except (TooManyFormFields, codec.CodecError) as error:
         raise invalid_value("the body", str(error)) from None
     _set_link_caller(call, claims, target)

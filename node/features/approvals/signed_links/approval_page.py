@@ -135,10 +135,12 @@ async def _read_submission(
         body = await call.any_body() or call.request.rel_url.raw_query_string.encode()
         try:
             if begins_as_json(body):
-                response = await call.server.decode(len(body), lambda: parse_body(body, "application/json"))
+                response = await call.server.bodies.decode(
+                    len(body), lambda: parse_body(body, "application/json")
+                )
                 problems = validate_response(spec, response)
                 return ApprovalFormData(), response, {problem.path: problem.message for problem in problems}
-            fields = await call.server.decode(len(body), lambda: parse_urlencoded(body, kind))
+            fields = await call.server.bodies.decode(len(body), lambda: parse_urlencoded(body, kind))
         except (TooManyFormFields, ValueError) as error:
             raise invalid_value("the body", str(error)) from None
         form_data = ApprovalFormData(
@@ -146,7 +148,7 @@ async def _read_submission(
         )
     restore_previous_files(call, controls, form_data)
     size = sum(len(text) for texts in form_data.texts.values() for text in texts)
-    return form_data, *await call.server.decode(size, lambda: parse_response(spec, form_data))
+    return form_data, *await call.server.bodies.decode(size, lambda: parse_response(spec, form_data))
 
 
 async def _send(

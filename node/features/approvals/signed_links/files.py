@@ -53,7 +53,7 @@ class ApprovalValueReader:
         User data that only looks like a payload reference is left unchanged.
         """
         [encoded] = await decrypt_shown_values(self._call, [with_json_references(encoded)])
-        value = await self._call.server.decode(len(encoded), lambda: codec.decode(encoded))
+        value = await self._call.server.bodies.decode(len(encoded), lambda: codec.decode(encoded))
         return await self._resolve_references(value) if has_json_references(encoded) else value
 
     async def _resolve_references(self, value: Value) -> Value:

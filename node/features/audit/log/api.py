@@ -20,7 +20,8 @@ from node.api.requests.query_parameters import Limit, Parse, parse_integer
 from node.api.requests.short_ids import execution_id_of
 from node.api.responses.problems import ApiError
 from node.api.responses.replies import AnyReply, Reply, StreamReply
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission, permits
 from node.errors import Conflict

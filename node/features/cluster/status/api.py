@@ -12,11 +12,12 @@ from msgspec import json as msgspec_json
 
 from node import features
 from node.api.openapi.schema import COUNT, TEXT, TEXT_OR_NULL, Json, object_of, query
+from node.api.requests.body_receiver import INLINE_DECODE_BYTES_MAX
 from node.api.responses.negotiation import parse_accept_header
 from node.api.responses.render import time_text
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
-from node.api.server import INLINE_DECODE_BYTES_MAX, Call
+from node.api.server import Call
 from node.api.signatures import Response
 from node.authorization.permissions import Permission
 from node.coordinator.engine import ForwardingEngine
@@ -109,7 +110,7 @@ async def sbom(call: Call) -> AnyReply:
     """Get this node's software bill of materials (CycloneDX 1.6), with the hashes of its loaded step modules."""
     facts, modules, now = call.node.facts(), call.node.step_modules, time_text(time.time())
     packages = call.node.catalog.unpacked()
-    document = await call.server.decode(
+    document = await call.server.bodies.decode(
         INLINE_DECODE_BYTES_MAX + 1, lambda: bill_of_materials(facts, modules, now, packages)
     )
     return Reply(as_json(document), content_type=_CYCLONEDX)

@@ -14,7 +14,8 @@ from node.api.openapi.schema import COUNT, TAGS, TEXT, TEXT_OR_NULL, TIME, Json,
 from node.api.responses.problems import invalid_query
 from node.api.responses.render import time_text
 from node.api.responses.replies import AnyReply, Reply, StreamReply, as_json, header_lines
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.api.server import Call, QueryParameters
 from node.api.shared.analytics import (
     ANALYTICS_PROBLEMS,

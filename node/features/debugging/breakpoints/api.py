@@ -31,7 +31,8 @@ from node.api.requests.idempotency import call_fingerprint, idempotency_key_of
 from node.api.requests.short_ids import execution_id_of
 from node.api.responses.render import execution_reply, time_text
 from node.api.responses.replies import AnyReply, Reply, as_json
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.errors import Conflict

@@ -14,7 +14,8 @@ from node.api.requests.bodies import ShortText
 from node.api.requests.short_ids import execution_id_of
 from node.api.responses.problems import ApiError, invalid_query
 from node.api.responses.replies import AnyReply, Reply
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.caller import masked_reads

@@ -14,7 +14,8 @@ from node.api.openapi.schema import (
 from node.api.requests.bodies import AnyValue, WorkflowId, WorkflowObject
 from node.api.requests.query_parameters import Parse
 from node.api.responses.problems import invalid_value
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.caller import person_of
@@ -134,7 +135,7 @@ async def get_draft(call: Call) -> Draft:
         content = unpack_draft(found.content)
         return content if found.view.person == person else content.without_private_data()
 
-    content = await call.server.decode(found.view.about.size, read)
+    content = await call.server.bodies.decode(found.view.about.size, read)
     return Draft.of(found.view, person, workflow=Raw(content.workflow), history=Raw(content.history))
 
 
@@ -157,7 +158,7 @@ async def put_draft(call: Call, body: DraftBody) -> Draft:
             f"the draft has {content.size} bytes and may have {draft_bytes_max} (limit: draft_bytes_max); "
             "pinned values take most, as a rule"
         )
-    about, value = await call.server.decode(
+    about, value = await call.server.bodies.decode(
         content.size,
         lambda: (content.summarize(body.workflow_id or "", body.version or 0), content.pack()),
     )

@@ -11,21 +11,20 @@ import msgspec
 from msgspec import UNSET, Meta, Raw, Struct, UnsetType
 from msgspec.structs import replace
 
-from node.api.change_requests.body_classification import (
-    BodyClassification,
-    classify_body_inputs,
-    decode_if_classifiable,
-)
+from node.api.change_requests.body_classification import classify_body_inputs, decode_if_classifiable
+from node.api.change_requests.capture import BodyClassification
 from node.api.ids import new_execution_id
 from node.api.openapi.schema import CREATE_PROBLEMS
 from node.api.requests.bodies import InputsObject, ShortText, WorkflowId, WorkflowObject
 from node.api.requests.idempotency import key_as_sent
-from node.api.requests.short_ids import execution_id_of, resolve_execution_id
+from node.api.requests.short_ids import execution_id_of
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.render import execution_reply
 from node.api.responses.replies import AnyReply, Reply, as_json
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.api.server import Call
+from node.api.shared.execution_ids import resolve_execution_id
 from node.authorization.evaluator import SOME
 from node.authorization.permissions import Permission
 from node.caller import acting_as

@@ -37,7 +37,8 @@ from node.api.responses.json_types import render
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.render import execution_reply
 from node.api.responses.replies import AnyReply, Reply, as_json
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.api.server import Call
 from node.api.shared.queries import SendSignal, SendSignalToStep
 from node.api.shared.step_refusals import StepRefusal, StepRefusalSource

@@ -26,7 +26,8 @@ from node.api.responses.render import (
     value_json,
 )
 from node.api.responses.replies import AnyReply, Reply
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.api.server import Call
 from node.api.shared.queries import GetHistory, ListExecutions
 from node.api.shared.times import parse_time_parameter
@@ -155,7 +156,7 @@ async def start_batch(call: Call) -> AnyReply:
     The results are in request order, and each is an execution or a problem. The batch is not a transaction.
     """
     fields = await call.read(BatchBody)
-    check_not_cut_off(call)
+    check_not_cut_off(call.node)
     batch_key = key_as_sent(call, None)
     results: list[ExecutionView | ThaiyyalError | None] = []
     requests: list[StartRequest] = []
@@ -202,14 +203,14 @@ async def get_execution(
     execution_id = await execution_id_of(call)
     if not inputs or call.node.level() < EXECUTION_INPUTS_LEVEL:
         view = await call.node.engine.get(execution_id, steps=steps, wait_s=wait_s, stale=stale)
-        return Reply(execution_json(view), headers=stale_read_headers(call, stale))
+        return Reply(execution_json(view), headers=stale_read_headers(call.node, stale))
     if wait_s:
         with acting_as(replace(call.caller, wants_masks=True)):  # This response is discarded.
             await call.node.engine.get(execution_id, wait_s=wait_s, stale=stale)
     found = await call.call_leader(GetExecutionWithInputs(execution_id, steps), stale=stale)
     inputs_json = b"{}" if found.inputs is None else value_json(found.inputs)
     body = b'%b,"inputs":%b}\n' % (execution_json(found.view).removesuffix(b"}\n"), inputs_json)
-    return Reply(body, headers=stale_read_headers(call, stale))
+    return Reply(body, headers=stale_read_headers(call.node, stale))
 
 
 @schema_name("ExecutionSummary")
@@ -298,7 +299,7 @@ async def list_executions(
     )
     page = await call.call_leader(list_query, stale=stale)
     items = [ListedExecution.of(item, with_cursor=cursors) for item in page.items]
-    return Response(Page(items, page.cursor), headers=stale_read_headers(call, stale))
+    return Response(Page(items, page.cursor), headers=stale_read_headers(call.node, stale))
 
 
 class History(Struct, frozen=True):

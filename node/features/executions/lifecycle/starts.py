@@ -14,11 +14,8 @@ from typing import Annotated, Final, TypeVar
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
 
-from node.api.change_requests.body_classification import (
-    BodyClassification,
-    classify_body_inputs,
-    decode_if_classifiable,
-)
+from node.api.change_requests.body_classification import classify_body_inputs, decode_if_classifiable
+from node.api.change_requests.capture import BodyClassification
 from node.api.ids import new_execution_id
 from node.api.requests.bodies import InputsObject, ShortText, WorkflowId, WorkflowObject, encode_raw_inputs
 from node.api.requests.workflow_names import VersionOrLabel, WorkflowName, check_labels_supported

@@ -28,7 +28,8 @@ from node.api.openapi.schema import ANY, TEXT, Json, object_of, ref
 from node.api.requests.bodies import check_depth
 from node.api.responses.problems import PROBLEM_TYPE, ApiError, problem_object, problem_reply
 from node.api.responses.replies import AnyReply, Reply, header_lines
-from node.api.router import CHECKED_ON_LOOKUP, Handler, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Handler, Route
 from node.api.server import Call
 from node.api.shared.queries import (
     DeleteWorkflowMutation,
@@ -203,7 +204,7 @@ async def execute_saved(call: Call) -> AnyReply:
     if isinstance(result, Reply):
         return result
     if is_named:
-        own_id = await call.server.decode(len(saved.data), partial(read_workflow_id, saved.data))
+        own_id = await call.server.bodies.decode(len(saved.data), partial(read_workflow_id, saved.data))
         result = replace(result, workflow_id=own_id)
     return _json(
         {

@@ -13,7 +13,8 @@ from node.api.requests.short_ids import execution_id_of
 from node.api.responses.problems import invalid_query
 from node.api.responses.render import value_json
 from node.api.responses.replies import AnyReply, Reply, as_json
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.coordinator.engine import usage_object

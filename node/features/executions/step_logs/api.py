@@ -13,7 +13,8 @@ from node.api.requests.short_ids import execution_id_of
 from node.api.responses.event_streams import event_stream
 from node.api.responses.json_types import render
 from node.api.responses.replies import AnyReply
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.api.server import Call
 from node.api.shared.queries import GetHistory
 from node.authorization.permissions import Permission

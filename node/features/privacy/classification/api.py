@@ -12,7 +12,8 @@ from node.api.requests.bodies import ShortText
 from node.api.requests.workflow_names import VERSION_QUERY, workflow_reference_of
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.replies import AnyReply, Reply, as_json
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.api.server import Call
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission

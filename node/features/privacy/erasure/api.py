@@ -18,12 +18,13 @@ from node.api.openapi.schema import (
 )
 from node.api.requests.bodies import ReasonText, ShortText
 from node.api.requests.idempotency import idempotency_key_of
-from node.api.requests.short_ids import resolve_execution_id
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.render import page_json
 from node.api.responses.replies import AnyReply, Reply, as_json
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.api.server import Call
+from node.api.shared.execution_ids import resolve_execution_id
 from node.authorization.permissions import Permission
 from node.caller import acting_as
 from node.errors import NotFound

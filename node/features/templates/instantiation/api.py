@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from node.api.openapi.schema import CREATE_PROBLEMS, CURSOR_QUERY, LIMIT_QUERY
 from node.api.responses.replies import AnyReply
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.features.templates.instantiation.bodies import (

@@ -24,7 +24,7 @@ async def workflow_with_origin(call: Call) -> tuple[WorkflowView, TemplateOrigin
     view = await call.call_leader(GetWorkflow(workflow_id_of(call)))
     payload = bytes(view.payload or b"")
     try:
-        origin = await call.server.decode(len(payload), lambda: read_template_origin(payload))
+        origin = await call.server.bodies.decode(len(payload), lambda: read_template_origin(payload))
     except OriginInvalid as error:
         raise RequestInvalid(str(error)) from None
     if origin is None:

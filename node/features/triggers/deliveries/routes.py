@@ -19,7 +19,8 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from node.api.change_requests.body_classification import BodyClassification, input_subject_digests
+from node.api.change_requests.body_classification import input_subject_digests
+from node.api.change_requests.capture import BodyClassification
 from node.api.connections import error_reply
 from node.api.ids import new_execution_id
 from node.api.openapi.schema import CREATE_PROBLEMS
@@ -121,7 +122,7 @@ async def _parse_and_match_events(call: Call, body: bytes) -> tuple[list[CloudEv
     """Return the events in a request body and the schedules that they start. Raises `ApiError`."""
     headers = header_map(call.request.headers.items())
     try:
-        events = await call.server.decode(
+        events = await call.server.bodies.decode(
             len(body), partial(read_events, headers, body, batch_max=EVENTS_MAX)
         )
     except EventInvalid as error:
@@ -151,7 +152,7 @@ async def _classify_events(call: Call, body: bytes) -> BodyClassification:
                 continue
             classes = merge_classes(classes, *classification.inputs.values())
             build = partial(_event_start_request, call.caller, each, events[each.event], new_execution_id())
-            if isinstance(request := await call.server.decode(len(body), build), StartRequest):
+            if isinstance(request := await call.server.bodies.decode(len(body), build), StartRequest):
                 subjects = of_all(subjects, await input_subject_digests(call, classification, request.inputs))
     return BodyClassification({(): classes}, subjects)
 
@@ -210,7 +211,7 @@ async def _start_by_events(
             for (one, event), id in zip(found, ids, strict=True)
         ]
 
-    requests = await call.server.decode(size, build)
+    requests = await call.server.bodies.decode(size, build)
     started = iter(
         await call.node.engine.start([each for each in requests if isinstance(each, StartRequest)])
     )
@@ -515,7 +516,7 @@ async def _start_run(call: Call, webhook: WebhookView, incoming: WebhookRequest,
         return replace(request, is_literal=True)
 
     try:
-        request = await call.server.decode(len(incoming.body), build)
+        request = await call.server.bodies.decode(len(incoming.body), build)
     except (TooManyFormFields, codec.CodecError) as error:
         raise invalid_value("the body", str(error)) from None
     result_wait_s = slack.RESPONSE_WAIT_S if slack.is_from_slack(incoming.headers) else RESULT_WAIT_S

@@ -14,7 +14,8 @@ from node.api.requests.bodies import ShortText
 from node.api.requests.idempotency import idempotency_key_of
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.render import to_json_data
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.coordinator.engine import StartRequest

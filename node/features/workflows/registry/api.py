@@ -45,7 +45,8 @@ from node.api.requests.workflow_names import (
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.render import page_json, workflow_object
 from node.api.responses.replies import AnyReply, Reply, as_json
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.api.server import Call
 from node.api.shared.queries import (
     DeleteWorkflowMutation,
@@ -208,7 +209,7 @@ async def _resolve_signed(call: Call, fields: RegisterBody) -> RegisterBody:
         raise _missing("signatures", "go with `file`; a workflow without any is sent as `workflow`")
     check_level(call)
     signers = await call.call_leader(VerifySignatures(fields.file, fields.signatures))
-    signed = await call.server.decode(len(fields.file), lambda: parse_signed_file(fields.file))
+    signed = await call.server.bodies.decode(len(fields.file), lambda: parse_signed_file(fields.file))
     await check_depth(signed.payload, call.node.settings.json_depth_max - 1)
     if fields.id not in (None, signed.workflow_id):
         raise invalid_value("id", f"what was signed is the workflow {signed.workflow_id}, not {fields.id}")

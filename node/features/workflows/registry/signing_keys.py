@@ -12,7 +12,8 @@ from node.api.openapi.schema import TEXT, TIME, UPDATE_PROBLEMS, Json, object_of
 from node.api.responses.problems import invalid_query, invalid_value
 from node.api.responses.render import time_text
 from node.api.responses.replies import AnyReply, Reply, as_json
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.api.server import Call
 from node.authorization.evaluator import TENANT
 from node.authorization.permissions import Permission

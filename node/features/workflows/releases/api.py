@@ -16,7 +16,8 @@ from node.api.requests.workflow_names import LabelName, VersionOrLabel, check_la
 from node.api.responses.problems import invalid_query, invalid_value
 from node.api.responses.render import compatibility_object
 from node.api.responses.replies import AnyReply, Reply, as_json
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.features.workflows.releases import queries as q

@@ -7,7 +7,7 @@ from typing import Any
 
 import aiohttp
 
-from node.api.server import ApiSettings
+from node.api.settings import ApiSettings
 from tests.support.nodes.api_server import HOLD, Served, serve
 from tests.support.nodes.embedded_node import Tenant
 from tests.waiting import until

@@ -46,7 +46,7 @@ async def test_a_payload_that_does_not_load_is_a_400_in_the_envelope(served: Ser
 
 
 async def test_a_body_over_the_limit_has_the_original_error(tenant: Tenant) -> None:
-    from node.api.server import ApiSettings
+    from node.api.settings import ApiSettings
 
     async with serve(tenant, ApiSettings(port=0, body_bytes_max=100)) as served:
         status, answer = await post(served, f"{API}/workflow/execute", b"x" * 101)
@@ -82,7 +82,7 @@ async def test_a_graph_that_cannot_be_ordered_is_a_clear_error_in_the_envelope(
 
 
 async def test_a_run_longer_than_the_limit_is_an_error_that_names_the_execution(tenant: Tenant) -> None:
-    from node.api.server import ApiSettings
+    from node.api.settings import ApiSettings
 
     async with serve(tenant, ApiSettings(port=0, compat_execution_timeout_s=0.01)) as served:
         status, answer = await post(served, f"{API}/workflow/execute", HOLD)

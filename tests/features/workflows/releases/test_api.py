@@ -4,7 +4,8 @@ import json
 
 import pytest
 
-from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.route_spec import CHECKED_ON_LOOKUP
+from node.api.router import Route
 from node.coordinator.leader.versions import registry
 from node.features.workflows.releases import api, background
 from node.features.workflows.releases.background import check_releases

@@ -1,0 +1,90 @@
+"""Defines `RouteSpec`, which tells how a route is documented, authorized and audited."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from msgspec import Struct
+
+from node.api.openapi.schema import Json
+from node.authorization.permissions import Permission
+
+CHECKED_ON_LOOKUP: Final = "found"
+"""The `Route.resource` for a resource that is authorized by the code that looks it up.
+
+See node/coordinator/leader/security/authorizer.py.
+"""
+
+
+@dataclass(slots=True)
+class RouteSpec:
+    """The declaration of one API operation. `Route` adds the code that handles it."""
+
+    request: str
+    """The method and path. The handler gets the segments in braces as `call.parameters`."""
+    name: str
+    """The OpenAPI `operationId`, which is also the action in the audit log."""
+    permission: Permission
+    """The permission that a caller needs (node/authorization/permissions.py). Every route must have one."""
+    responses: Mapping[int, Any] = field(default_factory=dict)
+    """The type or schema name for each status, for the replies that the handler builds itself.
+
+    An empty name allows any body, and None means no body.
+    """
+    statuses: tuple[int, ...] = ()
+    """The statuses that have the handler's return type, usual one first. The default is 200, or 204 for None."""
+    tag: str = ""
+    """The OpenAPI tag, if it differs from the feature's `TAG`."""
+    body: type[Struct] | None = None
+    """The type of the body. Set it only if the handler reads the body itself."""
+    body_optional: bool = False
+    text_body: str = ""
+    """A text content type that is accepted in addition to JSON."""
+    any_body: bool = False
+    parameters: tuple[Json, ...] = ()
+    """The headers, and any query parameters that the handler reads itself."""
+    problems: tuple[int, ...] = ()
+    """The error statuses that the route can return."""
+    default_response: Json | None = None
+    """The OpenAPI response for all other statuses, if it is not a problem document."""
+    content: str = "application/json"
+    resource: str = ""
+    """The resource against which policies check the permission.
+
+    It is a kind and a path parameter (`Workflow id`), `Tenant`, `Some` (any of the tenant's workflows), or
+    `CHECKED_ON_LOOKUP`. The default is the tenant or the cluster, and no resource for routes that every caller may
+    read.
+    """
+    row: str = ""
+    """The row that the route changes, other than a workflow, as a table and a path parameter (`kv key`).
+
+    A change request becomes void if that row changes while it waits (node/coordinator/state/auth/target_versions.py).
+    """
+    is_secret: bool = False
+    """The request or response contains a secret, so the requester must resend the call after approval."""
+    has_secret_body: bool = False
+    """The body contains a secret, so a change request neither stores nor shows it."""
+    is_node_local: bool = False
+    """The call targets the node that receives it, so the requester must resend it after approval."""
+    is_dry_run: bool = False
+    """The route needs a write permission, but only previews or saves a draft, so it never needs approval."""
+    is_audited: bool = False
+    """The server audits each successful call, because it produces no command or reads all of the state."""
+    is_counted: bool = False
+    """Audits a read that the console repeats. A caller's identical reads share records (`audit/activity.py`)."""
+    is_envelope: bool = False
+    """The route only carries calls to other routes, which are authorized and audited individually."""
+    is_tenantless: bool = False
+    """The route concerns only the caller's credential, so a user with several tenants need not name one."""
+    is_region_local: bool = False
+    """A region-local replica may serve the reads (`regions.py`). This adds the `consistency` parameter."""
+    method: str = field(init=False)
+    path: str = field(init=False)
+    permission_name: str = field(init=False)
+    """The permission as the string that `Caller` carries."""
+
+    def __post_init__(self) -> None:
+        self.method, _, self.path = self.request.partition(" ")
+        self.permission_name = str(self.permission)
