@@ -18,7 +18,6 @@ from node.api.requests.bodies import ReasonText, WorkflowObject
 from node.api.requests.idempotency import call_fingerprint
 from node.api.requests.workflow_names import workflow_id_of
 from node.api.responses.problems import invalid_value
-from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.server import Call
@@ -29,8 +28,8 @@ from node.feature_levels import OPTIMIZING_LEVEL
 from node.features.optimizer import queries as q
 from node.features.optimizer import render
 from node.features.optimizer.experiments.planning import DEFAULT_TERMS
+from node.features.optimizer.responses import SCHEMAS, SuggestionInFull, Suggestions, SuggestionsPlan, WhatIf
 from node.features.optimizer.rows import EXPERIMENT_TIMEOUT_S, tried_at_once_max
-from node.features.optimizer.schemas import SCHEMAS
 from node.features.optimizer.simulation import request_handler
 from node.features.optimizer.simulation.messages import (
     WhatIfScenario,
@@ -52,8 +51,6 @@ __all__ = ["SCHEMAS"]  # Route discovery reads `SCHEMAS` from this module.
 TAG: Final = "optimizing"
 TAG_ABOUT: Final = "How a workflow could run faster, safer or cheaper: suggestions, trying them, what-if"
 
-_SUGGESTIONS_RESPONSES: Final = {200: "Suggestions"}
-_PLAN_RESPONSES: Final = {200: "SuggestionsPlan"}
 _READ_PROBLEMS: Final = (400, 404, 409, 503)
 SuggestionNumber = Annotated[int, Meta(ge=1, le=2**31 - 1)]
 
@@ -110,33 +107,31 @@ class WhatIfBody(Struct, frozen=True, forbid_unknown_fields=True):
     "GET /v1/workflows/{id}/suggestions",
     "getSuggestions",
     Permission.READ,
-    _SUGGESTIONS_RESPONSES,
     problems=_READ_PROBLEMS,
     resource="Workflow id",
 )
-async def get_suggestions(call: Call) -> AnyReply:
+async def get_suggestions(call: Call) -> Suggestions:
     """List the suggestions for the live version, the running experiment, and earlier outcomes."""
     try:
         id = await _authorized_workflow_id(call)
     except Conflict as error:  # A page that shows suggestions next to other content must still load.
         auto, id = AutoModeView(False, refused=error.message), workflow_id_of(call)
-        return await _suggestions_reply(
+        return await _suggestions(
             SuggestionsView(id, 0, b"", 0.0, False, 0, (), error.message, auto, [], None, [], [])
         )
-    return await _suggestions_reply(await call.call_leader(q.GetSuggestions(id)))
+    return await _suggestions(await call.call_leader(q.GetSuggestions(id)))
 
 
 @Route(
     "POST /v1/workflows/{id}/suggestions/look",
     "lookForSuggestions",
     Permission.READ,
-    _SUGGESTIONS_RESPONSES,
     problems=(400, 404, 409, 413, 429, 503, 507),
     resource="Workflow id",
 )
-async def analyze_workflow(call: Call) -> AnyReply:
+async def analyze_workflow(call: Call) -> Suggestions:
     """Analyze the workflow now, without waiting for the hourly analysis, and list its suggestions."""
-    return await _suggestions_reply(
+    return await _suggestions(
         await q.analyze_and_wait(call.node.call_leader, await _authorized_workflow_id(call))
     )
 
@@ -145,53 +140,50 @@ async def analyze_workflow(call: Call) -> AnyReply:
     "POST /v1/workflows/{id}/suggestions/plan",
     "planSuggestions",
     Permission.WRITE,
-    _PLAN_RESPONSES,
     body=PlanSuggestionsBody,
     problems=VALIDATED_UPDATE_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
     is_dry_run=True,
 )
-async def plan(call: Call) -> AnyReply:
+async def plan(call: Call) -> SuggestionsPlan:
     """Preview the releases that would try the suggestions, and their duration. Nothing is changed."""
     id, fields = await _authorized_workflow_id(call), await call.read(PlanSuggestionsBody)
     view = await call.call_leader(q.PlanExperiment(_experiment_request(id, fields, "")))
-    return Reply(as_json(render.plan_object(view, is_started=False)))
+    return render.plan_object(view, is_started=False)
 
 
 @Route(
     "POST /v1/workflows/{id}/suggestions/try",
     "trySuggestions",
     Permission.WRITE,
-    _PLAN_RESPONSES,
     body=TrySuggestionsBody,
     problems=VALIDATED_UPDATE_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
 )
-async def try_suggestions(call: Call) -> AnyReply:
+async def try_suggestions(call: Call) -> SuggestionsPlan:
     """Try suggestions in a canary release, which is rolled back unless it improves as predicted."""
     id, fields = await _authorized_workflow_id(call), await call.read(TrySuggestionsBody)
     view = await call.call_leader(
         q.TrySuggestions(_experiment_request(id, fields, fields.reason), call_fingerprint(call, fields))
     )
-    return Reply(as_json(render.plan_object(view, is_started=True)))
+    return render.plan_object(view, is_started=True)
 
 
 @Route(
     "PUT /v1/workflows/{id}/suggestions/auto",
     "setSuggestionsAuto",
     Permission.WRITE,
-    _SUGGESTIONS_RESPONSES,
     body=SuggestionsAutoBody,
     problems=UPDATE_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
 )
-async def set_auto(call: Call) -> AnyReply:
+async def set_auto(call: Call) -> Suggestions:
     """Turn automatic optimization on or off.
 
     While it is on, suggestions that cannot change a result are tried automatically, with the caller's permissions.
     """
     id, fields = await _authorized_workflow_id(call), await call.read(SuggestionsAutoBody)
-    return await _suggestions_reply(
+    return await _suggestions(
         await call.call_leader(q.SwitchAutoMode(id, fields.on, call_fingerprint(call, fields)))
     )
 
@@ -200,47 +192,44 @@ async def set_auto(call: Call) -> AnyReply:
     "GET /v1/workflows/{id}/suggestions/{number}",
     "getSuggestion",
     Permission.READ,
-    {200: "SuggestionInFull"},
     problems=_READ_PROBLEMS,
     resource="Workflow id",
 )
-async def get_suggestion(call: Call) -> AnyReply:
+async def get_suggestion(call: Call) -> SuggestionInFull:
     """Get an open suggestion, with the definition before and after the change."""
     id = await _authorized_workflow_id(call)
     view = await call.call_leader(q.GetSuggestion(id, _suggestion_number(call)))
-    return Reply(as_json(await asyncio.to_thread(render.suggestion_detail_object, id, view)))
+    return await asyncio.to_thread(render.suggestion_detail_object, id, view)
 
 
 @Route(
     "POST /v1/workflows/{id}/suggestions/{number}/decline",
     "declineSuggestion",
     Permission.WRITE,
-    _SUGGESTIONS_RESPONSES,
     body=DeclineSuggestionBody,
     body_optional=True,
     problems=UPDATE_PROBLEMS,
     resource=CHECKED_ON_LOOKUP,
 )
-async def decline(call: Call) -> AnyReply:
+async def decline(call: Call) -> Suggestions:
     """Decline a suggestion. It is suggested again only when its evidence has doubled."""
     id, fields = await _authorized_workflow_id(call), await call.read(DeclineSuggestionBody)
     mutation = q.DeclineSuggestion(
         id, _suggestion_number(call), fields.reason, key=call_fingerprint(call, fields)
     )
-    return await _suggestions_reply(await call.call_leader(mutation))
+    return await _suggestions(await call.call_leader(mutation))
 
 
 @Route(
     "POST /v1/workflows/{id}/what-if",
     "askWhatIf",
     Permission.READ,
-    {200: "WhatIf"},
     body=WhatIfBody,
     body_optional=True,
     problems=VALIDATED_UPDATE_PROBLEMS,
     resource="Workflow id",
 )
-async def what_if(call: Call) -> AnyReply:
+async def what_if(call: Call) -> WhatIf:
     """Simulate recent executions of the live version with different workers, load or definition."""
     id, fields = await _authorized_workflow_id(call), await call.read(WhatIfBody)
     if fields.workflow and fields.suggestion is not None:
@@ -258,7 +247,7 @@ async def what_if(call: Call) -> AnyReply:
     found = await request_handler.run_simulation(
         call, id, live.version, live.payload, now - fields.last_s, now, change
     )
-    return Reply(as_json(render.what_if_object(id, live.version, found)))
+    return render.what_if_object(id, live.version, found)
 
 
 async def _authorized_workflow_id(call: Call) -> str:
@@ -302,5 +291,5 @@ async def _validate_payload(call: Call, payload: bytes) -> bytes:
     return payload
 
 
-async def _suggestions_reply(view: SuggestionsView) -> Reply:
-    return Reply(as_json(await asyncio.to_thread(render.suggestions_object, view)))
+async def _suggestions(view: SuggestionsView) -> Suggestions:
+    return await asyncio.to_thread(render.suggestions_object, view)

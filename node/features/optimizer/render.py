@@ -1,4 +1,4 @@
-"""Renders suggestions, experiment plans and simulation results as the JSON that `schemas.py` describes.
+"""Converts suggestions, experiment plans and simulation results to the types of `responses.py`.
 
 Parsing a large definition is slow, so the functions that do it are called in a thread.
 """
@@ -7,15 +7,13 @@ from __future__ import annotations
 
 from contextlib import suppress
 from hashlib import sha256
-from typing import Any, Final
+from typing import Final
 
-import msgspec
 from msgspec import Raw
 
 from node.analytics_query import AnalyticsResult
-from node.api.responses.render import time_text
-from node.api.shared.analytics import freshness_object
 from node.errors import Conflict
+from node.features.optimizer import responses
 from node.features.optimizer.analysis import EXECUTIONS_MIN
 from node.features.optimizer.patches import PatchInvalid, apply_edits
 from node.features.optimizer.queries import ExperimentPlanView, SuggestionDetailView
@@ -23,10 +21,9 @@ from node.features.optimizer.rows import EXPERIMENT_TIMEOUT_S, SuggestionOutcome
 from node.features.optimizer.simulation.messages import SimulationResult
 from node.features.optimizer.suggestion import DefinitionEdit
 from node.features.optimizer.views import ExperimentView, SuggestionsView, SuggestionView
+from node.json_fields import from_fields
 from node.language.versions.difference import change_to_json, diff_definitions
 from node.language.versions.layout import as_json, parse_tree
-
-Json = dict[str, Any]
 
 _DAY_S: Final = 86_400
 _CACHE_ENTRIES_MAX: Final = 200
@@ -34,43 +31,27 @@ _CHANGES_CACHE: Final[dict[tuple[bytes, tuple[DefinitionEdit, ...]], bytes]] = {
 """Rendered changes by definition hash and edits. They are cached because the console polls every few seconds."""
 
 
-def suggestions_object(view: SuggestionsView) -> Json:
-    """Return the JSON for the "Suggestions" schema."""
+def suggestions_object(view: SuggestionsView) -> responses.Suggestions:
+    """Build the response that lists a workflow's suggestions."""
     auto, digest = view.auto, sha256(view.payload).digest()
-    return {
-        "id": view.id,
-        "version": view.version,
-        "missing": view.missing or None,
-        "looked_at": time_text(view.looked_at) if view.looked_at else None,
-        "is_stale": view.is_stale,
-        "executions": view.executions,
-        "executions_min": EXECUTIONS_MIN,
-        "problems": view.problems,
-        "auto": {
-            "on": auto.on,
-            "by": auto.by,
-            "refused": auto.refused or None,
-            "ended": None if auto.on else auto.note or None,
-            "hindered": (auto.note or None) if auto.on else None,
-            "until": time_text(auto.until) if auto.until else None,
-        },
-        "suggestions": [_suggestion(each, view.payload, digest) for each in view.suggestions],
-        "trying": view.trying and _experiment(view.trying),
-        "outcomes": list(map(_outcome, view.outcomes)),
-        "kinds": list(map(msgspec.structs.asdict, view.kinds)),
-    }
+    ended, hindered = ("", auto.note) if auto.on else (auto.note, "")
+    return from_fields(
+        responses.Suggestions,
+        view,
+        executions_min=EXECUTIONS_MIN,
+        auto=from_fields(responses.SuggestionsAuto, auto, ended=ended, hindered=hindered),
+        suggestions=[_suggestion(each, view.payload, digest) for each in view.suggestions],
+        trying=view.trying and _experiment(view.trying),
+        outcomes=list(map(_outcome, view.outcomes)),
+    )
 
 
-def suggestion_detail_object(id: str, view: SuggestionDetailView) -> Json:
-    """Return the JSON for the "SuggestionInFull" schema. Raises `Conflict`."""
+def suggestion_detail_object(id: str, view: SuggestionDetailView) -> responses.SuggestionInFull:
+    """Build the response for one suggestion. Raises `Conflict`."""
     shown = _suggestion(view.suggestion, view.payload, sha256(view.payload).digest())
-    return {
-        "id": id,
-        "version": view.version,
-        **shown,
-        "before": Raw(view.payload),
-        "after": Raw(patched_definition(view)),
-    }
+    return responses.SuggestionInFull(
+        id, view.version, shown, Raw(view.payload), Raw(patched_definition(view))
+    )
 
 
 def patched_definition(view: SuggestionDetailView) -> bytes:
@@ -83,30 +64,18 @@ def patched_definition(view: SuggestionDetailView) -> bytes:
         ) from None
 
 
-def _suggestion(view: SuggestionView, payload: bytes, digest: bytes) -> Json:
+def _suggestion(view: SuggestionView, payload: bytes, digest: bytes) -> responses.Suggestion:
     found, evidence = view.found, view.found.evidence
-    return {
-        "number": view.number,
-        "kind": found.kind,
-        "state": view.state,
-        "title": found.title,
-        "steps": found.steps,
-        "changes": Raw(_changes(payload, digest, found.edits)),
-        "promise": {**msgspec.structs.asdict(found.promise), "step": found.promise.step or None},
-        "evidence": {
-            "text": evidence.text,
-            "version": view.of_version,
-            "sql": evidence.sql,
-            "columns": evidence.columns,
-            "rows": Raw(evidence.rows),
-            "weight": evidence.weight,
-        },
-        "assumes": found.assumes,
-        "could_differ": found.could_differ,
-        "costs": found.costs,
-        "needs_person": found.needs_person or None,
-        "found_at": time_text(view.found_at),
-    }
+    return from_fields(
+        responses.Suggestion,
+        view,
+        found,
+        changes=Raw(_changes(payload, digest, found.edits)),
+        promise=from_fields(responses.SuggestionPromise, found.promise),
+        evidence=from_fields(
+            responses.SuggestionEvidence, evidence, version=view.of_version, rows=Raw(evidence.rows)
+        ),
+    )
 
 
 def _changes(payload: bytes, digest: bytes, edits: tuple[DefinitionEdit, ...]) -> bytes:
@@ -128,39 +97,30 @@ def _changes(payload: bytes, digest: bytes, edits: tuple[DefinitionEdit, ...]) -
     return changes
 
 
-def _experiment(view: ExperimentView) -> Json:
-    return {
-        "numbers": view.numbers,
-        "waiting": view.waiting,
-        "from_version": view.old,
-        "to_version": view.new,
-        "started_at": time_text(view.since),
-        "started_by": "" if view.is_auto else view.by,
-        "gives_up_at": time_text(view.gives_up_at),
-        "share": view.share / 100,
-        "waits_for": view.waits_for,
-    }
+def _experiment(view: ExperimentView) -> responses.SuggestionsTrying:
+    return from_fields(
+        responses.SuggestionsTrying,
+        view,
+        from_version=view.old,
+        to_version=view.new,
+        started_at=view.since,
+        started_by="" if view.is_auto else view.by,
+        share=view.share / 100,
+    )
 
 
-def _outcome(outcome: SuggestionOutcome) -> Json:
+def _outcome(outcome: SuggestionOutcome) -> responses.SuggestionOutcome:
     result = outcome.result
-    return {
-        "number": result.number,
-        "kind": outcome.kind,
-        "title": outcome.title,
-        "outcome": result.outcome,
-        "text": result.text,
-        "promised": outcome.promise.text,
-        "measured": result.measured
-        and {"measure": outcome.promise.measure, **msgspec.structs.asdict(result.measured)},
-        "version": outcome.version or None,
-        "at": time_text(outcome.at),
-        "by": outcome.by,
-    }
+    measured = result.measured and from_fields(
+        responses.SuggestionMeasured, result.measured, measure=outcome.promise.measure
+    )
+    return from_fields(
+        responses.SuggestionOutcome, result, outcome, promised=outcome.promise.text, measured=measured
+    )
 
 
-def plan_object(view: ExperimentPlanView, *, is_started: bool) -> Json:
-    """Return the JSON for the "SuggestionsPlan" schema."""
+def plan_object(view: ExperimentPlanView, *, is_started: bool) -> responses.SuggestionsPlan:
+    """Build the response for a planned or started experiment."""
     per_day = view.rate * _DAY_S
     text = "nobody can say how long it takes: nothing starts the workflow"
     if view.takes_s is not None:
@@ -168,19 +128,16 @@ def plan_object(view: ExperimentPlanView, *, is_started: bool) -> Json:
             f"it takes at least {_format_duration(view.takes_s)}, "
             f"at {per_day:,.{0 if per_day >= 10 else 1}f} executions a day"
         )
-    return {
-        "id": view.id,
-        "text": text,
-        "is_begun": is_started,
-        "rounds": view.rounds,
-        "steps": [share / 100 for share in view.shares],
-        "every_s": view.every_s,
-        "executions_a_day": round(per_day, 3),
-        "takes_s": view.takes_s and round(view.takes_s, 3),
-        "gives_up_after_s": EXPERIMENT_TIMEOUT_S,
-        "warnings": view.warnings,
-        "trying": view.trying and _experiment(view.trying),
-    }
+    return from_fields(
+        responses.SuggestionsPlan,
+        view,
+        text=text,
+        is_begun=is_started,
+        steps=[share / 100 for share in view.shares],
+        executions_a_day=per_day,
+        gives_up_after_s=EXPERIMENT_TIMEOUT_S,
+        trying=view.trying and _experiment(view.trying),
+    )
 
 
 def _format_duration(seconds: float) -> str:
@@ -190,25 +147,15 @@ def _format_duration(seconds: float) -> str:
     return f"{seconds:.0f} s"
 
 
-def what_if_object(id: str, version: int, found: AnalyticsResult[SimulationResult]) -> Json:
-    """Return the JSON for the "WhatIf" schema."""
+def what_if_object(id: str, version: int, found: AnalyticsResult[SimulationResult]) -> responses.WhatIf:
+    """Build the response for a simulation."""
     outcome = found.value
-    return {
-        "id": id,
-        "version": version,
-        "verdict": outcome.verdict,
-        "text": outcome.text,
-        "since": time_text(outcome.since) if outcome.since else None,
-        "until": time_text(outcome.until) if outcome.until else None,
-        "executions": outcome.executions,
-        "executions_all": outcome.executions_all,
-        "workers": outcome.workers,
-        "slots": outcome.slots,
-        "recorded": outcome.recorded,
-        "replayed": outcome.replayed,
-        "off": outcome.replayed and outcome.off,
-        "prediction": outcome.prediction,
-        "never_ran": outcome.never_ran,
-        "assumes": outcome.assumes,
-        **freshness_object(found.freshness),
-    }
+    return from_fields(
+        responses.WhatIf,
+        outcome,
+        id=id,
+        version=version,
+        off=outcome.replayed and outcome.off,
+        prediction=outcome.prediction and from_fields(responses.WhatIfPrediction, outcome.prediction),
+        freshness=found.freshness,
+    )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from functools import cache
 from importlib.util import find_spec
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Annotated
 
 from msgspec import Struct
 
@@ -29,6 +29,7 @@ from node.features.optimizer.state import (
     track_record_of,
 )
 from node.features.optimizer.suggestion import RuleFinding
+from node.json_fields import After, Count
 from node.tenants import name_of
 from node.values.fields import Plain
 
@@ -87,8 +88,8 @@ class RuleTrackRecordView(Struct, frozen=True, array_like=True):
     """A summary of one rule's recent results in the tenant."""
 
     kind: str
-    kept: int
-    tried: int
+    kept: Annotated[Count, After("tried")]
+    tried: Count
     is_hidden: bool
 
 

@@ -4,11 +4,12 @@ import jsonschema
 import pytest
 
 from node.feature_levels import OPTIMIZING_LEVEL
-from node.features.api import routes, schemas
+from node.features.api import routes
 from tests.features.optimizer.experiment_rig import WRITE, experiment_rig, found, order
 from tests.support.rigs.approvals_rig import approvals_node, request_as
 from tests.support.rigs.releases_rig import refused
 from tests.transcripts import transcribed
+from tests.unit.graphql.schema_file import openapi
 
 ROUTES = [route for route in routes() if route.tag == "optimizing"]
 BODIES = {
@@ -33,8 +34,9 @@ async def call(rig, who, route, id="order"):
 
 def fitting(answer, name):
     """Assert that the response has exactly the fields of its OpenAPI schema, and return it."""
-    jsonschema.validate(answer, {**schemas()[name], "components": {"schemas": schemas()}})
-    assert answer.keys() == schemas()[name]["properties"].keys()
+    schemas = openapi()["components"]["schemas"]
+    jsonschema.validate(answer, {**schemas[name], "components": {"schemas": schemas}})
+    assert answer.keys() == schemas[name]["properties"].keys()
     return answer
 
 

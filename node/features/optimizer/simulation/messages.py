@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Final, Literal
+from typing import Annotated, Final, Literal
 
 from msgspec import Struct
 
 from node.errors import RequestInvalid
+from node.json_fields import Doc, Seconds, schema_name
 from node.resource_offer import ResourceOffer
 
 BASELINE_ERROR_MAX: Final = 0.15
@@ -83,22 +84,24 @@ class WhatIfScenario(Struct, frozen=True):
             )
 
 
+@schema_name("WhatIfFigures")
 class SimulationStatistics(Struct, frozen=True):
     """The durations, failure rate and mean attempt count of a set of executions."""
 
-    p50_s: float
-    p95_s: float
-    p99_s: float
-    mean_s: float
-    failed: float
-    attempts: float
+    p50_s: Seconds
+    p95_s: Seconds
+    p99_s: Seconds
+    mean_s: Seconds
+    failed: Annotated[float, Doc("The share of executions, from 0 to 1.")]
+    attempts: Annotated[float, Doc("Of steps, for each execution.")]
 
 
+@schema_name("WhatIfRange")
 class PredictionRange(Struct, frozen=True):
     """A predicted value with its 90% interval."""
 
     likely: float
-    low: float
+    low: Annotated[float, Doc("It is from `low` to `high` in 90 of 100 cases.")]
     high: float
 
 
